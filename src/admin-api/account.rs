@@ -1,4 +1,4 @@
-//! What whoever asks may see, and may do with it.
+//! Account info: the caller's effective policy and accessible buckets.
 
 use auth::{Action, Owner, Resource, built_in};
 use cluster_state::{Bucket, Identities, Versioning};
@@ -12,7 +12,7 @@ use crate::info::backend;
 use crate::policies::{policy_json, policy_text};
 use crate::quota;
 
-/// The buckets that they may read from or write to, and why.
+/// Returns the buckets that the caller can read or write, and the caller's policy.
 pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let usage = ctx.deployment.usage().await;
     let wildcard = ObjectKey::parse("*").map_err(|_| ErrorCode::InternalError)?;
@@ -23,7 +23,7 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
                 .is_ok()
         };
         let name = BucketName::parse(name).ok()?;
-        // What is allowed for all objects is allowed for one whose name stands for all.
+        // A policy that covers all objects also matches an object named `*`.
         let object = || Resource::Object(name.clone(), wildcard.clone());
         let read = is_allowed(Action::ListBucket, Resource::Bucket(name.clone()))
             || is_allowed(Action::GetObject, object());
@@ -71,7 +71,7 @@ fn bucket_json(
     entry
 }
 
-/// All that policies say of them, as one policy. Those of buckets are not among it.
+/// Returns the caller's identity policies as one document. Bucket policies are not included.
 fn effective_policy(ctx: &AdminContext) -> Value {
     let identities = &ctx.state.identities;
     let key = identities.service_accounts.get(ctx.access_key());
@@ -88,7 +88,7 @@ fn effective_policy(ctx: &AdminContext) -> Value {
     }
 }
 
-/// The policies that somebody has, as one.
+/// Merges all policies of `owner` into one document.
 pub(crate) fn merged_policy(owner: &Owner, identities: &Identities) -> Value {
     let names = match owner {
         Owner::Root => return policy_json(built_in("consoleAdmin").unwrap_or_default()),

@@ -1,4 +1,4 @@
-//! Archives in which much travels at once.
+//! Zip archives for imports, exports and diagnostics.
 
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read, Write};
@@ -7,13 +7,13 @@ use s3_types::{ErrorCode, S3Error};
 use zip::write::SimpleFileOptions;
 use zip::{ZipArchive, ZipWriter};
 
-/// What an archive may hold, unpacked.
+/// Maximum total size of the unpacked files, in bytes.
 const UNPACKED_LEN_MAX: u64 = 64 << 20;
 
-/// The files of an archive, by their names.
+/// File contents by name.
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
-/// An archive of these files.
+/// Builds a zip archive.
 pub(crate) fn pack(files: Files) -> Result<Vec<u8>, S3Error> {
     let build = || {
         let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
@@ -26,15 +26,15 @@ pub(crate) fn pack(files: Files) -> Result<Vec<u8>, S3Error> {
     build().map_err(|_| ErrorCode::InternalError.into())
 }
 
-/// What an archive holds.
+/// Extracts a zip archive into memory.
 pub(crate) fn unpack(archive: &[u8]) -> Result<Files, S3Error> {
-    let malformed = |_| S3Error::invalid_request("The body is no zip archive, or a damaged one.");
+    let malformed = |_| S3Error::invalid_request("The request body is not a valid zip archive.");
     let mut archive = ZipArchive::new(Cursor::new(archive)).map_err(malformed)?;
     let (mut files, mut budget) = (Files::new(), UNPACKED_LEN_MAX);
     for index in 0..archive.len() {
         let mut file = archive.by_index(index).map_err(malformed)?;
         let (name, mut bytes) = (file.name().to_owned(), Vec::new());
-        // What it says of its size may be a lie.
+        // The size declared in the archive cannot be trusted.
         let read = (&mut file).take(budget + 1).read_to_end(&mut bytes);
         read.map_err(|error| malformed(error.into()))?;
         let left = budget.checked_sub(bytes.len() as u64);

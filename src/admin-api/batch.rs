@@ -1,4 +1,5 @@
-//! Jobs that re-wrap objects: MinIO's batch jobs of the type `keyrotate`, and one for all that is behind.
+//! Re-wrap jobs: MinIO's `keyrotate` batch jobs, and a job for all objects under an outdated key
+//! version.
 
 mod definition;
 #[cfg(feature = "fuzz")]
@@ -24,12 +25,12 @@ pub use notify::notify_finished_jobs;
 
 const JOB_TYPE: &str = "keyrotate";
 
-/// A request about jobs.
+/// A batch job operation.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum JobOp {
     Start,
     Rewrap,
-    /// Those of a type; all without one.
+    /// Lists the jobs of one type, or all jobs if the type is empty.
     List(String),
     Status(String),
     Describe(String),
@@ -102,7 +103,8 @@ impl JobOp {
     }
 }
 
-/// How far the job of a name is, or all are without one, for those who follow metrics.
+/// Returns the progress of the named job, or of all jobs if the name is empty, for the metrics
+/// stream.
 pub(crate) fn metrics(state: &State, job_id: &str) -> Value {
     let jobs = state
         .keys

@@ -1,4 +1,4 @@
-//! Settings of buckets in one archive, as MinIO reads and writes it: a folder for each bucket.
+//! Export and import of bucket configuration in MinIO's archive format, with one folder per bucket.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::context::{AdminContext, AdminResponse, json_response, map_propose_err
 use crate::quota;
 use crate::unsupported;
 
-// The files of the settings that there are.
+// File names in a bucket's folder.
 const POLICY: &str = "policy.json";
 const ENCRYPTION: &str = "bucket-encryption.xml";
 const TAGS: &str = "tagging.xml";
@@ -25,7 +25,7 @@ const VERSIONING: &str = "versioning.xml";
 const QUOTA: &str = "quota.json";
 const NOTIFICATION: &str = "notification.xml";
 const REMOTE_TARGETS: &str = "bucket-targets.json";
-/// All that a MinIO writes, and what clients call it when they are told what became of it.
+/// Every file that MinIO exports, with its key in the import report.
 const REPORT_KEYS: [(&str, &str); 11] = [
     (POLICY, "policy"),
     (TAGS, "tagging"),
@@ -43,7 +43,7 @@ const REPORT_KEYS: [(&str, &str); 11] = [
 const EXCLUSIONS_DROPPED: &str =
     "Excluded prefixes and folders are not supported. Versioning is enabled for all objects.";
 
-/// The settings of one bucket, or of all.
+/// Exports the configuration of one bucket, or of all.
 pub(crate) fn export(only: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let buckets = &ctx.state.buckets;
     if only.is_some_and(|name| !buckets.contains_key(name)) {
@@ -80,7 +80,7 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     Ok(all.into_iter().flatten().collect())
 }
 
-/// Takes settings in, and makes the buckets that are not there yet. Says of each setting what became of it.
+/// Imports bucket configuration, creates missing buckets, and reports the result of each setting.
 pub(crate) async fn import(
     only: Option<&str>,
     ctx: &AdminContext,
@@ -172,7 +172,9 @@ fn has_exclusions(versioning: &[u8]) -> bool {
     })
 }
 
-/// Why nothing can be written under the encryption that was set. It stays set: no object is to go without the key that was meant.
+/// Returns a warning if an imported encryption setting names an unavailable master key.
+///
+/// The setting is kept, so that no object is written without the intended key.
 async fn missing_key_warning(setting: &str, file: &[u8], ctx: &AdminContext) -> Option<String> {
     let config = (setting == ENCRYPTION).then(|| parse_encryption(file));
     let Encryption::SseKms { key: Some(key), .. } = config?.ok()?.into_encryption() else {
@@ -181,7 +183,7 @@ async fn missing_key_warning(setting: &str, file: &[u8], ctx: &AdminContext) -> 
     let error = ctx.keyring.probe(&key).await.err()?;
     let reason = map_kms_error(error).message;
     Some(format!(
-        "Uploads fail until the key {key} is there. {reason}"
+        "Uploads fail until the key {key} is available. {reason}"
     ))
 }
 

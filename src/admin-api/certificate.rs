@@ -1,4 +1,4 @@
-//! Whoever shows a client certificate. Its common name is a policy.
+//! Authentication by TLS client certificate. The certificate's common name selects the policy.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,34 +9,36 @@ use s3_types::{ErrorCode, S3Error};
 use types::Timestamp;
 use x509_parser::parse_x509_certificate;
 
-/// What the names of its guests begin with.
+/// Prefix of the names of users authenticated by certificate.
 pub(crate) const PROVIDER_NAME: &str = "tls";
 
-/// The certificate that a client showed when its connection began, made by an authority that is trusted for this. Whoever
-/// accepts connections puts it among the extensions of each request.
+/// The client certificate of a TLS connection, already verified against a trusted client CA.
+///
+/// The listener adds it to the extensions of each request.
 #[derive(Debug, Clone)]
 pub struct ClientCertificate(pub Arc<CertificateDer<'static>>);
 
-/// Whose a certificate is, and until when.
+/// Returns the federated user that a certificate identifies, and the certificate's expiry.
 pub(crate) fn authenticate(
     cert: Option<&ClientCertificate>,
     now: Timestamp,
 ) -> Result<(Owner, Timestamp), S3Error> {
     let deny = |reason| S3Error::new(ErrorCode::AccessDenied, reason);
-    let missing = "This takes a client certificate, over HTTPS.";
+    let missing = "This request requires HTTPS and a client certificate.";
     let ClientCertificate(cert) = cert.ok_or_else(|| deny(missing))?;
     let parsed = parse_x509_certificate(cert);
-    let (_, certificate) = parsed.map_err(|_| deny("The client certificate is not understood."))?;
+    let (_, certificate) = parsed.map_err(|_| deny("The client certificate cannot be parsed."))?;
     let mut names = certificate.subject().iter_common_name();
     let name = match (names.next(), names.next()) {
         (Some(name), None) => name.as_str().ok().filter(|name| !name.is_empty()),
         _ => None,
     };
-    let name = name.ok_or_else(|| deny("The client certificate has not one common name."))?;
+    let name =
+        name.ok_or_else(|| deny("The client certificate must have exactly one common name."))?;
     let expiry = certificate.validity().not_after.timestamp();
     let expiry = u64::try_from(expiry).unwrap_or_default();
     let expiry = Timestamp::from_millis(expiry.saturating_mul(1000));
-    // A connection may outlast the certificate that it began with.
+    // The certificate may have expired since the handshake.
     if expiry <= now {
         return Err(deny("The client certificate is no longer valid."));
     }

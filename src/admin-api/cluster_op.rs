@@ -1,4 +1,4 @@
-//! What may be asked about the deployment as a whole.
+//! Admin operations on the deployment as a whole.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::op::{RequiredAccess, split_names};
 use crate::service::{self, ServiceReply};
 use crate::{account, buckets, config, export, idp, info, pools, quota};
 
-/// What is wanted of the nodes.
+/// Parses a restart, stop, freeze or unfreeze request.
 fn parse_service(query: &Query) -> Result<ClusterOp, S3Error> {
     let action = match query.value("action") {
         Some("restart") => ServiceAction::Restart,
@@ -34,7 +34,7 @@ fn parse_service(query: &Query) -> Result<ClusterOp, S3Error> {
     Ok(ClusterOp::Service(action, reply))
 }
 
-/// What is wanted of heal; `path` is a bucket, and perhaps how its keys begin.
+/// Parses a heal request. `path` is a bucket, optionally followed by a key prefix.
 fn parse_heal(path: &str, query: &Query) -> Result<HealOp, S3Error> {
     let path = decode_path(path)?;
     let (bucket, prefix) = path.split_once('/').unwrap_or((&path, ""));
@@ -54,40 +54,34 @@ fn parse_heal(path: &str, query: &Query) -> Result<HealOp, S3Error> {
     })
 }
 
-/// A request about the deployment, with its arguments read.
+/// A deployment-wide operation with its parsed query parameters.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ClusterOp {
-    /// What whoever asks may see.
+    /// Describes the caller's policy and accessible buckets.
     AccountInfo,
-    /// How all of it is.
     ServerInfo,
-    /// How its drives are.
     StorageInfo,
-    /// What buckets hold.
     DataUsage,
-    /// How much a bucket may hold.
     GetQuota(String),
     SetQuota(String),
-    /// Something that is looked at.
     Diagnostic(DiagnosticOp),
-    /// Users, groups, policies and keys, to be taken in elsewhere.
+    /// Exports users, groups, policies and service accounts.
     ExportIam,
     ImportIam(ImportResponse),
-    /// Settings of a bucket, or of all.
+    /// Exports the configuration of one bucket, or of all.
     ExportBuckets(Option<String>),
     ImportBuckets(Option<String>),
     Heal(HealOp),
     Damage(DamageRequest),
-    /// What heals by itself.
     BackgroundHealStatus,
     Service(ServiceAction, ServiceReply),
-    /// The keys that clients change, as many at most.
+    /// Lists at most this many locked keys.
     TopLocks(usize),
-    /// That these are not among them.
+    /// Checks that none of these keys is locked.
     ForceUnlock(BTreeSet<String>),
     ListPools,
     PoolStatus(String),
-    /// Whether pools are to be emptied.
+    /// Starts (`true`) or cancels (`false`) decommissioning.
     Decommission(String, bool),
     StartRebalance,
     RebalanceStatus,
@@ -96,13 +90,13 @@ pub(crate) enum ClusterOp {
     Providers(idp::IdpOp),
 }
 
-/// The longest archive.
+/// Maximum size of an uploaded archive, in bytes.
 const ARCHIVE_MAX: usize = 16 << 20;
-/// How many keys are told of, where nobody says how many.
+/// Number of locks listed if the request has no `count`.
 const DEFAULT_LOCK_COUNT: usize = 10;
 
 impl ClusterOp {
-    /// Reads the head of a request. `None` if there is no such thing here.
+    /// Routes a request. Returns `None` for other routes.
     pub(crate) fn parse(
         method: &Method,
         path: &str,
@@ -165,7 +159,7 @@ impl ClusterOp {
         }))
     }
 
-    /// What it takes to be let do it.
+    /// Returns the permission that the operation requires.
     pub(crate) fn required_access(&self) -> RequiredAccess {
         let any_of: &[Action] = match self {
             Self::AccountInfo => &[Action::ListAllMyBuckets],
@@ -212,7 +206,7 @@ impl ClusterOp {
         }
     }
 
-    /// How long its document may be, if it is another length than most have.
+    /// Returns the limit for the request body, if it differs from the default.
     pub(crate) fn body_max(&self) -> Option<usize> {
         matches!(self, Self::ImportIam(_) | Self::ImportBuckets(_)).then_some(ARCHIVE_MAX)
     }
@@ -325,7 +319,6 @@ mod tests {
         parse(method.parse().unwrap(), path, query)
     }
 
-    /// As `mc` sends them.
     #[test]
     fn parses_config_requests_from_mc() {
         use config::ConfigOp;
@@ -373,7 +366,6 @@ mod tests {
         );
     }
 
-    /// Likewise.
     #[test]
     fn parses_idp_requests_from_mc() {
         use idp::IdpOp;

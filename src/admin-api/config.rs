@@ -1,4 +1,6 @@
-//! `mc admin config`: settings of all nodes, which the ledger keeps. A variable of a node goes before them there.
+//! `mc admin config`: cluster-wide settings stored in the cluster state.
+//!
+//! An environment variable overrides the stored setting on the node where it is set.
 
 use std::collections::BTreeSet;
 
@@ -13,23 +15,24 @@ use crate::settings::{
     format_line,
 };
 
-/// Says that nothing has to be restarted.
+/// Response header that indicates that no restart is needed.
 const APPLIED_HEADER: &str = "x-minio-config-applied";
-/// So many revisions are told of, where nobody says how many.
+/// Number of revisions listed if the request has no `count`.
 const DEFAULT_HISTORY_COUNT: usize = 10;
 
-/// What is asked about settings.
+/// An operation on the settings.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ConfigOp {
-    /// All of a subsystem, or one of several.
+    /// Returns all targets of a subsystem, or one `subsystem:target`.
     Get(String),
     Set,
     Reset,
-    /// What there is: all subsystems, the keys of one, or one of them; and whether variables are asked for.
+    /// Describes settings: the subsystem and key (empty for all), and whether to show environment
+    /// variable names.
     Help(String, String, bool),
-    /// The last ones that were set, as many at most.
+    /// Lists at most this many of the latest revisions.
     History(usize),
-    /// One revision is to be forgotten, or all.
+    /// Deletes one revision from the history, or all.
     ClearHistory(Option<u64>),
     Restore(u64),
     Export,
@@ -65,7 +68,7 @@ struct HistoryEntry {
 }
 
 impl ConfigOp {
-    /// Reads the head of a request. `None` if it is about something else.
+    /// Routes a request. Returns `None` for other routes.
     pub(crate) fn parse(
         method: &Method,
         path: &str,
@@ -77,7 +80,7 @@ impl ConfigOp {
             id.map_err(|_| no_such_revision())
         };
         Ok(Some(match (method.as_str(), path) {
-            // Whoever asks for nothing wants to know what there is.
+            // An empty key lists the subsystems.
             ("GET", "get-config-kv") if value("key").is_empty() => {
                 Self::Help(String::new(), String::new(), false)
             }
@@ -88,7 +91,7 @@ impl ConfigOp {
                 Self::Help(value("subSys"), value("key"), query.value("env").is_some())
             }
             ("GET", "list-config-history-kv") => {
-                // A count below nothing means all.
+                // A negative count means all.
                 let count = match value("count").as_str() {
                     "" => DEFAULT_HISTORY_COUNT,
                     count => count.parse::<i64>().map_or(DEFAULT_HISTORY_COUNT, |count| {
@@ -144,7 +147,7 @@ impl ConfigOp {
                 let settings = stored_settings(ctx);
                 let all = SUBSYSTEMS.iter();
                 let all = all.flat_map(|subsystem_def| sections(subsystem_def, &settings, ctx));
-                // Whoever keeps them must be able to give them back.
+                // Secrets are included, so that the export can be imported again.
                 let lines = all.map(|section| format_section(&section, &settings, ctx, true));
                 ctx.encrypted_text_response(lines.collect()).await
             }
@@ -154,16 +157,18 @@ impl ConfigOp {
 }
 
 fn no_such_revision() -> S3Error {
-    let reason = "No earlier settings have this id: `admin config history` lists them.";
+    let reason =
+        "No settings revision has this ID. List the revisions with `admin config history`.";
     S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason)
 }
 
-/// The settings that the ledger has.
+/// Returns the settings stored in the cluster state.
 pub(crate) fn stored_settings(ctx: &AdminContext) -> Settings {
     Settings::from_stored(&ctx.state.settings.current.text)
 }
 
-/// All of a subsystem that settings or variables of this node name; the one without a name always.
+/// Returns the default section of a subsystem, and all named ones in `settings` or in this node's
+/// environment.
 pub(crate) fn sections(
     subsystem: &'static Subsystem,
     settings: &Settings,
@@ -183,7 +188,8 @@ pub(crate) fn sections(
     stored.chain(from_env).chain([default]).collect()
 }
 
-/// One section, with what it is by default, after the variables of this node that go before it.
+/// Formats a section with defaults filled in. Overriding environment variables precede it as
+/// comments.
 fn format_section(
     section: &Section,
     settings: &Settings,
@@ -219,7 +225,7 @@ async fn replace(ctx: &AdminContext, text: &str) -> Result<AdminResponse, S3Erro
     .await
 }
 
-/// Changes settings on all nodes, if they would do. They count as soon as this is answered.
+/// Validates and commits a settings change. It is in effect on all nodes when this returns.
 pub(crate) async fn update_settings(
     ctx: &AdminContext,
     change: impl FnOnce(&mut Settings) -> Result<(), S3Error>,

@@ -1,4 +1,4 @@
-//! One request on its way to its handler, and the answer to it.
+//! The context passed to admin route handlers, and helpers that build responses.
 
 use std::sync::{Arc, Weak};
 
@@ -30,55 +30,56 @@ use crate::ldap::LdapProvider;
 use crate::op::normalize_name;
 use crate::streaming::{StreamLimiter, StreamingBody};
 
-/// The body of an answer: a document, or lines as they come.
+/// An admin API response body: buffered or streamed.
 pub type ResponseBody = Either<Full<Bytes>, StreamingBody>;
 
 pub(crate) type AdminResponse = Response<ResponseBody>;
 
-/// What lets a request be served beside few others.
+/// The per-user, self-service and global concurrency permits of a request.
 pub(crate) type ConcurrencyPermits = [Option<OwnedSemaphorePermit>; 3];
 
-/// A request of somebody who may.
+/// An authorised admin request and the services that its handler needs.
 pub(crate) struct AdminContext {
-    /// Proof of that.
+    /// Proof of authorisation.
     pub(crate) permit: Permit,
     pub(crate) requester: Arc<RequestContext>,
-    /// Now.
+    /// When the request arrived.
     pub(crate) now: Timestamp,
-    /// All intent, as of the beginning of the request.
+    /// Snapshot of the cluster state at the start of the request.
     pub(crate) state: Arc<State>,
     pub(crate) cluster_state: Arc<ClusterState>,
     pub(crate) deployment: Arc<dyn Deployment>,
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) streams: StreamLimiter,
     pub(crate) ldap: Option<Arc<LdapProvider>>,
-    /// The caller's secret, with which some documents are encrypted.
+    /// The caller's secret key, which encrypts sensitive request and response bodies.
     pub(crate) secret: SecretKey,
     pub(crate) body: Bytes,
-    /// Until its answer begins.
+    /// Held by the admin handler until the response starts.
     pub(crate) permits: Weak<ConcurrencyPermits>,
 }
 
 impl AdminContext {
-    /// The access key of whoever asks.
+    /// Returns the access key that signed the request.
     pub(crate) fn access_key(&self) -> &str {
         let key = self.requester.identity().access_key();
         key.map_or("", |key| key.as_str())
     }
 
-    /// The name under which things are theirs.
+    /// Returns the name that identifies the caller for self-service operations.
     pub(crate) fn account_name(&self) -> &str {
         account_name(self.requester.identity(), &self.state)
     }
 
-    /// The directory that knows more users.
+    /// Returns the LDAP identity provider, or an error if there is none.
     pub(crate) fn ldap(&self) -> Result<&LdapProvider, S3Error> {
         let ldap = self.ldap.as_deref();
-        let reason = "No directory is asked here: `idp ldap add` names one.";
+        let reason = "LDAP is not configured. Configure it with `idp ldap add`.";
         ldap.ok_or_else(|| S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason))
     }
 
-    /// The name in the ledger of whoever is there by this one, or calls themselves so in a directory.
+    /// Maps an LDAP login name to the user's name in the cluster state. Other names are returned
+    /// unchanged.
     pub(crate) fn resolve_user_name<'a>(&'a self, name: &'a str) -> &'a str {
         let users = &self.state.identities.users;
         if users.contains_key(name) {
@@ -88,8 +89,8 @@ impl AdminContext {
         user.map_or(name, |(name, _)| name)
     }
 
-    /// The distinguished name of whom the directory knows by this one or by what they call themselves. The ledger learns of
-    /// them.
+    /// Looks up an LDAP user by DN or login name, records the user in the cluster state, and
+    /// returns the DN.
     pub(crate) async fn sync_ldap_user(&self, name: &str) -> Result<Option<String>, S3Error> {
         let stored = self.state.identities.users.get(&normalize_name(name));
         let login = stored.and_then(|user| user.login.as_deref());
@@ -104,7 +105,7 @@ impl AdminContext {
         Ok(Some(name))
     }
 
-    /// The user whose access key that is, or root.
+    /// Returns the user that owns the signing access key, or root's access key.
     pub(crate) fn parent_user(&self) -> &str {
         self.requester
             .identity()
@@ -112,18 +113,18 @@ impl AdminContext {
             .unwrap_or(self.root_access_key())
     }
 
-    /// What root is called now.
+    /// Returns the current root access key.
     pub(crate) fn root_access_key(&self) -> &str {
         let root = self.state.root.as_ref();
         root.map_or("", |root| &root.access_key)
     }
 
-    /// Whose a key is.
+    /// Returns the parent user of a service account.
     pub(crate) fn owner_of<'a>(&'a self, key: &'a ServiceAccount) -> &'a str {
         key.owner.as_deref().unwrap_or(self.root_access_key())
     }
 
-    /// Proof that whoever asks may do this, too; for requests whose document says what they are about.
+    /// Authorises an additional action, for requests whose body determines the action.
     pub(crate) fn authorize(&self, action: Action) -> Result<Permit, S3Error> {
         self.requester
             .authorize(&self.state, action, Resource::Service)
@@ -135,17 +136,17 @@ impl AdminContext {
             .check_not_denied(&self.state, action, &Resource::Service)
     }
 
-    /// The document of the request.
+    /// Parses the request body as JSON.
     pub(crate) fn json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
         from_json(&self.body)
     }
 
-    /// The document of the request, if it must be encrypted.
+    /// Decrypts the request body and parses it as JSON.
     pub(crate) async fn decrypt_json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
         from_json(&self.decrypt_body().await?)
     }
 
-    /// Likewise, if it is a text.
+    /// Decrypts the request body as UTF-8 text.
     pub(crate) async fn decrypt_text_body(&self) -> Result<Zeroizing<String>, S3Error> {
         let plaintext = self.decrypt_body().await?;
         let text = str::from_utf8(&plaintext).map_err(|_| ErrorCode::XMinioAdminConfigBadJSON)?;
@@ -160,21 +161,21 @@ impl AdminContext {
         plaintext.ok_or_else(|| ErrorCode::XMinioAdminConfigBadJSON.into())
     }
 
-    /// Changes who may do what, on every living node.
+    /// Commits an IAM change and waits until every live node has applied it.
     pub(crate) async fn change_iam(&self, change: IdentityChange) -> Result<(), S3Error> {
         delegation::check_change(&change, self)?;
         let now_ms = self.now.as_millis();
         self.propose(Command::Identity { change, now_ms }).await
     }
 
-    /// Changes intent, on every living node.
+    /// Commits a command and waits until every live node has applied it.
     pub(crate) async fn propose(&self, command: Command) -> Result<(), S3Error> {
         let principal = self.requester.principal(&self.state);
         let result = self.cluster_state.propose_as(principal, command).await;
         result.map(drop).map_err(|error| map_propose_error(&error))
     }
 
-    /// An answer that only the caller can read.
+    /// Builds a JSON response encrypted with the caller's secret key.
     pub(crate) async fn encrypted_json_response<T: Serialize>(
         &self,
         document: &T,
@@ -183,7 +184,7 @@ impl AdminContext {
             .await
     }
 
-    /// Likewise, a text.
+    /// Builds a text response encrypted with the caller's secret key.
     pub(crate) async fn encrypted_text_response(
         &self,
         text: String,
@@ -206,7 +207,9 @@ impl AdminContext {
         ))
     }
 
-    /// Work that derives a key, in 64 MiB. It goes on when its client is gone, and so keeps the request's turn.
+    /// Runs `work`, which uses 64 MiB to derive a key, on a blocking thread.
+    ///
+    /// The work continues if the client disconnects, so it holds the request's concurrency permits.
     async fn run_key_derivation<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Option<T> + Send + 'static,
@@ -220,8 +223,10 @@ impl AdminContext {
     }
 }
 
-/// The name under which things are somebody's own: that of the key with which they sign. Whom a directory knows has none, and
-/// may have a session instead, unless its policy makes it less than they are.
+/// Returns the name that identifies a caller for self-service operations.
+///
+/// This is normally the signing access key. An LDAP user has no permanent access key, so the user's
+/// sessions act under the user's name, unless a session policy restricts them.
 pub(crate) fn account_name<'a>(identity: &'a Identity, state: &State) -> &'a str {
     let user = identity.user().filter(|name| {
         let user = state.identities.users.get(name);
@@ -234,19 +239,19 @@ pub(crate) fn account_name<'a>(identity: &'a Identity, state: &State) -> &'a str
     user.or(key).unwrap_or_default()
 }
 
-/// An answer without a document.
+/// Builds an empty `200 OK` response.
 pub(crate) fn empty_response() -> AdminResponse {
     Response::new(Either::Left(Full::default()))
 }
 
-/// An answer that says as much by its status.
+/// Builds a `204 No Content` response.
 pub(crate) fn no_content_response() -> AdminResponse {
     let mut response = empty_response();
     *response.status_mut() = StatusCode::NO_CONTENT;
     response
 }
 
-/// An answer that everybody can read.
+/// Builds an unencrypted JSON response.
 pub(crate) fn json_response<T: Serialize>(document: &T) -> Result<AdminResponse, S3Error> {
     to_json(document).map(raw_json_response)
 }
@@ -255,7 +260,7 @@ pub(crate) fn raw_json_response(document: impl Into<Bytes>) -> AdminResponse {
     response_with_type("application/json", document.into())
 }
 
-/// An answer that people save as a file.
+/// Builds a response that contains a zip archive.
 pub(crate) fn zip_response(archive: Vec<u8>) -> AdminResponse {
     response_with_type("application/zip", archive.into())
 }
@@ -267,13 +272,13 @@ pub(crate) fn response_with_type(content_type: &'static str, document: Bytes) ->
     response
 }
 
-/// When something changed, for people.
+/// Formats milliseconds since the Unix epoch as ISO 8601.
 pub(crate) fn format_time(millis: u64) -> String {
     iso8601(Timestamp::from_millis(millis))
 }
 
 pub(crate) fn from_json<T: DeserializeOwned>(document: &[u8]) -> Result<T, S3Error> {
-    // What is wrong is not told: it may be a secret.
+    // The parser's message is dropped because it may quote a secret.
     serde_json::from_slice(document).map_err(|_| ErrorCode::XMinioAdminConfigBadJSON.into())
 }
 
@@ -281,12 +286,12 @@ fn to_json<T: Serialize>(document: &T) -> Result<Vec<u8>, S3Error> {
     serde_json::to_vec(document).map_err(|_| ErrorCode::InternalError.into())
 }
 
-/// What a refused change of intent is to clients.
+/// Converts a failed cluster state change into an API error.
 pub(crate) fn map_propose_error(error: &ProposeError) -> S3Error {
     let cause = match error {
         ProposeError::Rejected(cause) => cause,
         ProposeError::Unavailable(reason) => {
-            tracing::warn!(reason, "intent cannot be changed now");
+            tracing::warn!(reason, "failed to update the cluster state");
             return ErrorCode::ServiceUnavailable.into();
         }
     };
@@ -310,7 +315,7 @@ pub(crate) fn map_propose_error(error: &ProposeError) -> S3Error {
         CommandError::BucketDeleting => ErrorCode::OperationAborted,
         CommandError::BucketsFull => ErrorCode::TooManyBuckets,
         CommandError::NoOtherPool => {
-            let message = "There is no such pool, or no other one that takes its objects.";
+            let message = "The pool does not exist, or no other pool can take its objects.";
             return S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message);
         }
         CommandError::Full => {
@@ -325,7 +330,7 @@ pub(crate) fn map_propose_error(error: &ProposeError) -> S3Error {
             return S3Error::new(code, exceeded.to_string());
         }
         _ => {
-            tracing::error!(%cause, "a change of users or policies was refused");
+            tracing::error!(%cause, "cluster state change was rejected unexpectedly");
             ErrorCode::InternalError
         }
     };

@@ -196,7 +196,7 @@ async fn resolve(
         object = format!("{}/{}", target.bucket, key.as_str()),
         version = %damaged.header.version,
         action = if revert { "revert" } else { "delete" },
-        by = ctx.access_key(),
+        access_key = ctx.access_key(),
         "discarded a damaged version"
     );
     json_response(&describe(&target.bucket, key, &damaged))

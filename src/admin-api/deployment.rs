@@ -1,4 +1,6 @@
-//! The deployment behind the admin API, as its operators see it. What is not known of it is left out of answers.
+//! The interface through which the admin API observes and controls the deployment.
+//!
+//! Unknown values are omitted from responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -14,173 +16,191 @@ use crate::diagnostics::Diagnostics;
 use crate::heal::{HealJobError, HealReport, HealRequest};
 use crate::settings::Settings;
 
-/// An answer that may take a while.
+/// The boxed future returned by [`Deployment`] methods.
 pub type AdminFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A deployment, of which every node can tell all.
+/// Cluster-wide status and control, available through any node.
 pub trait Deployment: DamageControl + Diagnostics {
-    /// Its pools, in their order.
+    /// Returns the pools in order.
     fn pools(&self) -> Vec<Pool>;
 
-    /// Its nodes.
+    /// Returns all nodes.
     fn nodes(&self) -> Vec<Node>;
 
-    /// What its buckets held when they were counted last. `None` if they never were.
+    /// Returns the latest bucket usage, or `None` if it has not been counted yet.
     fn usage(&self) -> AdminFuture<Option<UsageSnapshot>>;
 
-    /// Fails, and says why, if the other pools are known to lack the room for what this one holds; or, if it is not to `drain` any
-    /// more, if it was emptied and some node may run without it.
+    /// Checks that decommissioning of `pool` can start (`drain` is true) or be cancelled.
+    ///
+    /// # Errors
+    ///
+    /// Starting fails if the other pools are known to lack the space. Cancelling fails if the pool
+    /// has been emptied and a node may already run without it.
     fn check_decommission(&self, pool: u16, drain: bool) -> AdminFuture<Result<(), String>>;
 
-    /// Returns once all writes go by the settings of buckets that were made so far, or says why they may not.
+    /// Waits until all writes use the bucket configuration committed so far.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if this cannot be confirmed.
     fn sync_leaseholders(&self) -> AdminFuture<Result<(), String>>;
 
-    /// The keys that clients change at this moment, or wait to change.
+    /// Returns the keys with a client write in progress or waiting.
     fn locked_keys(&self) -> AdminFuture<Vec<LockedKey>>;
 
-    /// Has all nodes do this. Says of each, by its address, why it does not.
+    /// Applies `action` to all nodes, and returns the result by node address.
     fn service(&self, action: ServiceAction) -> AdminFuture<BTreeMap<String, Result<(), String>>>;
 
-    /// Heals what is named, tells of it, or ends it.
+    /// Starts, polls or stops a heal job.
     fn heal(&self, request: HealRequest) -> AdminFuture<Result<HealReport, HealJobError>>;
 
-    /// Whether nodes could go by these settings; else why not.
+    /// Checks that nodes can apply `settings`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a description of the invalid setting.
     fn validate_settings(&self, settings: &Settings) -> Result<(), String>;
 
-    /// Fails unless the OpenID providers and the directory answer, and webhooks lead elsewhere than to nodes, as far as
-    /// `new` has them otherwise than `old`.
+    /// Tests the external endpoints that differ between `old` and `new`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an OIDC provider or LDAP server does not respond, or if a webhook points to a node
+    /// of this deployment.
     fn probe_providers(&self, old: &Settings, new: &Settings) -> AdminFuture<Result<(), String>>;
 
-    /// The variable of this node that goes before a setting, with its value. It is named without a prefix.
+    /// Returns the full name and value of the environment variable that overrides a setting on this
+    /// node. `name` has no `SARSEN_` or `MINIO_` prefix.
     fn env_override(&self, name: &str) -> Option<(String, String)>;
 
-    /// What follows this name in those of variables of this node: `_STAFF`, or nothing.
+    /// Returns the target suffixes with which variable `name` is set on this node, such as `_STAFF`
+    /// or the empty string.
     fn env_targets(&self, name: &str) -> BTreeSet<String>;
 }
 
-/// What operators want with the processes of a deployment.
+/// An action on all server processes (`mc admin service`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceAction {
-    /// To begin anew, one after another.
+    /// Restarts the nodes one at a time.
     Restart,
-    /// To end.
+    /// Stops the nodes.
     Stop,
-    /// To let clients wait.
+    /// Pauses client requests.
     Freeze,
-    /// To let them go on.
+    /// Resumes client requests.
     Unfreeze,
 }
 
-/// A key that clients change, or wait to change.
+/// A key with a client write in progress or waiting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockedKey {
-    /// Its bucket.
+    /// The bucket.
     pub bucket: BucketId,
-    /// Its name.
+    /// The object key.
     pub key: String,
-    /// For how long somebody has done so.
+    /// How long the key has been locked.
     pub held_for: Duration,
-    /// The node that orders the changes.
+    /// The leaseholder of the key.
     pub node: String,
 }
 
-/// A pool.
+/// The layout and status of a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
-    /// Its number.
+    /// The pool number.
     pub number: u16,
-    /// The arguments that name it.
+    /// The command-line arguments that define the pool.
     pub args: String,
     /// Its line in `sarsen pool status`.
     pub summary: String,
     /// The estimated time until the objects that are leaving it have moved.
     pub time_left: Option<Duration>,
-    /// How many sets it has.
+    /// Number of erasure sets.
     pub sets: usize,
-    /// How many drives each of them has.
+    /// Number of drives per erasure set.
     pub drives: usize,
-    /// The code of the standard class.
+    /// Erasure geometry of the `STANDARD` storage class.
     pub standard: Geometry,
-    /// That of the reduced one.
+    /// Erasure geometry of the `REDUCED_REDUNDANCY` storage class.
     pub reduced: Geometry,
 }
 
-/// A node.
+/// The status of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Where clients reach it.
+    /// The address that clients connect to.
     pub address: String,
-    /// How it is.
+    /// Whether the node serves requests.
     pub state: NodeState,
-    /// What it says of itself; nobody else can.
+    /// The status that the node reports, if available.
     pub report: Option<ReportedStatus>,
-    /// Its drives.
+    /// The node's drives.
     pub drives: Vec<Drive>,
 }
 
-/// How a node is.
+/// The availability of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeState {
-    /// It serves.
+    /// Serving requests.
     Online,
-    /// It is there, and does not serve yet or any more.
+    /// Reachable, but starting up or shutting down.
     Starting,
-    /// Nobody hears it.
+    /// Unreachable.
     Offline,
 }
 
-/// What a node says of itself.
+/// The status that a node reports about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReportedStatus {
-    /// The release that it runs.
+    /// The server version.
     pub version: String,
-    /// For how long it runs.
+    /// Time since the process started.
     pub uptime: Duration,
-    /// For how long it may have missed changes of users, policies and buckets.
+    /// How long the node may have been missing cluster state changes.
     pub staleness: Duration,
-    /// When the first of its certificates expires, if it speaks HTTPS.
+    /// The earliest expiry of its TLS certificates, if it serves HTTPS.
     pub certificate_expiry: Option<Timestamp>,
     /// The version of the node CA that it has applied.
     pub node_ca: CaVersion,
-    /// The addresses of all nodes, and whether it hears them.
+    /// Whether it can reach each node, by address.
     pub reachable: BTreeMap<String, bool>,
 }
 
-/// A drive.
+/// The status of a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drive {
-    /// Its pool, its set there, and its place in that, each from 0.
+    /// Zero-based pool, erasure set and drive index.
     pub position: (usize, usize, usize),
-    /// As it was named at the start.
+    /// The endpoint as given on the command line.
     pub endpoint: String,
-    /// Its directory.
+    /// The data directory.
     pub path: String,
-    /// Its id; empty if it is not known.
+    /// The drive ID, or empty if unknown.
     pub id: String,
-    /// How it is.
+    /// The drive's health.
     pub state: DriveState,
-    /// Its size and what is free, in bytes. Nobody knows how much room there is on a drive that is gone.
+    /// Total and free bytes. `None` if the drive is offline.
     pub space: Option<(u64, u64)>,
 }
 
-/// How a drive is.
+/// The health of a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DriveState {
-    /// It does its work.
+    /// Serving reads and writes.
     Healthy,
-    /// It is being rebuilt.
+    /// Being rebuilt.
     Healing,
-    /// It answers, and takes no writes.
+    /// Responding, but rejecting writes.
     ReadOnly,
-    /// It does not answer.
+    /// Not responding.
     Offline,
 }
 
-/// What buckets held when they were counted.
+/// Bucket usage at one point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsageSnapshot {
-    /// When that was.
+    /// When the usage was counted.
     pub counted_at: Timestamp,
-    /// What each of them held.
+    /// Usage by bucket.
     pub buckets: BTreeMap<BucketId, BucketUsage>,
 }

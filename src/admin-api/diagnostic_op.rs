@@ -1,4 +1,4 @@
-//! Requests that look into the nodes, and change nothing.
+//! Diagnostic operations: traces, logs, metrics, profiles and speed tests.
 
 use auth::Action;
 use http::Method;
@@ -13,29 +13,29 @@ use crate::profile::{self, ProfileRequest};
 use crate::speed_test::{self, SpeedTestRequest};
 use crate::streaming::{self, StreamRequest};
 
-/// What somebody wants to see.
+/// A diagnostic operation with its parsed query parameters.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum DiagnosticOp {
-    /// What happens, as long as they listen.
+    /// Streams trace events or logs until the client disconnects.
     Subscribe(StreamRequest),
-    /// How the nodes do, again and again.
+    /// Streams periodic samples of node metrics.
     Metrics(MetricsRequest),
-    /// What may ail them.
+    /// Returns a health report.
     HealthInfo(NodeNames),
-    /// How fast something is.
+    /// Runs an object, drive or network speed test.
     SpeedTest(SpeedTestRequest),
-    /// On what the nodes spend time and memory.
+    /// Profiles the CPU and memory use of the nodes.
     Profile(ProfileRequest),
-    /// What a client can send: the door throws it away.
+    /// Discards the request body, to measure the client's upload speed.
     DevNull,
-    /// How much of that time the server took for itself.
+    /// Returns the server-side overhead of that upload.
     DevNullExtraTime,
-    /// What drives have of an object. Without one, the document of the request names it.
+    /// Returns each drive's records of an object. If `None`, the body names the object.
     Inspect(Option<Target>),
 }
 
 impl DiagnosticOp {
-    /// Reads the head of a request, whose path this is. `None` if it is none of these.
+    /// Routes a request. Returns `None` for other routes.
     pub(crate) fn parse(
         method: &Method,
         path: &str,
@@ -68,7 +68,7 @@ impl DiagnosticOp {
         }))
     }
 
-    /// What it takes to be let see it.
+    /// Returns the actions of which the caller needs at least one.
     pub(crate) fn required_actions(&self) -> &'static [Action] {
         match self {
             Self::Subscribe(StreamRequest::Trace { .. }) => &[Action::ServerTrace],
@@ -90,7 +90,7 @@ impl DiagnosticOp {
             Self::Profile(ProfileRequest::Start) => profile::start(ctx).await,
             Self::Profile(request) => profile::profile(request, ctx),
             Self::DevNull => Ok(empty_response()),
-            // MinIO waits for a lock first.
+            // MinIO reports the time spent waiting for a lock. Sarsen takes none.
             Self::DevNullExtraTime => json_response(&json!({ "dur": 0 })),
             Self::Inspect(target) => inspect::inspect(target, ctx).await,
         }

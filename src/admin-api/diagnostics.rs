@@ -1,4 +1,4 @@
-//! What this room asks about a deployment for those who look into it.
+//! The interface through which the admin API collects diagnostics from the nodes.
 
 use std::collections::BTreeMap;
 
@@ -14,43 +14,45 @@ use crate::profile::{Profile, ProfileRequest};
 use crate::speed_test::SpeedTestRequest;
 use crate::streaming::StreamRequest;
 
-/// What every drive has of a key, in words, by the drive's name; or why it does not say.
+/// The records of a key as text, or the error that prevented reading them, by drive name.
 pub type RecordsByDrive = BTreeMap<String, Result<Vec<String>, String>>;
 
-/// Looks into all nodes.
+/// Cluster-wide diagnostics.
 pub trait Diagnostics: Send + Sync + 'static {
-    /// Tells lines of JSON of what happens on all nodes from now on, until nobody takes them any more or this node stops.
+    /// Streams events from all nodes as JSON lines, until the receiver is dropped or this node
+    /// stops.
     fn subscribe(&self, request: StreamRequest) -> mpsc::Receiver<Bytes>;
 
-    /// Measures how fast something is, and tells lines of JSON of it.
+    /// Runs a speed test and streams the results as JSON lines.
     fn speed_test(&self, request: SpeedTestRequest) -> mpsc::Receiver<Bytes>;
 
     /// Returns the remaining fault tolerance and current warnings.
     fn availability(&self) -> Availability;
 
-    /// How its nodes and their machines do.
+    /// Collects the host metrics of all nodes.
     fn host_metrics(&self) -> AdminFuture<HostMetricsByNode>;
 
-    /// On what each node spends time and memory, by its address. Or why it does not say.
+    /// Collects a CPU and memory profile, or an error, by node address.
     fn profile(
         &self,
         request: ProfileRequest,
     ) -> AdminFuture<BTreeMap<String, Result<Profile, String>>>;
 
-    /// The sessions that living nodes know of, by their access keys. Some may have been ended.
-    /// `only` names an access key, a user or a guest.
+    /// Returns the sessions known to live nodes, by access key. Some may have been revoked.
+    ///
+    /// `only` selects one access key, user or federated user.
     fn sessions(&self, only: Option<String>) -> AdminFuture<BTreeMap<String, Session>>;
 
-    /// What the drives have of a key.
+    /// Returns each drive's records of a key.
     fn inspect(
         &self,
         bucket: BucketId,
         key: ObjectKey,
     ) -> AdminFuture<Result<RecordsByDrive, String>>;
 
-    /// The webhooks of this node by their names, and whether each took the last record.
+    /// Returns whether the last delivery to each of this node's webhooks succeeded, by name.
     fn webhooks(&self) -> BTreeMap<String, bool>;
 
-    /// Returns when this node begins to stop.
+    /// Completes when this node starts to shut down.
     fn wait_for_shutdown(&self) -> AdminFuture<()>;
 }

@@ -1,4 +1,4 @@
-//! Users, groups, policies and keys in one archive, as MinIO reads and writes it: with all secrets.
+//! IAM export in MinIO's archive format. The archive includes secret keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::op::Realm;
 use crate::policies::policy_json;
 use crate::users::status_label;
 
-/// Where the files are in the archive.
+/// The archive folder that contains the files.
 pub(crate) const FOLDER: &str = "iam-assets/";
 
 pub(crate) fn export_iam(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -110,7 +110,7 @@ fn service_accounts(ctx: &AdminContext) -> Value {
     json!(keys.collect::<BTreeMap<_, _>>())
 }
 
-/// Who has which policies.
+/// Returns the policy mappings of the users or groups that have policies.
 fn mappings<'a>(entities: impl Iterator<Item = (&'a String, &'a BTreeSet<String>, u64)>) -> Value {
     let entries = entities.filter(|(_, policies, _)| !policies.is_empty());
     let entries = entries.map(|(name, policies, changed_ms)| {

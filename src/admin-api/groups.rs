@@ -1,4 +1,4 @@
-//! Groups of users.
+//! Handlers for IAM groups.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ pub(crate) struct UpdateGroupRequest {
     is_remove: bool,
 }
 
-/// Makes users members of a group, or takes them out. To take out nobody is to remove the group.
+/// Adds users to a group or removes them. Removing an empty list of users deletes the group.
 pub(crate) async fn update(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let request: UpdateGroupRequest = ctx.json_body()?;
     ctx.authorize(match request.is_remove {
@@ -33,11 +33,11 @@ pub(crate) async fn update(ctx: &AdminContext) -> Result<AdminResponse, S3Error>
     })?;
     let (group, users) = (request.group, request.members.unwrap_or_default());
     check_name(&group)?;
-    // It would be on until the next request.
+    // A group cannot be created disabled: it would be enabled until a second request.
     if group.is_empty() || !request.is_remove && request.group_status == "disabled" {
         return Err(ErrorCode::XMinioAdminInvalidArgument.into());
     }
-    // Of whom a directory knows, it says in which groups they are.
+    // The LDAP server manages the group memberships of its users.
     if !request.is_remove && !users.iter().all(|name| Realm::Builtin.contains(name)) {
         return Err(ErrorCode::XMinioAdminNoSuchUser.into());
     }

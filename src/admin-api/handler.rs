@@ -1,4 +1,4 @@
-//! The one entry of the admin API: a request is identified, permitted and only then read and acted upon.
+//! Entry point of the admin API. A request is authenticated and authorised before its body is read.
 
 use std::iter::repeat;
 use std::sync::Arc;
@@ -39,15 +39,15 @@ use crate::streaming::StreamLimiter;
 use crate::unsupported::unknown_route_error;
 use crate::{groups, node_ca, policies, root, service_accounts, speed_test, users};
 
-/// Requests served at once: to read or write an encrypted document takes 64 MiB.
+/// Maximum number of concurrent requests. Deriving the key of an encrypted payload takes 64 MiB.
 const CONCURRENT_REQUESTS_MAX: usize = 4;
-/// How long a body may take to come.
+/// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// A longer response keeps its request's turn until it has been written.
+/// A response of more bytes than this holds its concurrency permits until it has been written.
 const UNACCOUNTED_RESPONSE_MAX: u64 = 64 << 10;
 const API_PREFIX: &str = "/minio/admin/v3/";
 
-/// The admin API.
+/// HTTP handler for the admin API.
 pub struct AdminHandler {
     iam: Arc<Iam>,
     cluster_state: Arc<ClusterState>,
@@ -60,7 +60,7 @@ pub struct AdminHandler {
 }
 
 impl AdminHandler {
-    /// A door to this ledger, and to the deployment that goes by it. A directory may know more users.
+    /// Creates the handler. `ldap` is the LDAP identity provider, if any.
     pub fn new(
         iam: Arc<Iam>,
         cluster_state: Arc<ClusterState>,
@@ -80,18 +80,18 @@ impl AdminHandler {
         }
     }
 
-    /// Whether a path is this door's.
+    /// Returns whether `path` belongs to the admin or KMS API.
     pub fn handles_path(path: &str) -> bool {
         path.starts_with("/minio/admin/") || path.starts_with("/minio/kms/")
     }
 
-    /// Answers one request.
+    /// Handles one request.
     pub fn call(
         &self,
         request: Request<Incoming>,
         caller: ClientConnection,
     ) -> BoxFuture<'_, AdminResponse> {
-        // Boxed, to be compiled here and not by whoever calls.
+        // Boxed so that the future is compiled in this crate and not again in the caller's.
         Box::pin(self.serve(request, caller))
     }
 
@@ -114,7 +114,7 @@ impl AdminHandler {
             headers.insert(REQUEST_ID, id);
         }
         if failed && has_body {
-            // What is left of a body would be taken for the next request.
+            // Unread body bytes would be parsed as the next request.
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
@@ -128,7 +128,7 @@ impl AdminHandler {
         served: &mut RequestInfo,
     ) -> Result<AdminResponse, S3Error> {
         let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
-        // Newer clients ask for this version when they hear of another one.
+        // Newer clients fall back to v3 when they receive a version mismatch error.
         let kms_path = path
             .strip_prefix("/minio/")
             .filter(|path| path.starts_with("kms/v1/"));
@@ -149,7 +149,7 @@ impl AdminHandler {
         let (body, permits) = self
             .receive_body(incoming, &op, &requester, &identified)
             .await?;
-        // Whoever held a body back may have lost the right meanwhile.
+        // Authorise again: access may have been revoked while the client delayed the body.
         let identified = self.authenticate_locally(parts, now).await?;
         let (requester, permit) = admit(&identified)?;
         RequestInfoSlot::publish(parts, served);
@@ -181,13 +181,15 @@ impl AdminHandler {
                 action,
                 query,
                 error,
-                "a change was asked for through the admin API"
+                "admin API change requested"
             );
         }
         result
     }
 
-    /// The body of a request, and its turn. Nobody has a turn while a small one comes.
+    /// Reads the request body and acquires the concurrency permits.
+    ///
+    /// A small body is read without a permit, so that slow clients cannot block other requests.
     async fn receive_body(
         &self,
         incoming: Incoming,
@@ -212,7 +214,7 @@ impl AdminHandler {
         let is_self_service = op
             .required_access(state, context::account_name(requester.identity(), state))
             .is_self_service;
-        // Root has no user name, and needs no self-service turn.
+        // Root has no user name, and needs no self-service permit.
         let [user_permit, shared_permit] =
             match requester.identity().user().filter(|_| is_self_service) {
                 Some(user) => self.self_service_limit.acquire(user).await?,
@@ -224,7 +226,7 @@ impl AdminHandler {
         Ok((body, Arc::new([user_permit, shared_permit, permit])))
     }
 
-    /// Who sent a request, by what is intended at this moment everywhere.
+    /// Authenticates a request against the latest committed cluster state.
     async fn authenticate(
         &self,
         parts: &Parts,
@@ -233,12 +235,13 @@ impl AdminHandler {
         if !parts.headers.contains_key(AUTHORIZATION) {
             return Err(ErrorCode::AccessDenied.into());
         }
-        // Strangers do not get as far as to have the ledger asked.
+        // Authenticate locally first, so that unauthenticated requests cause no Raft traffic.
         let identity = self.authenticate_locally(parts, now).await?.identity;
         admission_of(parts)?.record_identity(&identity);
         if let Err(error) = self.cluster_state.barrier().await {
-            tracing::warn!(%error, "nobody says how users and policies are now");
-            // Operators are told all the same that this is so.
+            tracing::warn!(%error, "failed to confirm that users and policies are up to date");
+            // Server info must work without a Raft quorum, so that operators can diagnose the
+            // outage.
             if !is_server_info(parts) {
                 return Err(ErrorCode::ServiceUnavailable.into());
             }
@@ -246,7 +249,7 @@ impl AdminHandler {
         self.authenticate_locally(parts, now).await
     }
 
-    /// The same by what this node knows.
+    /// Authenticates a request against this node's copy of the cluster state.
     async fn authenticate_locally(
         &self,
         parts: &Parts,
@@ -266,9 +269,9 @@ impl AdminHandler {
     }
 }
 
-/// Keeps the turns of a request until its response has been written, if that is a large document.
+/// Holds the concurrency permits of a request until a large response has been written.
 ///
-/// Streams have a limit of their own.
+/// Streaming responses have a separate limit.
 fn hold_until_written(
     parts: &Parts,
     response: &AdminResponse,
@@ -283,13 +286,13 @@ fn hold_until_written(
     Ok(())
 }
 
-/// Whether a request asks only how nodes are.
+/// Returns whether this is a server info request (`mc admin info`).
 fn is_server_info(parts: &Parts) -> bool {
     let path = parts.uri.path().strip_prefix(API_PREFIX);
     parts.method == Method::GET && path == Some("info")
 }
 
-/// Proof that whoever asks may.
+/// Checks that the caller may perform `op`, and returns the proof.
 fn authorize(
     requester: &RequestContext,
     identified: &AuthenticatedRequest,
@@ -299,7 +302,8 @@ fn authorize(
     let state = &identified.state;
     let account = context::account_name(requester.identity(), state);
     let mut required = op.required_access(state, account);
-    // A session has nothing of its own but its account and its end, as programs have not, and sees nobody's secret.
+    // Like a service account, a session has no self-service rights, except to read its account info
+    // and to revoke its own sessions. It must not see any secret key.
     let is_session = requester.identity().session().is_some();
     let is_restricted_session = is_session && requester.identity().user() != Some(account);
     required.is_self_service &= !is_restricted_session
@@ -324,7 +328,8 @@ fn authorize(
             requester.check_not_denied(state, *action, &op.resource(keyring))?;
         }
     }
-    // How long a key is to live is in its document: it is enough for now that some life is allowed.
+    // The requested lifetime of a service account is in the body, which is parsed later. Here it is
+    // enough that the shortest lifetime is allowed.
     let shortest_lived = matches!(op, Op::AddServiceAccount | Op::UpdateServiceAccount(_))
         .then(|| service_accounts::with_min_lifetime(requester));
     let candidates = || [requester].into_iter().chain(&shortest_lived);
@@ -346,7 +351,7 @@ fn authorize(
     Err(last_error)
 }
 
-/// All of a body, as it was signed.
+/// Reads the whole body and verifies it against the signed SHA-256 digest.
 async fn read_signed_body(
     incoming: Incoming,
     verified: Option<&Verified>,
@@ -362,7 +367,7 @@ async fn read_signed_body(
     Ok(body)
 }
 
-/// All of a body, if it comes in time and is not longer than this.
+/// Reads a whole body of at most `len_max` bytes within `BODY_TIMEOUT`.
 pub(crate) async fn read_body(incoming: Incoming, len_max: usize) -> Result<Bytes, S3Error> {
     let read = timeout(BODY_TIMEOUT, Limited::new(incoming, len_max).collect()).await;
     let read = read.map_err(|_| ErrorCode::RequestTimeout)?;
@@ -432,7 +437,7 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
 }
 
 fn error_response(error: &S3Error, parts: &Parts, request_id: &str) -> AdminResponse {
-    // Only after these very words does `mc` ask for a user's own keys in place of everybody's.
+    // `mc` falls back from listing all access keys to the user's own only on this exact message.
     let message: &str = match error.code {
         ErrorCode::AccessDenied if error.message == "Access Denied" => "Access Denied.",
         _ => &error.message,

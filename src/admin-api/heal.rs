@@ -1,4 +1,4 @@
-//! Healing what an operator names, and hearing how far it is.
+//! `mc admin heal`: manual heal jobs and the status of background healing.
 
 use std::collections::BTreeMap;
 
@@ -10,97 +10,100 @@ use crate::context::{AdminContext, AdminResponse, format_time, from_json, json_r
 use crate::deployment::{Drive, DriveState, Node, NodeState};
 use crate::info::{drive_json, parity};
 
-/// What is to be healed.
+/// The objects that a heal job covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealScope {
-    /// All buckets without one.
+    /// The bucket, or `None` for all buckets.
     pub bucket: Option<String>,
-    /// The keys that begin so.
+    /// The key prefix.
     pub prefix: String,
 }
 
-/// What is wanted of a heal.
+/// A request to start, poll or stop a heal job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HealRequest {
-    /// To begin.
+    /// Starts a job.
     #[serde(rename = "Begin")]
     Start {
-        /// What.
+        /// The objects to heal.
         scope: HealScope,
-        /// Whether keys are looked at, too. Of a bucket itself there is nothing to heal.
+        /// Whether to scan objects. A bucket itself has nothing to heal.
         #[serde(rename = "keys")]
         include_objects: bool,
-        /// Whether every shard is read, and not only looked for.
+        /// Whether to read every shard instead of only checking that it exists.
         deep: bool,
-        /// Whether nothing is mended.
+        /// Whether to report damage without repairing it.
         #[serde(rename = "dry")]
         dry_run: bool,
-        /// Whether one that is under way gives way to it.
+        /// Whether to replace a job that is already running.
         force: bool,
     },
-    /// To hear what was done since, by what it was called when it began.
+    /// Fetches the new results of the job with this token.
     #[serde(rename = "Look")]
     Status(String),
-    /// To end it.
+    /// Stops the job with this scope.
     Stop(HealScope),
 }
 
-/// How far a heal is.
+/// The progress of a heal job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealReport {
-    /// What it is called.
+    /// The token that identifies the job.
     pub token: String,
-    /// When it began, in milliseconds since 1970.
+    /// Start time, in milliseconds since the Unix epoch.
     #[serde(rename = "began_ms")]
     pub started_ms: u64,
-    /// How it is.
+    /// Whether the job is still running.
     pub state: HealState,
-    /// The keys that were seen to since somebody looked.
+    /// The keys processed since the previous poll.
     pub keys: Vec<HealedKey>,
 }
 
-/// How a heal is.
+/// The state of a heal job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HealState {
-    /// Under way.
+    /// In progress.
     Running,
-    /// All was seen to.
+    /// All keys were processed.
     Finished,
-    /// It ended before, and why.
+    /// Ended early for the given reason.
     Stopped(String),
 }
 
-/// A key that was seen to.
+/// The heal result of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealedKey {
-    /// Its bucket.
+    /// The bucket name.
     pub bucket: String,
-    /// Its name.
+    /// The object key.
     pub key: String,
-    /// Bytes of its newest version.
+    /// Size of the newest version, in bytes.
     pub size: u64,
-    /// Data and parity shards of that.
+    /// Number of data and parity shards of the newest version.
     pub shards: (usize, usize),
-    /// How many drives had everything of it before, and have now. If that cannot be told: why.
+    /// Number of drives with all their records and shards before and after healing, or the reason
+    /// it is unknown.
     #[serde(rename = "whole")]
     pub healthy_drives: Result<(usize, usize), String>,
 }
 
-/// Why there is nothing to tell of a heal.
+/// The reason a heal request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HealJobError {
-    /// The same is being healed already.
+    /// A job is already running for this scope.
     #[serde(rename = "Running")]
     AlreadyRunning,
-    /// Nobody knows of it.
+    /// No job matches the request.
     #[serde(rename = "Unknown")]
     NoSuchJob,
     /// There is no such bucket.
     NoSuchBucket,
 }
 
-/// What clients say of how to heal. What `remove` and `recreate` ask for is always done: rows go that were never committed,
-/// and a drive gets all that it lacks.
+/// Heal options sent by clients.
+///
+/// `remove` and `recreate` are ignored, because heal always removes uncommitted records and
+/// restores everything that a drive is missing.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Options {
@@ -109,10 +112,10 @@ pub(crate) struct Options {
     scan_mode: u8,
 }
 
-/// How clients say that every shard is to be read.
+/// The `scanMode` value that requests reading every shard.
 const DEEP_SCAN_MODE: u8 = 2;
 
-/// What the head of a request says.
+/// A heal operation as parsed from the path and query.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum HealOp {
     Start { scope: HealScope, force: bool },
@@ -163,7 +166,7 @@ pub(crate) async fn heal(op: HealOp, ctx: &AdminContext) -> Result<AdminResponse
     }))
 }
 
-/// A key as clients read it: they count the drives that are well.
+/// Formats a heal result. Clients only count the drive states, so their order is arbitrary.
 fn result_item(key: &HealedKey) -> Value {
     let (data, parity) = key.shards;
     let drives = |healthy: usize| {
@@ -192,7 +195,7 @@ fn result_item(key: &HealedKey) -> Value {
     item
 }
 
-/// What heals by itself.
+/// Returns the status of background healing.
 pub(crate) async fn background_status(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let (nodes, pools) = (ctx.deployment.nodes(), ctx.deployment.pools());
     let offline = nodes.iter().filter(|node| node.state == NodeState::Offline);
@@ -252,7 +255,9 @@ fn rebuilt_bytes(drive: &Drive, nodes: &[Node], (scanned, total): (u64, u64)) ->
     estimate.min(used(drive).unwrap_or(0))
 }
 
-/// Each node walks by all keys and heals its own: a rebuild is as far as the one with the most left.
+/// Returns the `(scanned, total)` counts of the node with the most keys left.
+///
+/// Each node scans all keys and heals its own share, so that node determines a rebuild's progress.
 fn slowest_progress(counts: impl Iterator<Item = (u64, u64)>) -> (u64, u64) {
     let last = counts.max_by_key(|&(scanned, total)| (total.saturating_sub(scanned), total));
     last.unwrap_or_default()

@@ -1,4 +1,4 @@
-//! All that somebody needs who is to find out what ails a deployment, in one document.
+//! The health report (`healthinfo`): one document for troubleshooting a deployment.
 
 use std::cmp::Reverse;
 
@@ -9,19 +9,20 @@ use crate::context::{self, AdminContext, AdminResponse, format_time};
 use crate::host_metrics::{HostMetrics, HostMetricsByNode, from_hundredths};
 use crate::info;
 
-/// The newest version of such documents.
+/// Version of the report format.
 const VERSION: &str = "3";
-/// Blanks make the first document so long: `mc` drops what it read beyond that one, and then waits for ever.
+/// The version document is padded with spaces to this length. `mc` discards what it has buffered
+/// beyond that document, and would then wait forever for the rest.
 const VERSION_LEN: usize = 4096;
 
-/// Whether nodes are called by their names, or by numbers: others may be meant to read a diagnosis.
+/// Whether a report shows node names, or replaces them so that it can be shared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeNames {
     Real,
     Anonymized,
 }
 
-/// What is asked for with every diagnosis. Clients look at the version first, in a document of its own.
+/// Returns the health report, preceded by a separate version document that clients check first.
 pub(crate) async fn report(names: NodeNames, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let host_metrics = ctx.deployment.host_metrics().await;
     let version = json!({ "version": VERSION }).to_string();
@@ -34,11 +35,11 @@ pub(crate) async fn report(names: NodeNames, ctx: &AdminContext) -> Result<Admin
     )))
 }
 
-/// With `server1` in place of the first name, and so on.
+/// Replaces the node names with `server1`, `server2` and so on.
 fn anonymize<'a>(document: String, names: impl Iterator<Item = &'a String>) -> String {
     let names = names.filter(|name| !name.is_empty());
     let mut names: Vec<(usize, &String)> = (1..).zip(names).collect();
-    // One may end like another one.
+    // Longest first, because one name may be a suffix of another.
     names.sort_by_key(|(_, name)| Reverse(name.len()));
     names.iter().fold(document, |document, (number, name)| {
         document.replace(name.as_str(), &format!("server{number}"))

@@ -1,72 +1,72 @@
-//! How nodes and their machines do: what is asked of them for metrics and for a diagnosis.
+//! Host metrics that nodes report for real-time metrics and the health report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How a node and the machine that it runs on do. A release that does not say something says 0.
+/// Metrics of a node and its host. Fields that a release does not report are zero.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostMetrics {
-    /// Processors that the node may use.
+    /// Number of CPUs available to the process.
     pub processors: usize,
-    /// How long all processors worked for programs, for the system, and not at all, in milliseconds since the machine started.
+    /// User, system and idle time of all CPUs since boot, in milliseconds.
     #[serde(rename = "worked_ms")]
     pub cpu_time_ms: [u64; 3],
-    /// Processes that ran or waited to run, on an average of the last one, five and fifteen minutes, in hundredths.
+    /// The 1, 5 and 15 minute load averages, in hundredths.
     pub load: [u64; 3],
-    /// Bytes of memory.
+    /// Memory usage of the host.
     pub memory: HostMemory,
-    /// Bytes that came over the network and that went, since the machine started. What stayed within it does not count.
+    /// Network bytes received and sent since boot, excluding loopback traffic.
     pub traffic: [u64; 2],
-    /// The system's name, its release, and for which processors it is.
+    /// Operating system name, kernel release and architecture.
     pub system: [String; 3],
-    /// For how many seconds the machine runs.
+    /// Uptime of the host, in seconds.
     #[serde(rename = "up_s")]
     pub uptime_secs: u64,
-    /// How often the node has read all shards that it looks after, since its start.
+    /// Number of scrubs completed since the process started.
     pub scrubs: u64,
-    /// Objects that it looked at for that, or to count their shards.
+    /// Number of objects checked by scrubs and heal scans.
     #[serde(rename = "seen")]
     pub objects_scanned: u64,
-    /// How many its recount at hand has seen, and how many there are, about.
+    /// Objects checked by the current heal scan, and the estimated total.
     #[serde(rename = "recount")]
     pub heal_scan: (u64, u64),
-    /// Its drives that answer, by their directories.
+    /// The online drives, by path.
     pub drives: BTreeMap<String, HostDriveMetrics>,
-    /// The other nodes by their addresses, and how long each took to answer last, unless it did not.
+    /// The last round-trip time to each peer, by address. `None` if the peer did not respond.
     pub pings: BTreeMap<String, Option<Duration>>,
 }
 
-/// How a drive does.
+/// Metrics of one local drive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostDriveMetrics {
-    /// When it was opened, in milliseconds since 1970.
+    /// When the drive was opened, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// The counters of its device (Linux, Documentation/block/stat); none if it has no device.
+    /// Block device counters (Linux, Documentation/block/stat). Empty if there is no block device.
     pub io: Vec<u64>,
 }
 
-/// Bytes of a machine's memory.
+/// Memory usage of a host, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostMemory {
-    /// All.
+    /// Total memory.
     pub total: u64,
-    /// Used by nobody.
+    /// Unused memory.
     pub free: u64,
-    /// What programs could have: the system gives files up for them.
+    /// Memory available to processes, including reclaimable caches.
     pub available: u64,
-    /// Files that are kept there.
+    /// The page cache.
     pub cached: u64,
 }
 
-/// Each node by its address, and how it does, or why it does not say.
+/// The metrics of each node, or the error that prevented collecting them, by address.
 pub type HostMetricsByNode = BTreeMap<String, Result<HostMetrics, String>>;
 
-/// Hundredths as clients read them.
+/// Converts a value in hundredths to a floating-point number.
 pub(crate) fn from_hundredths(value: u64) -> f64 {
     f64::from(u32::try_from(value).unwrap_or(u32::MAX)) / 100.0
 }

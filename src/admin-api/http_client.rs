@@ -1,4 +1,4 @@
-//! What other servers answer.
+//! A minimal HTTP client for identity providers and webhooks.
 
 use std::io;
 use std::net::IpAddr;
@@ -21,7 +21,7 @@ use tokio_rustls::TlsConnector;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_LEN_MAX: usize = 256 * 1024;
 
-/// Fetches a document, with the token of whoever may have it.
+/// Fetches `url` with an optional bearer token. Any status other than 200 is an error.
 pub(crate) async fn fetch(
     url: &Uri,
     token: Option<&SecretKey>,
@@ -30,11 +30,14 @@ pub(crate) async fn fetch(
     let authorization = token.map(|token| format!("Bearer {}", token.reveal()));
     match send_request(Method::GET, url, authorization, Bytes::new(), tls).await? {
         (StatusCode::OK, body) => Ok(body),
-        (status, _) => Err(io::Error::other(format!("it answers {status}"))),
+        (status, _) => Err(io::Error::other(format!("the server returned {status}"))),
     }
 }
 
-/// Asks, and shows why there should be an answer. Nobody is led elsewhere, nor to what only this machine reaches.
+/// Sends a request with an optional `Authorization` header.
+///
+/// Redirects are not followed and link-local addresses are rejected, to limit server-side request
+/// forgery.
 pub(crate) async fn send_request(
     method: Method,
     url: &Uri,
@@ -75,14 +78,14 @@ async fn connect_and_send(
 fn is_link_local(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(ip) => ip.is_link_local(),
-        // The second is where EC2 has its metadata.
+        // `fd00:ec2::254` is the EC2 instance metadata service.
         IpAddr::V6(ip) => {
             ip.is_unicast_link_local() || ip.segments() == [0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254]
         }
     }
 }
 
-/// Whether it is plain from a URL, or from `HOST:PORT`, that [`connect`] would refuse it.
+/// Returns whether a URL or `HOST:PORT` has a literal address that [`connect`] would reject.
 pub(crate) fn is_link_local_endpoint(url: &str) -> bool {
     let address = |uri: Uri| host_of(&uri).parse().ok();
     url.parse()
@@ -91,12 +94,16 @@ pub(crate) fn is_link_local_endpoint(url: &str) -> bool {
         .is_some_and(is_link_local)
 }
 
-/// Connects to the server of a URL, unless its address is link-local.
+/// Opens a TCP connection to the host of `url`.
+///
+/// # Errors
+///
+/// Fails if the host cannot be resolved or reached, or has only link-local addresses.
 pub async fn connect_to(url: &Uri) -> io::Result<TcpStream> {
     connect(host_of(url), port_of(url)).await
 }
 
-/// The port of a URL, named or not.
+/// Returns the port of `url`, or the default port of its scheme.
 pub fn port_of(url: &Uri) -> u16 {
     let is_secure = url.scheme() == Some(&Scheme::HTTPS);
     url.port_u16().unwrap_or(if is_secure { 443 } else { 80 })
@@ -106,9 +113,12 @@ fn host_of(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// Connects to a server that operators name, unless it is this machine's cloud that answers there.
+/// Connects to a configured server. Skips link-local addresses, where cloud metadata services
+/// listen.
 pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut last_error = io::Error::other("it has no address that may be asked");
+    let mut last_error = io::Error::other(
+        "the host has no address that is allowed (link-local addresses are blocked)",
+    );
     for address in lookup_host((host, port)).await? {
         if is_link_local(address.ip()) {
             continue;
@@ -127,7 +137,7 @@ where
 {
     let handshake = http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(io::Error::other)?;
-    // It ends with the sender.
+    // The task ends when `sender` is dropped.
     tokio::spawn(connection);
     let response = sender.send_request(request).await;
     let response = response.map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! `mc idp`: who else says who may have sessions. The same settings as `mc admin config` has.
+//! `mc idp`: identity provider configuration. It edits the same settings as `mc admin config`.
 
 use http::Method;
 use s3_types::{ErrorCode, S3Error};
@@ -12,13 +12,13 @@ use crate::settings::{
     config_error,
 };
 
-/// Before the kind of providers, in the names of their subsystems.
+/// Prefix of the names of identity provider subsystems.
 const PREFIX: &str = "identity_";
 
-/// What guests ask for who want the policies of a provider's role. It follows from the rest.
+/// Key of the derived role ARN, which clients specify to get a provider's role policies.
 const ROLE_KEY: &str = "roleARN";
 
-/// What is to be done about a provider, or about all of a kind.
+/// An operation on identity provider configuration.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum IdpOp {
     Add(Section),
@@ -60,7 +60,7 @@ fn kind(subsystem: &Subsystem) -> &'static str {
 }
 
 impl IdpOp {
-    /// Reads what follows `idp-config/`. `None` if there is no such thing here.
+    /// Parses the path after `idp-config/`. Returns `None` for an unknown route.
     pub(crate) fn parse(method: &Method, path: &str) -> Result<Option<Self>, S3Error> {
         let (idp_type, name) = path.split_once('/').unwrap_or((path, ""));
         let mut kinds = SUBSYSTEMS.iter();
@@ -102,7 +102,8 @@ impl IdpOp {
                 ctx.encrypted_json_response(&info).await
             }
             Self::Remove(section) if !is_set(&section) && is_known(&section) => {
-                let reason = "Variables of nodes name it. It can be disabled.";
+                let reason = "The provider is configured by environment variables and cannot be removed. \
+                     Disable it instead.";
                 Err(S3Error::new(ErrorCode::XMinioConfigError, reason))
             }
             Self::Remove(section) if !is_set(&section) => {
@@ -143,13 +144,13 @@ impl IdpOp {
     }
 }
 
-/// What is said of a provider, as settings are written.
+/// Converts the request body into a settings line for `section`.
 async fn config_line(section: &Section, ctx: &AdminContext) -> Result<String, S3Error> {
     let pairs = ctx.decrypt_text_body().await?;
     Ok(format!("{section} {}", pairs.trim()))
 }
 
-/// `None` if nothing is known of it.
+/// Returns `None` if the provider is not configured.
 fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Option<ListEntry> {
     let info = effective_values(&section, settings, ctx);
     let value = |name: &str| info.iter().find(|value| value.key == name);
@@ -168,7 +169,7 @@ fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Opti
     })
 }
 
-/// What counts on this node.
+/// Returns the values in effect on this node, with secrets redacted.
 fn effective_values(section: &Section, settings: &Settings, ctx: &AdminContext) -> Vec<Value> {
     let values = settings.section(section);
     let value = |key: &'static SettingKey| {
@@ -179,7 +180,7 @@ fn effective_values(section: &Section, settings: &Settings, ctx: &AdminContext) 
         Some(Value {
             key: key.name,
             value: key.redact(&value).to_owned(),
-            // And not something that follows from others.
+            // Configured, as opposed to derived.
             is_cfg: true,
             is_env,
         })

@@ -1,5 +1,8 @@
-//! Takes in what [`crate::export`] gives out, here or on a MinIO: one by one, and says of each what became of it.
-//! Each entry takes the permit that its own request would: else whoever may import may do everything.
+//! Imports an IAM archive from [`crate::export`] or from MinIO, and reports the result of each
+//! entry.
+//!
+//! Each entry requires the same permission as the equivalent single request. Otherwise
+//! `admin:ImportIAM` would grant full control.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,18 +22,19 @@ use crate::policies::{self, check_name};
 use crate::service_accounts::{self, Attributes};
 use crate::users::{self, NewUser, check_credential};
 
-const MAPPINGS_SKIPPED: &str = "Nobody gets policies while one that denies something cannot be given. Mend that, and import again.";
+const MAPPINGS_SKIPPED: &str = "No policies are attached while a policy with a Deny statement cannot be attached. Fix that \
+     error and import again.";
 
-/// How clients want to hear what became of it.
+/// The response format of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ImportResponse {
-    /// Whether all of it was taken in.
+    /// Success, or the first error (`import-iam`).
     StatusOnly,
-    /// What was, and what was not.
+    /// The result of each entry (`import-iam-v2`).
     Report,
 }
 
-/// By kind, what was taken in and what was not.
+/// The import results, grouped by entry type.
 #[derive(Default, Serialize)]
 struct Report {
     added: BTreeMap<&'static str, Vec<Value>>,
@@ -47,13 +51,13 @@ impl Report {
             .is_some_and(|failed| failed.iter().any(|item| item["name"] == name))
     }
 
-    /// Notes what became of something, which `entry` names.
+    /// Records the result of importing `entry`.
     fn record(&mut self, kind: &'static str, entry: Value, result: Result<(), S3Error>) {
         let Err(error) = result else {
             self.added.entry(kind).or_default().push(entry);
             return;
         };
-        // Policies of somebody are entered under the name.
+        // A policy mapping is an object whose only key is the user or group name.
         let name = entry.as_object().and_then(|mapping| mapping.keys().next());
         let name = name.map(String::as_str).or(entry.as_str());
         let failed = json!({ "name": name, "message": error.message });
@@ -84,14 +88,15 @@ pub(crate) struct ServiceAccountEntry {
     attributes: Attributes,
 }
 
-/// Takes in an archive. What is there already by the same name is replaced.
+/// Imports an archive. Existing entries with the same name are replaced.
 pub(crate) async fn import_iam(
     format: ImportResponse,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     let files = unpack(&ctx.body)?;
     let mut report = Report::default();
-    // Whoever signs in with tokens has policies by these: what they are called is not known here.
+    // Only LDAP mappings apply. Other STS users get their policies from their tokens, and MinIO's
+    // names for them have no meaning here.
     let (ldap_users, unsupported) = parse_file::<Mapping>(&files, "stsuser_mappings")?
         .into_iter()
         .partition::<BTreeMap<_, _>, _>(|(name, _)| Realm::Ldap.contains(name));
@@ -135,7 +140,7 @@ pub(crate) async fn import_iam(
     }
 }
 
-/// What a file of the archive says of each name. One that is not there says nothing.
+/// Parses a file of the archive into entries by name. A missing file counts as empty.
 fn parse_file<T: DeserializeOwned>(
     files: &Files,
     name: &str,
@@ -146,7 +151,10 @@ fn parse_file<T: DeserializeOwned>(
     }
 }
 
-/// Gives everybody their policies, or nobody: without what denies, that which allows would allow more than it did there.
+/// Attaches the policies, those with Deny statements first, and attaches no more once one of those
+/// fails.
+///
+/// Without the Deny statements, the Allow statements would grant more than on the source.
 async fn assign_all(
     mappings: Vec<(PolicyTarget, Mapping)>,
     policies: &BTreeMap<String, Value>,
@@ -161,7 +169,7 @@ async fn assign_all(
     let (mut denying, others): (Vec<_>, Vec<_>) = mappings
         .into_iter()
         .partition(|(_, mapping)| has_effect("Deny", mapping));
-    // A crash may end this anywhere.
+    // Deny-only mappings go first, because a crash can interrupt the import at any point.
     denying.sort_by_cached_key(|(_, mapping)| has_effect("Allow", mapping));
     let mut is_safe = denying
         .iter()
@@ -193,7 +201,8 @@ async fn assign_all(
     }
 }
 
-/// Whether a policy of the archive, or else of this deployment, may have a statement with this effect.
+/// Returns whether a policy may have a statement with `effect`. The archive's version takes
+/// precedence over the stored one.
 fn may_have_effect(
     effect: &str,
     name: &str,
@@ -208,7 +217,7 @@ fn may_have_effect(
     text.is_some_and(|text| text.contains(&format!("\"{effect}\"")))
 }
 
-/// Whether all was taken in that it takes to give somebody these policies.
+/// Returns whether the policies and the group that a mapping refers to were imported.
 fn can_assign(
     target: &PolicyTarget,
     mapping: &Mapping,
@@ -284,7 +293,7 @@ async fn import_service_account(
         service_accounts::authorize_with_lifetime(action, &key, false, ctx)?;
     }
     check_credential(&key.credential)?;
-    // Whose parent is not known here stays out: it may have been less than root there.
+    // An unknown parent is an error. Falling back to root could widen the account's access.
     key.owner = match Realm::Ldap.contains(&entry.parent) {
         true => {
             let user = ctx.sync_ldap_user(&entry.parent).await?;

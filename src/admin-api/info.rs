@@ -1,4 +1,4 @@
-//! How the deployment is, in MinIO's words.
+//! Server, storage and usage information in MinIO's response formats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,15 +14,16 @@ use crate::context::{AdminContext, AdminResponse, format_time, json_response};
 use crate::deployment::{Drive, DriveState, Node, NodeState, Pool, UsageSnapshot};
 use crate::master_keys;
 
-/// Whoever asks how things are does so most of all when a directory hangs.
+/// Timeout of the LDAP probe. It is short because server info is needed most when a dependency
+/// hangs.
 const LDAP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the deployment is as a whole.
+/// Returns the server info for `mc admin info`.
 pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let mut info = server_info_json(ctx).await?;
     let mut availability = ctx.deployment.availability();
     info["faultTolerance"] = json!(availability.tolerance);
-    // Anybody but root would learn from it what to try.
+    // Only root sees this warning, because it would help other users to guess the secret key.
     let root = ctx
         .state
         .root
@@ -37,7 +38,7 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     json_response(&info)
 }
 
-/// The same for other documents.
+/// Builds the part of the server info that the health report also includes.
 pub(crate) async fn server_info_json(ctx: &AdminContext) -> Result<Value, S3Error> {
     #[derive(Serialize)]
     struct Info<'a> {
@@ -86,7 +87,7 @@ pub(crate) async fn server_info_json(ctx: &AdminContext) -> Result<Value, S3Erro
     serde_json::to_value(&info).map_err(|_| ErrorCode::InternalError.into())
 }
 
-/// What this node relies on, and whether that answers.
+/// Returns the status of this node's KMS, LDAP server and webhooks.
 async fn services(ctx: &AdminContext) -> Value {
     let status = |is_up: bool| json!({ "status": if is_up { "online" } else { "offline" } });
     let mut services =
@@ -104,7 +105,7 @@ async fn services(ctx: &AdminContext) -> Value {
     services
 }
 
-/// A node as clients read it.
+/// A node in MinIO's response format.
 #[derive(Serialize)]
 struct Server<'a> {
     state: &'static str,
@@ -157,7 +158,7 @@ fn is_online(drive: &Drive) -> bool {
     matches!(drive.state, DriveState::Healthy | DriveState::Healing)
 }
 
-/// A drive as clients read it.
+/// Formats a drive in MinIO's response format.
 pub(crate) fn drive_json(drive: &Drive) -> Value {
     let mut disk = json!({
         "endpoint": drive.endpoint,
@@ -183,7 +184,7 @@ pub(crate) fn drive_json(drive: &Drive) -> Value {
     disk
 }
 
-/// How much room each set has, by pool.
+/// Returns the raw capacity and usage of each erasure set, by pool.
 fn capacity_by_set<'a>(
     drives: impl Iterator<Item = &'a Drive>,
 ) -> BTreeMap<usize, BTreeMap<usize, Value>> {
@@ -207,7 +208,7 @@ fn capacity_by_set<'a>(
     capacities.into_iter().map(pool).collect()
 }
 
-/// Every drive.
+/// Returns the status of every drive.
 pub(crate) fn storage_info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let nodes = ctx.deployment.nodes();
     let drives = nodes.iter().flat_map(|node| &node.drives);
@@ -216,7 +217,7 @@ pub(crate) fn storage_info(ctx: &AdminContext) -> Result<AdminResponse, S3Error>
     )
 }
 
-/// How objects are stored, as it is told with drives and to accounts.
+/// Describes the erasure coding layout, for storage info and account info.
 pub(crate) fn backend(nodes: &[Node], pools: &[Pool]) -> Value {
     let count = |online: bool| -> BTreeMap<&String, usize> {
         let drives = |node: &Node| {
@@ -232,7 +233,7 @@ pub(crate) fn backend(nodes: &[Node], pools: &[Pool]) -> Value {
     };
     let all = |number: fn(&Pool) -> usize| pools.iter().map(number).collect::<Vec<_>>();
     json!({
-        // Erasure-coded; the others are one file system, and a gateway.
+        // 2 is MinIO's erasure backend. The other types are file system and gateway.
         "Type": 2,
         "OnlineDisks": count(true),
         "OfflineDisks": count(false),
@@ -255,7 +256,7 @@ fn drives_per_set(pools: &[Pool]) -> Vec<usize> {
     pools.iter().map(|pool| pool.drives).collect()
 }
 
-/// How many drives of any set may be lost, in both classes.
+/// Returns the lowest `STANDARD` and `REDUCED_REDUNDANCY` parity of all pools.
 pub(crate) fn parity(pools: &[Pool]) -> (usize, usize) {
     let least = |parity: fn(&Pool) -> usize| pools.iter().map(parity).min().unwrap_or(0);
     (
@@ -264,7 +265,7 @@ pub(crate) fn parity(pools: &[Pool]) -> (usize, usize) {
     )
 }
 
-/// What all buckets hold that there are.
+/// Sums the usage of the buckets that still exist.
 fn total_usage(snapshot: &UsageSnapshot, state: &State) -> BucketUsage {
     let mut total = BucketUsage::default();
     for bucket in state.buckets.values() {
@@ -277,7 +278,7 @@ fn total_usage(snapshot: &UsageSnapshot, state: &State) -> BucketUsage {
     total
 }
 
-/// What each bucket holds.
+/// Returns the usage of each bucket and the total capacity.
 pub(crate) async fn data_usage(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let mut usage = json!({ "bucketsCount": ctx.state.buckets.len() });
     if let Some(snapshot) = ctx.deployment.usage().await {
@@ -304,7 +305,7 @@ pub(crate) async fn data_usage(ctx: &AdminContext) -> Result<AdminResponse, S3Er
         usage["deleteMarkersCount"] = all.delete_markers.into();
         usage["objectsTotalSize"] = all.bytes.into();
         usage["bucketsUsageInfo"] = json!(buckets);
-        // So older clients ask for it.
+        // Older clients read this field.
         usage["bucketsSizes"] = json!(sizes);
     }
     let (nodes, mut capacity) = (ctx.deployment.nodes(), (0, 0));

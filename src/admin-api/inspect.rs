@@ -1,4 +1,6 @@
-//! What drives have of an object, in an archive with a key of its own: it may pass through many hands.
+//! `mc support inspect`: each drive's records of an object.
+//!
+//! The archive is encrypted with a one-time key, because it may be passed on to third parties.
 
 use auth::encrypt_with_one_time_key;
 use http::HeaderValue;
@@ -10,12 +12,12 @@ use zeroize::Zeroizing;
 use crate::archive::{Files, pack};
 use crate::context::{AdminContext, AdminResponse, raw_json_response};
 
-/// How such an answer begins: its key follows, and then what is encrypted with that.
+/// First byte of the response. It announces the key, followed by the ciphertext.
 const FORMAT_INLINE_KEY: u8 = 1;
-/// MinIO's drives have a file of this name for each object. Manuals say to ask for it.
+/// MinIO's per-object metadata file. Its documentation appends this to the object name.
 const XL_META_SUFFIX: &str = "/xl.meta";
 
-/// What is asked about: a bucket and a key in the words of MinIO, where they are a volume and a file.
+/// The object to inspect. MinIO's API calls the bucket `volume` and the key `file`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     bucket: String,
@@ -34,8 +36,10 @@ impl Target {
     }
 }
 
-/// `None` if the document of the request says what it is about. Clients say there for whom the answer is to be encrypted, too: for a
-/// service that nobody runs any more. They take an answer that has its key with it all the same.
+/// Returns the encrypted archive. If `target` is `None`, the request body names the object.
+///
+/// Clients also send the public key of a discontinued support service there. It is ignored: they
+/// accept a response that includes its own key.
 pub(crate) async fn inspect(
     target: Option<Target>,
     ctx: &AdminContext,

@@ -1,5 +1,7 @@
-//! Users of a directory that speaks LDAP (RFC 4511): it says who they are, and in which groups. What they may do is in the
-//! ledger, by their distinguished names and those of their groups.
+//! LDAP identity provider (RFC 4511).
+//!
+//! The LDAP server authenticates users and supplies their groups. Policies are stored in the
+//! cluster state, under the distinguished names (DNs) of users and groups.
 
 mod dn;
 mod sync;
@@ -25,54 +27,54 @@ use crate::http_client::connect;
 pub use dn::DistinguishedName;
 use throttle::LoginThrottle;
 
-/// How long a directory may take to say who somebody is.
+/// Timeout of one login or lookup.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// So many sign in at once: more of them wait, and not the directory.
+/// Maximum number of concurrent logins and lookups. Further ones queue here, to protect the server.
 const CONNECTIONS_MAX: usize = 16;
-/// How long a refusal takes at least, so that its time does not tell whether there is such a user.
+/// Minimum duration of a failed login, so that timing does not reveal whether the user exists.
 const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(250);
-/// Somebody who is in more groups is not let in: one that is left out may be the one that denies.
+/// A user in more groups is rejected, because an omitted group might have a Deny policy.
 const GROUPS_MAX: u16 = 1000;
-/// What directories answer (RFC 4511, section 4.1.9).
+/// This and the next two are LDAP result codes (RFC 4511, section 4.1.9).
 const SUCCESS: u32 = 0;
 const SIZE_LIMIT_EXCEEDED: u32 = 4;
 const NO_SUCH_OBJECT: u32 = 32;
-/// No attributes but the name, which is none (RFC 4511, section 4.5.1.8).
+/// Requests no attributes, only the DN (RFC 4511, section 4.5.1.8).
 const NO_ATTRIBUTES: &str = "1.1";
 
-/// A directory that an operator trusts.
+/// Configuration of an LDAP identity provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LdapConfig {
-    /// Its name or address.
+    /// The server's host name or IP address.
     pub host: String,
-    /// Its port.
+    /// The server's port.
     pub port: u16,
-    /// How it is spoken to.
+    /// How the connection is secured.
     pub transport: LdapTransport,
-    /// In whose name it is asked.
+    /// The DN of the account used for lookups.
     pub bind_dn: String,
-    /// Their password.
+    /// The password of that account.
     pub bind_password: SecretKey,
-    /// Where its users are.
+    /// How to find users.
     pub users: LdapSearch,
-    /// Where their groups are, if those count.
+    /// How to find a user's groups. `None` disables groups.
     pub groups: Option<LdapSearch>,
-    /// How often it is asked whether it still knows those who had a session.
+    /// How often known users are checked against the server.
     pub sync_interval: Duration,
 }
 
-/// How a directory is spoken to.
+/// The transport security of an LDAP connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LdapTransport {
-    /// Over TLS.
+    /// Implicit TLS (`ldaps://`).
     Tls,
-    /// Over TLS, for which it is asked first.
+    /// A plain connection that is upgraded to TLS.
     StartTls,
-    /// In the clear.
+    /// No encryption.
     Plain,
 }
 
-/// Where something is in a directory.
+/// The base DNs and filter of an LDAP search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LdapSearch {
     bases: Vec<DistinguishedName>,
@@ -80,8 +82,9 @@ pub struct LdapSearch {
 }
 
 impl LdapSearch {
-    /// Below these names, with `;` in between, by a filter (RFC 4515) that has `%s` for what somebody calls themselves,
-    /// and perhaps `%d` for their distinguished name. `None` if one of both cannot be.
+    /// Parses `;`-separated base DNs and a filter (RFC 4515). Returns `None` if either is invalid.
+    ///
+    /// In the filter, `%s` stands for the login name and `%d` for the user's DN.
     pub fn parse(bases: &str, filter: &str) -> Option<Self> {
         let bases = bases.split(';').map(DistinguishedName::parse);
         let search = Self {
@@ -92,7 +95,7 @@ impl LdapSearch {
         ldap3::parse_filter(example).ok().map(|_| search)
     }
 
-    /// Whatever is in these texts stands for itself.
+    /// Substitutes the placeholders. The values are escaped to prevent filter injection.
     fn filter_for(&self, login: &str, name: &str) -> String {
         let name = ldap3::ldap_escape(name);
         let parts = self
@@ -111,7 +114,8 @@ impl LdapSearch {
         self.bases.iter().any(|base| name.is_below(base))
     }
 
-    /// The attribute that says what somebody calls themselves: the first that the filter compares with that.
+    /// Returns the attribute that holds the login name: the first one that the filter compares with
+    /// `%s`.
     fn login_attribute(&self) -> &str {
         let before = self.filter.split_once("=%s)").map(|(before, _)| before);
         let name = before.and_then(|before| before.rsplit_once('('));
@@ -119,10 +123,13 @@ impl LdapSearch {
         name.unwrap_or(NO_ATTRIBUTES)
     }
 
-    /// What somebody calls themselves, who is called so here, unless their entry says otherwise: one who signs in by another
-    /// name of theirs must not become somebody else to policies.
+    /// Returns `entered` if the entry's login attribute contains it or is absent, and otherwise the
+    /// attribute's first value.
+    ///
+    /// A user who logs in by an alias, such as an email address, must not appear to policies as a
+    /// different user.
     fn canonical_login(&self, entry: &SearchEntry, entered: &str) -> String {
-        // Directories take both cases for the same, and policies would not.
+        // LDAP compares names case-insensitively, but policies do not.
         let entered = entered.to_lowercase();
         let attribute = self.login_attribute();
         let logins = entry.attrs.iter();
@@ -136,19 +143,19 @@ impl LdapSearch {
     }
 }
 
-/// Somebody whom a directory knows.
+/// A user as the LDAP server reports it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LdapUser {
-    /// Their distinguished name.
+    /// The normalised DN.
     pub(crate) dn: String,
-    /// What they call themselves.
+    /// The login name, in lower case.
     pub(crate) login: String,
-    /// The distinguished names of their groups.
+    /// The normalised DNs of the user's groups.
     pub(crate) groups: BTreeSet<String>,
 }
 
 impl LdapUser {
-    /// What the ledger does not know of them yet.
+    /// Returns the change that records this user, or `None` if the cluster state is up to date.
     pub(crate) fn into_change(self, identities: &Identities) -> Option<IdentityChange> {
         let Self { dn, login, groups } = self;
         let is_known = identities.is_ldap_user_current(&dn, &login, &groups);
@@ -160,18 +167,18 @@ impl LdapUser {
     }
 }
 
-/// Asks a directory.
+/// Authenticates and looks up users on an LDAP server.
 pub struct LdapProvider {
     config: LdapConfig,
     tls: Arc<ClientConfig>,
     connections: Semaphore,
     throttle: LoginThrottle,
-    /// That it is to be asked about all at once.
+    /// Triggers an immediate sync of all users.
     sync_requested: Notify,
 }
 
 impl LdapProvider {
-    /// It is asked when the first user comes.
+    /// Creates the provider without connecting to the server.
     pub fn new(config: LdapConfig, tls: ClientConfig) -> Self {
         Self {
             config,
@@ -182,21 +189,26 @@ impl LdapProvider {
         }
     }
 
-    /// Fails unless the directory lets its reader in now.
+    /// Tests the connection to the server.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable or rejects the lookup account.
     pub async fn probe(&self) -> io::Result<()> {
         timeout(REQUEST_TIMEOUT, self.open_connection())
             .await?
             .map(drop)
     }
 
-    /// Who signs in with this password. Whether there is somebody of that name is not told.
+    /// Verifies a password. The error does not reveal whether the user exists.
     pub(crate) async fn authenticate(
         &self,
         login: &str,
         password: &SecretKey,
         client_ip: IpAddr,
     ) -> Result<LdapUser, S3Error> {
-        // Without a password a directory takes whoever comes for nobody, and says yes (RFC 4513, section 5.1.2).
+        // An empty password would be an unauthenticated bind, which succeeds (RFC 4513, section
+        // 5.1.2).
         if login.is_empty() || password.reveal().is_empty() {
             return Err(ErrorCode::AccessDenied.into());
         }
@@ -208,10 +220,10 @@ impl LdapProvider {
             let bound = conn.simple_bind(&entry.dn, password.reveal()).await?;
             if bound.rc != SUCCESS {
                 let (user, result) = (&entry.dn, bound.rc);
-                tracing::info!(user, result, "a directory does not let a user in");
+                tracing::info!(user, result, "LDAP server rejected a login");
                 return Ok(None);
             }
-            // Groups are read by whoever may: users often may not.
+            // Bind as the lookup account again: users often cannot read groups.
             self.bind_lookup_user(&mut conn).await?;
             self.load_user(&mut conn, &entry, login).await.map(Some)
         };
@@ -221,14 +233,14 @@ impl LdapProvider {
         match &outcome {
             Ok(Some(_)) => attempt.succeed(),
             Ok(None) => sleep_until(started + FAILED_LOGIN_DELAY).await,
-            // An unavailable directory reveals nothing about the password.
+            // An unavailable server reveals nothing about the password.
             Err(_) => attempt.refund(),
         }
         outcome?.ok_or_else(|| ErrorCode::AccessDenied.into())
     }
 
-    /// Who is meant by what they call themselves, or by their distinguished name. Then `login` is what they called themselves
-    /// before, if they did.
+    /// Looks up a user by login name or DN. For a DN, `login` is the previously stored login name,
+    /// or empty.
     pub(crate) async fn find_user(
         &self,
         name: &str,
@@ -247,7 +259,7 @@ impl LdapProvider {
         .await
     }
 
-    /// The group of this distinguished name.
+    /// Returns the normalised DN of a group, if it exists below the group search bases.
     pub(crate) async fn find_group(&self, name: &str) -> Result<Option<String>, S3Error> {
         let (Some(groups), Some(name)) = (&self.config.groups, DistinguishedName::parse(name))
         else {
@@ -266,12 +278,13 @@ impl LdapProvider {
         .await
     }
 
-    /// Has all who had a session looked up now: a group has other policies.
+    /// Requests an immediate sync of all known users, after the policies of a group changed.
     pub(crate) fn request_sync(&self) {
         self.sync_requested.notify_one();
     }
 
-    /// Why a directory does not answer is for operators.
+    /// Runs `operation` under the connection limit and timeout. The cause of a failure is logged,
+    /// and not sent to the client.
     async fn run_limited<T>(
         &self,
         operation: impl Future<Output = io::Result<T>>,
@@ -286,12 +299,12 @@ impl LdapProvider {
             .unwrap_or_else(|elapsed| Err(elapsed.into()))
             .map_err(|error| {
                 let server = &self.config.host;
-                tracing::warn!(server, %error, "a directory does not say who somebody is");
+                tracing::warn!(server, %error, "LDAP request failed");
                 ErrorCode::ServiceUnavailable.into()
             })
     }
 
-    /// A connection, on which users and groups may be looked up.
+    /// Opens a connection and binds as the lookup account.
     async fn open_connection(&self) -> io::Result<ldap3::Ldap> {
         let LdapConfig {
             host,
@@ -316,7 +329,7 @@ impl LdapProvider {
         };
         let url = format!("{scheme}://{host}:{port}");
         let (connection, mut link) = LdapConnAsync::with_settings(settings, &url).await?;
-        // It ends with its last user.
+        // The task ends when the last handle is dropped.
         tokio::spawn(connection.drive());
         self.bind_lookup_user(&mut link).await?;
         Ok(link)
@@ -333,7 +346,7 @@ impl LdapProvider {
         Ok(())
     }
 
-    /// The entry of whoever calls themselves so, if that is one.
+    /// Returns the entry for a login name, if exactly one matches.
     async fn find_by_login(
         &self,
         conn: &mut ldap3::Ldap,
@@ -343,16 +356,13 @@ impl LdapProvider {
         let filter = users.filter_for(login, "");
         let mut entries = search_bases(conn, users, &filter, users.login_attribute(), 1).await?;
         if entries.len() > 1 {
-            tracing::warn!(
-                login,
-                "a directory has several users of a name: none is let in"
-            );
+            tracing::warn!(login, "LDAP login name matches several users; rejecting it");
             return Ok(None);
         }
         Ok(entries.pop())
     }
 
-    /// Who has a distinguished name now, and called themselves so before.
+    /// Looks up a user by DN. `login` is the previously stored login name.
     async fn find_by_dn(
         &self,
         conn: &mut ldap3::Ldap,
@@ -379,7 +389,7 @@ impl LdapProvider {
         }
     }
 
-    /// Whose an entry is, who is called so.
+    /// Resolves the login name and groups of a user entry.
     async fn load_user(
         &self,
         conn: &mut ldap3::Ldap,
@@ -389,7 +399,7 @@ impl LdapProvider {
         let login = self.config.users.canonical_login(entry, entered);
         let normalize = |name: &str| {
             let name = DistinguishedName::parse(name);
-            let invalid = || io::Error::other("it has a name that is not understood");
+            let invalid = || io::Error::other("the server returned an invalid DN");
             name.map(|name| name.to_string()).ok_or_else(invalid)
         };
         let groups = match &self.config.groups {
@@ -400,7 +410,7 @@ impl LdapProvider {
             None => Vec::new(),
         };
         if groups.len() > usize::from(GROUPS_MAX) {
-            return Err(io::Error::other("somebody is in too many groups"));
+            return Err(io::Error::other("the user is in too many groups"));
         }
         let groups = groups.iter().map(|group| normalize(&group.dn));
         Ok(LdapUser {
@@ -415,7 +425,7 @@ fn is_attribute(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
 }
 
-/// What is below all bases of a search, with one attribute. If there is more than `max`, then one more at least.
+/// Searches below all base DNs. If more than `max` entries match, at least `max + 1` are returned.
 async fn search_bases(
     conn: &mut ldap3::Ldap,
     spec: &LdapSearch,
@@ -443,7 +453,8 @@ async fn search(
     let SearchResult(entries, result) = conn.search(base, scope, filter, [attribute]).await?;
     match result.rc {
         SUCCESS => {}
-        // Else the directory has a lower limit, and what it left out may matter.
+        // With fewer entries, the server applied a lower limit of its own and the result is
+        // incomplete.
         SIZE_LIMIT_EXCEEDED if entries.len() > usize::from(max) => {}
         NO_SUCH_OBJECT if scope == Scope::Base => {}
         _ => return Err(ldap3::LdapError::from(result).into()),

@@ -1,7 +1,21 @@
-//! The admin API, as MinIO's clients speak it: request → permit → change of intent → answer. And temporary credentials.
+//! The MinIO-compatible admin API ([`AdminHandler`]) and the STS API ([`StsHandler`]).
 //!
-//! Every route needs a permit, and only `auth` makes one. What a user may do is in the ledger, nowhere else: a
-//! change is answered when every living node knows it. This room must not know drives, objects or peers.
+//! # Invariants
+//!
+//! - Every admin route requires a `Permit`, which only the `auth` crate can create.
+//! - Users, policies and settings are stored only in the cluster state. A change is acknowledged
+//!   once every live node has applied it.
+//! - This crate does not access drives, objects or peers directly. The server provides them through
+//!   the [`Deployment`] trait.
+//!
+//! # Example
+//!
+//! ```
+//! use admin_api::AdminHandler;
+//!
+//! assert!(AdminHandler::handles_path("/minio/admin/v3/info"));
+//! assert!(!AdminHandler::handles_path("/bucket/key"));
+//! ```
 
 mod account;
 mod archive;

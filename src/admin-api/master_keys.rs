@@ -1,4 +1,5 @@
-//! Master keys and their source: MinIO's `/minio/kms/v1`, what older clients ask of the admin API instead, and rotation.
+//! Master key management: MinIO's `/minio/kms/v1` API, the admin routes that older clients use
+//! instead, and key rotation.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use serde_json::{Value, json};
 
 use crate::context::{AdminContext, AdminResponse, empty_response, json_response};
 
-/// What `apis` tells.
+/// The routes that `GET apis` lists.
 const ROUTES: &str = "GET status, GET metrics, GET apis, GET version, POST key/create, POST key/rotate, GET key/list, GET key/status";
 
-/// A request, and the action that it is to policies.
+/// A KMS operation and the policy actions that allow it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct KmsOp {
     kind: KmsOpKind,
@@ -65,7 +66,7 @@ impl KmsOp {
         Some(Self { kind, actions, key })
     }
 
-    /// What policies are asked about.
+    /// Returns the resource that policies are evaluated against.
     pub(crate) fn resource(&self, keyring: &Keyring) -> Resource {
         match self.kind {
             KmsOpKind::Create | KmsOpKind::Rotate | KmsOpKind::Probe => {
@@ -105,19 +106,21 @@ impl KmsOp {
             KmsOpKind::Create => {
                 let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
                 if self.key.is_some() && (key.len() > NAME_LEN_MAX || !key.chars().all(is_plain)) {
-                    let reason = "The name of a key has at most 255 letters, digits, dots, dashes and underscores.";
+                    let reason = "A key name must consist of at most 255 letters, digits, dots, dashes \
+                         and underscores.";
                     return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
                 }
                 source.create(key).await.map_err(map_kms_error)?;
                 Ok(empty_response())
             }
             KmsOpKind::Rotate => {
-                // The permit is for the name as it was given.
+                // The permit covers the name as given, so authorise the canonical name too.
                 let canonical = source.canonical_name(key).await.map_err(map_kms_error)?;
                 ctx.requester
                     .authorize(&ctx.state, Action::RotateKey, Resource::Key(canonical))?;
                 source.rotate(key).await.map_err(map_kms_error)?;
-                // A built-in key's new version and its era are one Raft entry.
+                // For a built-in key, the Raft entry that adds the version also advances the key
+                // generation.
                 if source.kind() != BUILT_IN {
                     ctx.propose(Command::Keys(KeysChange::Rotated(key.to_owned())))
                         .await?;
@@ -139,11 +142,11 @@ impl KmsOp {
     }
 }
 
-/// What `info` says of keys, without waiting for their source.
+/// Returns the last known KMS status for server info, without contacting the key server.
 pub(crate) fn cached_status(keyring: &Keyring) -> Value {
     let (source, last_error) = (keyring.source(), keyring.health().last_error);
-    let advice = "Keys are protected by the cluster secret, which half of a node's drives give away unless \
-        SARSEN_STATE_DIR or SARSEN_CLUSTER_SECRET keep it elsewhere: a key server is safer.";
+    let advice = "Keys are protected by the cluster secret, which can be recovered from half of a node's \
+         drives unless SARSEN_STATE_DIR or SARSEN_CLUSTER_SECRET is set. A key server is safer.";
     json!({
         "status": state_label(last_error.as_ref()),
         "endpoint": source.endpoints().join(","),
@@ -175,7 +178,7 @@ fn state_label(last_error: Option<&Error>) -> &'static str {
     }
 }
 
-/// The keys that begin like a pattern, as far as policies show them.
+/// Lists the keys that start with `pattern` and that the caller may list.
 async fn list(pattern: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let pattern = format!("{pattern}*");
     let is_visible = |name: &String| {

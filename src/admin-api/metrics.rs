@@ -1,4 +1,4 @@
-//! How drives, machines and the network do at the moment, again and again, for clients that show it.
+//! Real-time metrics: a stream of drive, host and network samples for admin clients.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::host_metrics::{HostMetrics, HostMetricsByNode, from_hundredths};
 use crate::op::split_names;
 use crate::{batch, unsupported};
 
-// The bits by which clients ask for kinds of metrics. Others are for what this server has not.
+// Bits of the `types` parameter. Other bits select features that Sarsen does not have.
 const SCANS: u32 = 1;
 const DRIVES: u32 = 1 << 1;
 const JOBS: u32 = 1 << 3;
@@ -29,23 +29,23 @@ const MEMORY: u32 = 1 << 6;
 const CPU: u32 = 1 << 7;
 const RPC: u32 = 1 << 8;
 const SUPPORTED: u32 = RPC | SCANS | DRIVES | JOBS | NETWORK | MEMORY | CPU;
-/// It is told no more often than this.
+/// The shortest interval between samples.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// What somebody wants to know, and how often.
+/// The parameters of a metrics stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MetricsRequest {
     kinds: u32,
     count: u64,
     interval: Duration,
-    /// Only these; all if there are none.
+    /// The nodes to include. An empty set selects all.
     nodes: BTreeSet<String>,
     drives: BTreeSet<String>,
     job: String,
     breakdown: Breakdown,
 }
 
-/// Whose metrics are told apart, too, and not only summed up.
+/// Whether to report per-node and per-drive metrics in addition to the totals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Breakdown {
     nodes: bool,
@@ -63,7 +63,8 @@ impl MetricsRequest {
             kinds => kinds & SUPPORTED,
         };
         if kinds == 0 {
-            let reason = "There are metrics of drives, memory, processors, the network, links between nodes, scans and batch jobs.";
+            let reason = "Unsupported metric type. Metrics are available for drives, memory, CPU, \
+                 network, RPC, scans and batch jobs.";
             return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
         }
         let interval = value("interval").map_or(Some(INTERVAL_MIN), parse_duration);
@@ -86,7 +87,7 @@ impl MetricsRequest {
         })
     }
 
-    /// Tells samples until there were enough, nobody reads them any more, or this node stops.
+    /// Sends samples until the count is reached, the client disconnects or this node stops.
     async fn send_samples(
         self,
         deployment: Arc<dyn Deployment>,
@@ -169,7 +170,7 @@ impl MetricsRequest {
         sample
     }
 
-    /// The metrics of some nodes as one.
+    /// Sums the metrics of the given nodes and drives.
     fn aggregate(&self, collected_at: &str, host: &[&HostMetrics], drives: &[&Drive]) -> Value {
         let sum = |field: fn(&HostMetrics) -> u64| host.iter().map(|host| field(host)).sum::<u64>();
         let kinds = [
@@ -232,7 +233,7 @@ impl MetricsRequest {
     }
 }
 
-/// The counters of a device in their order, spelled as MinIO's clients read them.
+/// Names of the block device counters, in kernel order. MinIO's clients expect the misspellings.
 const IO_STAT_NAMES: &str = "read_ios read_merges read_sectors read_ticks write_ios write_merges wrte_sectors write_ticks current_ios \
     total_ticks req_ticks discard_ios discard_merges discard_secotrs discard_ticks flush_ios flush_ticks";
 
@@ -247,7 +248,7 @@ fn disk(collected_at: &str, drive: &Drive, node: Option<&HostMetrics>) -> Value 
     disk
 }
 
-/// How some nodes reach the others.
+/// Summarises the connectivity from the given nodes to their peers.
 fn rpc_metrics(collected_at: &str, hosts: &[&HostMetrics]) -> Value {
     let all = || hosts.iter().flat_map(|hosts| &hosts.pings);
     let to = |only: Option<&String>| {
@@ -285,7 +286,7 @@ fn disks(collected_at: &str, drives: &[&Drive]) -> Value {
     })
 }
 
-/// Tells whoever asks how all do.
+/// Starts a metrics stream.
 pub(crate) fn stream(
     request: MetricsRequest,
     ctx: &AdminContext,

@@ -1,5 +1,6 @@
-//! Guests: users of an OpenID provider (OpenID Connect Core 1.0). Who one is, and which policies they have, is in a
-//! token that the provider signed.
+//! OIDC identity providers (OpenID Connect Core 1.0).
+//!
+//! A token signed by the provider states a federated user's identity and policies.
 
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
@@ -27,39 +28,40 @@ use types::Timestamp;
 use self::token::{Jwk, Token};
 use crate::http_client::fetch;
 
-/// How long keys count until the provider is asked again: it may have taken one back.
+/// How long signing keys are cached. This bounds how long a revoked key is accepted.
 const JWKS_TTL: Duration = Duration::from_secs(3600);
-/// It is asked no more often than this, whoever makes keys up.
+/// Minimum time between key refreshes, so that forged tokens cannot flood the provider.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
-/// How the roles of those begin who say who somebody is.
+/// Prefix of the role ARNs of identity providers.
 pub(crate) const ROLE_ARN_PREFIX: &str = "arn:minio:iam:::role/";
 
-/// A provider that an operator trusts.
+/// Configuration of an OIDC provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OidcConfig {
-    /// What operators call it, in lower case. One may have no name.
+    /// The configured name, in lower case. Empty for the default provider.
     pub name: String,
-    /// Where it describes itself.
+    /// The URL of the discovery document.
     pub discovery_url: Uri,
-    /// For which client its tokens must be.
+    /// The client ID that tokens must be issued for.
     pub client_id: String,
-    /// The claim that names a guest's policies.
+    /// The claim that lists a user's policies.
     pub policy_claim: String,
-    /// Whether the provider is asked for claims: tokens may have some alone.
+    /// Whether to fetch additional claims from the userinfo endpoint.
     pub use_userinfo: bool,
-    /// The policies of every guest, whatever is claimed.
+    /// If set, every user gets these policies and the policy claim is ignored.
     pub role_policies: Option<BTreeSet<String>>,
 }
 
-/// Who a ticket is for, and what policies may ask of them.
+/// An authenticated OIDC user, with the claims that policy conditions can use.
 pub(crate) struct OidcUser {
     pub(crate) owner: Owner,
     pub(crate) claims: BTreeMap<String, Vec<String>>,
 }
 
 impl OidcConfig {
-    /// Whether it describes itself where its issuer says that it does (OpenID Connect Discovery 1.0, section 4).
+    /// Returns whether the discovery URL is below `issuer` (OpenID Connect Discovery 1.0, section
+    /// 4).
     fn matches_issuer(&self, issuer: &str) -> bool {
         let url = self.discovery_url.to_string();
         let path = url.strip_prefix(issuer.trim_end_matches('/'));
@@ -67,7 +69,10 @@ impl OidcConfig {
     }
 }
 
-/// The name of a guest: two providers may know two people by the same one. No user here can have such a name.
+/// Returns the name of a federated user.
+///
+/// It includes the provider, because subjects are unique only per provider. No built-in user can
+/// have such a name.
 pub(crate) fn user_name(provider: &str, subject: &str) -> String {
     format!("{}={subject}", provider_name(provider))
 }
@@ -79,18 +84,19 @@ fn provider_name(provider: &str) -> String {
     }
 }
 
-/// What a guest shows.
+/// The credentials in an OIDC STS request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OidcCredentials {
-    /// Who they are.
+    /// The JWT that identifies the user.
     pub(crate) token: SecretKey,
-    /// That they may have their provider asked about them.
+    /// The token for the userinfo endpoint.
     pub(crate) access_token: Option<SecretKey>,
-    /// Which provider's role they want. One that is none of ours says nothing: clients bring those of other servers.
+    /// The role ARN, which selects a provider. Unknown ARNs are ignored, because clients send those
+    /// of other servers.
     pub(crate) role: Option<String>,
 }
 
-/// Who shows a ticket, if one of these providers signed it for this server.
+/// Authenticates a user whose token one of `providers` issued for this server.
 pub(crate) async fn authenticate(
     providers: &[OidcProvider],
     credentials: &OidcCredentials,
@@ -106,7 +112,8 @@ pub(crate) async fn authenticate(
     let is_selected = |oidc: &&OidcProvider| name.is_none_or(|name| oidc.config.name == name);
     let mut candidates: Vec<&OidcProvider> = providers.iter().filter(is_selected).collect();
     let token = Token::parse(credentials.token.reveal()).ok_or(ErrorCode::InvalidIdentityToken)?;
-    // Whoever seems to have signed it goes first, so that nobody waits for another provider; then those who claim policies.
+    // Try the token's apparent issuer first, so that an unrelated slow provider causes no delay.
+    // Among equals, claim-based providers precede role-based ones.
     candidates.sort_by_key(|oidc| {
         let is_role = oidc.config.role_policies.is_some();
         (!oidc.config.matches_issuer(token.issuer()), is_role)
@@ -115,7 +122,7 @@ pub(crate) async fn authenticate(
     for oidc in candidates {
         match oidc.authenticate(credentials, identities, now).await {
             Err(error) if error.code == ErrorCode::InvalidIdentityToken => {}
-            // Another one may still know them.
+            // Another provider may still accept the token.
             Err(error) if error.code == ErrorCode::ServiceUnavailable => last_error = error,
             result => return result,
         }
@@ -123,23 +130,23 @@ pub(crate) async fn authenticate(
     Err(last_error)
 }
 
-/// Tells whose tokens are.
+/// Verifies the tokens of one OIDC provider.
 pub struct OidcProvider {
     config: OidcConfig,
     tls: TlsConnector,
     cache: Mutex<ProviderCache>,
 }
 
-/// What the provider said last.
+/// The cached discovery document and signing keys.
 #[derive(Default)]
 struct ProviderCache {
     issuer: String,
     keys: Vec<Jwk>,
-    /// Where it tells more of a guest.
+    /// The userinfo endpoint.
     userinfo: Option<Uri>,
-    /// When it did.
+    /// Time of the last successful refresh.
     fetched_at: Option<Instant>,
-    /// When it was asked last.
+    /// Time of the last refresh attempt.
     attempted_at: Option<Instant>,
 }
 
@@ -156,7 +163,7 @@ struct KeySet {
 }
 
 impl OidcProvider {
-    /// The provider is asked when the first guest comes.
+    /// Creates the provider. Its keys are fetched on the first login.
     pub fn new(config: OidcConfig, tls: ClientConfig) -> Self {
         Self {
             config,
@@ -165,17 +172,21 @@ impl OidcProvider {
         }
     }
 
-    /// What the names of its guests begin with.
+    /// Returns the prefix of the names of this provider's users.
     pub(crate) fn provider_name(&self) -> String {
         provider_name(&self.config.name)
     }
 
-    /// Fails unless the provider says its keys now.
+    /// Tests the connection to the provider.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the discovery document or the signing keys cannot be fetched.
     pub async fn probe(&self) -> io::Result<()> {
         self.discover().await.map(drop)
     }
 
-    /// Who a ticket is for, if the provider signed it for this server.
+    /// Authenticates a user whose token this provider issued for this server.
     async fn authenticate(
         &self,
         credentials: &OidcCredentials,
@@ -191,7 +202,8 @@ impl OidcProvider {
             let mut keys = cache.keys.iter().filter(|key| token.matches_key(key));
             keys.any(|key| token.is_signed_by(key))
         };
-        // Not all tokens name their key, so that only their signature tells that there is a new one.
+        // Not all tokens have a key ID, so a failed signature check may be the only sign of a key
+        // rotation.
         if !is_fresh(&cache) || !is_signed(&cache) {
             self.refresh(&mut cache).await;
         }
@@ -212,7 +224,7 @@ impl OidcProvider {
         }
         let role = self.config.role_policies.clone();
         let policies = role.unwrap_or_else(|| {
-            // A claim such as `groups` names much that is no policy.
+            // A claim such as `groups` also contains names that are not policies.
             let mut names = claims.names(&self.config.policy_claim);
             names.retain(|name| identities.policies.contains_key(name) || built_in(name).is_some());
             names
@@ -226,25 +238,26 @@ impl OidcProvider {
         })
     }
 
-    /// What the provider says of whoever shows a ticket.
+    /// Fetches the user's claims from the userinfo endpoint.
     async fn fetch_userinfo(
         &self,
         url: Option<Uri>,
         credentials: &OidcCredentials,
     ) -> Result<Map<String, Value>, S3Error> {
         let missing = || {
-            let reason = "WebIdentityAccessToken is missing: the provider is asked with it.";
+            let reason = "WebIdentityAccessToken is missing. It is required to query the provider's \
+                 userinfo endpoint.";
             S3Error::new(ErrorCode::InvalidParameterValue, reason)
         };
         let access_token = credentials.access_token.as_ref().ok_or_else(missing)?;
-        let no_endpoint = || io::Error::other("it does not say where it tells of guests");
+        let no_endpoint = || io::Error::other("the discovery document has no userinfo endpoint");
         let fetched = match url.ok_or_else(no_endpoint) {
             Ok(url) => self.fetch_json(&url, Some(access_token)).await,
             Err(error) => Err(error),
         };
         fetched.map_err(|error| {
             let provider = &self.config.discovery_url;
-            tracing::warn!(%provider, %error, "an OpenID provider does not tell of a guest");
+            tracing::warn!(%provider, %error, "failed to fetch OIDC user info");
             ErrorCode::InvalidIdentityToken.into()
         })
     }
@@ -268,19 +281,21 @@ impl OidcProvider {
             }
             Err(error) => {
                 let provider = &self.config.discovery_url;
-                tracing::warn!(%provider, %error, "an OpenID provider does not say its keys");
+                tracing::warn!(%provider, %error, "failed to fetch OIDC signing keys");
             }
         }
     }
 
-    /// The provider's name, the keys that it signs with, and where it tells more.
+    /// Fetches the discovery document and the signing keys.
     async fn discover(&self) -> io::Result<ProviderCache> {
         let url = &self.config.discovery_url;
         let discovery: DiscoveryDocument = self.fetch_json(url, None).await?;
         let parse_url = |text: &str| {
             let uri: Uri = text.parse().map_err(io::Error::other)?;
             match url.scheme() == Some(&Scheme::HTTPS) && uri.scheme() != Some(&Scheme::HTTPS) {
-                true => Err(io::Error::other("what it says is not to be had safely")),
+                true => Err(io::Error::other(
+                    "the discovery document refers to a URL without HTTPS",
+                )),
                 false => Ok(uri),
             }
         };

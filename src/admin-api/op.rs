@@ -1,4 +1,4 @@
-//! What may be asked, and the permit that each request needs.
+//! Admin API operations: routing, query parameters and required permissions.
 
 use std::collections::BTreeSet;
 
@@ -16,15 +16,15 @@ use crate::ldap::DistinguishedName;
 use crate::master_keys::KmsOp;
 use crate::sessions::RevokeRequest;
 
-/// The longest document of most requests.
+/// Default limit for a request body, in bytes.
 pub(crate) const BODY_MAX: usize = 262_272;
 
-/// A request, with its arguments read.
+/// An admin operation with its parsed query parameters.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Op {
     AddUser(String),
     RemoveUser(String),
-    /// All, or those whose policies speak of a bucket.
+    /// Lists all users, or those whose policies refer to a bucket.
     ListUsers(Option<BucketName>),
     UserInfo(String),
     SetUserStatus(String, AccountStatus),
@@ -32,87 +32,87 @@ pub(crate) enum Op {
     RemovePolicy(String),
     ListPolicies(Option<BucketName>),
     PolicyInfo(String, PolicyDetail),
-    /// Somebody has these policies and no others.
+    /// Replaces the policies of a user or group.
     SetPolicies(PolicyTarget, BTreeSet<String>),
-    /// The document says whose policies change.
+    /// Attaches or detaches policies. The body names the user or group.
     ChangePolicies(Realm, AssignMode),
     PolicyEntities(Realm, EntityFilter),
     UpdateGroup,
     GroupInfo(String),
     ListGroups,
     SetGroupStatus(String, AccountStatus),
-    /// For whom is in the document.
+    /// The body names the parent user.
     AddServiceAccount,
     UpdateServiceAccount(String),
     RemoveServiceAccount(String),
     ServiceAccountInfo(String),
-    /// One's own without a name.
+    /// `None` lists the caller's own service accounts.
     ListServiceAccounts(Option<String>),
     RevokeSessions(RevokeRequest),
     SessionInfo(String),
-    /// Of a key or a session.
+    /// Describes a service account or a session.
     AccessKeyInfo(String),
-    /// For root alone, whatever policies say.
+    /// Only root may do this, regardless of policies.
     RotateRoot,
     /// Only root may do this.
     RotateNodeCa {
         revoke_sessions: bool,
     },
     NodeCaStatus,
-    /// Those of several users, by user.
+    /// Lists the access keys of several users, grouped by user.
     ListKeysBulk(Realm, UserFilter, KeyTypes),
-    /// Those of the guests of one OpenID provider, or of all.
+    /// Lists the access keys of the users of one OIDC provider, or of all providers.
     ListOidcKeys(Option<String>, UserFilter, KeyTypes),
-    /// Those of a directory's user.
+    /// Lists the access keys of an LDAP user.
     ListLdapKeys(String, KeyTypes),
     MasterKeys(KmsOp),
     Jobs(JobOp),
-    /// Something about the deployment, not about who uses it.
+    /// An operation on the deployment as a whole.
     Cluster(ClusterOp),
 }
 
-/// Who knows somebody.
+/// The identity provider that manages a user or group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Realm {
-    /// This deployment.
+    /// The built-in user database.
     Builtin,
-    /// A directory.
+    /// An LDAP server.
     Ldap,
 }
 
 impl Realm {
-    /// Whether this is the name of one of its users or groups.
+    /// Returns whether `name` has the form of a user or group name in this realm.
     pub(crate) fn contains(self, name: &str) -> bool {
         is_distinguished_name(name) == (self == Self::Ldap)
     }
 }
 
-/// Whether something counts.
+/// The status of a user or group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AccountStatus {
     Enabled,
     Disabled,
 }
 
-/// What is told of a policy.
+/// The response format of a policy info request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PolicyDetail {
-    /// Its document alone.
+    /// Only the policy document.
     Document,
-    /// Since when, too.
+    /// The document and its timestamps.
     WithDates,
 }
 
-/// Whose keys are asked for.
+/// Selects the users whose access keys are listed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum UserFilter {
     All,
-    /// These; oneself if there are none.
+    /// These users, or the caller if the set is empty.
     Only(BTreeSet<String>),
 }
 
 impl UserFilter {
-    /// `names` is the parameter that names them.
+    /// Parses the filter. `param` is the query parameter that lists the users.
     fn parse(query: &Query, param: &str) -> Self {
         match query.value("all") {
             Some("true") => Self::All,
@@ -121,7 +121,7 @@ impl UserFilter {
     }
 }
 
-/// What a list shows of them.
+/// The types of access keys that a listing includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyTypes {
     pub(crate) service_accounts: bool,
@@ -144,7 +144,7 @@ impl KeyTypes {
     }
 }
 
-/// Whose policies are asked for. If nobody is named: everybody's.
+/// Selects the policy mappings to list. An empty filter selects all.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct EntityFilter {
     pub(crate) users: BTreeSet<String>,
@@ -152,22 +152,23 @@ pub(crate) struct EntityFilter {
     pub(crate) policies: BTreeSet<String>,
 }
 
-/// All values of a name, which are names themselves.
+/// Returns all values of a repeated query parameter as normalised names.
 fn name_params(query: &Query, param: &str) -> BTreeSet<String> {
     let pairs = query.pairs().filter(|(name, _)| *name == param);
     pairs.map(|(_, value)| normalize_name(value)).collect()
 }
 
-/// What whoever asks must be allowed.
+/// The permission that an operation requires.
 pub(crate) struct RequiredAccess {
-    /// One of these.
+    /// The caller must be allowed at least one of these actions.
     pub(crate) any_of: &'static [Action],
-    /// Whether it is about what is theirs: then it is enough that nobody denies it.
+    /// Whether the caller acts on their own account, which is allowed unless explicitly denied.
     pub(crate) is_self_service: bool,
 }
 
 impl Op {
-    /// Reads the head of a request; `path` is what follows the version. `None` if there is no such thing here.
+    /// Routes a request. `path` is the part after the API version. Returns `None` for an unknown
+    /// route.
     pub(crate) fn parse(method: &Method, path: &str, query: &str) -> Result<Option<Self>, S3Error> {
         let query = Query::parse(query)?;
         if let Some(path) = path.strip_prefix("idp/") {
@@ -245,7 +246,7 @@ impl Op {
         }))
     }
 
-    /// Reads what is not about users.
+    /// Parses the routes that do not manage users.
     fn parse_cluster_route(
         method: &Method,
         path: &str,
@@ -268,7 +269,7 @@ impl Op {
             .or(jobs))
     }
 
-    /// Reads what is about the users of one realm alone.
+    /// Parses the routes below `idp/`, each of which applies to one identity provider.
     fn parse_idp_route(
         method: &Method,
         path: &str,
@@ -318,7 +319,7 @@ impl Op {
         }))
     }
 
-    /// How long its document may be.
+    /// Returns the limit for the request body, in bytes.
     pub(crate) fn body_max(&self) -> usize {
         match self {
             Self::Cluster(task) => task.body_max().unwrap_or(BODY_MAX),
@@ -326,7 +327,7 @@ impl Op {
         }
     }
 
-    /// What it is done to.
+    /// Returns the resource that policies are evaluated against.
     pub(crate) fn resource(&self, keyring: &Keyring) -> Resource {
         match self {
             Self::MasterKeys(op) => op.resource(keyring),
@@ -335,7 +336,7 @@ impl Op {
         }
     }
 
-    /// What it takes to be let do it, for whoever signs with the key `me`.
+    /// Returns the permission required of a caller with the given account name.
     pub(crate) fn required_access(&self, state: &State, account: &str) -> RequiredAccess {
         let any_of: &[Action] = match self {
             Self::AddUser(_) | Self::RotateRoot => &[Action::CreateUser],
@@ -389,7 +390,8 @@ impl Op {
     }
 
     fn is_self_service(&self, state: &State, account: &str) -> bool {
-        // What a program may is in its key's policy: it has nothing of its own, else it could make itself a key that may more.
+        // A service account has no self-service rights. Otherwise it could escape its policy by
+        // creating a less restricted service account.
         let keys = &state.identities.service_accounts;
         let root = state.root.as_ref().map(|root| root.access_key.as_str());
         let is_own_key = |name: &String| {
@@ -417,13 +419,13 @@ impl Op {
     }
 }
 
-/// A name as the ledger has it: directories take several ways of writing for the same.
+/// Returns a name as the cluster state stores it. An LDAP DN has several equivalent spellings.
 pub(crate) fn normalize_name(name: &str) -> String {
     let dn = DistinguishedName::parse(name).filter(|_| is_distinguished_name(name));
     dn.map_or_else(|| name.to_owned(), |name| name.to_string())
 }
 
-/// Names with commas in between.
+/// Splits a comma-separated list of names.
 pub(crate) fn split_names(text: &str) -> BTreeSet<String> {
     let names = text.split(',').map(str::trim);
     let names = names.filter(|name| !name.is_empty());

@@ -1,4 +1,4 @@
-//! Guests who bring a token that only a service of the operator's own understands: MinIO's "identity plugin".
+//! MinIO's identity plugin: an external service that validates custom tokens.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,32 +17,32 @@ use tokio_rustls::TlsConnector;
 use crate::http_client::send_request;
 use crate::oidc::ROLE_ARN_PREFIX;
 
-/// What the names of its guests begin with.
+/// Prefix of the names of users that the plugin authenticates.
 pub(crate) const PROVIDER_NAME: &str = "custom";
 
-/// The longest name of a guest.
+/// Maximum length of a user name, in bytes.
 const USER_MAX: usize = 255;
 
-/// A service that an operator trusts.
+/// Configuration of the identity plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PluginConfig {
-    /// Where it is asked.
+    /// The plugin's endpoint.
     pub url: Uri,
-    /// What it is shown in the header `Authorization`.
+    /// The value of the `Authorization` header sent to the plugin.
     pub authorization: Option<SecretKey>,
-    /// By which role guests say that they mean it, if they must.
+    /// If set, requests must specify the role ARN with this ID.
     pub role: Option<String>,
-    /// The policies of every guest.
+    /// The policies of every user that the plugin authenticates.
     pub policies: BTreeSet<String>,
 }
 
-/// Asks it whose tokens are.
+/// Client of the identity plugin.
 pub struct IdentityPlugin {
     config: PluginConfig,
     tls: TlsConnector,
 }
 
-/// What it answers of somebody.
+/// The plugin's response to a valid token.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PluginResponse {
@@ -51,13 +51,13 @@ struct PluginResponse {
 }
 
 impl IdentityPlugin {
-    /// It is asked about each guest.
+    /// Creates the client. Every login calls the plugin; nothing is cached.
     pub fn new(config: PluginConfig, tls: ClientConfig) -> Self {
         let tls = TlsConnector::from(Arc::new(tls));
         Self { config, tls }
     }
 
-    /// Who a token is for, and how long they may have a session.
+    /// Returns the token's user and the maximum session duration.
     pub(crate) async fn authenticate(
         &self,
         token: &SecretKey,
@@ -66,12 +66,12 @@ impl IdentityPlugin {
         let role_arn = self.config.role.as_ref();
         let role_arn = role_arn.map(|role_arn| format!("{ROLE_ARN_PREFIX}idmp-{role_arn}"));
         if role_arn.is_some() && role_arn.as_deref() != role {
-            let reason = "RoleArn is not that of this server's identity plugin.";
+            let reason = "RoleArn does not match the role of the identity plugin.";
             return Err(S3Error::new(ErrorCode::InvalidParameterValue, reason));
         }
         let response = self.validate_token(token).await.map_err(|error| {
             let plugin = self.config.url.host();
-            tracing::warn!(plugin, %error, "an identity plugin does not say who somebody is");
+            tracing::warn!(plugin, %error, "identity plugin request failed");
             ErrorCode::ServiceUnavailable
         })?;
         let identity = response.ok_or(ErrorCode::AccessDenied)?;
@@ -80,7 +80,7 @@ impl IdentityPlugin {
         Ok((owner, Duration::from_secs(identity.max_validity_seconds)))
     }
 
-    /// Nobody if it refuses.
+    /// Sends a token to the plugin. Returns `None` if the plugin rejects it.
     async fn validate_token(&self, token: &SecretKey) -> io::Result<Option<PluginResponse>> {
         let url = with_token(&self.config.url, token).map_err(io::Error::other)?;
         let authorization = self.config.authorization.as_ref();
@@ -90,17 +90,19 @@ impl IdentityPlugin {
         match status {
             StatusCode::OK => {}
             StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => return Ok(None),
-            _ => return Err(io::Error::other(format!("it answers {status}"))),
+            _ => return Err(io::Error::other(format!("the plugin returned {status}"))),
         }
         let identity: PluginResponse = serde_json::from_slice(&body).map_err(io::Error::other)?;
         match (1..=USER_MAX).contains(&identity.user.len()) {
             true => Ok(Some(identity)),
-            false => Err(io::Error::other("it names nobody")),
+            false => Err(io::Error::other(
+                "the plugin returned an empty or overlong user name",
+            )),
         }
     }
 }
 
-/// The place with a token in its query.
+/// Appends `token` to the query of `url`.
 fn with_token(url: &Uri, token: &SecretKey) -> Result<Uri, http::Error> {
     let mut text = url.path().to_owned();
     text.push('?');

@@ -1,4 +1,4 @@
-//! Policies, and who has them.
+//! Handlers for policies and their attachment to users and groups.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use crate::op::{EntityFilter, PolicyDetail, Realm};
 
 const NAME_LEN_MAX: usize = 128;
 
-/// Whether a policy or group can have this name: lists of names have commas in between.
+/// Validates a policy or group name. Commas are not allowed, because they separate names in lists.
 pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
     let legal = |c: char| c != ',' && !c.is_control();
     match name.trim() == name && name.len() <= NAME_LEN_MAX && name.chars().all(legal) {
@@ -29,7 +29,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
     }
 }
 
-/// Makes a policy, or replaces one for all who have it.
+/// Creates or replaces a policy.
 pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let text = String::from_utf8_lossy(&ctx.body).into_owned();
     put(name, text, ctx).await.map(|()| empty_response())
@@ -49,11 +49,11 @@ pub(crate) async fn put(name: String, text: String, ctx: &AdminContext) -> Resul
         .await
 }
 
-/// Removes a policy. One that is built in is what it was before somebody replaced it, and stays so.
+/// Removes a policy. Removing an overridden built-in policy restores the original.
 pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let replaced = ctx.state.identities.policies.contains_key(&name);
     if built_in(&name).is_some() && !replaced {
-        let message = "The policy is built in, and stays.";
+        let message = "A built-in policy cannot be removed.";
         return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
     }
     ctx.change_iam(IdentityChange::RemovePolicy { name })
@@ -79,7 +79,7 @@ pub(crate) fn list(
     )
 }
 
-/// The names of all policies, or of those that speak of a bucket.
+/// Returns the names of all policies, or of those that refer to `bucket`.
 pub(crate) fn names<'a>(bucket: Option<&BucketName>, ctx: &'a AdminContext) -> BTreeSet<&'a str> {
     let stored = ctx.state.identities.policies.keys().map(String::as_str);
     let all = BUILT_IN.iter().map(|(name, _)| *name).chain(stored);
@@ -121,7 +121,7 @@ pub(crate) fn info(
     }
 }
 
-/// The policy of this name, as it was written.
+/// Returns the source text of a stored or built-in policy.
 pub(crate) fn policy_text<'a>(identities: &'a Identities, name: &str) -> Option<Cow<'a, str>> {
     let policy = identities.policies.get(name);
     let text = policy.map(|policy| policy.text.decompress());
@@ -132,7 +132,7 @@ pub(crate) fn policy_json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()
 }
 
-/// Gives somebody these policies and no others.
+/// Replaces the policies of a user or group.
 pub(crate) async fn set(
     target: PolicyTarget,
     policies: BTreeSet<String>,
@@ -144,7 +144,8 @@ pub(crate) async fn set(
     Ok(empty_response())
 }
 
-/// Whom a name stands for. A directory says so of its users and groups, and in which way their names are written.
+/// Resolves a user or group name. LDAP names are looked up on the server and returned as normalised
+/// DNs.
 async fn resolve_target(
     entity: PolicyTarget,
     realm: Realm,
@@ -156,7 +157,7 @@ async fn resolve_target(
         return Ok(entity);
     }
     let dn = DistinguishedName::parse(name).map(|name| name.to_string());
-    // Whoever has left the directory can still lose what they had.
+    // Detaching skips the lookup, so that it works for entries that were removed from LDAP.
     let unchecked_dn = dn.filter(|_| assignment == AssignMode::Detach);
     Ok(match (&entity, unchecked_dn) {
         (PolicyTarget::User(_), Some(name)) => PolicyTarget::User(name),
@@ -178,7 +179,8 @@ async fn assign(
     policies: BTreeSet<String>,
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
-    // Who is in a group is not known here before it has policies.
+    // The members of an LDAP group are not tracked until it has policies, so they must be synced
+    // now.
     let is_new = matches!(&target, PolicyTarget::Group(name)
         if Realm::Ldap.contains(name) && !ctx.state.identities.groups.contains_key(name));
     ctx.change_iam(IdentityChange::AssignPolicies {
@@ -212,7 +214,7 @@ struct AssociationResponse {
     updated_at: String,
 }
 
-/// Gives somebody policies beside others, or takes some away.
+/// Attaches policies to a user or group, or detaches them.
 pub(crate) async fn attach_or_detach(
     realm: Realm,
     assignment: AssignMode,
@@ -286,7 +288,7 @@ struct PolicyMapping<'a> {
     groups: Vec<&'a str>,
 }
 
-/// Who has which policies, of those whom a realm knows.
+/// Lists the policy mappings of a realm by user, group and policy.
 pub(crate) async fn entities(
     realm: Realm,
     entity: &EntityFilter,

@@ -1,4 +1,4 @@
-//! Emptying pools, and spreading objects evenly.
+//! Handlers for pool decommissioning and rebalancing.
 
 use cluster_state::{Command, MigrationStats, PoolChange};
 use s3_types::{ErrorCode, S3Error};
@@ -20,7 +20,7 @@ pub(crate) fn status(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3
     json_response(&pools.get(index).map(|pool| describe(index, pool, ctx)))
 }
 
-/// Empties some pools, or does so no more.
+/// Starts or cancels the decommissioning of a comma-separated list of pools.
 pub(crate) async fn decommission(
     name: &str,
     drain: bool,
@@ -45,19 +45,19 @@ pub(crate) async fn decommission(
     Ok(empty_response())
 }
 
-/// Spreads objects over pools by their space.
+/// Starts redistributing objects over the pools according to their space.
 pub(crate) async fn start_rebalance(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     ctx.propose(Command::Pools(PoolChange::Rebalance)).await?;
     json_response(&json!({ "id": ctx.state.deployment }))
 }
 
-/// Leaves keys where they are. Slots that were on the move are looked for in two pools until it goes on.
+/// Pauses rebalancing. Until it resumes, keys in partly migrated slots are looked up in both pools.
 pub(crate) async fn stop_rebalance(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     ctx.propose(Command::Pools(PoolChange::Stop)).await?;
     Ok(empty_response())
 }
 
-/// Whether something still moves.
+/// Returns the progress of rebalancing.
 pub(crate) fn rebalance_status(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let moves = &ctx.state.pools;
     let status = match moves.needs_rebalance || !moves.migrations.is_empty() {
@@ -86,7 +86,7 @@ fn moved_from(pool: &Pool, ctx: &AdminContext) -> MigrationStats {
     transfer.map(|transfer| transfer.moved).unwrap_or_default()
 }
 
-/// The place of a pool that is named by its arguments, or by its number.
+/// Returns the index of the pool with the given command-line arguments or number.
 fn find(name: &str, pools: &[Pool]) -> Result<usize, S3Error> {
     let is_match = |pool: &Pool| pool.args == name || pool.number.to_string() == name;
     let index = pools.iter().position(is_match);
@@ -124,7 +124,7 @@ fn describe(index: usize, pool: &Pool, ctx: &AdminContext) -> Value {
     entry
 }
 
-/// The size of a pool's drives and what is free there, as far as it is known.
+/// Returns the total and free bytes of the pool's drives that report them.
 fn pool_capacity(index: usize, ctx: &AdminContext) -> (u64, u64) {
     let nodes = ctx.deployment.nodes();
     let drives = nodes.iter().flat_map(|node| &node.drives);

@@ -1,4 +1,4 @@
-//! On what the nodes spend their processors' time and their memory.
+//! CPU and memory profiling of the nodes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,28 +15,29 @@ use types::parse_duration;
 use crate::archive::{Files, pack};
 use crate::context::{AdminContext, AdminResponse, json_response};
 
-/// How long nodes can be watched for it.
+/// The allowed profiling durations.
 const DURATION_RANGE: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(600);
 
-/// For how long a node watches itself.
+/// Controls the profiler of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProfileRequest {
-    /// So long.
+    /// Profiles for the given duration.
     #[serde(rename = "For")]
     Timed(Duration),
-    /// From now on, as clients before 2022 ask.
+    /// Starts profiling. Clients from before 2022 start and stop it separately.
     #[serde(rename = "Begin")]
     Start,
-    /// Until now.
+    /// Stops profiling and returns the profile.
     #[serde(rename = "End")]
     Stop,
 }
 
-/// What a node saw: texts by their kinds. They are cheap, so that all are sent, whichever was asked for.
+/// A node's text reports by profile type. They are cheap, so all are returned regardless of the
+/// requested types.
 pub type Profile = BTreeMap<String, String>;
 
-/// For how long a request wants the nodes to be watched.
+/// Parses the `duration` parameter, which defaults to 10 seconds.
 pub(crate) fn requested_duration(query: &Query) -> Result<Duration, S3Error> {
     let time = query.value("duration").filter(|time| !time.is_empty());
     let time = time.map_or(Some(Duration::from_secs(10)), parse_duration);
@@ -44,7 +45,7 @@ pub(crate) fn requested_duration(query: &Query) -> Result<Duration, S3Error> {
     time.ok_or_else(|| ErrorCode::XMinioAdminInvalidArgument.into())
 }
 
-/// Has all nodes begin to watch themselves.
+/// Starts profiling on all nodes.
 pub(crate) async fn start(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let result = ctx
         .deployment
@@ -57,7 +58,7 @@ pub(crate) async fn start(ctx: &AdminContext) -> Result<AdminResponse, S3Error> 
     json_response(&result.collect::<Vec<_>>())
 }
 
-/// Watches all nodes, and then sends an archive with the files of each.
+/// Collects the profiles of all nodes and returns them as a zip archive.
 pub(crate) fn profile(
     request: ProfileRequest,
     ctx: &AdminContext,
@@ -77,7 +78,7 @@ pub(crate) fn profile(
                     }));
                 }
                 if let Ok(packed) = pack(files) {
-                    // Whoever asked may be gone.
+                    // The client may have disconnected.
                     let _ = sender.send(packed.into()).await;
                 }
             });

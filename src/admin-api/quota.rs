@@ -1,4 +1,4 @@
-//! How much buckets may hold.
+//! Handlers for bucket quotas.
 
 use cluster_state::Command;
 use s3_types::{ErrorCode, S3Error};
@@ -7,29 +7,29 @@ use serde_json::{Value, json};
 
 use crate::context::{self, AdminContext, AdminResponse, empty_response, json_response};
 
-/// A quota as clients write it: older ones call its bytes otherwise than newer ones.
+/// A quota request. Older clients send the limit as `quota`, newer ones as `size`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Quota {
     quota: u64,
     size: u64,
-    /// Bytes in a second.
+    /// Bytes per second.
     rate: u64,
-    /// Requests in a second.
+    /// Requests per second.
     requests: u64,
     #[serde(rename = "quotatype")]
     kind: String,
 }
 
-/// The bytes that a document allows; `None` if it takes a quota away.
+/// Parses a quota into bytes. `None` removes the quota.
 pub(crate) fn parse(document: &[u8]) -> Result<Option<u64>, S3Error> {
     let request: Quota = context::from_json(document)?;
     let reject = |reason| Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
     if !matches!(request.kind.as_str(), "" | "hard") {
-        return reject("A quota is hard: nothing is deleted to make room.");
+        return reject("Only hard quotas are supported.");
     }
     if request.rate > 0 || request.requests > 0 {
-        return reject("A quota is of bytes held, and not of how fast they come.");
+        return reject("Only size quotas are supported, not bandwidth or request limits.");
     }
     let bytes = if request.size > 0 {
         request.size
@@ -39,7 +39,7 @@ pub(crate) fn parse(document: &[u8]) -> Result<Option<u64>, S3Error> {
     Ok(Some(bytes).filter(|bytes| *bytes > 0))
 }
 
-/// A quota as clients of any age read it.
+/// Formats a quota for both old and new clients.
 pub(crate) fn quota_json(quota: Option<u64>) -> Value {
     let (bytes, kind) = (quota.unwrap_or(0), quota.map_or("", |_| "hard"));
     json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0, "quotatype": kind })

@@ -1,4 +1,4 @@
-//! The root credential.
+//! Rotation of the root credential.
 
 use cluster_state::{Command, Credential};
 use s3_types::{ErrorCode, S3Error};
@@ -14,8 +14,9 @@ pub(crate) struct NewRoot {
     secret_key: String,
 }
 
-/// Gives root another secret, and another name if there is one. It is the caller who makes the secret: one that was made
-/// here, and whose answer is lost, nobody would know.
+/// Replaces root's secret key, and optionally its access key.
+///
+/// The caller supplies the secret. If the server generated it, a lost response would lock root out.
 pub(crate) async fn rotate(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let new: NewRoot = ctx.decrypt_json_body().await?;
     let old = ctx.state.root.clone().ok_or(ErrorCode::AccessDenied)?;
@@ -26,7 +27,7 @@ pub(crate) async fn rotate(ctx: &AdminContext) -> Result<AdminResponse, S3Error>
     };
     check_credential(&credential)?;
     if credential.access_key.contains('/') {
-        // The environment could not say it.
+        // Such an access key could not be configured through the environment.
         return Err(ErrorCode::XMinioAdminInvalidAccessKey.into());
     }
     let set = Command::SetRoot {

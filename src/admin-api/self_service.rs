@@ -11,10 +11,10 @@ use crate::keyed_semaphore::KeyedSemaphore;
 
 /// Concurrent requests of all users. It is below the limit for all admin requests.
 const REQUESTS_MAX: usize = 3;
-/// How long a request waits for its turn.
+/// How long a request waits for its permits.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The turns of self-service requests. Each user holds or awaits at most one of the shared ones.
+/// Limits concurrent self-service requests. Each user holds or awaits at most one shared permit.
 pub(crate) struct SelfServiceLimiter {
     by_user: KeyedSemaphore<String>,
     shared: Arc<Semaphore>,
@@ -28,7 +28,7 @@ impl SelfServiceLimiter {
         }
     }
 
-    /// Waits for the user's turn and a shared one, or fails with `SlowDown`.
+    /// Waits for the user's permit and a shared one, or fails with `SlowDown`.
     pub(crate) async fn acquire(
         &self,
         user: &str,

@@ -1,4 +1,4 @@
-//! Holding up nodes, ending them, and what keeps clients waiting.
+//! Service control (restart, stop, freeze) and the listing of key locks.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use crate::context::{AdminContext, AdminResponse, empty_response, format_time, json_response};
 use crate::deployment::{LockedKey, ServiceAction};
 
-/// What a client wants to hear of what it asked for.
+/// The response format of a service request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServiceReply {
-    /// Nothing, as old ones.
+    /// No body, as old clients expect.
     Empty,
-    /// How each node took it.
+    /// The result of each node.
     PerNode,
-    /// The same, without doing anything.
+    /// Lists the nodes without performing the action.
     DryRun,
 }
 
@@ -32,7 +32,7 @@ pub(crate) async fn control(
         ServiceReply::Empty | ServiceReply::PerNode => {
             let by_node = ctx.deployment.service(action).await;
             if let Some(Err(reason)) = by_node.values().min_by_key(|result| result.is_err()) {
-                // No node does it.
+                // The action failed on every node.
                 return Err(S3Error::new(ErrorCode::OperationAborted, reason.clone()));
             }
             let by_node = by_node.into_iter();
@@ -58,13 +58,16 @@ pub(crate) async fn control(
     )
 }
 
-/// The name of a key that clients change, with its bucket.
+/// Returns a locked key as `bucket/key`.
 fn object_path(locked: &LockedKey, ctx: &AdminContext) -> Option<String> {
     let (name, _) = ctx.state.buckets.by_id(locked.bucket)?;
     Some(format!("{name}/{}", locked.key))
 }
 
-/// A lock ends with the request that it is for, or with its node: there is none to break, only some to wait for.
+/// Succeeds if none of `paths` is locked.
+///
+/// Locks cannot go stale, because each ends with its request or its node. They are therefore never
+/// broken.
 pub(crate) async fn force_unlock(
     paths: &BTreeSet<String>,
     ctx: &AdminContext,
@@ -74,14 +77,15 @@ pub(crate) async fn force_unlock(
     match locked.find(|path| paths.contains(path)) {
         None => Ok(empty_response()),
         Some(path) => {
-            let reason =
-                format!("A client is changing {path}, which is free as soon as that is done.");
+            let reason = format!(
+                "A write to {path} is in progress. The lock is released when it completes."
+            );
             Err(S3Error::new(ErrorCode::OperationAborted, reason))
         }
     }
 }
 
-/// The keys that clients have been changing for the longest time.
+/// Lists the keys that have been locked the longest.
 pub(crate) async fn top_locks(
     count_max: usize,
     ctx: &AdminContext,

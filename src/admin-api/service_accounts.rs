@@ -1,4 +1,4 @@
-//! Access keys that users make for programs ("service accounts").
+//! Handlers for service accounts: access keys that users create for applications.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +17,9 @@ use crate::{delegation, sessions};
 
 const POLICY_MAX: usize = 4096;
 const NAME_LEN_MAX: usize = 256;
-/// How long a key may live that has an end, in milliseconds: from a quarter of an hour to a year.
+/// Allowed lifetime of an expiring service account, in milliseconds: 15 minutes to 365 days.
 const LIFETIME_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
-/// What policies call that, in seconds.
+/// The policy condition key for that lifetime, in seconds.
 const LIFETIME_CONDITION_KEY: &str = "svc:DurationSeconds";
 
 #[derive(Deserialize)]
@@ -32,7 +32,7 @@ pub(crate) struct AddRequest {
     attributes: Attributes,
 }
 
-/// What is said of a key beside how it signs.
+/// The attributes of a service account other than its credential.
 #[derive(Deserialize)]
 pub(crate) struct Attributes {
     #[serde(alias = "newPolicy", alias = "sessionPolicy")]
@@ -48,7 +48,7 @@ pub(crate) struct Attributes {
 }
 
 impl Attributes {
-    /// Writes down what is said, and leaves the rest.
+    /// Validates and applies the attributes that are present, and leaves the others unchanged.
     pub(crate) fn apply_to(self, key: &mut ServiceAccount, now_ms: u64) -> Result<(), S3Error> {
         let invalid =
             |reason: &str| S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason.to_owned());
@@ -68,7 +68,9 @@ impl Attributes {
             (self.description, &mut key.description),
         ] {
             if new.as_ref().is_some_and(|new| new.len() > NAME_LEN_MAX) {
-                return Err(invalid("A name or a description has 256 bytes at most."));
+                return Err(invalid(
+                    "A name or a description must not exceed 256 bytes.",
+                ));
             }
             if new
                 .as_ref()
@@ -82,13 +84,13 @@ impl Attributes {
         }
         if let Some(expiry) = self.expiration {
             let expiry = parse_iso8601(&expiry)
-                .ok_or_else(|| invalid("An expiry is a time of ISO 8601."))?
+                .ok_or_else(|| invalid("The expiration must be an ISO 8601 timestamp."))?
                 .as_millis();
-            // The beginning of time stands for no end.
+            // The Unix epoch means no expiry.
             key.expires_ms = Some(expiry).filter(|expiry| *expiry > 0);
             if expiry > 0 && !LIFETIME_MS.contains(&expiry.saturating_sub(now_ms)) {
                 return Err(invalid(
-                    "A key expires in 15 minutes at the earliest and in 365 days at the latest, or never.",
+                    "The expiration must be between 15 minutes and 365 days from now, or unset.",
                 ));
             }
         }
@@ -96,7 +98,7 @@ impl Attributes {
             None | Some("") => key.enabled,
             Some("on" | "enabled") => true,
             Some("off" | "disabled") => false,
-            Some(_) => return Err(invalid("A status is on or off.")),
+            Some(_) => return Err(invalid("The status must be on or off.")),
         };
         Ok(())
     }
@@ -111,7 +113,7 @@ struct Credentials<'a> {
     expiration: Option<String>,
 }
 
-/// A key that may do all that its owner may.
+/// Returns a service account with all permissions of its owner and no expiry.
 pub(crate) fn new_account(credential: Credential, owner: Option<String>) -> ServiceAccount {
     ServiceAccount {
         credential,
@@ -125,7 +127,7 @@ pub(crate) fn new_account(credential: Credential, owner: Option<String>) -> Serv
     }
 }
 
-/// Makes a key for oneself, or for somebody else if that is allowed.
+/// Creates a service account for the caller or, with permission, for another user.
 pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let new: AddRequest = ctx.decrypt_json_body().await?;
     let non_empty = |key: Option<String>| key.filter(|key| !key.is_empty());
@@ -165,7 +167,7 @@ pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
 
 /// Authorizes an action on a service account, with its lifetime as a condition key.
 ///
-/// The caller needs no Allow if the service account `is_own`.
+/// A self-service request needs no Allow.
 pub(crate) fn authorize_with_lifetime(
     action: Action,
     key: &ServiceAccount,
@@ -180,7 +182,8 @@ pub(crate) fn authorize_with_lifetime(
     permit.map(drop)
 }
 
-/// Whoever asks for this key: policies may bound how long keys live. One without an end outlives any bound.
+/// Adds the lifetime of `key` to the request context, so that policies can limit it. A key without
+/// expiry exceeds every limit.
 fn with_lifetime(key: &ServiceAccount, ctx: &AdminContext) -> RequestContext {
     let expires_ms = key.expires_ms.unwrap_or(u64::MAX);
     let seconds = expires_ms.saturating_sub(ctx.now.as_millis()) / 1000;
@@ -188,7 +191,7 @@ fn with_lifetime(key: &ServiceAccount, ctx: &AdminContext) -> RequestContext {
         .with_key(LIFETIME_CONDITION_KEY, &seconds.to_string())
 }
 
-/// Whoever asks for a key with the shortest life.
+/// Adds the shortest allowed lifetime to a request context.
 pub(crate) fn with_min_lifetime(requester: &RequestContext) -> RequestContext {
     requester.with_key(
         LIFETIME_CONDITION_KEY,
@@ -212,7 +215,8 @@ pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminRespon
         key.credential.secret_key = secret_key;
         check_credential(&key.credential)?;
     }
-    // As in MinIO, a blank document takes the key's policy away. One with a version is meant to allow nothing.
+    // As in MinIO, a blank document removes the policy. A document with only a version allows
+    // nothing.
     let is_blank = |policy: &mut Value| {
         let blanks = [json!(null), json!(""), json!([])];
         let fields = policy.as_object();
@@ -299,14 +303,14 @@ pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse
     ctx.encrypted_json_response(&info).await
 }
 
-/// The keys of one user.
+/// Lists the service accounts of one user.
 pub(crate) async fn list(user: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let accounts = accounts_of_user(user.unwrap_or(ctx.parent_user()), ctx);
     ctx.encrypted_json_response(&json!({ "accounts": accounts }))
         .await
 }
 
-/// The keys and sessions of a user whom a directory knows.
+/// Lists the service accounts and sessions of an LDAP user.
 pub(crate) async fn list_ldap(
     user: &str,
     key_types: KeyTypes,
@@ -317,7 +321,7 @@ pub(crate) async fn list_ldap(
         .await
 }
 
-/// Those of several users, or of all whom a realm knows.
+/// Lists the service accounts and sessions of the selected users of a realm.
 pub(crate) async fn list_bulk(
     realm: Realm,
     user_filter: &UserFilter,
@@ -374,7 +378,7 @@ fn accounts_of_user<'a>(user: &str, ctx: &'a AdminContext) -> Vec<KeyInfo<'a>> {
         .identities
         .service_accounts
         .find(IndexKey::Owner(owner));
-    // `mc` crashes on a list whose keys have no end: the beginning of time stands for none.
+    // `mc` crashes if a listed key has no expiration, so the Unix epoch stands for none.
     let to_info = |key: &'a ServiceAccount| KeyInfo {
         expiration: Some(format_time(key.expires_ms.unwrap_or(0))),
         ..KeyInfo::new(key, ctx)

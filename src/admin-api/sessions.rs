@@ -1,4 +1,4 @@
-//! Sessions as operators see them, and their end (decision 0016).
+//! Listing and revocation of STS sessions (decision 0016).
 
 use std::collections::BTreeMap;
 
@@ -13,25 +13,25 @@ use crate::context::{AdminContext, AdminResponse, format_time, no_content_respon
 use crate::op::{KeyTypes, Realm, UserFilter, normalize_name};
 use crate::settings::DEFAULT_TARGET;
 
-/// The longest name of a kind of sessions.
+/// Maximum length of a `TokenRevokeType`, in bytes.
 pub(crate) const REVOKE_TYPE_LEN_MAX: usize = 128;
-/// The longest name of a guest, with their service.
+/// Maximum length of a user name including its provider prefix, in bytes.
 const USER_LEN_MAX: usize = 512;
 
-/// Which sessions are to end.
+/// Selects the sessions to revoke.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum RevokeRequest {
-    /// Those of the caller's owner that are of the caller's kind: a session signs out.
+    /// The sessions with the same owner and revoke type as the calling session (a logout).
     OwnType,
-    /// Those of a user, or one's own; all, or those of one kind.
+    /// The sessions of a user (`None`: the caller) with a revoke type (`None`: all).
     User(Option<String>, Option<String>),
-    /// The same of a guest, by what their service calls them or with that in front, as in `openid-staff=ann`. Without a
-    /// name, those of all guests.
+    /// The sessions of a federated user (`None`: all) with a revoke type (`None`: all). The name
+    /// may have a provider prefix, as in `openid-staff=ann`.
     FederatedUser(Option<String>, Option<String>),
 }
 
 impl RevokeRequest {
-    /// Reads a request whose path ends with `realm`.
+    /// Parses a `revoke-tokens/<realm>` request.
     pub(crate) fn parse(
         method: &Method,
         realm: &str,
@@ -83,9 +83,9 @@ impl RevokeRequest {
                 let kind = session.and_then(|session| session.revoke_type.clone());
                 (
                     Some(subject(None)),
-                    Some(
-                        kind.ok_or_else(|| invalid("This is no session with a TokenRevokeType."))?,
-                    ),
+                    Some(kind.ok_or_else(|| {
+                        invalid("The request is not signed by a session with a TokenRevokeType.")
+                    })?),
                 )
             }
             Self::User(user, kind) => (Some(subject(user)), kind),
@@ -104,7 +104,7 @@ impl RevokeRequest {
                 IdentityChange::RevokeFederatedSessions { name: Some(name) }
             }
             (None, None) => IdentityChange::RevokeFederatedSessions { name: None },
-            (None, Some(_)) => return Err(invalid("A type needs its user.")),
+            (None, Some(_)) => return Err(invalid("tokenRevokeType requires a user.")),
         })
         .await?;
         Ok(no_content_response())
@@ -115,7 +115,7 @@ fn invalid(reason: &'static str) -> S3Error {
     S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason)
 }
 
-/// The sessions that count and that some node knows of.
+/// Returns the unrevoked sessions that any node knows of.
 async fn active_sessions(only: Option<&str>, ctx: &AdminContext) -> impl Iterator<Item = Session> {
     let all = ctx
         .deployment
@@ -149,7 +149,7 @@ fn describe(session: &Session, ctx: &AdminContext) -> Value {
     })
 }
 
-/// The sessions that a list shows, by the names of their owners.
+/// Returns the sessions to include in a listing, by owner name.
 pub(crate) async fn list_by_owner(
     key_types: KeyTypes,
     only: Option<&str>,
@@ -167,7 +167,7 @@ pub(crate) async fn list_by_owner(
     by_owner
 }
 
-/// What is known of one session.
+/// Describes one session.
 pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let session = active_sessions(Some(name), ctx)
         .await
@@ -186,7 +186,7 @@ pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse
     ctx.encrypted_json_response(&info).await
 }
 
-/// The sessions of the guests of one OpenID provider, or of all.
+/// Lists the sessions of the users of one OIDC provider, or of all.
 pub(crate) async fn list_oidc(
     only: Option<&str>,
     user_filter: &UserFilter,

@@ -1,4 +1,4 @@
-//! Settings that change while nodes run, as operators write them: `api requests_max=64`.
+//! Runtime settings in MinIO's text format, such as `api requests_max=64`.
 
 mod import;
 mod schema;
@@ -13,17 +13,17 @@ use crate::http_client::is_link_local_endpoint;
 pub(crate) use schema::{COMMENT, ENDPOINT_KEYS, REDACTED};
 pub use schema::{SUBSYSTEMS, SettingKey, Subsystem};
 
-/// What the only one of a subsystem is called, or the first of several.
+/// The target name of a subsystem's default section.
 pub(crate) const DEFAULT_TARGET: &str = "_";
 
-/// What operators set. All else is as it is by default.
+/// The settings that differ from their defaults.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Settings(BTreeMap<Section, Values>);
 
-/// What is set of a section.
+/// The configured values of one section.
 pub(crate) type Values = BTreeMap<&'static SettingKey, String>;
 
-/// A subsystem, or one of several: `identity_openid:dex`.
+/// A subsystem and one of its targets, such as `identity_openid:dex`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Section {
     pub(crate) subsystem: &'static Subsystem,
@@ -35,7 +35,7 @@ pub(crate) fn config_error(message: impl Into<String>) -> S3Error {
 }
 
 impl Section {
-    /// The only one, or the one without a name.
+    /// Returns the unnamed section of `subsystem`.
     pub(crate) fn default_for(subsystem: &'static Subsystem) -> Self {
         Self {
             subsystem,
@@ -51,17 +51,17 @@ impl Section {
         let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
         if target != DEFAULT_TARGET && !subsystem.multiple_targets {
             return Err(config_error(format!(
-                "there is but one {name}, without a name"
+                "sub-system {name} does not support named targets"
             )));
         }
         if target.is_empty() || !target.bytes().all(legal) {
             return Err(config_error(format!(
-                "{target:?} is no name of letters, digits, '-' and '_'"
+                "invalid target name {target:?}: use only letters, digits, '-' and '_'"
             )));
         }
         Ok(Self {
             subsystem,
-            // As variables have it, which are all in upper case.
+            // Case-insensitive, because environment variable names are all upper case.
             target: target.to_lowercase(),
         })
     }
@@ -81,7 +81,7 @@ impl Section {
         })
     }
 
-    /// The variable that says the same, without its prefix.
+    /// Returns the name of the equivalent environment variable, without its prefix.
     pub(crate) fn env_name(&self, key: &SettingKey) -> String {
         let name = format!("{}_{}", self.subsystem.name, key.name).to_uppercase();
         match self.target.as_str() {
@@ -102,7 +102,8 @@ impl fmt::Display for Section {
 }
 
 impl Settings {
-    /// Reads what the ledger has. A newer version may have written it: what is not known here is not heard.
+    /// Parses the text stored in the cluster state. Unknown settings are ignored, because a newer
+    /// version may have written them.
     pub fn from_stored(text: &str) -> Self {
         let mut settings = Self::default();
         for line in text.lines() {
@@ -118,19 +119,24 @@ impl Settings {
         settings
     }
 
-    /// Reads lines of a subsystem each; those that begin with `#` are for people.
+    /// Parses one section per line. Lines that start with `#` are comments.
+    ///
+    /// # Errors
+    ///
+    /// `XMinioConfigError` for a malformed line, an unknown subsystem or key, or a link-local
+    /// endpoint.
     pub fn parse(text: &str) -> Result<Self, S3Error> {
         let mut settings = Self::default();
         settings.set_all(text)?;
         Ok(settings)
     }
 
-    /// Sets what such lines say, and leaves all else as it is.
+    /// Applies all lines of `text`, leaving other settings unchanged.
     pub(crate) fn set_all(&mut self, text: &str) -> Result<(), S3Error> {
         content_lines(text).try_for_each(|line| self.set(line))
     }
 
-    /// Likewise, one line.
+    /// Applies one line.
     pub(crate) fn set(&mut self, line: &str) -> Result<(), S3Error> {
         let (name, rest) = split_section(line);
         let section = Section::parse(name)?;
@@ -145,7 +151,7 @@ impl Settings {
             let key = section.key(&name)?;
             if ENDPOINT_KEYS.contains(&key.name) && is_link_local_endpoint(&value) {
                 return Err(config_error(format!(
-                    "{section} {name}: link-local addresses are never asked"
+                    "{section} {name}: link-local addresses are not allowed"
                 )));
             }
             match value.is_empty() || value == key.default {
@@ -157,7 +163,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Has all of a subsystem be as by default, or only the keys that are named behind it.
+    /// Resets a section to its defaults, or only the keys listed after the section name.
     pub(crate) fn reset(&mut self, line: &str) -> Result<(), S3Error> {
         let mut words = line.split_whitespace();
         let section = Section::parse(words.next().unwrap_or_default())?;
@@ -169,14 +175,18 @@ impl Settings {
         Ok(())
     }
 
-    /// Puts the secrets of `old` where whoever set these gave back what they were told instead.
+    /// Replaces redaction placeholders, which a client sent back, with the secrets from `old`.
     pub(crate) fn restore_secrets(&mut self, old: &Self) -> Result<(), S3Error> {
         for (section, values) in &mut self.0 {
             for (key, value) in values {
                 if key.may_be_secret() && value == REDACTED {
                     let stored = old.section(section).and_then(|values| values.get(key));
-                    let unknown =
-                        || config_error(format!("{section} {}: {REDACTED} is no secret", key.name));
+                    let unknown = || {
+                        config_error(format!(
+                            "{section} {}: {REDACTED} is a placeholder; specify the actual secret",
+                            key.name
+                        ))
+                    };
                     value.clone_from(stored.ok_or_else(unknown)?);
                 }
             }
@@ -184,7 +194,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Says what is wrong in the words of settings and not of variables.
+    /// Replaces the environment variable names in an error message with setting names.
     pub(crate) fn replace_env_names(&self, message: &str) -> String {
         let defaults = SUBSYSTEMS.iter().map(Section::default_for);
         let sections: BTreeSet<Section> = self.0.keys().cloned().chain(defaults).collect();
@@ -196,14 +206,14 @@ impl Settings {
                 (variable, format!("{section} {}", key.name))
             }));
         }
-        // One may begin as another does.
+        // Longest first, because one name may be a prefix of another.
         names.sort_by_key(|(variable, _)| Reverse(variable.len()));
         let replace =
             |message: String, (variable, name): &(String, String)| message.replace(variable, name);
         names.iter().fold(message.to_owned(), replace)
     }
 
-    /// All that is set, without what is secret.
+    /// Formats the settings with secrets redacted.
     pub(crate) fn to_redacted_string(&self) -> String {
         let lines = self.0.iter().map(|(section, values)| {
             let values = values.iter();
@@ -213,18 +223,21 @@ impl Settings {
         lines.collect()
     }
 
-    /// What is set of a section; `None` if nothing is.
+    /// Returns the values of a section, or `None` if it has none.
     pub(crate) fn section(&self, section: &Section) -> Option<&Values> {
         self.0.get(section)
     }
 
-    /// All of a subsystem of which something is set.
+    /// Returns the sections of `subsystem` that have values.
     pub(crate) fn sections(&self, subsystem: &'static Subsystem) -> impl Iterator<Item = &Section> {
         let all = self.0.keys();
         all.filter(move |section| section.subsystem == subsystem)
     }
 
-    /// These without what they say of audits whose endpoints variables name: whoever may change settings is among the audited.
+    /// Removes the audit webhooks whose endpoint is set in the environment.
+    ///
+    /// Administrators who can change settings are audited too, and must not be able to disable
+    /// those webhooks.
     #[must_use]
     pub fn without_env_audit_targets(mut self, is_set: impl Fn(&str) -> bool) -> Self {
         self.0.retain(|section, _| {
@@ -238,7 +251,7 @@ impl Settings {
         self
     }
 
-    /// The variables that would say the same, without their prefix.
+    /// Returns the equivalent environment variables, without their prefix.
     pub fn to_env(&self) -> BTreeMap<String, String> {
         let mut variables = BTreeMap::new();
         for (section, values) in &self.0 {
@@ -260,7 +273,7 @@ impl fmt::Display for Settings {
     }
 }
 
-/// One section as it is written.
+/// Formats one section as a line.
 pub(crate) fn format_line<'a>(
     section: &Section,
     values: impl Iterator<Item = (&'a str, &'a str)>,
@@ -272,17 +285,18 @@ pub(crate) fn format_line<'a>(
         } else {
             ""
         };
-        // To write to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(line, " {name}={quote}{value}{quote}");
     }
     line
 }
 
-/// Reads `a=1 b="two words"`. Shells take quotes away: a word that is no such pair belongs to the value before it.
+/// Parses `a=1 b="two words"`. Shells strip quotes, so a word that is not a pair is appended to the
+/// previous value.
 fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, S3Error> {
     if text.contains('\n') {
-        // It would be two settings when it is read again.
-        return Err(config_error("a value has no more than one line"));
+        // A newline would inject a second setting when the stored text is parsed.
+        return Err(config_error("a value must not contain a line break"));
     }
     let mut pairs: Vec<(String, String)> = Vec::new();
     let mut is_quoted = false;
@@ -311,13 +325,13 @@ fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, S3Error> {
     }
 }
 
-/// The lines that say something.
+/// Returns the lines that are neither blank nor comments.
 fn content_lines(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.lines().map(str::trim);
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// A line's section, and its pairs.
+/// Splits a line into its section name and its pairs.
 fn split_section(line: &str) -> (&str, &str) {
     line.split_once(char::is_whitespace).unwrap_or((line, ""))
 }
@@ -367,10 +381,11 @@ mod tests {
         settings.restore_secrets(&old).unwrap();
         assert!(
             settings == old,
-            "whoever gives back what they were told changes nothing"
+            "setting the redacted output must change nothing"
         );
         let mut settings = Settings::parse(&redacted).unwrap();
-        let message = "identity_ldap lookup_bind_password: *redacted* is no secret";
+        let message = "identity_ldap lookup_bind_password: *redacted* is a placeholder; specify the actual \
+             secret";
         assert_eq!(
             error_message(settings.restore_secrets(&Settings::default())),
             message
@@ -407,7 +422,7 @@ mod tests {
             ("api requests_max=\"1", "a quotation mark is missing"),
             (
                 "api:a requests_max=1",
-                "there is but one api, without a name",
+                "sub-system api does not support named targets",
             ),
         ] {
             assert_eq!(error_message(Settings::parse(text)), message, "{text}");
@@ -418,7 +433,7 @@ mod tests {
             "unknown sub-system etcd"
         );
         let two = settings.set("site region=\"a\nscanner speed=fast\"");
-        assert_eq!(error_message(two), "a value has no more than one line");
+        assert_eq!(error_message(two), "a value must not contain a line break");
     }
 
     #[test]
@@ -431,7 +446,7 @@ mod tests {
         settings.set("api requests_deadline=10s").unwrap();
         assert!(
             settings == Settings::default(),
-            "which is what it is by default"
+            "a default value must not be stored"
         );
         settings.reset("api").unwrap();
     }

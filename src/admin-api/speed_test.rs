@@ -1,4 +1,4 @@
-//! How fast objects, drives and the network are.
+//! Object, drive and network speed tests.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -12,47 +12,47 @@ use types::parse_duration;
 
 use crate::context::{AdminContext, AdminResponse};
 
-/// What is measured.
+/// A speed test and its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SpeedTestRequest {
-    /// Objects, written and read through all nodes.
+    /// Writes and reads objects through all nodes.
     Objects(ObjectTestParams),
-    /// Files on the drives of all nodes.
+    /// Writes and reads a file on every drive.
     Drives(DriveTestParams),
-    /// What each node gets from all others, for so long.
+    /// Measures each node's throughput from all other nodes for this duration.
     Network(Duration),
 }
 
-/// How objects are measured.
+/// Parameters of an object speed test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectTestParams {
-    /// Bytes of an object.
+    /// Object size in bytes.
     pub size: u64,
-    /// How long each node writes, and reads.
+    /// Duration of the write phase, and of the read phase.
     #[serde(rename = "time")]
     pub duration: Duration,
-    /// Objects under way at once in each node.
+    /// Number of concurrent requests per node.
     #[serde(rename = "at_once")]
     pub concurrency: usize,
-    /// Whether it is measured again with more at once, as long as that is faster.
+    /// Whether to repeat the test with higher concurrency while throughput improves.
     #[serde(rename = "tune")]
     pub autotune: bool,
 }
 
-/// How drives are measured.
+/// Parameters of a drive speed test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriveTestParams {
-    /// Bytes of a file: one for each drive.
+    /// Size of the file on each drive, in bytes.
     pub size: u64,
-    /// Bytes written and read at once.
+    /// Size of each read and write, in bytes.
     #[serde(rename = "block")]
     pub block_size: usize,
-    /// Whether the drives of a node take turns.
+    /// Whether a node tests its drives one at a time.
     #[serde(rename = "in_turn")]
     pub serial: bool,
 }
 
-/// What can be measured: what was begun is finished, and nobody wants to wait for hours.
+/// Allowed object and file sizes. A started transfer always completes, so its size must be bounded.
 const SIZE_RANGE: RangeInclusive<u64> = 1..=5 << 30;
 const DURATION_RANGE: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(600);
@@ -60,7 +60,8 @@ const CONCURRENCY_RANGE: RangeInclusive<usize> = 1..=256;
 const BLOCK_SIZE_RANGE: RangeInclusive<usize> = 4096..=64 << 20;
 
 impl SpeedTestRequest {
-    /// What a request to measure wants; `what` ends its path. Where it says nothing: what `mc` does.
+    /// Parses a request. `kind` is the last path segment. Missing parameters get the defaults of
+    /// `mc`.
     pub(crate) fn parse(kind: &str, query: &Query) -> Result<Self, S3Error> {
         let value = |name: &str| query.value(name).filter(|value| !value.is_empty());
         let number = |name: &str, default: u64| match value(name) {
@@ -109,7 +110,7 @@ impl SpeedTestRequest {
     }
 }
 
-/// Takes what a client sends to measure its own line. It needs no signature, since nobody reads it.
+/// Discards the body of a client upload test. The payload is not used, so it need not be signed.
 pub(crate) async fn discard_body(mut body: Incoming) -> Result<(), S3Error> {
     let drain = async { while let Some(Ok(_)) = body.frame().await {} };
     timeout(*DURATION_RANGE.end(), drain)
@@ -117,7 +118,7 @@ pub(crate) async fn discard_body(mut body: Incoming) -> Result<(), S3Error> {
         .map_err(|_| ErrorCode::RequestTimeout.into())
 }
 
-/// Measures it, and tells.
+/// Runs a speed test and streams its results.
 pub(crate) fn run(request: SpeedTestRequest, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     ctx.streams
         .stream_lines(|| ctx.deployment.speed_test(request))

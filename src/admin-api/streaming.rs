@@ -1,4 +1,4 @@
-//! Answers without an end: what happens on the nodes, line by line.
+//! Streaming responses, and the trace and log subscriptions that use them.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -22,62 +22,62 @@ use types::parse_duration;
 use crate::context::{AdminContext, AdminResponse};
 use crate::unsupported;
 
-/// How many may follow something through one node.
+/// Maximum number of concurrent streaming responses per node.
 const STREAMS_MAX: usize = 32;
-/// How often a blank is sent while there is nothing to tell, so that nobody on the way takes the connection for dead.
+/// How often an idle stream sends a space, so that proxies keep the connection open.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// How many lines of a log come first, where nobody says how many.
+/// Number of past log lines sent if the request has no `limit`.
 const DEFAULT_LOG_LINES: usize = 10;
 
-/// What somebody wants to follow.
+/// A subscription to trace events or logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamRequest {
-    /// What nodes do.
+    /// Trace events (`mc admin trace`).
     Trace {
-        /// Which of it.
+        /// The event kinds to include.
         kinds: BTreeSet<TraceKind>,
-        /// Only those that failed.
+        /// Whether to include only failed operations.
         #[serde(rename = "failed")]
         errors_only: bool,
-        /// Only those that took as long.
+        /// Operations faster than this are omitted.
         #[serde(rename = "took_min")]
         min_duration: Duration,
     },
-    /// What the nodes log.
+    /// Log lines (`mc admin logs`).
     Logs {
-        /// Only the node of this address.
+        /// Restricts the stream to the node with this address.
         node: Option<String>,
-        /// How many lines of before come first, of each node.
+        /// Number of past lines to send first, per node.
         last: usize,
     },
 }
 
-/// A kind of events, by the number that MinIO's clients know.
+/// A kind of trace event. The values are MinIO's trace type bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TraceKind {
     /// Requests to the node's own drives.
     Storage = 1 << 1,
-    /// Requests of clients.
+    /// Client requests.
     #[serde(rename = "Clients")]
     S3 = 1 << 2,
-    /// Those of probes and scrapers.
+    /// Health probes and metrics scrapes.
     Internal = 1 << 3,
-    /// Keys that were looked at, and found whole.
+    /// Keys that were scanned and found healthy.
     Scanner = 1 << 4,
-    /// Keys that were not.
+    /// Keys that needed healing.
     Healing = 1 << 6,
-    /// What the log says of keys that move between pools.
+    /// Log events about migration between pools.
     #[serde(rename = "Moves")]
     Rebalance = 1 << 10,
-    /// What it says of the server's own business, from its start on.
+    /// Log events about the server itself, from startup onwards.
     #[serde(rename = "Start")]
     Bootstrap = 1 << 12,
-    /// What it says of master keys and re-wraps.
+    /// Log events about master keys and re-wrap jobs.
     #[serde(rename = "Keys")]
     Kms = 1 << 15,
 }
 
-/// What clients call them.
+/// The query parameters that select each kind.
 const TRACE_PARAMS: [(&str, TraceKind); 12] = [
     ("batch-keyrotation", TraceKind::Kms),
     ("bootstrap", TraceKind::Bootstrap),
@@ -94,7 +94,7 @@ const TRACE_PARAMS: [(&str, TraceKind); 12] = [
 ];
 
 impl StreamRequest {
-    /// What a request for a trace wants.
+    /// Parses the query of a trace request.
     pub(crate) fn parse_trace(query: &Query) -> Result<Self, S3Error> {
         let is_set = |name: &str| query.value(name) == Some("true");
         let kinds = TRACE_PARAMS
@@ -108,7 +108,7 @@ impl StreamRequest {
             {
                 return Err(unsupported::not_implemented(unsupported::EVENTS));
             }
-            // Old clients do not say it.
+            // Old clients do not specify a kind.
             kinds.insert(TraceKind::S3);
         }
         let min_duration = match query.value("threshold").filter(|text| !text.is_empty()) {
@@ -122,25 +122,25 @@ impl StreamRequest {
         })
     }
 
-    /// What a request for logs wants.
+    /// Parses the query of a log request.
     pub(crate) fn parse_logs(query: &Query) -> Result<Self, S3Error> {
         let value = |name: &str| query.value(name).filter(|value| !value.is_empty());
         let last = value("limit").map(str::parse).transpose();
         let last = last.map_err(|_| ErrorCode::XMinioAdminInvalidArgument)?;
         Ok(Self::Logs {
             node: value("node").map(str::to_owned),
-            // `mc` says 0 if it was told no number.
+            // `mc` sends 0 if the user gave no limit.
             last: last.filter(|last| *last > 0).unwrap_or(DEFAULT_LOG_LINES),
         })
     }
 }
 
-/// Tells it until whoever asked is gone.
+/// Streams trace events or logs until the client disconnects.
 pub(crate) fn subscribe(
     mut request: StreamRequest,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    // That kind is most of the log.
+    // Bootstrap traces expose most of the log, so they need the permission to read logs.
     if let StreamRequest::Trace { kinds, .. } = &mut request
         && let Err(denied) = ctx.authorize(Action::ConsoleLog)
         && kinds.remove(&TraceKind::Bootstrap)
@@ -152,7 +152,7 @@ pub(crate) fn subscribe(
         .stream_lines(|| ctx.deployment.subscribe(request))
 }
 
-/// Places for those who follow something: their turn among other requests ends when their answers begin.
+/// Limits concurrent streaming responses, which the request limit stops counting once they start.
 #[derive(Clone)]
 pub(crate) struct StreamLimiter(Arc<Semaphore>);
 
@@ -163,18 +163,18 @@ impl Default for StreamLimiter {
 }
 
 impl StreamLimiter {
-    /// An answer that goes on until there are no lines any more, or whoever asked is gone.
+    /// Streams lines, with keep-alive spaces, until the channel closes or the client disconnects.
     pub(crate) fn stream_lines(
         &self,
         lines: impl FnOnce() -> mpsc::Receiver<Bytes>,
     ) -> Result<AdminResponse, S3Error> {
         let mut keep_alive = interval(KEEP_ALIVE_INTERVAL);
-        // Lines are signs of life, too.
+        // Do not catch up on ticks missed while lines were being sent.
         keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.start_stream(lines, Some(keep_alive))
     }
 
-    /// An answer that takes a while, and then comes as it is.
+    /// Streams a slowly produced body unchanged, without keep-alive spaces.
     pub(crate) fn stream_raw(
         &self,
         parts: impl FnOnce() -> mpsc::Receiver<Bytes>,
@@ -200,10 +200,10 @@ impl StreamLimiter {
     }
 }
 
-/// The body of such an answer.
+/// The body of a streaming response.
 pub struct StreamingBody {
     lines: mpsc::Receiver<Bytes>,
-    /// `None` if nothing may stand between the parts.
+    /// `None` if the format does not allow spaces between chunks.
     keep_alive: Option<Interval>,
     _permit: OwnedSemaphorePermit,
 }
@@ -284,7 +284,7 @@ mod tests {
         sender.send(Bytes::from_static(b"{}\n")).await.unwrap();
         drop(sender);
         assert_eq!(next().await.unwrap(), "{}\n");
-        assert_eq!(next().await, None, "the end of the node");
+        assert_eq!(next().await, None, "the stream must end with its channel");
     }
 
     #[test]

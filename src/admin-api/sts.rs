@@ -1,6 +1,7 @@
-//! Temporary credentials, as clients of AWS's Security Token Service ask for them.
+//! The Security Token Service (STS) API, which issues temporary credentials.
 //!
-//! Such a session costs the ledger nothing: its token says what it is (`auth::Session`), and any node takes it at once.
+//! Sessions are not stored in the cluster state. The token contains the session (`auth::Session`),
+//! so every node accepts it immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -35,28 +36,28 @@ use crate::plugin::{self, IdentityPlugin};
 use crate::sts_request::{AuthMethod, StsRequest};
 
 const FORM_CONTENT_TYPE: &[u8] = b"application/x-www-form-urlencoded";
-/// The longest form, with its policy.
+/// Maximum size of a request form including its policy, in bytes.
 const FORM_MAX: usize = 16 * 1024;
-/// How long a session may last: from a quarter of an hour to a year.
+/// The allowed session durations: 15 minutes to 365 days.
 pub const SESSION_DURATION_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(900)..=Duration::from_secs(31_536_000);
 const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 
-/// Who else says who somebody is.
+/// The configured external identity providers.
 #[derive(Default)]
 pub struct IdentityProviders {
-    /// The providers whose tokens count.
+    /// The OIDC providers.
     pub oidc: Vec<OidcProvider>,
-    /// The directory whose passwords do.
+    /// The LDAP provider.
     pub ldap: Option<Arc<LdapProvider>>,
-    /// The service of the operator's own, which knows other tokens.
+    /// The identity plugin for custom tokens.
     pub plugin: Option<IdentityPlugin>,
-    /// Whether clients are asked for certificates.
+    /// Whether authentication by client certificate is enabled.
     pub certificates: bool,
 }
 
 impl IdentityProviders {
-    /// What they are called in the names of their guests.
+    /// Returns the provider names, as they appear in the names of federated users.
     fn names(&self) -> BTreeSet<String> {
         let singles = [
             (LDAP_PROVIDER, self.ldap.is_some()),
@@ -71,19 +72,19 @@ impl IdentityProviders {
     }
 }
 
-/// Who gets a session.
+/// The authenticated caller of an STS request.
 struct Authenticated {
     grant: GrantType,
     owner: Owner,
-    /// What policies may ask of them.
+    /// The claims that policy conditions can use.
     claims: BTreeMap<String, Vec<String>>,
-    /// The intent by which they were let in.
+    /// The cluster state at the time of authentication.
     state: Arc<State>,
-    /// When it ends at the latest.
+    /// The latest allowed expiry of the session.
     max_expiry: Option<Timestamp>,
 }
 
-/// Gives out temporary credentials.
+/// HTTP handler for the STS API.
 pub struct StsHandler {
     iam: Arc<Iam>,
     cluster_state: Arc<ClusterState>,
@@ -92,7 +93,9 @@ pub struct StsHandler {
 }
 
 impl StsHandler {
-    /// By what this ledger holds. Sessions last for `life`, or as long as is asked for. From now on `access` believes in these `others`.
+    /// Creates the handler, and makes `providers` the identity providers that `iam` trusts.
+    ///
+    /// `fixed_duration` overrides the session duration that clients request.
     pub fn new(
         iam: Arc<Iam>,
         cluster_state: Arc<ClusterState>,
@@ -108,7 +111,7 @@ impl StsHandler {
         }
     }
 
-    /// Whether a request is for this service and not for S3, with which it shares its address.
+    /// Returns whether a request is for STS and not for S3, which shares the endpoint.
     pub fn handles<B>(request: &Request<B>) -> bool {
         let query = request.uri().query().unwrap_or_default();
         let names = query.split('&').map(|pair| pair.split('=').next());
@@ -120,7 +123,7 @@ impl StsHandler {
         is_for_root && (names.contains(&"Action") || is_form && !names.contains(&"delete"))
     }
 
-    /// Answers one request.
+    /// Handles one request.
     pub async fn call(
         &self,
         request: Request<Incoming>,
@@ -144,7 +147,7 @@ impl StsHandler {
             headers.insert(REQUEST_ID, id);
         }
         if let Some(status) = error_status {
-            // What is left of a body would be taken for the next request.
+            // Unread body bytes would be parsed as the next request.
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
             *response.status_mut() = status;
         }
@@ -205,9 +208,9 @@ impl StsHandler {
         let (key_id, key) = key.map_err(|error| map_propose_error(&error))?;
         let (token, secret) = key.issue(key_id, &session);
         self.iam.sessions().record(&session, now);
-        tracing::debug!(owner = ?session.owner, session = session.access_key, ?duration, "a session begins");
+        tracing::debug!(owner = ?session.owner, session = session.access_key, ?duration, "issued temporary credentials");
         let federated = match (&session.owner, authenticated.grant) {
-            // As MinIO writes it.
+            // MinIO's format is `custom:<user>`.
             (Owner::Federated(name, _), GrantType::CustomToken) => Some(name.replacen('=', ":", 1)),
             (Owner::Federated(name, _), _) => name.split_once('=').map(|(_, name)| name.to_owned()),
             (Owner::Root | Owner::User(_), _) => None,
@@ -223,7 +226,7 @@ impl StsHandler {
         Ok(assume_role_result(&credentials, id))
     }
 
-    /// Who shows this.
+    /// Authenticates the caller by the method that the request uses.
     async fn authenticate(
         &self,
         method: &AuthMethod,
@@ -294,7 +297,8 @@ impl StsHandler {
         })
     }
 
-    /// Whom the directory knows by this password. The ledger learns of them if they may do anything.
+    /// Authenticates an LDAP user and records them in the cluster state. A user without policies is
+    /// rejected.
     async fn authenticate_ldap(
         &self,
         login: &str,
@@ -302,7 +306,7 @@ impl StsHandler {
         (caller, now): (ClientConnection, Timestamp),
     ) -> Result<Owner, S3Error> {
         let ldap = self.providers.ldap.as_ref();
-        let not_configured = || S3Error::not_implemented("LDAP without a directory");
+        let not_configured = || S3Error::not_implemented("LDAP login without a configured server");
         let ldap = ldap.ok_or_else(not_configured)?;
         let ldap_user = ldap.authenticate(login, password, caller.address).await?;
         let state = self.cluster_state.view();
@@ -325,8 +329,10 @@ impl StsHandler {
         Ok(owner)
     }
 
-    /// Who signed a form, and by which intent. It is nobody but a user themselves, or root: else a session
-    /// could go on for ever by new ones.
+    /// Authenticates a signed `AssumeRole` request, and returns the cluster state that was used.
+    ///
+    /// Only the permanent credential of a user or root is accepted. Otherwise a session could renew
+    /// itself forever.
     async fn verify_signature(
         &self,
         parts: &Parts,
@@ -338,7 +344,7 @@ impl StsHandler {
         if !headers.contains_key(AUTHORIZATION) {
             return Err(ErrorCode::AccessDenied.into());
         }
-        // Clients sign the hash of the body, as for S3, and do not send it.
+        // STS clients sign the payload hash as for S3, but do not send the header.
         let hash = PayloadHash::Sha256(Sha256::digest(body).into());
         let text = HeaderValue::try_from(hash.to_text()).map_err(|_| ErrorCode::InternalError)?;
         headers.entry(CONTENT_SHA256).or_insert(text);
@@ -371,7 +377,7 @@ impl StsHandler {
     }
 }
 
-/// The time so much later.
+/// Returns `now + duration`, saturating.
 fn expiry_after(now: Timestamp, duration: Duration) -> Timestamp {
     let life_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     Timestamp::from_millis(now.as_millis().saturating_add(life_ms))

@@ -1,4 +1,4 @@
-//! What a form asks of the service for temporary credentials, and how whoever sends it shows who they are.
+//! Parsing of STS request forms.
 
 use std::time::Duration;
 
@@ -11,9 +11,12 @@ use crate::sts::SESSION_DURATION_RANGE;
 
 const POLICY_MAX: usize = 2048;
 const VERSION: &str = "2011-06-15";
-/// How long a session lasts if nobody says.
+/// The session duration if the request has no `DurationSeconds`.
 const DEFAULT_DURATION_SECS: u64 = 3600;
-/// What every form may say. Roles are those of other services alone; all else would narrow a session, or be looked at by policies.
+/// Parameters that every action accepts. Roles apply only to external providers.
+///
+/// Other AWS parameters are rejected rather than ignored, because they would restrict the session
+/// or affect policy conditions.
 const COMMON_PARAMS: [&str; 8] = [
     "Action",
     "DurationSeconds",
@@ -25,7 +28,7 @@ const COMMON_PARAMS: [&str; 8] = [
     "Version",
 ];
 
-/// What a form asks for.
+/// A parsed STS request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct StsRequest {
     pub(crate) auth: AuthMethod,
@@ -34,23 +37,23 @@ pub(crate) struct StsRequest {
     pub(crate) revoke_type: Option<String>,
 }
 
-/// How somebody shows who they are.
+/// How an STS request authenticates.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum AuthMethod {
-    /// The form is signed.
+    /// A SigV4 signature.
     Signature,
-    /// A token of an OpenID provider, and by which of two names of the same action it came.
+    /// An OIDC token, and which of the two equivalent actions was used.
     Oidc(OidcCredentials, GrantType),
-    /// A password that a directory knows, and what they call themselves there.
+    /// An LDAP login name and password.
     Ldap(String, SecretKey),
-    /// The connection began with a client certificate.
+    /// The TLS client certificate of the connection.
     Certificate,
-    /// A token that the operator's own service knows, and the role that is wanted.
+    /// A token for the identity plugin, and the requested role ARN.
     CustomToken(SecretKey, Option<String>),
 }
 
 impl AuthMethod {
-    /// Reads what is there for the action of a form, and says by which names.
+    /// Parses the credentials for the form's action, and returns the names of their parameters.
     fn parse(form: &Query) -> Result<(Self, &'static [&'static str]), S3Error> {
         let required = |name: &str| {
             let missing = || invalid(&format!("{name} is missing."));
@@ -71,7 +74,7 @@ impl AuthMethod {
             }
             Some("AssumeRoleWithClientGrants") => {
                 let token = secret("Token")?;
-                // What a program gets by its grant is for asking as well as for showing.
+                // A client grant token is both the identity token and the access token.
                 let access_token = Some(token.clone());
                 let credentials = OidcCredentials {
                     token,
@@ -89,7 +92,7 @@ impl AuthMethod {
             Some("AssumeRoleWithCustomToken") => {
                 (Self::CustomToken(secret("Token")?, role), &["Token"])
             }
-            Some(_) => return Err(S3Error::not_implemented("This way to a session")),
+            Some(_) => return Err(S3Error::not_implemented("This STS action")),
             None => return Err(invalid("Action is missing.")),
         })
     }
@@ -119,7 +122,7 @@ impl StsRequest {
         if policy.is_some_and(|policy| policy.len() > POLICY_MAX) {
             return Err(invalid("Policy must not have more than 2048 characters."));
         }
-        // An empty one is none that allows all.
+        // An empty policy is an error. It must not be treated as "no restriction".
         if let Some(Err(error)) = policy.map(Policy::validate_for_identity) {
             let code = ErrorCode::MalformedPolicyDocument;
             return Err(S3Error::new(code, error.to_string()));

@@ -1,8 +1,8 @@
-//! What MinIO's admin API has and this one has not. Nothing else is answered with `NotImplemented` for its path.
+//! MinIO admin routes that Sarsen does not implement. Only these paths return `NotImplemented`.
 
 use s3_types::{ErrorCode, S3Error};
 
-/// How the paths begin, and what whoever asks should know.
+/// Path prefixes and their error messages.
 const UNSUPPORTED_ROUTES: &[(&str, &str)] = &[
     ("list-remote-targets", REPLICATION),
     ("remove-remote-target", REPLICATION),
@@ -10,34 +10,35 @@ const UNSUPPORTED_ROUTES: &[(&str, &str)] = &[
     ("set-remote-target", REPLICATION),
     ("site-replication/", REPLICATION),
     ("speedtest/site", REPLICATION),
-    ("tier", "Objects cannot move to other services yet."),
+    ("tier", "Tiering is not supported yet."),
     (
         "update",
-        "Install another release on each node; a restart of the service begins with it.",
+        "In-place updates are not supported. Install the new release on each node, then restart \
+         the service.",
     ),
 ];
-const REPLICATION: &str = "There is no replication to other deployments yet.";
+const REPLICATION: &str = "Replication is not supported yet.";
 
-// What is not there of requests that are served.
+// Messages for unsupported options of supported routes.
 pub(crate) const JOBS: &str =
-    "Batch jobs rotate keys; they do not replicate or expire objects yet.";
-pub(crate) const SETTING: &str = "Buckets have no such setting yet.";
+    "Only keyrotate batch jobs are supported; replicate and expire are not supported yet.";
+pub(crate) const SETTING: &str = "This bucket setting is not supported yet.";
 pub(crate) const EVENTS: &str =
-    "There is no replication, tiering, expiry or FTP yet that could be followed.";
+    "Replication, tiering, expiry and FTP are not supported yet and cannot be traced.";
 
-/// What to say to somebody who asks for one of these.
+/// Returns a `NotImplemented` error with the given message.
 pub(crate) fn not_implemented(reason: &'static str) -> S3Error {
     S3Error::new(ErrorCode::NotImplemented, reason)
 }
 
-/// What to say to a request that is none of those that are served.
+/// Returns the error for a request that matches no route.
 pub(crate) fn unknown_route_error(path: &str) -> S3Error {
     match UNSUPPORTED_ROUTES
         .iter()
         .find(|(prefix, _)| path.starts_with(prefix))
     {
         Some((_, reason)) => not_implemented(reason),
-        // Upon this answer `mc batch generate` takes its own templates.
+        // This error makes `mc batch generate` fall back to its built-in templates.
         None if matches!(path, "generate-job" | "list-supported-job-types") => {
             ErrorCode::XMinioAdminVersionMismatch.into()
         }

@@ -1,4 +1,4 @@
-//! Users.
+//! Handlers for IAM users.
 
 use std::collections::BTreeMap;
 
@@ -51,12 +51,12 @@ impl UserInfo {
     }
 }
 
-/// How clients are told whether something counts.
+/// Returns the API value for an account status.
 pub(crate) fn status_label(enabled: bool) -> &'static str {
     if enabled { "enabled" } else { "disabled" }
 }
 
-/// Whether anybody could sign with it, and nobody guess it at once.
+/// Checks that a credential can sign requests and meets the length limits.
 pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
     let (name, secret) = (&credential.access_key, &credential.secret_key);
     if name.len() < NAME_LEN_MIN || AccessKey::parse(name).is_none() {
@@ -75,7 +75,7 @@ pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
     }
 }
 
-/// Makes a user, or gives one another secret.
+/// Creates a user, or changes the secret key of an existing one.
 pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let new: NewUser = ctx.decrypt_json_body().await?;
     let credential = Credential {
@@ -88,7 +88,8 @@ pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminRespons
         op::split_names(&new.policy),
     );
     if !requested.is_empty() {
-        // Everybody may come here for their own secret.
+        // Every user may call this route to change their own secret, so attaching policies needs a
+        // separate check.
         ctx.authorize(Action::AttachUserOrGroupPolicy)?;
         let known = policies::names(None, ctx);
         if !requested.iter().all(|name| known.contains(name.as_str())) {
@@ -166,7 +167,7 @@ pub(crate) async fn set_status(
 ) -> Result<AdminResponse, S3Error> {
     check_not_self_or_root(&name, ctx)?;
     if Realm::Ldap.contains(&name) {
-        let message = "The directory that knows the user says whether they may sign in.";
+        let message = "The status of an LDAP user is managed by the LDAP server.";
         return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
     }
     let enabled = status == AccountStatus::Enabled;
@@ -175,7 +176,7 @@ pub(crate) async fn set_status(
     Ok(empty_response())
 }
 
-/// Nobody locks themselves out, and nobody root.
+/// Prevents callers from locking out themselves or root.
 fn check_not_self_or_root(name: &str, ctx: &AdminContext) -> Result<(), S3Error> {
     if name == ctx.parent_user() || name == ctx.root_access_key() {
         return Err(ErrorCode::XMinioIAMActionNotAllowed.into());

@@ -1,20 +1,20 @@
-//! What can be allowed or denied.
+//! The actions that policies allow or deny.
 
 macro_rules! actions {
     ($($service:literal { $($(#[$doc:meta])* $name:ident)* })*) => {
-        /// An action of S3's policy language (Service Authorization Reference, "Actions,
-        /// resources, and condition keys for Amazon S3"), or of the admin API. Closed: a route
-        /// without an action cannot be written.
+        /// A policy action of S3 (Service Authorization Reference, "Actions, resources, and
+        /// condition keys for Amazon S3"), or of the admin, KMS or STS API. Every route must name
+        /// one.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Action {
             $($($(#[$doc])* $name,)*)*
         }
 
         impl Action {
-            /// Every action, for tests that walk them.
+            /// All actions.
             pub const ALL: &[Action] = &[$($(Action::$name,)*)*];
 
-            /// The name in policies, with its prefix.
+            /// Returns the name used in policies, such as `s3:GetObject`.
             pub fn as_str(self) -> &'static str {
                 match self { $($(Self::$name => concat!($service, ":", stringify!($name)),)*)* }
             }
@@ -22,11 +22,14 @@ macro_rules! actions {
     };
 }
 
-/// Some of all actions.
+/// A bit set of actions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ActionSet([u64; 4]);
 
-const _: () = assert!(Action::ALL.len() <= 256, "there is a bit for each");
+const _: () = assert!(
+    Action::ALL.len() <= 256,
+    "ActionSet needs one bit per action"
+);
 
 impl ActionSet {
     pub(crate) fn contains(self, action: Action) -> bool {
@@ -58,12 +61,12 @@ impl FromIterator<Action> for ActionSet {
 }
 
 impl Action {
-    /// Whether it is one of S3, and so done to a resource.
+    /// Returns whether this is an S3 action, and therefore applies to a resource.
     pub fn is_s3(self) -> bool {
         self.as_str().starts_with("s3:")
     }
 
-    /// Whether it is done to objects, not to their bucket.
+    /// Returns whether the action applies to objects rather than to their bucket.
     pub fn is_on_object(self) -> bool {
         let name = self.as_str();
         self.is_s3()
@@ -106,23 +109,23 @@ impl Action {
 
 actions! {
     "s3" {
-        /// Give up a multipart upload.
+        /// Abort a multipart upload.
         AbortMultipartUpload
-        /// Make a bucket.
+        /// Create a bucket.
         CreateBucket
         /// Delete a bucket.
         DeleteBucket
-        /// Take a bucket's policy away.
+        /// Delete a bucket's policy.
         DeleteBucketPolicy
-        /// Take a bucket's website configuration away.
+        /// Delete a bucket's website configuration.
         DeleteBucketWebsite
-        /// Delete an object, or hide it behind a marker.
+        /// Delete an object, or create a delete marker.
         DeleteObject
-        /// Take the tags of an object away.
+        /// Delete an object's tags.
         DeleteObjectTagging
-        /// Delete one version for good.
+        /// Permanently delete a version.
         DeleteObjectVersion
-        /// Take the tags of a version away.
+        /// Delete a version's tags.
         DeleteObjectVersionTagging
         /// Read whether transfer acceleration is on.
         GetAccelerateConfiguration
@@ -146,7 +149,7 @@ actions! {
         GetBucketPolicyStatus
         /// Read a bucket's public access block.
         GetBucketPublicAccessBlock
-        /// Read who pays.
+        /// Read a bucket's Requester Pays setting.
         GetBucketRequestPayment
         /// Read a bucket's tags.
         GetBucketTagging
@@ -190,13 +193,13 @@ actions! {
         PutBucketAcl
         /// Set a bucket's policy.
         PutBucketPolicy
-        /// Set a bucket's tags, or take them away.
+        /// Set or delete a bucket's tags.
         PutBucketTagging
         /// Set a bucket's versioning.
         PutBucketVersioning
-        /// Set a bucket's encryption, or take it away.
+        /// Set or delete a bucket's default encryption.
         PutEncryptionConfiguration
-        /// Write an object, whole or in parts.
+        /// Write an object, including by multipart upload.
         PutObject
         /// Set an object's ACL.
         PutObjectAcl
@@ -208,25 +211,25 @@ actions! {
         PutObjectVersionTagging
     }
     "admin" {
-        /// Make users members of a group.
+        /// Add users to a group.
         AddUserToGroup
         /// Change the policies of a user or group.
         AttachUserOrGroupPolicy
-        /// End a batch job.
+        /// Cancel a batch job.
         CancelBatchJob
         /// Read and change settings.
         ConfigUpdate
-        /// Read what the nodes log.
+        /// Read server logs.
         ConsoleLog
-        /// Make a policy, or replace one.
+        /// Create or replace a policy.
         CreatePolicy
-        /// Make access keys for others.
+        /// Create service accounts for other users.
         CreateServiceAccount
-        /// Make a user, or give one another secret.
+        /// Create a user, or change a user's secret key.
         CreateUser
-        /// Read what buckets hold.
+        /// Read bucket usage.
         DataUsageInfo
-        /// Empty pools of drives.
+        /// Decommission pools.
         Decommission
         /// Remove a policy.
         DeletePolicy
@@ -242,107 +245,107 @@ actions! {
         EnableGroup
         /// Enable a user.
         EnableUser
-        /// Read the settings of buckets at once.
+        /// Export bucket configuration.
         ExportBucketMetadata
-        /// Read all users, groups, policies and keys at once, secrets among them.
+        /// Export all users, groups, policies and keys, including secrets.
         ExportIAM
-        /// Have keys given free that clients change.
+        /// Force the release of per-key write locks.
         ForceUnlock
-        /// Read how much a bucket may hold.
+        /// Read a bucket's quota.
         GetBucketQuota
-        /// Read who is in a group.
+        /// Read a group's details.
         GetGroup
         /// Read a policy.
         GetPolicy
-        /// Read what a user has.
+        /// Read a user's details.
         GetUser
-        /// Heal, and read what is healed.
+        /// Start healing and read its status.
         Heal
-        /// Make buckets, and set their settings at once.
+        /// Import buckets and their configuration.
         ImportBucketMetadata
-        /// Make users, groups, policies and keys at once.
+        /// Import users, groups, policies and keys.
         ImportIAM
-        /// Read what drives have of any object.
+        /// Inspect the on-drive state of any object.
         InspectData
-        /// Make a master key, as older clients do.
+        /// Create a master key through the legacy admin route.
         KMSCreateKey
-        /// Try a master key, likewise.
+        /// Test a master key through the legacy admin route.
         KMSKeyStatus
-        /// List batch jobs, and read how far they are.
+        /// List batch jobs and read their progress.
         ListBatchJobs
         /// List the groups.
         ListGroups
-        /// List the access keys of others.
+        /// List the service accounts of other users.
         ListServiceAccounts
         /// List the policies.
         ListUserPolicies
         /// List the users.
         ListUsers
-        /// Diagnose the deployment, and measure how fast it is.
+        /// Run diagnostics and speed tests.
         OBDInfo
-        /// Read on what the nodes spend time.
+        /// Profile the nodes.
         Profiling
-        /// Read the pages of metrics.
+        /// Read Prometheus metrics.
         Prometheus
-        /// Measure what a client can send.
+        /// Measure client bandwidth.
         BandwidthMonitor
-        /// Look at the sessions of others.
+        /// List the sessions of other users.
         ListTemporaryAccounts
-        /// Spread objects over pools.
+        /// Rebalance objects across pools.
         Rebalance
-        /// Remove the access keys of others.
+        /// Remove the service accounts of other users.
         RemoveServiceAccount
         /// Remove members from a group, or remove an empty group.
         RemoveUserFromGroup
-        /// Read how the deployment is.
+        /// Read the deployment's status.
         ServerInfo
-        /// Follow the requests of clients.
+        /// Trace requests.
         ServerTrace
-        /// Let clients wait, or go on.
+        /// Freeze or unfreeze client requests.
         ServiceFreeze
         /// Restart the nodes.
         ServiceRestart
         /// Stop the nodes.
         ServiceStop
-        /// Set how much a bucket may hold.
+        /// Set a bucket's quota.
         SetBucketQuota
         /// Start a batch job, or a re-wrap.
         StartBatchJob
-        /// Read how its drives are.
+        /// Read drive status.
         StorageInfo
-        /// Read which keys clients change.
+        /// List the keys that are being written.
         TopLocksInfo
-        /// Change the policies of a user or group, likewise.
+        /// Attach policies to a user or group, or detach them.
         UpdatePolicyAssociation
-        /// Change the access keys of others.
+        /// Change the service accounts of other users.
         UpdateServiceAccount
     }
     "kms" {
-        /// List what can be asked about keys.
+        /// List the KMS API's endpoints.
         API
-        /// Make a master key.
+        /// Create a master key.
         CreateKey
-        /// Read objects of SSE-KMS under a master key. Everybody may, unless it is denied.
+        /// Read SSE-KMS objects under a master key. Allowed unless explicitly denied.
         Decrypt
-        /// Write them, likewise.
+        /// Write SSE-KMS objects under a master key. Allowed unless explicitly denied.
         GenerateDataKey
-        /// Try a master key.
+        /// Test a master key.
         KeyStatus
         /// List master keys.
         ListKeys
-        /// Read how key sources have answered.
+        /// Read KMS request metrics.
         Metrics
-        /// Give a master key a new version.
+        /// Rotate a master key.
         RotateKey
-        /// Read how the key source is.
+        /// Read KMS status.
         Status
-        /// Read the version of the API for keys.
+        /// Read the KMS API version.
         Version
     }
     "sts" {
         /// Get temporary credentials.
         AssumeRole
-        /// Get them by a token of an OpenID provider.
+        /// Get temporary credentials with an OIDC token.
         AssumeRoleWithWebIdentity
     }
 }

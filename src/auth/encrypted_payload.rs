@@ -1,8 +1,8 @@
-//! Documents that only the caller and the server read: encrypted under a key that is derived from the caller's secret.
+//! Encryption of confidential admin API payloads, under a key derived from the caller's secret.
 //!
-//! `salt (32) ‖ cipher (1) ‖ nonce (8) ‖ chunks`: 16 KiB in each chunk but the last, and a tag of 16 bytes behind each. The
-//! nonce of a chunk ends with its number, from 1 on. Authenticated with it is whether it is the last one, and the tag
-//! of an empty chunk 0.
+//! The format is `salt (32) ‖ cipher ID (1) ‖ nonce (8) ‖ chunks`. Each chunk but the last holds 16
+//! KiB, and each is followed by a 16-byte tag. A chunk's nonce ends with its number, starting at 1.
+//! Its associated data is a last-chunk flag and the tag of an empty chunk 0.
 
 use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::{Aead, KeyInit, Payload};
@@ -18,21 +18,21 @@ const CHUNK_LEN: usize = 16 * 1024;
 const TAG_LEN: usize = 16;
 const SALT_LEN: usize = 32;
 const NONCE_LEN: usize = 8;
-/// The second byte of what is authenticated with a chunk.
+/// Values of the first byte of a chunk's associated data.
 const FLAG_MORE: u8 = 0x00;
 const FLAG_LAST: u8 = 0x80;
-/// Rounds of the old derivation.
+/// Iterations of the legacy key derivation.
 const PBKDF2_ROUNDS: usize = 8192;
 
-/// How a document is encrypted.
+/// Cipher IDs, which select the key derivation and the AEAD.
 const ARGON_AES: u8 = 0;
 const ARGON_CHACHA: u8 = 1;
 const PBKDF_AES: u8 = 2;
 
-/// Random bytes, which must never be used twice.
+/// Random bytes for the salt and nonce of one payload. They must never be reused.
 pub type Salt = [u8; SALT_LEN + NONCE_LEN];
 
-/// Encrypts a document. Takes 64 MiB, and some hundredths of a second in which the thread does nothing else.
+/// Encrypts a payload. Key derivation takes 64 MiB and blocks for tens of milliseconds.
 pub fn encrypt_payload(secret: &SecretKey, random: &Salt, plaintext: &[u8]) -> Option<Vec<u8>> {
     let (salt, nonce) = random.split_first_chunk::<SALT_LEN>()?;
     let nonce: [u8; NONCE_LEN] = nonce.try_into().ok()?;
@@ -41,12 +41,12 @@ pub fn encrypt_payload(secret: &SecretKey, random: &Salt, plaintext: &[u8]) -> O
     Some([&salt[..], &[ARGON_AES], &nonce, &chunks].concat())
 }
 
-/// Encrypts a document with a random key that is used for nothing else.
+/// Encrypts a payload with a random key. The nonce is fixed, so the key must not be reused.
 pub fn encrypt_with_one_time_key(key: &[u8; 32], plaintext: &[u8]) -> Option<Vec<u8>> {
     encrypt_chunks(Aes256Gcm::new(key.into()), [0; NONCE_LEN], plaintext)
 }
 
-/// Decrypts such a document.
+/// Decrypts the output of [`encrypt_with_one_time_key`]. Returns `None` if authentication fails.
 pub fn decrypt_with_one_time_key(key: &[u8; 32], ciphertext: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     decrypt_chunks(Aes256Gcm::new(key.into()), [0; NONCE_LEN], ciphertext)
 }
@@ -69,7 +69,8 @@ fn encrypt_chunks(cipher: Aes256Gcm, nonce: [u8; NONCE_LEN], plaintext: &[u8]) -
     Some(ciphertext)
 }
 
-/// Decrypts a document, at the same price. `None` if it is damaged, or was encrypted with another secret.
+/// Decrypts a payload, at the same cost as [`encrypt_payload`]. Returns `None` if it is corrupt or
+/// was encrypted with another secret.
 pub fn decrypt_payload(secret: &SecretKey, ciphertext: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let (salt, rest) = ciphertext.split_first_chunk::<SALT_LEN>()?;
     let (cipher_id, rest) = rest.split_first()?;
@@ -119,7 +120,7 @@ where
     Some(plaintext)
 }
 
-/// What all chunks of a document have in common.
+/// The cipher state shared by all chunks of a payload.
 struct ChunkCipher<C> {
     cipher: C,
     nonce: [u8; NONCE_LEN],
@@ -138,7 +139,7 @@ where
         Some(Self { cipher, nonce, tag })
     }
 
-    /// The nonce of a chunk, and what is authenticated with it.
+    /// Returns the nonce and associated data of a chunk.
     fn nonce_and_aad(&self, number: usize, last: bool) -> Option<([u8; 12], [u8; 1 + TAG_LEN])> {
         let mut flags = [if last { FLAG_LAST } else { FLAG_MORE }; 1 + TAG_LEN];
         flags[1..].copy_from_slice(&self.tag);
@@ -207,7 +208,7 @@ mod tests {
         [salt, &[cipher_id], nonce, &bytes.collect::<Vec<u8>>()].concat()
     }
 
-    /// Made apart from this, with Python's cryptography.
+    /// The vectors were generated independently, with Python's `cryptography` package.
     #[test]
     fn decrypts_independent_test_vectors() {
         for (cipher_id, chunk) in [

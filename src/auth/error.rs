@@ -1,12 +1,12 @@
-//! Why a request is not believed.
+//! Authentication errors.
 
-/// Each variant names the S3 error code that answers it. Nothing secret is in any of them.
+/// An authentication failure. Each variant documents its S3 error code; none contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// `InvalidArgument`: two credentials, in whatever places.
+    /// `InvalidRequest`: the request carries more than one credential.
     #[error("only one authentication mechanism is allowed")]
     MultipleCredentials,
-    /// `InvalidRequest`: something unheard of, or signature version 2 where it is not taken.
+    /// `InvalidRequest`: an unknown scheme, or SigV2 where it is not accepted.
     #[error("the authorization mechanism is not supported, use AWS4-HMAC-SHA256")]
     UnsupportedMechanism,
     /// `AuthorizationHeaderMalformed`.
@@ -27,10 +27,10 @@ pub enum Error {
         /// Whether the request was presigned.
         presigned: bool,
     },
-    /// `AccessDenied`: neither `x-amz-date` nor `date` in the form that signatures use.
+    /// `AccessDenied`: neither `x-amz-date` nor `date` holds a valid timestamp.
     #[error("authentication needs a valid date or x-amz-date header")]
     MissingDate,
-    /// `InvalidRequest`: a signed header needs it.
+    /// `InvalidRequest`: header authentication requires `x-amz-content-sha256`.
     #[error("missing required header for this request: x-amz-content-sha256")]
     MissingContentSha256,
     /// `InvalidArgument`.
@@ -44,17 +44,17 @@ pub enum Error {
     /// `RequestTimeTooSkewed`.
     #[error("the difference between the request time and the server's time is too large")]
     Skewed,
-    /// `AccessDenied`: a presigned request came too late.
+    /// `AccessDenied`: the presigned URL has expired.
     #[error("request has expired")]
     Expired,
-    /// `AccessDenied`: a presigned request came too early.
+    /// `AccessDenied`: the presigned URL is dated in the future.
     #[error("request is not valid yet")]
     NotValidYet,
-    /// `InvalidTokenId`: a session's token that this deployment has not given out, or that counts no more.
+    /// `InvalidTokenId`: the session token was not issued by this deployment, or was revoked.
     #[error("the session token is not valid")]
     InvalidToken,
-    /// `ExpiredToken`: the session is over.
-    #[error("the session has ended")]
+    /// `ExpiredToken`: the session has expired.
+    #[error("the session has expired")]
     ExpiredToken,
     /// `SignatureDoesNotMatch`, of a request, a chunk or a trailer.
     #[error("the request signature does not match")]

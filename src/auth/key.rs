@@ -14,19 +14,19 @@ impl AccessKey {
     /// The longest access key, in bytes.
     pub const LEN_MAX: usize = 128;
 
-    /// `None` if the text cannot be an access key.
+    /// Parses an access key. Returns `None` if its length or a character is invalid.
     pub fn parse(text: &str) -> Option<Self> {
         let legal = |b: u8| b.is_ascii_graphic() && b != b',' && b != b'=';
         let fits = !text.is_empty() && text.len() <= Self::LEN_MAX;
         (fits && text.bytes().all(legal)).then(|| Self(text.to_owned()))
     }
 
-    /// A new one, in capitals and digits as those of AWS are.
+    /// Generates a key of upper-case letters and digits, like those of AWS, from random bytes.
     pub fn from_random(random: &[u8; 20]) -> Self {
         Self(to_base32_chars(random, b'A'))
     }
 
-    /// The key as text.
+    /// Returns the key as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -44,22 +44,23 @@ impl fmt::Debug for AccessKey {
     }
 }
 
-/// The secret half. Compared in constant time, wiped on drop, never printed.
+/// The secret half of a credential. Compared in constant time, zeroized on drop, never printed.
 #[derive(Clone)]
 pub struct SecretKey(Zeroizing<String>);
 
 impl SecretKey {
-    /// Takes over the text; the caller wipes its own copies.
+    /// Wraps a secret. The caller must zeroize its own copies.
     pub fn new(text: impl Into<String>) -> Self {
         Self(Zeroizing::new(text.into()))
     }
 
-    /// A new one of 200 bits, in letters and digits alone: a command line takes a word that begins with a hyphen for a flag.
+    /// Generates a 200-bit key from random bytes. It has only letters and digits, because a leading
+    /// hyphen would be parsed as a flag on a command line.
     pub fn from_random(random: &[u8; 40]) -> Self {
         Self::new(to_base32_chars(random, b'a'))
     }
 
-    /// The secret itself: to seal it, or to print it the one time it is made.
+    /// Returns the secret in plain text, for example to encrypt it or to show it once on creation.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -79,7 +80,8 @@ impl fmt::Debug for SecretKey {
     }
 }
 
-/// Five bits of each byte, in the alphabet of base32 (RFC 4648, 6) with letters from `first` on.
+/// Maps the low five bits of each byte to the base32 alphabet (RFC 4648, 6), with letters starting
+/// at `first`.
 fn to_base32_chars(random: &[u8], first: u8) -> String {
     let letter = |byte: &u8| match byte % 32 {
         value @ ..26 => first + value,

@@ -1,14 +1,31 @@
-//! Who asks, and may they: signatures of version 4, links of version 2, sessions, identities, policies, and permits.
+//! Request signatures (SigV4 and SigV2), session tokens and IAM policy evaluation.
 //!
-//! A request carries a [`Claim`]; a claim that holds becomes [`Verified`]; what is verified has an
-//! [`Identity`]; and [`authorize`] alone turns an identity into a [`Permit`] for one action on one
-//! resource. Handlers take permits, so none of these steps can be forgotten.
+//! A request carries an unverified [`Claim`]. Checking its signature yields [`Verified`], from
+//! which an [`Identity`] is built. [`authorize`] turns an identity into a [`Permit`] for one action
+//! on one resource. Handlers require permits, so none of these steps can be skipped.
 //!
-//! Some documents are for nobody but whoever holds a secret: [`seal_document`] encrypts them.
+//! [`encrypt_payload`] encrypts confidential admin API payloads with the caller's secret key.
 //!
-//! This room reads no clock and knows no HTTP server, no ledger and no S3 document: time and
-//! secrets come as arguments. Secrets are compared in constant time, are never printed, and are
-//! wiped when they are dropped.
+//! # Invariants
+//!
+//! - The crate does no I/O and reads no clock. Time and secrets are arguments.
+//! - Secrets are compared in constant time, never printed, and zeroized on drop.
+//!
+//! # Examples
+//!
+//! ```
+//! use auth::{Action, ConditionValues, Identity, PolicySet, Resource, authorize};
+//!
+//! // Access is denied unless a policy allows it.
+//! let result = authorize(
+//!     &Identity::Anonymous,
+//!     Action::ListAllMyBuckets,
+//!     Resource::Service,
+//!     &PolicySet::default(),
+//!     &ConditionValues::default(),
+//! );
+//! assert!(result.is_err());
+//! ```
 
 mod action;
 mod encrypted_payload;

@@ -1,6 +1,7 @@
-//! The bearer tokens of scrapers, as `mc admin prometheus generate` makes them: a JSON web token
-//! (RFC 7519) with HS512, claims `exp`, `sub` (an access key) and `iss`, signed with the secret
-//! of that key.
+//! Bearer tokens for Prometheus, as created by `mc admin prometheus generate`.
+//!
+//! A token is a JWT (RFC 7519) with the claims `exp`, `sub` (an access key) and `iss`, signed with
+//! HS512 and the secret of that key.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,9 +14,9 @@ use types::Timestamp;
 use crate::key::{AccessKey, SecretKey};
 use crate::sigv4::{PayloadHash, Verified};
 
-/// The issuer that these tokens name.
+/// The required `iss` claim.
 const ISSUER: &str = "prometheus";
-/// The longest token that is looked at.
+/// Maximum token length, in bytes.
 const TOKEN_LEN_MAX: usize = 4096;
 
 #[derive(Deserialize)]
@@ -25,7 +26,8 @@ struct Claims {
     iss: String,
 }
 
-/// Proof of who signed a token that is valid now. `secret_of` knows the secrets of access keys.
+/// Verifies a token's signature, issuer and expiry. Returns `None` if it is invalid, or if
+/// `lookup_secret` finds no secret for its access key.
 pub fn verify_metrics_token(
     token: &str,
     now: Timestamp,

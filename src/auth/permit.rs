@@ -1,4 +1,4 @@
-//! From identity to permit.
+//! Identities, resources and the authorisation decision.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,36 +12,37 @@ use crate::policy::{AccessRequest, ConditionValues, Effect, Policy, evaluate_all
 use crate::session::Session;
 use crate::sigv4::Verified;
 
-/// Whose request it is.
+/// The authenticated caller of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Identity {
-    /// Nobody has signed.
+    /// The request is unsigned.
     Anonymous,
-    /// A user of this name, who may do what policies allow.
+    /// A local or federated user with this name, subject to policies.
     User(VerifiedKey, String),
-    /// The holder of the root credential, who may do everything.
+    /// Root, or one of root's service accounts or sessions.
     Root(VerifiedKey),
 }
 
-/// Whose an access key is: their own, one that they made for a program, or that of a session.
+/// The account that an access key, service account or session belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Owner {
-    /// Root's.
+    /// The root account.
     Root,
-    /// That of the user of this name.
+    /// The user with this name.
     User(String),
-    /// That of a guest, whom another service knows: by a name that no user can have, and with policies of these names.
+    /// A user of an external identity provider: a name that no local user can have, and the names
+    /// of their policies.
     #[serde(rename = "Guest")]
     Federated(String, BTreeSet<String>),
 }
 
-/// Proof that a request was signed with the secret of this access key, which may be that of a session. Only
-/// [`Identity::of`] makes one.
+/// Proof that a request was signed with this access key, and the key's session if it has one. Only
+/// [`Identity::from_verified`] creates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifiedKey(AccessKey, Option<Arc<Session>>);
 
 impl Identity {
-    /// The identity behind a signature that holds, by whose its key is at this moment.
+    /// Creates the identity for a verified signature and the current owner of its key.
     pub fn from_verified(verified: &Verified, owner: Owner, session: Option<Session>) -> Self {
         let key = VerifiedKey(verified.access_key().clone(), session.map(Arc::new));
         match owner {
@@ -50,7 +51,7 @@ impl Identity {
         }
     }
 
-    /// The access key, for logs and audit.
+    /// Returns the access key that signed the request.
     pub fn access_key(&self) -> Option<&AccessKey> {
         match self {
             Self::Anonymous => None,
@@ -58,7 +59,7 @@ impl Identity {
         }
     }
 
-    /// The session whose key that is, if it is one's.
+    /// Returns the session, if the request used temporary credentials.
     pub fn session(&self) -> Option<&Session> {
         match self {
             Self::Anonymous => None,
@@ -68,7 +69,7 @@ impl Identity {
         }
     }
 
-    /// The name that policies know a user by.
+    /// Returns the user name that policies match; `None` for root and anonymous callers.
     pub fn user(&self) -> Option<&str> {
         match self {
             Self::Anonymous | Self::Root(_) => None,
@@ -77,21 +78,21 @@ impl Identity {
     }
 }
 
-/// What an action is done to.
+/// The target of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resource {
     /// The server as a whole.
     Service,
     /// A bucket.
     Bucket(BucketName),
-    /// An object, of whatever version.
+    /// An object, regardless of version.
     Object(BucketName, ObjectKey),
     /// A master key.
     Key(String),
 }
 
 impl Resource {
-    /// The bucket that it is, or is in.
+    /// Returns the bucket of a bucket or object resource.
     pub fn bucket(&self) -> Option<&BucketName> {
         match self {
             Self::Service | Self::Key(_) => None,
@@ -100,7 +101,8 @@ impl Resource {
     }
 }
 
-/// Proof that an identity may do an action to a resource. Only [`authorize`] makes one.
+/// Proof that an identity may perform an action on a resource. Only [`authorize`] and
+/// [`authorize_self_service`] create it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permit {
     identity: Identity,
@@ -109,56 +111,63 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Who may.
+    /// Returns the authorised caller.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// May do what.
+    /// Returns the permitted action.
     pub fn action(&self) -> Action {
         self.action
     }
 
-    /// To what.
+    /// Returns the resource that the permit covers.
     pub fn resource(&self) -> &Resource {
         &self.resource
     }
 }
 
-/// The answer is `AccessDenied`, and says nothing more.
+/// A denied request. Maps to `AccessDenied`, and deliberately gives no reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("access denied")]
 pub struct Denied;
 
-/// What the policy of a bucket gives to nobody, be it as wide as `s3:*` (S3 API Reference, "PutBucketPolicy"):
-/// they would still be let in after it was made narrower.
+/// Actions that a bucket policy cannot grant, even with `s3:*` (S3 API Reference,
+/// "PutBucketPolicy"). Otherwise a grantee could rewrite the policy to keep their access.
 const BUCKET_POLICY_ACTIONS: [Action; 3] = [
     Action::DeleteBucketPolicy,
     Action::GetBucketPolicy,
     Action::PutBucketPolicy,
 ];
 
-/// The policies that have a say.
+/// The policies that apply to a request.
 #[derive(Debug, Default)]
 pub struct PolicySet {
-    /// Those of the user and of their groups.
+    /// The policies attached to the user and their groups.
     pub user: Arc<[Arc<Policy>]>,
-    /// That of the bucket.
+    /// The bucket policy.
     pub bucket: Option<Arc<Policy>>,
-    /// That of the key, if it has one: what it does not allow is not allowed, though the owner may.
+    /// The inline policy of a service account or session. It can only narrow the owner's
+    /// permissions.
     pub inline: Option<Arc<Policy>>,
 }
 
 impl PolicySet {
-    /// Whether one of them asks which tags an object has.
+    /// Returns whether any of the policies has a condition on existing object tags.
     pub fn uses_object_tags(&self) -> bool {
         let mut all = self.user.iter().chain(&self.bucket).chain(&self.inline);
         all.any(|policy| policy.uses_object_tags())
     }
 }
 
-/// Decides. Root may do everything; others, what some policy allows and none denies. A key that was made for a
-/// program may do no more than its owner.
+/// Authorises an action on a resource.
+///
+/// Root may do everything. Other callers need an Allow and no Deny. A service account or session is
+/// further limited by its inline policy.
+///
+/// # Errors
+///
+/// [`Denied`] if the action is not allowed.
 pub fn authorize(
     identity: &Identity,
     action: Action,
@@ -169,7 +178,12 @@ pub fn authorize(
     authorize_with_default(identity, action, resource, policy_set, context, None)
 }
 
-/// Decides on what everybody may do with what is theirs, unless a policy denies it.
+/// Authorises an action on the caller's own account, which is allowed by default.
+///
+/// # Errors
+///
+/// [`Denied`] if the caller is anonymous, a policy denies the action, or an inline policy does not
+/// allow it.
 pub fn authorize_self_service(
     identity: &Identity,
     action: Action,
@@ -188,7 +202,7 @@ pub fn authorize_self_service(
     )
 }
 
-/// `otherwise` is what holds if no policy says anything.
+/// Evaluates the policies. `default_effect` applies if no user or bucket statement matches.
 fn authorize_with_default(
     identity: &Identity,
     action: Action,
@@ -213,7 +227,7 @@ fn authorize_with_default(
         let allows = |key: &Arc<Policy>| evaluate_all([&**key], &request) == Some(Effect::Allow);
         owner_allowed && policy_set.inline.as_ref().is_none_or(allows)
     };
-    // Root itself is asked nothing, only its keys are.
+    // Only an inline policy can restrict root.
     let unrestricted = is_root && policy_set.inline.is_none();
     if !unrestricted && !allowed() {
         return Err(Denied);
@@ -242,7 +256,7 @@ mod tests {
         BucketName::parse("abc").unwrap()
     }
 
-    /// What a bucket's policy for these and a user's own say together.
+    /// Builds a bucket policy for `principal`, plus an optional built-in user policy.
     fn make_policy_set(principal: &str, effect: &str, own: Option<&str>) -> PolicySet {
         let text = format!(
             r#"{{"Version":"2012-10-17","Statement":[{{"Effect":"{effect}","Principal":{principal},"Action":"s3:*",

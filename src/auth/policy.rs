@@ -1,7 +1,7 @@
-//! The policy language: who may do what to what, and under which conditions.
+//! Parsing and evaluation of IAM and bucket policies.
 //!
-//! A document is read and checked once, when it is set. To decide it is a list of statements: whatever one of
-//! them denies is denied, else what one allows is allowed, else nothing is said.
+//! A parsed policy is a list of statements. Any matching Deny wins; otherwise a matching Allow
+//! allows; otherwise the policy has no effect.
 
 mod action_names;
 mod budget;
@@ -31,21 +31,21 @@ use self::statement::{Element, Principal, Statement};
 use crate::action::Action;
 use crate::permit::Resource;
 
-/// What resources of S3 begin with.
+/// Prefix of bucket and object ARNs.
 const S3_ARN_PREFIX: &str = "arn:aws:s3:::";
-/// What resources of key servers begin with.
+/// Prefix of master key ARNs.
 const KMS_ARN_PREFIX: &str = "arn:minio:kms:::";
 
-/// What a statement does, or all of a policy.
+/// The effect of a statement, or the result of evaluating a policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It may be done.
+    /// Allows the request.
     Allow,
-    /// It must not be done, whoever else allows it.
+    /// Denies the request, overriding any Allow.
     Deny,
 }
 
-/// Why a document is no policy, in the words of S3 where it has some. The answer is `MalformedPolicy`.
+/// An invalid policy document. Maps to `MalformedPolicy`, with S3's message where there is one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct MalformedPolicy(String);
@@ -56,7 +56,7 @@ impl MalformedPolicy {
     }
 }
 
-/// A policy, ready to decide.
+/// A parsed policy, indexed for evaluation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
     kind: PolicyKind,
@@ -65,21 +65,21 @@ pub struct Policy {
     uses_object_tags: bool,
 }
 
-/// Whose a policy is.
+/// What a policy is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PolicyKind {
-    /// A bucket's: it says who may.
+    /// A bucket. Statements name their principals.
     Bucket,
-    /// That of users and groups: it is for those who have it.
+    /// A user, group or credential, which is the implicit principal.
     Identity,
 }
 
-/// What is asked of policies.
+/// The input of a policy evaluation.
 pub(crate) struct AccessRequest<'a> {
     user: Option<&'a str>,
     action: Action,
-    /// What it is done to. Of a bucket, with a slash behind it: the policies of MinIO's users name it so, too, as
-    /// `arn:aws:s3:::bucket/*` is all of it.
+    /// The resource's ARN. That of a bucket has a trailing slash, because in MinIO's identity
+    /// policies `arn:aws:s3:::bucket/*` also covers the bucket itself.
     arn: String,
     is_bucket: bool,
     context: &'a ConditionValues,
@@ -88,7 +88,7 @@ pub(crate) struct AccessRequest<'a> {
 }
 
 impl<'a> AccessRequest<'a> {
-    /// `user` is nobody if nobody has signed.
+    /// Starts a decision. `user` is `None` for an anonymous caller or root.
     pub(crate) fn new(
         user: Option<&'a str>,
         action: Action,
@@ -126,13 +126,13 @@ impl<'a> AccessRequest<'a> {
         Some(arn).filter(|arn| !arn.is_empty())
     }
 
-    /// A bucket as all that is in it.
+    /// Returns the ARN with its trailing slash, if the resource is a bucket.
     fn bucket_prefix(&self) -> Option<&str> {
         self.is_bucket.then_some(&*self.arn)
     }
 }
 
-/// What policies say together: what one of them denies is denied.
+/// Returns the combined effect of policies, in which any Deny wins; `None` if nothing matches.
 pub(crate) fn evaluate_all<'p>(
     policies: impl IntoIterator<Item = &'p Policy>,
     request: &AccessRequest<'_>,
@@ -148,10 +148,15 @@ pub(crate) fn evaluate_all<'p>(
 }
 
 impl Policy {
-    /// The longest document that is taken, in bytes (Amazon S3 User Guide, "Bucket policies").
+    /// Maximum size of a policy document, in bytes (Amazon S3 User Guide, "Bucket policies").
     pub const LEN_MAX: usize = 20 << 10;
 
-    /// Reads the policy of a bucket. It speaks of that bucket alone, and of principals.
+    /// Parses a bucket policy.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the document is invalid, or a statement lacks a principal or a resource in
+    /// `bucket`.
     pub fn parse_for_bucket(text: &str, bucket: &BucketName) -> Result<Self, MalformedPolicy> {
         let check = |statement: &Statement, actions: &Element<Pattern>| {
             check_bucket(statement, actions, bucket)
@@ -159,7 +164,11 @@ impl Policy {
         Self::parse(text, PolicyKind::Bucket, check)
     }
 
-    /// Reads a policy for users and groups. It may speak of everything, the admin API as well.
+    /// Parses an identity policy, which may cover any bucket and the admin API.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the document is invalid, or names an unknown action or resource type.
     pub fn parse_for_identity(text: &str) -> Result<Self, MalformedPolicy> {
         Self::parse(text, PolicyKind::Identity, check_identity)
     }
@@ -190,7 +199,7 @@ impl Policy {
         })?;
         let variables = match document.version.as_deref() {
             Some("2012-10-17") => true,
-            // MinIO's users have variables whether or not they say so.
+            // MinIO expands variables in identity policies even without a version.
             None => kind == PolicyKind::Identity,
             Some("2008-10-17") => false,
             Some(_) => {
@@ -225,18 +234,18 @@ impl Policy {
         })
     }
 
-    /// What holds after this policy, too, was asked, if `said` held before.
+    /// Combines this policy's result with `effect`, the result of the policies evaluated so far.
     fn evaluate(&self, mut effect: Option<Effect>, request: &AccessRequest<'_>) -> Option<Effect> {
         let context = request.context;
         for entry in self.index.candidates(&request.arn) {
             if context.spend(1).is_none() {
                 break;
             }
-            // What is allowed can still be denied, and nothing else.
+            // After an Allow, only a Deny can change the result.
             if effect == Some(entry.effect) || !entry.actions.contains(request.action) {
                 continue;
             }
-            // The name of a bucket has a slash here that not every policy means.
+            // A bucket's ARN has a trailing slash here, which not every policy should match.
             let always_applies = entry.always_applies && !request.is_bucket;
             let applies = |statement: &Statement| {
                 let names = statement.principals.items.len() + statement.resources.items.len();
@@ -270,7 +279,7 @@ impl Policy {
         size_of::<Self>() + self.statements.iter().map(size).sum::<usize>()
     }
 
-    /// Whether a resource that it names may be a bucket, or something in it.
+    /// Returns whether a resource in the policy can match the bucket or its objects.
     pub fn mentions_bucket(&self, bucket: &BucketName) -> bool {
         let (bucket_arn, object_prefix) = (
             format!("{S3_ARN_PREFIX}{bucket}"),
@@ -315,7 +324,7 @@ impl Policy {
         }
     }
 
-    /// Whether it denies somebody something.
+    /// Returns whether the policy explicitly denies the request.
     pub fn denies(
         &self,
         user: Option<&str>,
@@ -327,12 +336,13 @@ impl Policy {
             == Some(Effect::Deny)
     }
 
-    /// Whether it asks which tags an object has.
+    /// Returns whether the policy has a condition on existing object tags.
     pub fn uses_object_tags(&self) -> bool {
         self.uses_object_tags
     }
 
-    /// Whether it allows something to everybody, wherever from (Amazon S3 User Guide, "The meaning of public").
+    /// Returns whether the policy grants access to any caller from any address (Amazon S3 User
+    /// Guide, "The meaning of public").
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {
             let restricts_caller = |condition: &Condition| {
@@ -347,7 +357,7 @@ impl Policy {
     }
 }
 
-/// Keys with which a policy for everybody is still for some alone.
+/// Condition keys that restrict a wildcard principal to specific callers.
 const CALLER_KEYS: [&str; 5] = [
     "aws:groups",
     "aws:principalarn",
@@ -356,7 +366,7 @@ const CALLER_KEYS: [&str; 5] = [
     "aws:username",
 ];
 
-/// What a statement for users must be.
+/// Validates the actions and resources of an identity policy statement.
 fn check_identity(
     statement: &Statement,
     actions: &Element<Pattern>,
@@ -387,7 +397,7 @@ fn check_identity(
     }
 }
 
-/// What a statement of a bucket must be.
+/// Validates the actions and resources of a bucket policy statement.
 fn check_bucket(
     statement: &Statement,
     actions: &Element<Pattern>,

@@ -1,6 +1,7 @@
-//! Temporary credentials. What one may do, and until when, stands in its token, which the nodes of a deployment sign.
+//! Stateless session tokens for temporary (STS) credentials.
 //!
-//! A token is `id.claims.signature`, where the id names the key that signed it.
+//! A token carries the session's owner, policy and expiry, and is signed with a key that all nodes
+//! share. Its format is `id.claims.signature`, where `id` identifies that key.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,40 +19,41 @@ use crate::error::Error;
 use crate::key::SecretKey;
 use crate::permit::Owner;
 
-/// The longest token that is looked at.
+/// Maximum token length, in bytes.
 const TOKEN_LEN_MAX: usize = 32 * 1024;
-/// How much of a code is a secret: as text, 40 characters.
+/// Number of MAC bytes used as the secret key: 40 characters in Base64.
 const SECRET_LEN: usize = 30;
 
 /// A temporary credential.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
-    /// In whose name requests are signed.
+    /// The temporary access key.
     pub access_key: String,
-    /// Whose it is. Root's stays so, whatever root is called.
+    /// The owning account. Root's sessions stay root's if its access key changes.
     pub owner: Owner,
-    /// What tells it from sessions of its owner that were revoked, and of another one of that name.
+    /// Distinguishes the session from revoked sessions of its owner, and from those of an earlier
+    /// user with the same name.
     #[serde(rename = "since")]
     pub generation: u64,
-    /// When it ends, in milliseconds.
+    /// Expiry time, in milliseconds since the Unix epoch.
     #[serde(rename = "ends_ms")]
     pub expires_ms: u64,
-    /// What it may do of that which its owner may. Without one: all of it.
+    /// An inline policy that narrows the owner's permissions.
     pub policy: Option<String>,
-    /// What its owner called it, to end it together with others of that kind (`TokenRevokeType`).
+    /// A label for revoking related sessions together (`TokenRevokeType`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "kind")]
     pub revoke_type: Option<String>,
-    /// What is known of its owner elsewhere, by the keys that policies ask with: `jwt:sub` and the like.
+    /// The identity provider's claims by condition key, such as `jwt:sub`.
     #[serde(default)]
     pub claims: BTreeMap<String, Vec<String>>,
 }
 
-/// A key that signs sessions, and knows them again.
+/// A key that signs and verifies session tokens.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct SessionKey([u8; 32]);
 
-/// What a code of a key is good for.
+/// Domain separation for the two uses of the MAC.
 #[derive(Clone, Copy)]
 enum Purpose {
     Signature,
@@ -79,19 +81,19 @@ impl Drop for SessionKey {
 }
 
 impl SessionKey {
-    /// The key of these random bytes.
+    /// Creates a key from random bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The id of the key that a token says it was signed by.
+    /// Returns the unverified ID of the key that signed a token.
     pub fn key_id_of(token: &str) -> Option<u64> {
         token.split_once('.')?.0.parse().ok()
     }
 
-    /// The token of a session, which names this key by `id`, and the secret that signs its requests.
+    /// Returns the token and secret key of a session. `id` is the ID of this signing key.
     pub fn issue(&self, id: u64, session: &Session) -> (String, SecretKey) {
-        let claims = serde_json::to_vec(session).expect("texts and numbers are JSON");
+        let claims = serde_json::to_vec(session).expect("a session always serialises to JSON");
         let signed = format!("{id}.{}", URL_SAFE_NO_PAD.encode(claims));
         let signature = self.mac(Purpose::Signature, &signed).finalize();
         let signature = URL_SAFE_NO_PAD.encode(signature.into_bytes());
@@ -99,7 +101,11 @@ impl SessionKey {
         (format!("{signed}.{signature}"), secret)
     }
 
-    /// The session of a token, and the secret that its requests must be signed with.
+    /// Verifies a token, and returns its session and secret key.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidToken`] if this key did not sign it, or [`Error::ExpiredToken`].
     pub fn verify(&self, token: &str, now: Timestamp) -> Result<(Session, SecretKey), Error> {
         let (session, secret) = self.decode(token).ok_or(Error::InvalidToken)?;
         match session.expires_ms > now.as_millis() {

@@ -1,7 +1,7 @@
-//! Signature version 2 (S3 Developer Guide, "Signing and authenticating REST requests").
+//! Signature Version 2 (S3 Developer Guide, "Signing and authenticating REST requests").
 //!
-//! boto3 and `aws s3 presign` make no other links for a server that they know by address, unless they
-//! are told to; git-annex, libs3 and Perl's library sign their headers so.
+//! boto3 and `aws s3 presign` default to it for presigned URLs on custom endpoints. git-annex,
+//! libs3 and Perl's library use it in headers.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,7 @@ use crate::sigv4::{
     single_header, url_decode,
 };
 
-/// The parameters that are signed, sorted: what names the operation or changes an answer.
+/// The signed query parameters, sorted: subresources and response overrides.
 const SIGNED_PARAMS: [&str; 34] = [
     "accelerate",
     "acl",
@@ -58,8 +58,7 @@ const SIGNED_PARAMS: [&str; 34] = [
     "versions",
 ];
 
-/// The parameters that may be there unsigned: the signature itself, and which part of a list is
-/// wanted.
+/// Parameters that are accepted unsigned: those of the signature itself, and listing options.
 const UNSIGNED_PARAMS: [&str; 21] = [
     "AWSAccessKeyId",
     "Expires",
@@ -86,10 +85,10 @@ const UNSIGNED_PARAMS: [&str; 21] = [
 
 const TOKEN: &str = "x-amz-security-token";
 const DATE: &str = "x-amz-date";
-/// What the headers begin with that are signed, and may be in the query.
+/// Prefix of the headers that are signed, and that a presigned URL may carry in its query.
 const AMZ_PREFIX: &str = "x-amz-";
 
-/// A signature, which nobody has checked yet.
+/// An unverified SigV2 signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimV2 {
     access_key: AccessKey,
@@ -99,21 +98,22 @@ pub struct ClaimV2 {
     token: Option<String>,
 }
 
-/// When a signature holds.
+/// The period in which a signature is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Validity {
-    /// A link's: until these seconds since 1970, as they were written and are signed.
+    /// A presigned URL's expiry in Unix seconds, kept verbatim because the text is signed.
     Expires(String),
-    /// A header's: about then.
+    /// The time of a header signature, which must be within the allowed clock skew.
     SignedAt(Timestamp),
 }
 
 impl ClaimV2 {
-    /// Reads `key:signature`.
+    /// Parses `key:signature` from the `Authorization` header.
     pub(crate) fn from_header(view: &RequestView<'_>, text: &str) -> Result<Self, Error> {
         let malformed = || Error::HeaderMalformed("expected AWS <key>:<signature>");
         let (key, signature) = text.trim().rsplit_once(':').ok_or_else(malformed)?;
-        // Only those of links count as headers: whoever moved one there would take it away, and the signature would hold.
+        // Only in presigned URLs do `x-amz-*` parameters act as headers. Here, an attacker could
+        // disable a header by moving it to the query, and the signature would still match.
         let mut names = query_pairs(view.query)?.into_iter().map(|(name, _)| name);
         if let Some(moved) = names.find(|name| name.starts_with(AMZ_PREFIX)) {
             return Err(Error::HeadersNotSigned(moved));
@@ -145,7 +145,7 @@ impl ClaimV2 {
                 _ => continue,
             };
             if slot.replace(value.unwrap_or_default()).is_some() {
-                return Err(Error::QueryMalformed("a parameter came twice"));
+                return Err(Error::QueryMalformed("duplicate parameter"));
             }
         }
         Ok(Self {
@@ -162,7 +162,12 @@ impl ClaimV2 {
         (&self.access_key, self.token.as_deref())
     }
 
-    /// Checks time and signature. `bucket` is the one that the host names, if it does.
+    /// Verifies the signature. `bucket` is the bucket of a virtual-hosted-style request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the signature is expired or does not match, or if the query has a parameter that
+    /// SigV2 cannot protect.
     pub fn verify(
         &self,
         view: &RequestView<'_>,
@@ -193,7 +198,7 @@ impl ClaimV2 {
             let text = [&text, suffix.as_bytes(), query.as_bytes()].concat();
             signature_matches(secret, &text, &self.signature)
         };
-        // Some clients sign a bucket as a directory, whether or not they ask for it so.
+        // Some clients sign a bucket path with a trailing slash even if they send it without.
         let is_bucket = bucket.is_none() && view.path.rfind('/') == Some(0) && view.path != "/";
         if !(is_signed("") || is_bucket && is_signed("/")) {
             return Err(Error::SignatureMismatch);
@@ -206,11 +211,11 @@ impl ClaimV2 {
         })
     }
 
-    /// Those of the request, and those of its query.
+    /// Returns the request's headers together with the `x-amz-*` parameters of its query.
     fn merged_headers<'a>(&self, view: &RequestView<'a>) -> Result<Cow<'a, HeaderMap>, Error> {
         let mut headers = Cow::Borrowed(view.headers);
         let query = query_pairs(view.query)?;
-        // boto3 moves headers there after it has signed them. One that came as a header, too, goes first.
+        // boto3 moves headers to the query after signing them. A real header takes precedence.
         for (name, value) in query
             .iter()
             .filter(|(name, _)| name.starts_with(AMZ_PREFIX))
@@ -222,15 +227,15 @@ impl ClaimV2 {
             headers.to_mut().entry(header).or_insert(value);
         }
         if let Some(token) = &self.token {
-            // It is signed as a header, also where it is in the query.
+            // The token is signed as a header even if it is sent in the query.
             let token = HeaderValue::from_str(token).map_err(|_| Error::InvalidToken)?;
             headers.to_mut().insert(TOKEN, token);
         }
         Ok(headers)
     }
 
-    /// The method, three headers of which a link's `Expires` replaces the date, all `x-amz-*` headers, and
-    /// the path.
+    /// Builds the string to sign, without its query: method, `Content-MD5`, `Content-Type`, date or
+    /// `Expires`, all `x-amz-*` headers, and the path.
     fn string_to_sign(
         &self,
         view: &RequestView<'_>,
@@ -251,7 +256,7 @@ impl ClaimV2 {
             header("content-type"),
             match &self.validity {
                 Validity::Expires(expires) => expires.as_bytes(),
-                // That is signed among its kind.
+                // `x-amz-date` is signed with the other `x-amz-*` headers.
                 Validity::SignedAt(_) if view.headers.contains_key(DATE) => b"",
                 Validity::SignedAt(_) => header("date"),
             },
@@ -280,8 +285,10 @@ impl ClaimV2 {
     }
 }
 
-/// The parameters that are signed. One that is neither signed nor harmless is refused, else whoever
-/// has a link could ask for something else with it.
+/// Returns the signed part of the query.
+///
+/// Rejects parameters that are neither signed nor harmless, which would let the holder of a
+/// presigned URL change its operation.
 fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
     let mut signed = query_pairs(view.query)?;
     for (name, _) in &signed {
@@ -298,7 +305,8 @@ fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
         out.push(if i == 0 { '?' } else { '&' });
         out.push_str(name);
         if let Some(value) = value {
-            // Values are signed as they are: one must not pass for the parameters behind it, which would then be gone.
+            // Values are signed unescaped. Without this check, an attacker could drop a signed
+            // parameter by embedding it in the previous value.
             let mut embedded = value
                 .split('&')
                 .skip(1)
@@ -313,7 +321,7 @@ fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
     Ok(out)
 }
 
-/// Reads `Tue, 27 Mar 2007 19:36:42 GMT`, or `+0000` at its end, or a time as version 4 writes it.
+/// Parses `Tue, 27 Mar 2007 19:36:42 GMT` (or `+0000`), or a SigV4 timestamp.
 fn parse_header_date(text: &str) -> Option<Timestamp> {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
@@ -329,9 +337,9 @@ fn parse_header_date(text: &str) -> Option<Timestamp> {
     ))
 }
 
-/// The query's names and values, decoded.
+/// Returns the decoded names and values of a query.
 fn query_pairs(query: &str) -> Result<Vec<(String, Option<String>)>, Error> {
-    let text = |raw| url_decode(raw).ok_or(Error::QueryMalformed("it is not UTF-8"));
+    let text = |raw| url_decode(raw).ok_or(Error::QueryMalformed("invalid UTF-8"));
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     pairs
         .map(|pair| match pair.split_once('=') {
@@ -341,7 +349,7 @@ fn query_pairs(query: &str) -> Result<Vec<(String, Option<String>)>, Error> {
         .collect()
 }
 
-/// Whether this is the signature of a text, in Base64.
+/// Compares a Base64 signature with the HMAC-SHA1 of `text`, in constant time.
 pub(crate) fn signature_matches(secret: &SecretKey, text: &[u8], signature: &str) -> bool {
     let mut mac = Hmac::<Sha1>::new_from_slice(secret.reveal().as_bytes())
         .expect("HMAC takes keys of any length");

@@ -27,5 +27,5 @@ pub use signing_key::{Scope, SigningKey};
 pub(crate) use verify::SKEW_MS_MAX;
 pub use verify::{Endpoint, Verified};
 
-/// The one algorithm.
+/// The only supported signing algorithm.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";

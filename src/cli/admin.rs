@@ -1,4 +1,4 @@
-//! The admin API of MinIO, which Sarsen has, too. Documents with secrets are encrypted.
+//! Requests to the MinIO-compatible admin API. Bodies that contain secrets are encrypted.
 
 use auth::{Salt, SecretKey, decrypt_payload, encrypt_payload};
 use bytes::Bytes;
@@ -11,10 +11,10 @@ use crate::json_lines::JsonLines;
 use crate::request::ApiRequest;
 use crate::s3_client::S3Client;
 
-/// The version that all servers speak.
+/// Path prefix of API version 3, which all servers support.
 const ADMIN_API_PREFIX: &str = "minio/admin/v3/";
 
-/// What is asked of it.
+/// Builder for an admin API request. Sending it fails if the alias has no credentials.
 pub(crate) struct AdminRequest<'a> {
     client: &'a S3Client,
     request: ApiRequest,
@@ -28,7 +28,7 @@ impl<'a> AdminRequest<'a> {
         }
     }
 
-    /// Something of the API for master keys.
+    /// Creates a request to the KMS API.
     pub(crate) fn kms(client: &'a S3Client, method: Method, path: &str) -> Self {
         let request = ApiRequest::service(method, &format!("minio/kms/v1/{path}"));
         Self { client, request }
@@ -39,21 +39,21 @@ impl<'a> AdminRequest<'a> {
         self
     }
 
-    /// Adds a document that everybody may read.
+    /// Sets an unencrypted JSON body.
     pub(crate) fn json(mut self, document: &Value) -> Self {
         self.request = self.request.body(document.to_string());
         self
     }
 
-    /// Adds a document that nobody but the server reads.
+    /// Sets a JSON body, encrypted with the alias's secret key.
     pub(crate) fn encrypted_json(self, document: &Value) -> Result<Self, Error> {
         self.encrypted_text(&document.to_string())
     }
 
-    /// Likewise, a text.
+    /// Sets a text body, encrypted with the alias's secret key.
     pub(crate) fn encrypted_text(mut self, text: &str) -> Result<Self, Error> {
         let ciphertext = encrypt_request(self.client.require_secret()?, text.as_bytes())?;
-        // Servers take it for a document of JSON otherwise.
+        // Without this content type, servers treat the body as JSON.
         let content_type = http::HeaderValue::from_static("application/octet-stream");
         self.request = self
             .request
@@ -62,13 +62,13 @@ impl<'a> AdminRequest<'a> {
         Ok(self)
     }
 
-    /// Adds a file as it is.
+    /// Sets a body that is sent unmodified.
     pub(crate) fn raw_body(mut self, bytes: Vec<u8>) -> Self {
         self.request = self.request.body(bytes);
         self
     }
 
-    /// The answer as it is.
+    /// Sends the request and returns the raw response body.
     pub(crate) async fn read_bytes(self) -> Result<Bytes, Error> {
         self.client.require_secret()?;
         self.client
@@ -77,20 +77,20 @@ impl<'a> AdminRequest<'a> {
             .map(|response| response.body)
     }
 
-    /// Does it.
+    /// Sends the request and discards the response body.
     pub(crate) async fn send(self) -> Result<(), Error> {
         self.client.require_secret()?;
         self.client.send(&self.request).await.map(drop)
     }
 
-    /// The document of the answer.
+    /// Sends the request and parses the JSON response.
     pub(crate) async fn read_json<T: DeserializeOwned>(self) -> Result<T, Error> {
         self.client.require_secret()?;
         let response = self.client.send(&self.request).await?;
         serde_json::from_slice(&response.body).map_err(|_| self.invalid_response())
     }
 
-    /// The same, or `null` from an old server that only does it.
+    /// Like [`Self::read_json`], but returns `null` for the empty body that older servers send.
     pub(crate) async fn read_optional_json(self) -> Result<Value, Error> {
         self.client.require_secret()?;
         match &*self.client.send(&self.request).await?.body {
@@ -99,13 +99,15 @@ impl<'a> AdminRequest<'a> {
         }
     }
 
-    /// The answer line by line, as it comes.
+    /// Sends the request and streams the newline-delimited JSON response.
     pub(crate) async fn stream_json(self) -> Result<JsonLines, Error> {
         self.client.require_secret()?;
         self.client.send_streaming(&self.request).await
     }
 
-    /// The document of the answer, which is encrypted. Old servers leave some out.
+    /// Sends the request, then decrypts and parses the JSON response.
+    ///
+    /// Older servers send an empty body for some operations, which yields `T::default()`.
     pub(crate) async fn read_encrypted_json<T: DeserializeOwned + Default>(
         self,
     ) -> Result<T, Error> {
@@ -119,7 +121,7 @@ impl<'a> AdminRequest<'a> {
         serde_json::from_slice(&plaintext).map_err(|_| self.invalid_response())
     }
 
-    /// The text of the answer, which is encrypted.
+    /// Sends the request and decrypts the text response.
     pub(crate) async fn read_encrypted_text(self) -> Result<String, Error> {
         let secret = self.client.require_secret()?;
         let response = self.client.send(&self.request).await?;
@@ -134,21 +136,20 @@ impl<'a> AdminRequest<'a> {
     }
 }
 
-/// Encrypts a document for whoever knows a secret.
+/// Encrypts an admin API payload with a key derived from `secret` and a random salt.
 pub(crate) fn encrypt_request(secret: &SecretKey, plaintext: &[u8]) -> Result<Vec<u8>, Error> {
     let mut salt: Salt = [0; _];
     getrandom::fill(&mut salt).map_err(|error| std::io::Error::other(error.to_string()))?;
     let ciphertext = encrypt_payload(secret, &salt, plaintext);
-    ciphertext
-        .ok_or_else(|| Error::Usage("there is too little memory to encrypt a document".to_owned()))
+    ciphertext.ok_or_else(|| Error::Usage("not enough memory to encrypt the payload".to_owned()))
 }
 
-/// A text in a document; empty if there is none.
+/// Returns a string field of a JSON object, or `""` if it is missing.
 pub(crate) fn str_field<'a>(value: &'a Value, name: &str) -> &'a str {
     value[name].as_str().unwrap_or_default()
 }
 
-/// What is in a list. Servers leave out those that are empty.
+/// Iterates over a JSON array. Any other value yields nothing, since servers omit empty arrays.
 pub(crate) fn array_items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }

@@ -1,4 +1,4 @@
-//! The buckets of a server.
+//! Bucket operations shared by several commands.
 
 use http::Method;
 use s3_types::{Document, parse_iso8601};
@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::request::{ApiRequest, child_text};
 use crate::s3_client::S3Client;
 
-/// Their names, and when they were made.
+/// Returns the name and creation time of every bucket.
 pub(crate) async fn list(client: &S3Client) -> Result<Vec<(String, Timestamp)>, Error> {
     let response = client.send(&ApiRequest::service(Method::GET, "")).await?;
     let document = response.parse_xml("ListAllMyBucketsResult")?;
@@ -26,7 +26,7 @@ pub(crate) async fn list(client: &S3Client) -> Result<Vec<(String, Timestamp)>, 
     Ok(buckets.map(bucket).collect())
 }
 
-/// To make a bucket.
+/// Builds a CreateBucket request.
 pub(crate) fn create_request(bucket: &str, region: &str) -> ApiRequest {
     let request = ApiRequest::new(Method::PUT, bucket, "");
     if region == "us-east-1" {

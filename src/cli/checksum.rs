@@ -1,4 +1,4 @@
-//! Whether the bytes of an object are those that were stored.
+//! Checksums for uploads and verification of downloads.
 
 use std::vec;
 
@@ -7,10 +7,11 @@ use md5::{Digest, Md5};
 use s3_types::{Checksum, ChecksumAlgorithm, Checksummer, composite_checksum};
 use types::Etag;
 
-/// The sum that uploads carry unless another is asked for: every server knows it, and sums of parts make that of the whole.
+/// The default upload checksum. It is widely supported, and part checksums can be combined into a
+/// full-object checksum.
 pub(crate) const DEFAULT_ALGORITHM: ChecksumAlgorithm = ChecksumAlgorithm::Crc32c;
 
-/// Sums up bytes.
+/// Computes the checksum of `bytes`.
 pub(crate) fn compute_checksum(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Checksum {
     let mut hasher = Checksummer::new(algorithm);
     hasher.update(bytes);
@@ -38,21 +39,22 @@ impl Hasher {
     }
 }
 
-/// What the bytes of an object must sum up to. They are given in order.
+/// Verifies an object's content, supplied in order, against the checksum from the server.
 pub(crate) struct ChecksumVerifier {
     expected: String,
-    /// `None` for MD5, which is in the entity tag.
+    /// `None` if the expected value is an MD5 ETag.
     algorithm: Option<ChecksumAlgorithm>,
     hasher: Hasher,
-    /// What is left of the part that is summed up now, and how long the next ones are.
+    /// Bytes left in the current part.
     part_remaining: u64,
     part_lengths: vec::IntoIter<u64>,
-    /// The sums of parts before; none if the object is summed up as a whole.
+    /// Checksums of the finished parts. Empty for a full-object checksum.
     part_checksums: Vec<Checksum>,
 }
 
 impl ChecksumVerifier {
-    /// By what a server says of an object. `None` if it says nothing that can be looked at.
+    /// Creates a verifier, or returns `None` if the headers have neither a checksum nor an MD5
+    /// ETag.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let text = |name: &str| headers.get(name)?.to_str().ok().map(str::to_owned);
         let from_checksum = ChecksumAlgorithm::ALL.into_iter().find_map(|algorithm| {
@@ -78,7 +80,8 @@ impl ChecksumVerifier {
         })
     }
 
-    /// How many parts are summed up apart; then [`Check::with_parts`] needs to know how long each is.
+    /// Returns the number of parts in a composite checksum, or 0 for a full-object checksum. If
+    /// nonzero, the caller must call [`Self::with_part_lengths`].
     pub(crate) fn part_count(&self) -> u32 {
         let count = self.algorithm.and_then(|_| self.expected.split_once('-'));
         count.and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
@@ -103,7 +106,7 @@ impl ChecksumVerifier {
         self.part_remaining -= bytes.len() as u64;
     }
 
-    /// The end of a part.
+    /// Records the checksum of the current part and starts the next one.
     fn finish_part(&mut self) {
         let hasher = std::mem::replace(&mut self.hasher, Hasher::new(self.algorithm));
         if let Hasher::Checksum(hasher) = hasher {
@@ -112,7 +115,7 @@ impl ChecksumVerifier {
         self.part_remaining = self.part_lengths.next().unwrap_or(u64::MAX);
     }
 
-    /// Whether these were the bytes.
+    /// Returns whether the content matches the expected checksum.
     pub(crate) fn verify(self) -> bool {
         let actual = match self.hasher {
             Hasher::Checksum(_) if !self.part_checksums.is_empty() => {

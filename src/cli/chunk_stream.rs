@@ -1,4 +1,4 @@
-//! Bytes on their way from a file, an object or a pipe, piece by piece and read ahead.
+//! Chunked reading of files, objects and standard input, with read-ahead.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Read, StdinLock, stdin};
@@ -21,14 +21,14 @@ use crate::location::RemotePath;
 use crate::request::{ApiRequest, ApiResponse};
 use crate::s3_client::S3Client;
 
-/// The least that is sent or fetched at once, unless there is less.
+/// Minimum number of bytes per transfer request. Only the last chunk may be shorter.
 pub(crate) const MIN_CHUNK_LEN: u64 = 16 << 20;
-/// The most parts of an upload.
+/// S3's limit on the number of parts in a multipart upload.
 pub(crate) const MAX_PARTS: u64 = 10_000;
-/// How much of one thing is in memory, besides one piece.
+/// Bytes read ahead per stream, in addition to the chunk being consumed.
 const READ_AHEAD_LEN: u64 = 64 << 20;
 
-/// Bytes in order.
+/// An ordered stream of chunks, with optional checksum verification.
 pub(crate) struct ChunkStream {
     name: String,
     chunks: BoxStream<'static, Result<Bytes, Error>>,
@@ -36,7 +36,9 @@ pub(crate) struct ChunkStream {
 }
 
 impl ChunkStream {
-    /// The next piece; `None` after the last one, if all were as they were stored.
+    /// Returns the next chunk, or `None` at the end.
+    ///
+    /// A checksum mismatch is reported only after the last chunk, in place of `None`.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let Some(bytes) = self.chunks.try_next().await? else {
             return match self.verifier.take().is_none_or(ChecksumVerifier::verify) {
@@ -50,7 +52,7 @@ impl ChunkStream {
         Ok(Some(bytes))
     }
 
-    /// The same bytes, whose lengths are added to a meter.
+    /// Adds the length of every chunk to `progress`.
     pub(crate) fn with_progress(self, progress: ProgressBar) -> Self {
         let chunks = self
             .chunks
@@ -61,7 +63,7 @@ impl ChunkStream {
         }
     }
 
-    /// The same bytes in pieces of this length, but for the last one.
+    /// Regroups the data into chunks of `len` bytes. The last one may be shorter.
     pub(crate) fn rechunk(self, len: u64) -> Self {
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         let start = (self.chunks.fuse(), Bytes::new());
@@ -84,12 +86,12 @@ impl ChunkStream {
         }
     }
 
-    /// What a file holds there.
+    /// Streams a byte range of a regular file.
     pub(crate) fn from_file(path: &Path, range: Range<u64>) -> Result<Self, Error> {
         if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
             let path = path.display();
             return Err(Error::Usage(format!(
-                "`{path}` is no file, and its length not known: use pipe"
+                "`{path}` is not a regular file, so its size is unknown: use pipe"
             )));
         }
         let file = Arc::new(File::open(path).map_err(Error::file(path))?);
@@ -111,7 +113,8 @@ impl ChunkStream {
         })
     }
 
-    /// What comes in by a pipe. Its length is not known, so pieces grow.
+    /// Streams standard input. The length is unknown, so the chunk size doubles every 1,000 chunks
+    /// to stay within [`MAX_PARTS`].
     pub(crate) fn from_stdin() -> Self {
         Self::from_stdin_with(|input, number| {
             let mut bytes = Vec::new();
@@ -120,7 +123,7 @@ impl ChunkStream {
         })
     }
 
-    /// The same for whoever must not wait for a whole piece: a pipe may be slow, and never end.
+    /// Streams standard input without waiting for full chunks, for pipes that are slow or endless.
     pub(crate) fn from_stdin_unbuffered() -> Self {
         Self::from_stdin_with(|mut input, _| {
             let bytes = input.fill_buf()?.to_vec();
@@ -129,7 +132,8 @@ impl ChunkStream {
         })
     }
 
-    /// `piece` reads the piece of a number, and an empty one at the end.
+    /// Streams standard input using `read_chunk`, which takes the chunk index and returns an empty
+    /// chunk at the end of input.
     fn from_stdin_with(read_chunk: fn(StdinLock<'static>, u64) -> io::Result<Vec<u8>>) -> Self {
         let chunks = stream::try_unfold(0, move |number| async move {
             let read = spawn_blocking(move || read_chunk(stdin().lock(), number));
@@ -145,7 +149,7 @@ impl ChunkStream {
     }
 }
 
-/// Reads pieces of a range, some at the same time.
+/// Reads the chunks of `range` concurrently and yields them in order.
 fn read_ahead<R>(
     range: Range<u64>,
     read: impl Fn((u64, usize)) -> R + Send + 'static,
@@ -170,7 +174,7 @@ where
     reading.buffered(concurrency).boxed()
 }
 
-/// In which pieces something is sent that is so long.
+/// Returns a chunk size, in whole MiB, that splits `len` bytes into at most [`MAX_PARTS`] parts.
 fn chunk_len(len: u64) -> u64 {
     const MIB: u64 = 1 << 20;
     len.div_ceil(MAX_PARTS)
@@ -179,19 +183,19 @@ fn chunk_len(len: u64) -> u64 {
         .max(MIN_CHUNK_LEN)
 }
 
-/// An object as it was when somebody looked.
+/// An object, with its attributes as of a HEAD request or listing.
 #[derive(Clone)]
 pub(crate) struct RemoteObject {
     pub(crate) client: Arc<S3Client>,
     pub(crate) remote: RemotePath,
     pub(crate) version: Option<String>,
     pub(crate) entry: ListEntry,
-    /// What the server says of it, if it was asked.
+    /// The HeadObject response, if it has been fetched.
     pub(crate) head: Option<Arc<ApiResponse>>,
 }
 
 impl RemoteObject {
-    /// Looks at it.
+    /// Looks up an object with HeadObject.
     pub(crate) async fn stat(
         client: Arc<S3Client>,
         remote: RemotePath,
@@ -205,7 +209,8 @@ impl RemoteObject {
             head: None,
         };
         let head = match object.client.send(&object.request(Method::HEAD)).await {
-            // An answer to HEAD has no body to say whether it is for the keys or for a policy.
+            // A HEAD response has no body to distinguish bad credentials from a policy denial, so
+            // get the error code from a one-byte GET.
             Err(error) if error.code() == "Forbidden" => {
                 let first_byte = HeaderValue::from_static("bytes=0-0");
                 let get_result = object
@@ -221,7 +226,7 @@ impl RemoteObject {
         Ok(object)
     }
 
-    /// As a list has it, with its version if that is one of versions.
+    /// Creates an object from a listing entry, pinned to the entry's version if it has one.
     pub(crate) fn from_listing(
         client: Arc<S3Client>,
         remote: RemotePath,
@@ -236,7 +241,7 @@ impl RemoteObject {
         }
     }
 
-    /// The same with everything that the server says of it.
+    /// Fetches the HeadObject response unless it is already present.
     pub(crate) async fn with_metadata(self) -> Result<Self, Error> {
         match self.head {
             Some(_) => Ok(self),
@@ -254,7 +259,7 @@ impl RemoteObject {
         }
     }
 
-    /// Its bytes. It fails if the object changes meanwhile.
+    /// Streams the object's content. The stream fails if the object changes between requests.
     pub(crate) async fn download(
         self,
         progress: Option<ProgressBar>,
@@ -262,7 +267,8 @@ impl RemoteObject {
         self.download_from(0, progress).await
     }
 
-    /// The same without the first ones. Sums are of all bytes, so a rest is held against none.
+    /// Streams the content from byte `start`. Checksums cover the whole object, so a partial
+    /// download is not verified.
     pub(crate) async fn download_from(
         self,
         start: u64,
@@ -306,7 +312,7 @@ impl RemoteObject {
         })
     }
 
-    /// One of the parts in which it was made, by one request.
+    /// Downloads one part of a multipart object in a single request.
     pub(crate) async fn fetch_part(&self, number: u32) -> Result<Bytes, Error> {
         let request = self
             .request(Method::GET)
@@ -314,7 +320,7 @@ impl RemoteObject {
         Ok(self.client.send(&request).await?.body)
     }
 
-    /// All of a small one, by one request.
+    /// Downloads and verifies a small object in a single request.
     async fn fetch(&self, request: &ApiRequest) -> Result<Bytes, Error> {
         let response = self.client.send(request).await?;
         if let Some(mut verifier) = self.verifier(&response).await? {
@@ -326,7 +332,7 @@ impl RemoteObject {
         Ok(response.body)
     }
 
-    /// What its bytes must sum up to, by what the server said of it.
+    /// Builds a checksum verifier from `response`, fetching part sizes for a composite checksum.
     async fn verifier(&self, response: &ApiResponse) -> Result<Option<ChecksumVerifier>, Error> {
         let Some(verifier) = ChecksumVerifier::from_headers(&response.headers) else {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! The words of the client: those of MinIO's `mc`.
+//! Command-line definition and dispatch. Commands and flags follow MinIO's `mc`.
 
 mod admin;
 mod alias;
@@ -37,12 +37,12 @@ use crate::s3_client::now;
 use crate::session::Session;
 use crate::sse::SseRules;
 
-/// From one look to the next of whatever watches.
+/// Polling interval of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Work with buckets, objects and users of any server that speaks S3.
+/// Manage buckets, objects and users on any S3-compatible server.
 ///
-/// A server has an alias, which `alias set` gives it; what is on it is named ALIAS/BUCKET/KEY.
+/// Register a server with `alias set`, then address its objects as ALIAS/BUCKET/KEY.
 #[derive(Parser)]
 #[command(name = "sarsen", version)]
 pub(crate) struct Cli {
@@ -52,10 +52,10 @@ pub(crate) struct Cli {
     pub(crate) global: GlobalArgs,
 }
 
-/// Flags that may stand anywhere.
+/// Flags accepted by every command.
 #[derive(Args)]
 pub(crate) struct GlobalArgs {
-    /// Where config.json is, which names the servers. Without it, ~/.mc.
+    /// Directory that contains config.json (default: ~/.mc).
     #[arg(
         short = 'C',
         long,
@@ -64,34 +64,34 @@ pub(crate) struct GlobalArgs {
         value_name = "DIR"
     )]
     pub(crate) config_dir: Option<PathBuf>,
-    /// Print lines of JSON.
+    /// Print output as JSON lines.
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Show no progress.
+    /// Hide the progress bar.
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
-    /// Print without colors.
+    /// Disable colored output.
     #[arg(long, global = true)]
     pub(crate) no_color: bool,
-    /// Believe every server that it is the right one, whatever its certificate says.
+    /// Skip TLS certificate verification.
     #[arg(long, global = true)]
     pub(crate) insecure: bool,
-    /// Tell each request on the standard error.
+    /// Log each request to standard error.
     #[arg(long, global = true)]
     pub(crate) debug: bool,
-    /// Send no more in a second, such as 5MiB.
+    /// Limit the upload rate to SIZE per second, such as 5MiB.
     #[arg(long, global = true, value_name = "SIZE", value_parser = find::parse_size)]
     pub(crate) limit_upload: Option<u64>,
-    /// Fetch no more in a second.
+    /// Limit the download rate to SIZE per second.
     #[arg(long, global = true, value_name = "SIZE", value_parser = find::parse_size)]
     pub(crate) limit_download: Option<u64>,
-    /// Find a host at this address.
+    /// Resolve HOST to this IP address instead of using DNS.
     #[arg(long, global = true, value_name = "HOST[:PORT]=IP", value_parser = resolver::parse_override)]
     pub(crate) resolve: Vec<HostOverride>,
     /// Send this header with every request.
     #[arg(short = 'H', long, global = true, value_name = "NAME:VALUE", value_parser = parse_header)]
     pub(crate) custom_header: Vec<(HeaderName, HeaderValue)>,
-    /// There is no pager.
+    /// Ignored; accepted for compatibility with `mc`.
     #[arg(long = "disable-pager", alias = "dp", global = true, hide = true)]
     _disable_pager: bool,
 }
@@ -101,94 +101,95 @@ fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
         let (name, value) = text.split_once(':')?;
         Some((name.trim().parse().ok()?, value.trim().parse().ok()?))
     };
-    parse().ok_or_else(|| "it must be like NAME:VALUE".to_owned())
+    parse().ok_or_else(|| "expected NAME:VALUE".to_owned())
 }
 
-/// What is to be done.
+/// Top-level commands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Name servers, and the keys by which they are asked.
+    /// Manage server aliases and their credentials.
     #[command(subcommand)]
     Alias(alias::AliasCommand),
-    /// What `alias` was called in old manuals.
+    /// Legacy name of `alias`.
     #[command(hide = true, subcommand)]
     Config(alias::LegacyConfigCommand),
     /// List buckets, objects, or files.
     #[command(visible_alias = "list")]
     Ls(ls::LsArgs),
-    /// Make a bucket.
+    /// Create a bucket.
     Mb(buckets::MbArgs),
     /// Remove a bucket.
     Rb(buckets::RbArgs),
-    /// Copy objects and files, from anywhere to anywhere.
+    /// Copy objects and files.
     #[command(alias = "copy", visible_aliases = ["get", "put"])]
     Cp(cp::CpArgs),
-    /// Move objects and files, from anywhere to anywhere.
+    /// Move objects and files.
     #[command(alias = "move")]
     Mv(cp::CpArgs),
-    /// Make one folder, bucket or server like another one.
+    /// Synchronize a folder, bucket or server to another.
     Mirror(mirror::MirrorArgs),
-    /// Say in what two folders differ.
+    /// List the differences between two folders.
     Diff(mirror::DiffArgs),
     /// Remove objects.
     #[command(alias = "remove")]
     Rm(rm::RmArgs),
-    /// Print what objects hold.
+    /// Print the contents of objects.
     Cat(objects::CatArgs),
     /// Print the first lines of objects.
     Head(objects::HeadArgs),
-    /// Make an object of what comes in by the standard input.
+    /// Upload standard input to an object.
     Pipe(objects::PipeArgs),
-    /// Say what is known of objects, buckets, or files.
+    /// Show the metadata of objects, buckets or files.
     Stat(objects::StatArgs),
     /// Find objects and files by name, size or age.
     Find(find::FindArgs),
-    /// Say how much is in folders.
+    /// Summarize storage usage by folder.
     Du(find::DuArgs),
-    /// Draw folders.
+    /// List folders as a tree.
     Tree(find::TreeArgs),
-    /// Make links for whoever has no keys.
+    /// Generate presigned URLs.
     #[command(subcommand)]
     Share(share::ShareCommand),
-    /// Set and list tags of buckets and objects.
+    /// Manage bucket and object tags.
     #[command(subcommand)]
     Tag(tag::TagCommand),
-    /// Say what anybody may do with a bucket.
+    /// Manage anonymous access to a bucket.
     #[command(alias = "policy")]
     Anonymous(anonymous::AnonymousArgs),
-    /// Administrate users, groups, policies and access keys.
+    /// Manage a deployment and its users, groups, policies and access keys.
     #[command(subcommand)]
     Admin(admin::AdminCommand),
-    /// Let in users whom somebody else knows, and administrate them.
+    /// Manage OIDC and LDAP identity providers.
     #[command(subcommand)]
     Idp(idp::IdpCommand),
-    /// Measure how fast a server is, and see what holds clients up.
+    /// Run performance tests and diagnostics.
     Support(support::SupportArgs),
-    /// Keep versions of the objects of a bucket.
+    /// Manage bucket versioning.
     #[command(subcommand)]
     Version(version::VersionCommand),
-    /// Encrypt the objects of a bucket.
+    /// Manage default bucket encryption.
     #[command(subcommand)]
     Encrypt(encrypt::EncryptCommand),
-    /// Have a deployment give many objects another key.
+    /// Manage batch key rotation jobs.
     #[command(subcommand)]
     Batch(batch::BatchCommand),
-    /// Limit how much a bucket may hold.
+    /// Manage bucket quotas.
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Wait until a server takes reads and writes.
+    /// Wait until a server accepts reads and writes.
     Ready(health::ReadyArgs),
-    /// Say how long a server takes to answer.
+    /// Measure a server's response time.
     Ping(health::PingArgs),
-    /// Print what a shell needs to complete these words: `source <(sarsen completion bash)`.
+    /// Print a shell completion script: `source <(sarsen completion bash)`.
     Completion {
-        /// The shell.
+        /// Shell to generate the script for.
         shell: Shell,
     },
 }
 
 impl Command {
-    /// Whether it changes one thing after the other, and must not end because nobody reads of that.
+    /// Returns whether the command makes a series of changes, and so must keep running when
+    /// standard output is closed.
     pub(crate) fn ignores_broken_pipe(&self) -> bool {
         matches!(
             self,
@@ -206,7 +207,7 @@ impl Command {
         }
         session.transport.sse = self.sse_rules()?;
         for prefix in session.transport.sse.prefixes() {
-            // A mistyped alias would leave objects without their encryption.
+            // Reject a mistyped alias or prefix, which would silently leave objects unencrypted.
             session.parse_remote(prefix)?;
             self.check_sse_prefix(prefix)?;
         }
@@ -253,7 +254,9 @@ impl Command {
         }
     }
 
-    /// Fails if nothing that is copied can begin so. Who only reads is told by the server if a key is missing.
+    /// Fails if an encryption prefix cannot match any path that the command copies.
+    ///
+    /// Read-only commands need no check, because the server reports a missing key.
     fn check_sse_prefix(&self, prefix: &str) -> Result<(), Error> {
         let overlaps = |path: &String| {
             let folder = format!("{}/", path.trim_end_matches('/'));
@@ -268,10 +271,11 @@ impl Command {
         if is_used {
             return Ok(());
         }
-        // What follows may be a key.
+        // The text after `=` may be an encryption key, so do not print it.
         let redacted = prefix.split('=').next().unwrap_or_default();
         Err(Error::Usage(format!(
-            "`{redacted}` of an --enc flag fits neither source nor target: correct it, or leave it out"
+            "the --enc prefix `{redacted}` matches neither source nor target: correct or remove \
+             it"
         )))
     }
 
@@ -288,13 +292,13 @@ impl Command {
     }
 }
 
-/// Which by their age.
+/// Flags that filter by modification time.
 #[derive(Args, Clone, Copy)]
 pub(crate) struct AgeFilter {
-    /// Only what is older, such as 7d or 1h30m.
+    /// Only include entries older than AGE, such as 7d or 1h30m.
     #[arg(long, value_name = "AGE", value_parser = parse_duration)]
     older_than: Option<Duration>,
-    /// Only what is newer, such as 7d or 1h30m.
+    /// Only include entries newer than AGE, such as 7d or 1h30m.
     #[arg(long, value_name = "AGE", value_parser = parse_duration)]
     newer_than: Option<Duration>,
 }
@@ -307,10 +311,10 @@ impl AgeFilter {
     }
 }
 
-/// Which versions of each key.
+/// Flags that select object versions.
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct VersionArgs {
-    /// All versions, and not only the current one.
+    /// Include all object versions.
     #[arg(long)]
     versions: bool,
     #[command(flatten)]
@@ -329,10 +333,11 @@ impl VersionArgs {
     }
 }
 
-/// Now, or earlier.
+/// The `--rewind` flag.
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct RewindArgs {
-    /// As a bucket with versions was then: so long ago, such as 7d, or at a time of UTC, such as 2027.01.31T12:00.
+    /// View a versioned bucket at an earlier time: a duration such as 7d, or a UTC time such as
+    /// 2027.01.31T12:00.
     #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_rewind(text, now()))]
     rewind: Option<Timestamp>,
 }
@@ -343,7 +348,8 @@ impl RewindArgs {
     }
 }
 
-/// Reads how long ago, or a date. The manual of `mc` writes `1d2hh3mm4ss`, and dates with dots.
+/// Parses a duration before `now`, or a date. Also accepts the forms in the `mc` manual:
+/// `1d2hh3mm4ss` and dates with dots.
 fn parse_rewind(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
     let normalized = text
         .replace("hh", "h")
@@ -355,12 +361,13 @@ fn parse_rewind(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
     }
     let (day, time) = text.split_at(text.find('T').unwrap_or(text.len()));
     parse_date(&(day.replace('.', "-") + time))
-        .map_err(|_| "it must be like 7d, 1h30m or 2027.01.31T12:00")
+        .map_err(|_| "expected a duration or date such as 7d, 1h30m or 2027.01.31T12:00")
 }
 
-/// Reads `1d2h3m4s`.
+/// Parses a duration such as `1d2h3m4s`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    types::parse_duration(text).ok_or_else(|| "it must be like 30d, 12h or 1h30m".to_owned())
+    types::parse_duration(text)
+        .ok_or_else(|| "expected a duration such as 30d, 12h or 1h30m".to_owned())
 }
 
 #[cfg(test)]
@@ -369,7 +376,7 @@ mod tests {
 
     use super::*;
 
-    /// clap looks at this itself only with debug assertions, which our profile has not.
+    /// clap only checks this with debug assertions, which our build profile disables.
     fn assert_unique_arg_names(subcommand: &clap::Command) {
         let mut names = BTreeSet::new();
         for argument in subcommand.get_arguments() {

@@ -1,20 +1,20 @@
-//! Two lists, side by side.
+//! Comparison of listings, and wildcard matching.
 
 use crate::error::Error;
 use crate::list::{ListEntry, Listing};
 
-/// What two folders have, by name, in order.
+/// Joins two sorted listings by entry name.
 pub(crate) struct MergedListing {
     first: Listing,
     second: Option<Listing>,
-    /// What was read of the second list and not answered yet.
+    /// The entry read from the second listing but not yet returned.
     next_second: Option<ListEntry>,
     next_first: Option<ListEntry>,
     started: bool,
 }
 
 impl MergedListing {
-    /// `second` is `None` for a folder that is not there yet.
+    /// Creates the join. `second` is `None` if that folder does not exist yet.
     pub(crate) fn new(first: Listing, second: Option<Listing>) -> Self {
         Self {
             first,
@@ -25,7 +25,7 @@ impl MergedListing {
         }
     }
 
-    /// The next name, as each of them has it. One has it at least, until both end.
+    /// Returns each listing's entry for the next name, or `(None, None)` once both are exhausted.
     pub(crate) async fn next(&mut self) -> Result<(Option<ListEntry>, Option<ListEntry>), Error> {
         if !self.started {
             self.started = true;
@@ -65,7 +65,8 @@ impl MergedListing {
     }
 }
 
-/// Whether one may well hold something else than the other, of the same name.
+/// Returns whether the contents may differ: the sizes differ, or the source is newer and the ETags
+/// do not prove equality.
 pub(crate) fn differs(source: &ListEntry, target: &ListEntry) -> bool {
     if source.size != target.size {
         return true;
@@ -74,12 +75,12 @@ pub(crate) fn differs(source: &ListEntry, target: &ListEntry) -> bool {
     !same_etag && source.modified > target.modified
 }
 
-/// Whether text is of a pattern, in which `*` stands for anything and `?` for one character.
+/// Matches all of `text` against a pattern in which `*` is any sequence and `?` is one character.
 pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) =
         (pattern.chars().collect(), text.chars().collect());
     let (mut pattern_pos, mut text_pos) = (0, 0);
-    // Where the last star stands, and how much of the text it takes.
+    // For backtracking: the position of the last `*`, and the end of the text it has consumed.
     let mut star: Option<(usize, usize)> = None;
     while let Some(ch) = text.get(text_pos) {
         match pattern.get(pattern_pos) {

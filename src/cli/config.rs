@@ -1,4 +1,4 @@
-//! Which servers there are, and by which keys they are asked: `mc`'s `config.json`, version 10, and variables.
+//! Server aliases, loaded from `mc`'s `config.json` (version 10) and from the environment.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -12,12 +12,12 @@ use serde_json::{Map, Value};
 use crate::error::Error;
 
 const VERSION: &str = "10";
-/// The variables that name a server each, followed by its alias.
+/// Prefixes of the environment variables that define an alias. The alias name follows the prefix.
 const HOST_ENV_PREFIXES: [&str; 2] = ["SARSEN_HOST_", "MC_HOST_"];
-/// Which is there though nobody set it, as in MinIO's containers.
+/// The alias that exists without configuration, as in MinIO's container images.
 const BUILT_IN_ALIAS: (&str, &str) = ("local", "http://localhost:9000");
 
-/// A server, and the credential by which it is asked. Both keys are empty for one that is asked as anybody.
+/// A server URL and its credentials. Both keys are empty for anonymous access.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Alias {
@@ -27,18 +27,19 @@ pub(crate) struct Alias {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) session_token: String,
     pub(crate) api: String,
-    /// `on` for `URL/BUCKET`, `off` for `BUCKET.HOST`; else it is seen from the host.
+    /// Addressing style: `on` for `URL/BUCKET`, `off` for `BUCKET.HOST`, otherwise chosen by host.
     pub(crate) path: String,
-    /// What root is getting, or has got, and no answer said so yet.
+    /// The new root secret key of a rotation that the server has not confirmed. It may already be
+    /// in effect.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) next_secret_key: String,
-    /// What other programs keep here.
+    /// Fields written by other programs, preserved when the file is saved.
     #[serde(flatten)]
     rest: Map<String, Value>,
 }
 
 impl Alias {
-    /// As `alias set` writes it.
+    /// Creates an alias with the defaults of `alias set`.
     pub(crate) fn new(url: &str, access_key: &str, secret_key: &str) -> Self {
         Self {
             url: url.trim_end_matches('/').to_owned(),
@@ -50,7 +51,7 @@ impl Alias {
         }
     }
 
-    /// The same server, by the secret that is not known to count yet.
+    /// Returns a copy that uses the unconfirmed secret key, if a rotation is pending.
     pub(crate) fn with_next_secret(&self) -> Option<Self> {
         let secret_key = Some(self.next_secret_key.clone()).filter(|secret| !secret.is_empty())?;
         Some(Self {
@@ -60,7 +61,7 @@ impl Alias {
         })
     }
 
-    /// Reads `https://ACCESS:SECRET[:TOKEN]@HOST`; keys may have slashes, as AWS makes them.
+    /// Parses `https://ACCESS:SECRET[:TOKEN]@HOST`. Keys may contain slashes, as AWS keys do.
     fn from_env_value(text: &str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
         let Some((keys, host)) = rest.rsplit_once('@') else {
@@ -85,16 +86,16 @@ struct ConfigFile {
     rest: Map<String, Value>,
 }
 
-/// All servers.
+/// The client configuration.
 pub(crate) struct Config {
     directory: PathBuf,
     file: ConfigFile,
-    /// From variables: they go before those of the file, and are never written there.
+    /// Aliases from the environment. They override those in the file and are never saved.
     env_aliases: BTreeMap<String, Alias>,
 }
 
 impl Config {
-    /// Reads what there is below `directory`.
+    /// Loads `config.json` from `directory`, if it exists, and the aliases in `env_vars`.
     pub(crate) fn read(
         directory: PathBuf,
         env_vars: &BTreeMap<String, String>,
@@ -119,7 +120,7 @@ impl Config {
             };
             let parsed = Alias::from_env_value(value).ok_or_else(|| {
                 Error::Usage(format!(
-                    "{name}: it must be like https://ACCESS-KEY:SECRET-KEY@HOST"
+                    "{name}: expected https://ACCESS-KEY:SECRET-KEY@HOST"
                 ))
             })?;
             env_aliases.insert(alias.to_owned(), parsed);
@@ -131,12 +132,12 @@ impl Config {
         })
     }
 
-    /// Where the file is.
+    /// Returns the configuration directory.
     pub(crate) fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The server of this name.
+    /// Looks up an alias by name.
     pub(crate) fn alias(&self, name: &str) -> Option<Alias> {
         let configured = self
             .env_aliases
@@ -146,7 +147,7 @@ impl Config {
         configured.cloned().or_else(built_in)
     }
 
-    /// All servers by their names.
+    /// Returns all aliases by name.
     pub(crate) fn aliases(&self) -> BTreeMap<String, Alias> {
         let built_in = self
             .alias(BUILT_IN_ALIAS.0)
@@ -157,7 +158,7 @@ impl Config {
         aliases
     }
 
-    /// Where an alias is said, in the words of `mc`.
+    /// Returns where an alias is defined, as `mc` reports it: `env` or the file path.
     pub(crate) fn source(&self, name: &str) -> String {
         match self.env_aliases.contains_key(name) {
             true => "env".to_owned(),
@@ -165,7 +166,7 @@ impl Config {
         }
     }
 
-    /// Changes the servers of the file, and writes it. A crash leaves the old file or the new one.
+    /// Modifies the aliases in the file and saves it atomically.
     pub(crate) fn update_aliases<T>(
         &mut self,
         change: impl FnOnce(&mut BTreeMap<String, Alias>) -> T,
@@ -189,7 +190,7 @@ impl Config {
     }
 }
 
-/// Writes a file that only its owner reads.
+/// Writes and syncs a file, creating it with mode 0600.
 pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let written = create_private_file(path).and_then(|mut file| {
         file.write_all(bytes)?;
@@ -198,7 +199,7 @@ pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     written.map_err(Error::file(path))
 }
 
-/// A file that only its owner reads.
+/// Creates a file with mode 0600, or truncates an existing one.
 fn create_private_file(path: &Path) -> std::io::Result<File> {
     let mut options = OpenOptions::new();
     options
@@ -216,12 +217,13 @@ fn parse(path: &Path, text: &[u8]) -> Result<ConfigFile, Error> {
     match file.version.as_str() {
         VERSION => Ok(file),
         other => Err(invalid(format!(
-            "it is of version {other}, and {VERSION} is the one that is read. Move it away and set the aliases again"
+            "unsupported configuration version {other} (expected {VERSION}). Move the file aside \
+             and set the aliases again"
         ))),
     }
 }
 
-/// Whether a server can have this name: it must be told from a path.
+/// Returns whether `name` is a valid alias name, which must be distinguishable from a local path.
 pub(crate) fn is_valid_alias(name: &str) -> bool {
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     name.starts_with(|first: char| first.is_ascii_alphabetic()) && name.bytes().all(is_valid)
@@ -281,7 +283,7 @@ mod tests {
         assert_eq!(
             fs::read_dir(dir.path()).unwrap().count(),
             1,
-            "nothing else is left there"
+            "no temporary file may remain"
         );
     }
 

@@ -1,4 +1,4 @@
-//! Copies things from anywhere to anywhere, several at the same time.
+//! Concurrent copies between any combination of files and objects.
 
 use std::fs;
 use std::num::NonZeroUsize;
@@ -31,38 +31,39 @@ use crate::session::{Resource, Session};
 use crate::tags;
 use crate::upload::{PartOptions, Upload, metadata_headers};
 
-/// How many things are copied at the same time, and how many of them may be large: these have pieces in memory.
+/// Default number of concurrent copies.
 const DEFAULT_CONCURRENCY: usize = 16;
+/// Limit on concurrent large copies, each of which buffers several chunks in memory.
 const LARGE_COPY_CONCURRENCY: usize = 2;
-/// From this length on a server copies in parts of it, so that no request takes long.
+/// Threshold and minimum part size of server-side multipart copies, which keep each request short.
 const COPY_PART_LEN: u64 = 128 << 20;
-/// The most that S3 takes by one request.
+/// S3's size limit for a single PutObject or UploadPart request.
 pub(crate) const MAX_SINGLE_PUT_LEN: u64 = 5 << 30;
 
-/// How copies are made.
+/// Options that apply to every copy of a command.
 #[derive(Default)]
 pub(crate) struct CopyOptions {
-    /// What is kept with each, instead of what would be.
+    /// Headers to store with each object, overriding those of the source.
     pub(crate) headers: HeaderMap,
-    /// `name=value&…`, encoded.
+    /// Tags as percent-encoded `name=value&…`.
     pub(crate) tags: Option<HeaderValue>,
-    /// Whether what was copied is removed.
+    /// Whether the source is removed after a successful copy.
     pub(crate) remove_source: bool,
-    /// Whether files keep mode, owner and times.
+    /// Whether file mode, owner and timestamps are preserved.
     pub(crate) preserve_attrs: bool,
-    /// Whether no object is made in parts.
+    /// Whether each object must be written with a single request.
     pub(crate) disable_multipart: bool,
     pub(crate) parts: PartOptions,
-    /// How many things are copied at the same time, if somebody said.
+    /// Overrides [`DEFAULT_CONCURRENCY`].
     pub(crate) concurrency: Option<NonZeroUsize>,
-    /// Whether only the total is told.
+    /// Whether to print only the totals.
     pub(crate) summary: bool,
-    /// The sum that was asked for.
+    /// The checksum algorithm that the user requested.
     pub(crate) algorithm: Option<ChecksumAlgorithm>,
 }
 
 impl CopyOptions {
-    /// How an object is made that would have these headers.
+    /// Prepares an upload to `to`, applying these options on top of `headers`.
     pub(crate) fn new_upload(
         &self,
         session: &Session,
@@ -85,23 +86,23 @@ impl CopyOptions {
     }
 }
 
-/// Copies things. Those that fail are told, and the rest goes on.
+/// State shared by the copy tasks. A failed copy is reported and does not stop the others.
 pub(crate) struct Copier {
     session: Arc<Session>,
     options: CopyOptions,
     progress: ProgressBar,
     large_copies: Semaphore,
     started: Instant,
-    /// All of which is known that it must be copied.
+    /// Total size of the copies queued so far.
     total_bytes: AtomicU64,
     count: AtomicUsize,
     copied_bytes: AtomicU64,
     failed: AtomicUsize,
-    /// Whether one failed that was begun.
+    /// Whether a started copy has failed since the last [`CopyQueue::drain`].
     transfer_failed: AtomicBool,
 }
 
-/// Copies that were begun.
+/// Runs copies with bounded concurrency.
 pub(crate) struct CopyQueue {
     copier: Arc<Copier>,
     running: JoinSet<()>,
@@ -131,7 +132,7 @@ impl CopyQueue {
         }
     }
 
-    /// Begins a copy as soon as there is room for it.
+    /// Starts a copy, waiting first if the concurrency limit is reached.
     pub(crate) async fn add(&mut self, from: Resource, to: Location) {
         let concurrency = self
             .copier
@@ -157,12 +158,12 @@ impl CopyQueue {
         });
     }
 
-    /// Says that something cannot be copied.
+    /// Prints and counts the error of an entry that cannot be copied.
     pub(crate) fn report_failure(&self, error: &Error) {
         self.copier.report_failure(error);
     }
 
-    /// How many were begun, and how large they are.
+    /// Returns the number and total size of the copies started so far.
     pub(crate) fn totals(&self) -> (usize, u64) {
         (
             self.copier.count.load(Relaxed),
@@ -170,13 +171,13 @@ impl CopyQueue {
         )
     }
 
-    /// Waits for all that were begun. Whether they were made, since this was asked last.
+    /// Waits for the running copies. Returns whether all copies since the last call succeeded.
     pub(crate) async fn drain(&mut self) -> bool {
         while self.running.join_next().await.is_some() {}
         !self.copier.transfer_failed.swap(false, Relaxed)
     }
 
-    /// Waits for all of them. Fails if one did.
+    /// Waits for the running copies and prints the totals. Fails if any failure was reported.
     pub(crate) async fn finish(mut self) -> Result<(), Error> {
         self.drain().await;
         let copier = self.copier;
@@ -207,7 +208,7 @@ impl CopyQueue {
     }
 }
 
-/// A copy in the fields of `mc`, with how many there are so far and how large. A removal has no source.
+/// Builds `mc`'s JSON record for a copy, with running totals. `from` is empty for a removal.
 pub(crate) fn copy_record(
     from: &str,
     to: &Location,
@@ -302,7 +303,7 @@ impl Copier {
             headers.insert("content-type", mime);
         }
         let mut upload = self.new_upload(remote, headers)?;
-        // What was begun in another manner, or with another key, is another upload.
+        // Only resume an upload that was started with the same options and encryption key.
         let options = format!(
             "{:?}",
             (
@@ -393,7 +394,7 @@ impl Copier {
         }
         if object.entry.size > COPY_PART_LEN && !self.options.disable_multipart {
             return match copy_in_parts(&object, &upload, Some(upload.algorithm)).await {
-                // MinIO sums no parts that it copies.
+                // MinIO does not compute checksums for copied parts.
                 Err(error)
                     if error.code() == "InvalidArgument" && self.options.algorithm.is_none() =>
                 {
@@ -417,7 +418,7 @@ impl Copier {
     }
 }
 
-/// What a server is told of an object that it is to copy.
+/// Returns the `x-amz-copy-source*` headers, which pin the source to its current ETag.
 fn copy_source_headers(object: &RemoteObject) -> Result<HeaderMap, Error> {
     let from = &object.remote;
     let key: Vec<String> = from.key.split('/').map(url_encode).collect();
@@ -437,13 +438,13 @@ fn header_value(text: &str) -> Result<HeaderValue, Error> {
     HeaderValue::from_str(text).map_err(|_| Error::InvalidResponse(text.to_owned()))
 }
 
-/// Has a server copy what it has.
+/// Copies an object on the server with CopyObject.
 async fn copy_in_one_request(object: &RemoteObject, upload: &Upload) -> Result<(), Error> {
     let request = ApiRequest::new(Method::PUT, &upload.target.bucket, &upload.target.key);
     let request = request
         .headers(&upload.headers)
         .headers(&copy_source_headers(object)?);
-    // The answer to a long one begins before it is done.
+    // A slow copy sends status 200 before it finishes, so only the body confirms success.
     upload
         .client
         .send(&request)
@@ -452,7 +453,7 @@ async fn copy_in_one_request(object: &RemoteObject, upload: &Upload) -> Result<(
         .map(drop)
 }
 
-/// The same for what is large.
+/// Copies a large object on the server with UploadPartCopy.
 async fn copy_in_parts(
     object: &RemoteObject,
     upload: &Upload,

@@ -1,4 +1,4 @@
-//! Removes objects, a thousand by one request.
+//! Batched object deletion with DeleteObjects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use crate::location::RemotePath;
 use crate::request::{ApiRequest, child_text};
 use crate::s3_client::S3Client;
 
-/// The most objects of one request.
+/// S3's limit on objects per DeleteObjects request.
 const MAX_BATCH_LEN: usize = 1000;
 
-/// What was, or was not, removed.
+/// The result of deleting one object or version.
 pub(crate) struct DeleteOutcome {
     pub(crate) object: RemotePath,
     pub(crate) version: Option<String>,
-    /// The version of the delete marker that was made, if one was.
+    /// On success, the version ID of the delete marker, if one was created.
     pub(crate) result: Result<Option<String>, Error>,
 }
 
-/// Objects of one bucket that are to be removed.
+/// Collects objects of one bucket and deletes them in batches.
 pub(crate) struct BatchDeleter {
     client: Arc<S3Client>,
     bucket: RemotePath,
@@ -42,7 +42,7 @@ impl BatchDeleter {
         }
     }
 
-    /// Adds one, and removes all that wait if they are enough. What became of them is the answer.
+    /// Queues an object. If that fills the batch, deletes the batch and returns its outcomes.
     pub(crate) async fn add(
         &mut self,
         key: String,
@@ -55,7 +55,7 @@ impl BatchDeleter {
         }
     }
 
-    /// Removes those that wait.
+    /// Deletes the queued objects and returns their outcomes.
     pub(crate) async fn flush(&mut self) -> Result<Vec<DeleteOutcome>, Error> {
         let batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {

@@ -1,4 +1,4 @@
-//! What goes wrong, and what to do about it.
+//! Client errors and the hints printed with them.
 
 use std::fmt;
 use std::io;
@@ -6,57 +6,55 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-/// Why something was not done. Each prints as one line.
+/// A failed command or operation. Every variant displays as a single line.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// What is asked for cannot be; it says what can.
+    /// The command cannot run as given. The message explains what to change.
     #[error("{0}")]
     Usage(String),
-    /// A file cannot be used.
+    /// A local file operation failed.
     #[error("`{}`: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Nobody answers, or not to the end.
+    /// The connection failed or was interrupted.
     #[error("{url} cannot be reached: {reason}")]
     Unreachable {
-        /// The server.
+        /// The server URL.
         url: String,
-        /// Why.
+        /// The root cause.
         reason: String,
     },
-    /// The server says no.
+    /// The server returned an error response.
     #[error("{0}")]
     Api(Box<ApiError>),
-    /// What arrived is not what was stored or sent.
-    #[error(
-        "`{0}`: its checksum is another one. Try again; if that does not help, it is damaged where it comes from"
-    )]
+    /// The transferred data does not match its checksum.
+    #[error("`{0}`: checksum mismatch; if a retry also fails, the source is corrupt")]
     ChecksumMismatch(String),
-    /// The server says something else than its kind.
-    #[error("`{0}`: the server's answer is not understood")]
+    /// The response is malformed or of an unexpected type.
+    #[error("`{0}`: invalid response from the server")]
     InvalidResponse(String),
-    /// Why was told for each of them.
+    /// This many operations failed. Each error has already been printed.
     #[error("{0} failed")]
     PartialFailure(usize),
-    /// Nobody reads what is printed.
-    #[error("cannot print: {0}")]
+    /// Writing the output, or other I/O without a path, failed.
+    #[error("failed to write output: {0}")]
     Output(#[from] io::Error),
 }
 
-/// What a server answers instead of doing something.
+/// An error response from the S3 or admin API.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct ApiError {
-    /// What it was asked about: `alias/bucket/key`.
+    /// The target of the request, as `alias/bucket/key`.
     pub(crate) resource: String,
     pub(crate) status: u16,
-    /// S3's word for it.
+    /// The S3 error code.
     pub(crate) code: String,
     pub(crate) message: String,
-    /// The region that the signature should have been for.
+    /// The region that the request should have been signed for.
     pub(crate) region: Option<String>,
 }
 
@@ -68,13 +66,13 @@ impl fmt::Display for ApiError {
 }
 
 impl Error {
-    /// A failure to use a file.
+    /// Returns a `map_err` adapter that attaches `path` to an I/O error.
     pub(crate) fn file(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::File { path, source }
     }
 
-    /// S3's word for why the server refused.
+    /// Returns the S3 error code, or `""` if this is not an API error.
     pub(crate) fn code(&self) -> &str {
         match self {
             Self::Api(api_error) => &api_error.code,
@@ -82,7 +80,7 @@ impl Error {
         }
     }
 
-    /// Whether there is no such thing.
+    /// Returns whether the resource or file does not exist.
     pub(crate) fn is_not_found(&self) -> bool {
         match self {
             Self::Api(api_error) => api_error.status == 404,
@@ -91,11 +89,12 @@ impl Error {
         }
     }
 
-    /// Whether the same request may well succeed in a moment.
+    /// Returns whether the error is likely to be transient.
     pub(crate) fn is_retryable(&self) -> bool {
         match self {
             Self::Api(api_error) => {
-                // AWS may say the first two of a copy or a completion that it began to answer with 200.
+                // AWS can return the first two codes with status 200, for CopyObject and
+                // CompleteMultipartUpload.
                 matches!(
                     api_error.code.as_str(),
                     "InternalError" | "SlowDown" | "RequestTimeout"
@@ -106,19 +105,23 @@ impl Error {
         }
     }
 
-    /// What whoever reads this can do, where that is known.
+    /// Returns a suggested remedy, if one is known.
     fn hint(&self) -> Option<&'static str> {
         Some(match self.code() {
             "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
-                "`alias list` shows the keys that were used, `alias set` changes them"
+                "Check the credentials with `alias list` and update them with `alias set`"
             }
-            "AccessDenied" | "Forbidden" => "A policy must allow this to the user of the alias",
-            "NoSuchBucket" => "`ls` shows the buckets that there are, `mb` makes one",
-            "BucketNotEmpty" => "`rb --force` removes what is in it, too",
-            "RequestTimeTooSkewed" => "The clock of this machine or of the server is wrong",
-            "XMinioAdminNoSuchPolicy" => "`admin policy list` shows those that there are",
-            "XMinioAdminNoSuchUser" => "`admin user list` shows those that there are",
-            "XMinioAdminGroupNotEmpty" => "`admin group remove ALIAS GROUP USER...` takes them out",
+            "AccessDenied" | "Forbidden" => {
+                "The alias's user needs a policy that allows this action"
+            }
+            "NoSuchBucket" => "Use `ls` to list buckets or `mb` to create one",
+            "BucketNotEmpty" => "Use `rb --force` to remove the bucket and its contents",
+            "RequestTimeTooSkewed" => "Check the clocks of this machine and the server",
+            "XMinioAdminNoSuchPolicy" => "Use `admin policy list` to list policies",
+            "XMinioAdminNoSuchUser" => "Use `admin user list` to list users",
+            "XMinioAdminGroupNotEmpty" => {
+                "Remove the members first with `admin group remove ALIAS GROUP USER...`"
+            }
             _ => return self.io_hint(),
         })
     }
@@ -127,20 +130,20 @@ impl Error {
         let reason = match self {
             Self::Unreachable { reason, .. } => reason,
             Self::File { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-                return Some("If it is on a server: `alias list` shows the names that those have");
+                return Some("If you meant a remote path, check the alias with `alias list`");
             }
             _ => return None,
         };
         Some(match reason.contains("certificate") {
             true => {
-                "If the certificate is your own, put that of its authority into `certs/CAs` of the configuration's \
-                 directory; `--insecure` does without"
+                "To trust a private CA, add its certificate to `certs/CAs` in the configuration \
+                 directory; `--insecure` skips verification"
             }
-            false => "See whether the server is up, and whether this is its URL",
+            false => "Check that the server is running and the URL is correct",
         })
     }
 
-    /// One line for people.
+    /// Formats the error and its hint as one line of text.
     pub(crate) fn to_line(&self) -> String {
         match self.hint() {
             Some(hint) => format!("{self}. {hint}."),
@@ -148,7 +151,7 @@ impl Error {
         }
     }
 
-    /// For programs, in the fields of `mc`.
+    /// Formats the error in `mc`'s JSON format.
     pub(crate) fn to_json(&self) -> Value {
         let cause = match self {
             Self::Api(api_error) => json!({
@@ -171,7 +174,7 @@ mod tests {
             resource: "local/photos".to_owned(),
             status,
             code: code.to_owned(),
-            message: "It is refused.".to_owned(),
+            message: "Request failed.".to_owned(),
             region: None,
         }))
     }
@@ -181,11 +184,12 @@ mod tests {
         let table = [
             (
                 api_error("NoSuchBucket", 404),
-                "`local/photos`: It is refused (NoSuchBucket). `ls` shows the buckets that there are, `mb` makes one.",
+                "`local/photos`: Request failed (NoSuchBucket). Use `ls` to list buckets or `mb` \
+                 to create one.",
             ),
             (
                 api_error("Odd", 400),
-                "`local/photos`: It is refused (Odd).",
+                "`local/photos`: Request failed (Odd).",
             ),
             (Error::Usage("no".to_owned()), "no."),
         ];

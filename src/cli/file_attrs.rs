@@ -1,4 +1,4 @@
-//! Mode, owner and times of a file, which go with its object as `mc` writes them.
+//! File mode, owner and timestamps, stored in object metadata in `mc`'s format (`--preserve`).
 
 use std::fs::{self, File, FileTimes, Permissions};
 use std::io;
@@ -11,7 +11,7 @@ use crate::error::Error;
 
 pub(crate) const HEADER: &str = "x-amz-meta-mc-attrs";
 
-/// `name:value/name:value`. What is missing or not understood is left as it is.
+/// Attributes encoded as `name:value/name:value`. Missing or invalid ones are not restored.
 #[derive(Default)]
 pub(crate) struct FileAttrs(pub(crate) String);
 
@@ -37,7 +37,7 @@ impl FileAttrs {
         self.time("mtime:")
     }
 
-    /// Gives them to a file that has been written.
+    /// Applies the attributes to `file`.
     pub(crate) fn restore(&self, file: &File) -> io::Result<()> {
         let number = |name| self.value(name)?.parse::<u32>().ok();
         if let Some(modified) = self.modified() {
@@ -45,9 +45,9 @@ impl FileAttrs {
             file.set_times(FileTimes::new().set_modified(modified).set_accessed(atime))?;
         }
         if let Some(mode) = number("mode:") {
-            // Whoever fills a bucket must not get programs that run as their owner.
+            // Object metadata is untrusted, so drop the setuid, setgid and sticky bits.
             file.set_permissions(Permissions::from_mode(mode & 0o777))?;
-            // Only root may give files away.
+            // Best effort: only root can change the owner.
             let _ = fchown(file, number("uid:"), number("gid:"));
         }
         Ok(())

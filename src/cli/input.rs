@@ -1,4 +1,4 @@
-//! What is typed or piped in, because a command line is seen by everybody.
+//! Reads secrets from standard input, because other users can see command-line arguments.
 
 use std::io::{BufRead, IsTerminal, stdin};
 use std::thread;
@@ -10,10 +10,10 @@ use tokio::time::timeout;
 
 use crate::error::Error;
 
-/// Schedulers and remote shells leave pipes open into which nobody ever writes.
+/// How long to wait for piped input. Schedulers and remote shells leave unused pipes open.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The next line, unseen by whoever looks on.
+/// Reads one line. On a terminal, shows `prompt` and disables echo.
 pub(crate) fn read_secret(prompt: &str) -> Result<String, Error> {
     if !stdin().is_terminal() {
         return Ok(stdin().lines().next().transpose()?.unwrap_or_default());
@@ -23,13 +23,13 @@ pub(crate) fn read_secret(prompt: &str) -> Result<String, Error> {
     Ok(terminal.read_secure_line()?)
 }
 
-/// The next line, if something is piped in.
+/// Reads one line if standard input is not a terminal and provides data in time.
 pub(crate) async fn read_piped_line() -> Result<Option<String>, Error> {
     if stdin().is_terminal() {
         return Ok(None);
     }
     let (ready_tx, ready_rx) = oneshot::channel();
-    // No thread of the runtime, which would wait for it at the end.
+    // Use a plain thread, because the runtime waits for its blocking tasks at shutdown.
     thread::spawn(move || ready_tx.send(stdin().lock().fill_buf().is_ok()));
     match timeout(PIPE_TIMEOUT, ready_rx).await {
         Ok(Ok(true)) => Ok(Some(read_secret("")?).filter(|line| !line.is_empty())),

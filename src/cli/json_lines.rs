@@ -1,4 +1,4 @@
-//! An answer that goes on and on, line by line.
+//! Reader for streaming responses in newline-delimited JSON.
 
 use bytes::BytesMut;
 use http_body_util::BodyExt;
@@ -8,10 +8,10 @@ use serde_json::Value;
 use crate::error::Error;
 use crate::s3_client::root_cause;
 
-/// The longest line that is read.
+/// Maximum line length in bytes.
 const MAX_LINE_LEN: usize = 16 << 20;
 
-/// Documents of JSON, each on a line of its own.
+/// A response body with one JSON value per line.
 pub(crate) struct JsonLines {
     url: String,
     body: Incoming,
@@ -27,12 +27,12 @@ impl JsonLines {
         }
     }
 
-    /// The next one; `None` if the server has ended.
+    /// Returns the next value, or `None` when the server ends the response.
     pub(crate) async fn next(&mut self) -> Result<Option<Value>, Error> {
         loop {
             while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line = self.buffer.split_to(end + 1);
-                // Blanks are signs of life.
+                // Blank lines are keep-alives.
                 if !line.trim_ascii().is_empty() {
                     let line = serde_json::from_slice(&line);
                     return line

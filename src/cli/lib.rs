@@ -1,7 +1,16 @@
-//! The client: the words of MinIO's `mc`, for every server that speaks S3.
+//! A command-line client for S3-compatible servers, with the commands of MinIO's `mc`.
 //!
-//! It sees of a server what everybody sees: a URL, a credential and HTTP. It must not know how one is built,
-//! so AWS and MinIO are as good as Sarsen.
+//! The client uses only a server's public HTTP APIs. It must not depend on server internals, so
+//! that it works with AWS and MinIO as well as with Sarsen.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! let arguments: Vec<_> = std::env::args_os().collect();
+//! if cli::is_client_command(&arguments) {
+//!     let _exit_code = cli::run(&arguments, &std::env::vars().collect());
+//! }
+//! ```
 
 mod admin;
 mod buckets;

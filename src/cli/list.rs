@@ -1,4 +1,4 @@
-//! What there is in a bucket or directory, in the order of keys: byte by byte.
+//! Listings of buckets and local directories, in bytewise key order.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -17,30 +17,30 @@ use crate::location::{RemotePath, path_to_str};
 use crate::request::{ApiRequest, ApiResponse, child_text};
 use crate::s3_client::S3Client;
 
-/// Something in a list.
+/// An object, file, folder or multipart upload in a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ListEntry {
-    /// Below what was listed; folders end with a slash.
+    /// The name relative to the listed folder. Folder names end with a slash.
     pub(crate) name: String,
     pub(crate) kind: EntryKind,
     pub(crate) size: u64,
     pub(crate) modified: Timestamp,
-    /// Without quotes. Of an open upload: its id.
+    /// The unquoted ETag or, for an incomplete multipart upload, the upload ID.
     pub(crate) etag: String,
     pub(crate) storage_class: String,
     pub(crate) version: Option<VersionInfo>,
 }
 
-/// What was found.
+/// The type of a listing entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum EntryKind {
     #[default]
     File,
-    /// Names that begin with the same folder.
+    /// A directory or common prefix.
     Folder,
 }
 
-/// A version in a list of versions.
+/// The version fields of a ListObjectVersions entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VersionInfo {
     pub(crate) id: String,
@@ -49,7 +49,7 @@ pub(crate) struct VersionInfo {
 }
 
 impl ListEntry {
-    /// An object, by what the server says of it alone.
+    /// Creates an entry from a HeadObject response.
     pub(crate) fn from_head(name: &str, head: &ApiResponse) -> Self {
         let class = match head.header("x-amz-storage-class") {
             "" => "STANDARD",
@@ -66,7 +66,7 @@ impl ListEntry {
         }
     }
 
-    /// A file.
+    /// Creates an entry from file metadata.
     pub(crate) fn from_file(name: String, metadata: &fs::Metadata) -> Self {
         let modified = metadata
             .modified()
@@ -81,7 +81,7 @@ impl ListEntry {
         }
     }
 
-    /// Whether it is the mark of a deletion, of which nothing can be asked.
+    /// Returns whether this is a delete marker, which has no content or metadata to fetch.
     pub(crate) fn is_delete_marker(&self) -> bool {
         self.version
             .as_ref()
@@ -97,28 +97,31 @@ impl ListEntry {
     }
 }
 
-/// What a list is of.
+/// Selects what a listing returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ListMode {
     Objects,
-    /// Each with its delete markers.
+    /// All versions, including delete markers.
     Versions,
-    /// The version that each key had then. Folders are those that have any version.
+    /// The version of each key that was current at this time. Folders are included if they contain
+    /// any version, regardless of its time.
     ObjectsAt(Timestamp),
-    /// Those that were made by then.
+    /// All versions created up to this time.
     VersionsUntil(Timestamp),
-    /// Those that nobody has ended.
+    /// Incomplete multipart uploads.
     Uploads,
 }
 
 impl ListMode {
-    /// Whether it is about an earlier time.
+    /// Returns whether the listing shows an earlier point in time.
     pub(crate) fn is_rewind(self) -> bool {
         matches!(self, Self::ObjectsAt(_) | Self::VersionsUntil(_))
     }
 
-    /// Whether an entry belongs to the list. Versions come by key, the newest first;
-    /// `settled` keeps the last key of which it is known what it was.
+    /// Returns whether `entry` belongs in the listing.
+    ///
+    /// Versions arrive grouped by key, newest first. `last_resolved_key` is the last key whose
+    /// version at the cutoff has been seen, so that its older versions are skipped.
     fn includes(self, entry: &ListEntry, last_resolved_key: &mut Option<String>) -> bool {
         match self {
             _ if entry.kind == EntryKind::Folder => true,
@@ -133,22 +136,22 @@ impl ListMode {
     }
 }
 
-/// How far down a list goes.
+/// Whether a listing descends into folders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Folders are one entry each.
+    /// Each subfolder is a single entry.
     Shallow,
     Recursive,
 }
 
-/// A list that is read as far as somebody wants to.
+/// A lazily read remote or local listing.
 pub(crate) enum Listing {
     Remote(BucketLister),
     Local(DirWalker),
 }
 
 impl Listing {
-    /// The next entry.
+    /// Returns the next entry, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<ListEntry>, Error> {
         match self {
             Self::Remote(lister) => lister.next().await,
@@ -157,24 +160,24 @@ impl Listing {
     }
 }
 
-/// The list of a bucket.
+/// A paginated bucket listing.
 pub(crate) struct BucketLister {
     client: Arc<S3Client>,
     bucket: String,
     prefix: String,
-    /// How much of each key is the folder that is listed.
+    /// Length of the folder prefix that is stripped from each key.
     folder_len: usize,
     mode: ListMode,
     depth: Depth,
-    /// The parameters of the next page; `None` after the last one.
+    /// Query parameters for the next page, or `None` after the last page.
     next_page: Option<Vec<(&'static str, String)>>,
     page: VecDeque<ListEntry>,
-    /// For [`Of::takes`]: the versions of a key may be on several pages.
+    /// State for [`ListMode::includes`], kept here because a key's versions can span pages.
     last_resolved_key: Option<String>,
 }
 
 impl BucketLister {
-    /// What is below a folder, by names below it.
+    /// Lists the contents of a folder, with names relative to it.
     pub(crate) fn in_folder(
         client: Arc<S3Client>,
         folder: &RemotePath,
@@ -189,7 +192,7 @@ impl BucketLister {
         Self::new(client, (&folder.bucket, prefix, folder_len), mode, depth)
     }
 
-    /// All of one key, by its last name.
+    /// Lists the keys that start with `start.key`, with names relative to its parent folder.
     pub(crate) fn with_prefix(
         client: Arc<S3Client>,
         start: &RemotePath,
@@ -251,7 +254,8 @@ impl BucketLister {
         if self.depth == Depth::Shallow {
             request = request.query("delimiter", "/");
         }
-        // A page that ends with a folder names no version, and AWS refuses a marker that is empty.
+        // A page that ends with a common prefix has no version marker, and AWS rejects empty
+        // markers.
         for (name, value) in markers.iter().filter(|(_, value)| !value.is_empty()) {
             request = request.query(name, value);
         }
@@ -273,7 +277,7 @@ impl BucketLister {
             page.push(entry);
         }
         if self.mode == ListMode::Objects {
-            // Folders stand behind the objects of their page.
+            // The response lists common prefixes after the objects, so restore key order.
             page.sort_by(|a, b| a.name.cmp(&b.name));
         }
         page.retain(|entry| self.mode.includes(entry, &mut self.last_resolved_key));
@@ -297,7 +301,7 @@ impl BucketLister {
     }
 }
 
-/// An entry and its key; `None` for what is about the list.
+/// Parses a key and its entry. Returns `None` for elements that describe the listing itself.
 fn parse_entry(element: &Element) -> Option<(&str, ListEntry)> {
     let field = |name| child_text(element, name);
     let time = |name| parse_iso8601(field(name)).unwrap_or_default();
@@ -330,20 +334,21 @@ fn parse_entry(element: &Element) -> Option<(&str, ListEntry)> {
     Some((field("Key"), entry))
 }
 
-/// The list of a directory. Links are followed, and sockets and their like are left out.
+/// A directory listing. Follows symbolic links and skips special files such as sockets.
 pub(crate) struct DirWalker {
     depth: Depth,
-    /// The directories that are open, from the top down.
+    /// The directories being traversed, root first.
     stack: Vec<Directory>,
 }
 
 struct Directory {
-    /// Below the top.
+    /// The path relative to the root.
     name: String,
     path: PathBuf,
-    /// Device and number, by which a link to a directory above is found out.
+    /// Device and inode number, used to detect symbolic link loops.
     id: (u64, u64),
-    /// What is left, the next one last. Names of directories end with a slash: so their order is that of keys.
+    /// Unvisited names in reverse order. Directory names end with a slash so that they sort like
+    /// object keys.
     remaining: Vec<String>,
 }
 
@@ -395,7 +400,7 @@ impl DirWalker {
                     Ok(metadata) if metadata.is_file() => {
                         return Ok(Some(ListEntry::from_file(name, &metadata)));
                     }
-                    // It was removed meanwhile, or is a link to nothing.
+                    // `NotFound` is skipped: the file was just removed or is a dangling link.
                     Err(error) if error.kind() != ErrorKind::NotFound => {
                         return Err(Error::file(&path)(error));
                     }
@@ -408,7 +413,7 @@ impl DirWalker {
                 if self.stack.iter().any(|ancestor| ancestor.id == child.id) {
                     let path = child.path.display();
                     return Err(Error::Usage(format!(
-                        "`{path}` leads to a directory above itself"
+                        "symbolic link loop: `{path}` points to one of its parent directories"
                     )));
                 }
                 self.stack.push(child);
@@ -450,7 +455,7 @@ mod tests {
         let top_level = names(path, Depth::Shallow).unwrap();
         assert_eq!(top_level, ["a-c", "a.d", "a/", "a0", "l/", "z/"]);
         symlink(path.join("z"), path.join("z/y/up")).unwrap();
-        assert!(names(path, Depth::Recursive).is_err(), "a circle");
+        assert!(names(path, Depth::Recursive).is_err(), "symbolic link loop");
         assert!(
             names(&path.join("none"), Depth::Shallow)
                 .err()

@@ -1,11 +1,11 @@
-//! What a path on the command line names: something on a server, or a file.
+//! Local and remote paths given on the command line.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 
-/// Somewhere on a server. Without a key: a bucket; without a bucket: the server itself.
+/// An `ALIAS/BUCKET/KEY` path. An empty key denotes the bucket, and an empty bucket the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RemotePath {
     pub(crate) alias: String,
@@ -13,7 +13,7 @@ pub(crate) struct RemotePath {
     pub(crate) key: String,
 }
 
-/// What a path names.
+/// A remote or local path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Location {
     Remote(RemotePath),
@@ -21,8 +21,8 @@ pub(crate) enum Location {
 }
 
 impl Location {
-    /// `alias/bucket/key`, if there is such an alias; else a file. A file whose first directory is called
-    /// like an alias is written with `./`.
+    /// Parses a path, which is remote if its first component is an alias. A leading `./` forces a
+    /// local path.
     pub(crate) fn parse(text: &str, is_alias: impl Fn(&str) -> bool) -> Self {
         let (alias, rest) = text.split_once('/').unwrap_or((text, ""));
         if !is_alias(alias) {
@@ -36,7 +36,7 @@ impl Location {
         })
     }
 
-    /// Whether it is written as a folder.
+    /// Returns whether the path is written as a folder. Servers and buckets always are.
     pub(crate) fn ends_with_slash(&self) -> bool {
         match self {
             Self::Remote(remote) => remote.key.is_empty() || remote.key.ends_with('/'),
@@ -44,7 +44,7 @@ impl Location {
         }
     }
 
-    /// The same, written as a folder.
+    /// Returns the path with a trailing slash.
     pub(crate) fn as_folder(&self) -> Self {
         match self {
             Self::Remote(remote) => Self::Remote(remote.join("")),
@@ -52,7 +52,8 @@ impl Location {
         }
     }
 
-    /// Fails for a file of its list that lies behind a link: these are followed to read, and not to remove.
+    /// Fails if the entry `name` is inside a symlinked directory. Symbolic links are followed for
+    /// reading, but not for removal.
     pub(crate) fn check_not_under_symlink(&self, name: &str) -> Result<(), Error> {
         let Self::Local(root) = self else {
             return Ok(());
@@ -62,15 +63,17 @@ impl Location {
             .filter_map(|(end, _)| name.get(..end));
         match folders.any(|folder| root.join(folder).is_symlink()) {
             true => Err(Error::Usage(format!(
-                "`{}` lies behind a link, and stays",
+                "`{}` is behind a symbolic link and was not removed",
                 root.join(name).display()
             ))),
             false => Ok(()),
         }
     }
 
-    /// Where something of another folder's list is copied to. The object that stands for that folder itself has no name, and no
-    /// place in a directory or at the top of a bucket.
+    /// Returns the copy target for the entry `name` of another folder's listing.
+    ///
+    /// That folder's own marker object has an empty name. It has no equivalent in a local directory
+    /// or at a bucket root, so the result is `None` there.
     pub(crate) fn target_for(&self, name: &str) -> Result<Option<Self>, Error> {
         let has_key = matches!(self, Self::Remote(remote) if !remote.key.is_empty());
         (has_key || !name.is_empty())
@@ -78,7 +81,8 @@ impl Location {
             .transpose()
     }
 
-    /// Something below it. Fails for a key that would be a file elsewhere: whoever fills a bucket chooses its keys.
+    /// Appends a relative name. For local paths, rejects empty, `.` and `..` components: object
+    /// keys are untrusted and must not escape the directory.
     pub(crate) fn join(&self, name: &str) -> Result<Self, Error> {
         match self {
             Self::Remote(remote) => Ok(Self::Remote(remote.join(name))),
@@ -91,7 +95,7 @@ impl Location {
                     .any(is_unsafe)
                 {
                     true => Err(Error::Usage(format!(
-                        "`{name}` cannot be a file below `{}`",
+                        "`{name}` is not a safe file path under `{}`",
                         path.display()
                     ))),
                     false => Ok(Self::Local(path.join(name))),
@@ -102,7 +106,7 @@ impl Location {
 }
 
 impl RemotePath {
-    /// Something below it. `name` has slashes, and none in front.
+    /// Appends a relative name, which may contain slashes but must not start with one.
     pub(crate) fn join(&self, name: &str) -> Self {
         let (bucket, key) = match (self.bucket.as_str(), self.key.as_str()) {
             ("", _) => {
@@ -122,11 +126,11 @@ impl RemotePath {
         }
     }
 
-    /// Fails if it is a server, and no bucket of one.
+    /// Fails if the path has no bucket.
     pub(crate) fn require_bucket(&self) -> Result<(), Error> {
         match self.bucket.is_empty() {
             true => Err(Error::Usage(format!(
-                "`{self}` names no bucket: write {}/BUCKET",
+                "`{self}` does not include a bucket: use {}/BUCKET",
                 self.alias
             ))),
             false => Ok(()),
@@ -155,18 +159,18 @@ impl fmt::Display for Location {
     }
 }
 
-/// The last part of a path, also of a folder's.
+/// Returns the last component of a path, ignoring trailing slashes.
 pub(crate) fn base_name(path: &str) -> &str {
     let path = path.trim_end_matches('/');
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
-/// The name of a file, which keys can have only if it is UTF-8.
+/// Converts a path to a string. Fails unless it is UTF-8, as object keys must be.
 pub(crate) fn path_to_str(path: &Path) -> Result<&str, Error> {
     path.to_str().ok_or_else(|| {
         let display = path.display();
         Error::Usage(format!(
-            "`{display}` is not UTF-8, which every key is: rename it"
+            "`{display}` is not valid UTF-8, which object keys require: rename it"
         ))
     })
 }

@@ -1,4 +1,4 @@
-//! What makes a copy a move: its source goes, but only if that is what was copied, and is not the copy.
+//! Removes the source of a move, but only if it is unchanged and is not also the target.
 
 use std::fs;
 use std::time::Duration;
@@ -16,20 +16,21 @@ use crate::request::ApiRequest;
 use crate::s3_client::now;
 use crate::session::{Resource, Session};
 
-/// Servers tell the time of an object by the second: one that is written so much later has another.
+/// `Last-Modified` has a resolution of one second.
 const MTIME_RESOLUTION_MS: u64 = 1000;
-/// No server takes signatures of a clock that is further off.
+/// Upper bound on clock skew, since servers reject signatures beyond it.
 const MAX_CLOCK_SKEW_MS: u64 = 900_000;
 
 /// The source of a move, as it was before it was copied.
 pub(crate) struct MoveSource {
     resource: Resource,
-    /// Whether the target has the same bucket and key: two aliases may be one server, or nodes of one cluster.
+    /// Whether the target has the same bucket and key. If so, it may be the same object, because
+    /// two aliases can point to one server or to nodes of one cluster.
     may_be_target: bool,
 }
 
 impl MoveSource {
-    /// Fails if the copy would be what the move removes.
+    /// Records the source before it is copied. Fails if it is known to be the target.
     pub(crate) async fn prepare(
         session: &Session,
         from: &Resource,
@@ -60,7 +61,7 @@ impl MoveSource {
         })
     }
 
-    /// Removes it, unless it has changed.
+    /// Removes the source. Fails if it has changed since it was recorded.
     pub(crate) async fn remove(self) -> Result<(), Error> {
         match self.resource {
             Resource::File(path, entry) => {
@@ -76,7 +77,8 @@ impl MoveSource {
     }
 }
 
-/// Waits until the object would have another time if it were written again, by the clock of its server.
+/// Waits until, by the server's clock, an overwrite would change the object's `Last-Modified`. This
+/// makes a copy onto the source itself detectable.
 async fn wait_for_mtime_tick(object: &RemoteObject) -> Result<(), Error> {
     let age_ms = |now: Timestamp| {
         now.as_millis()
@@ -115,12 +117,14 @@ async fn remove_object(object: RemoteObject, may_be_target: bool) -> Result<(), 
             Err(source_changed(&Location::Remote(remote)))
         }
         Err(error) if error.code() == "NotImplemented" => client.send(&delete()).await.map(drop),
-        // The answer to an earlier try was lost.
+        // An earlier attempt succeeded, but its response was lost.
         Err(error) if error.code() == "NoSuchKey" => Ok(()),
         result => result.map(drop),
     }
 }
 
 fn source_changed(source: &Location) -> Error {
-    Error::Usage(format!("`{source}` changed while it was copied, and stays"))
+    Error::Usage(format!(
+        "`{source}` changed during the copy and was not removed"
+    ))
 }

@@ -1,4 +1,4 @@
-//! What is printed: lines for people, or JSON for programs.
+//! Command output as text or JSON lines.
 
 use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
@@ -8,21 +8,21 @@ use types::Timestamp;
 
 use crate::error::Error;
 
-/// For whom it is printed.
+/// Prints results in the format that the user selected.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Output {
-    /// For programs.
+    /// Print JSON lines instead of text.
     pub(crate) json: bool,
-    /// Nobody wants to see how far it is.
+    /// Hide the progress bar.
     pub(crate) quiet: bool,
-    /// No colors, wherever it is printed.
+    /// Disable ANSI styling, even on a terminal.
     pub(crate) no_color: bool,
-    /// What is printed only tells of work, which goes on when nobody reads any more.
+    /// Keep running when standard output is closed, because it only reports on other work.
     pub(crate) ignore_broken_pipe: bool,
 }
 
 impl Output {
-    /// Prints one thing: `record` for programs, in the fields of `mc`, or `line` for people.
+    /// Prints one result: `record`, which uses `mc`'s fields, in JSON mode, and `line` otherwise.
     pub(crate) fn print(self, mut record: Value, line: impl Display) -> Result<(), Error> {
         if !self.json {
             return self.print_line(line);
@@ -33,7 +33,7 @@ impl Output {
         self.print_line(record)
     }
 
-    /// Prints what is the same for all.
+    /// Prints a line regardless of the output format.
     pub(crate) fn print_line(self, line: impl Display) -> Result<(), Error> {
         match writeln!(stdout().lock(), "{line}") {
             Err(error) if self.ignore_broken_pipe && error.kind() == ErrorKind::BrokenPipe => {
@@ -43,9 +43,9 @@ impl Output {
         }
     }
 
-    /// Says that something failed, while the rest goes on.
+    /// Prints an error: to standard output in JSON mode, and to standard error otherwise.
     pub(crate) fn print_error(self, program: &str, error: &Error) {
-        // Nobody is left to tell if this fails.
+        // A failure to print cannot be reported.
         let _ = match self.json {
             true => writeln!(stdout(), "{}", error.to_json()),
             false => writeln!(stderr(), "{program}: <ERROR> {}", error.to_line()),
@@ -58,12 +58,12 @@ impl Output {
         let _ = writeln!(stderr(), "{program}: <WARNING> {message}");
     }
 
-    /// Whether somebody watches who wants to see how far it is.
+    /// Returns whether to draw a progress bar.
     pub(crate) fn shows_progress(self) -> bool {
         !self.json && !self.quiet && stderr().is_terminal()
     }
 
-    /// Something that people look for in a line.
+    /// Formats `text` in bold if styling is enabled.
     pub(crate) fn bold(self, text: impl Display) -> String {
         match !self.no_color && !self.json && stdout().is_terminal() {
             true => format!("\x1b[1m{text}\x1b[0m"),
@@ -72,13 +72,13 @@ impl Output {
     }
 }
 
-/// `825KiB`: at most four digits, of which one may be behind the point.
+/// Formats a byte count in binary units, such as `825KiB` or `1.5MiB`.
 pub fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     if bytes < 1024 {
         return format!("{bytes}B");
     }
-    // Tenths, so that no rounding of floats shows.
+    // Count in integer tenths to avoid floating-point rounding artifacts.
     let mut tenths = u128::from(bytes) * 10;
     let mut unit = "B";
     for next in UNITS {
@@ -94,7 +94,7 @@ pub fn format_size(bytes: u64) -> String {
     }
 }
 
-/// `2026-12-18 17:03:14 UTC`.
+/// Formats a timestamp as `2026-12-18 17:03:14 UTC`.
 pub(crate) fn format_time(timestamp: Timestamp) -> String {
     let text = s3_types::iso8601(timestamp);
     let (date, time) = text.split_once('T').unwrap_or((&text, ""));

@@ -1,4 +1,5 @@
-//! A form by which somebody without keys makes objects. Unlike a link, it can leave a part of the key open.
+//! Presigned POST forms for uploads without credentials. Unlike a presigned URL, a form can allow
+//! any key under a prefix.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::error::Error;
 use crate::location::RemotePath;
 use crate::s3_client::{S3Client, now};
 
-/// What a form allows.
+/// The conditions of a POST policy.
 pub(crate) struct PresignedPost<'a> {
     pub(crate) target: &'a RemotePath,
     pub(crate) key_match: KeyMatch,
@@ -21,16 +22,17 @@ pub(crate) struct PresignedPost<'a> {
     pub(crate) lifetime: Duration,
 }
 
-/// Which keys it is for.
+/// How the uploaded key must match the target key.
 #[derive(Clone, Copy)]
 pub(crate) enum KeyMatch {
     Exact,
-    /// All that begin so.
+    /// Any key that starts with the target key.
     Prefix,
 }
 
 impl PresignedPost<'_> {
-    /// A command of the shell that sends it, with `<FILE>` and perhaps `<NAME>` to be filled in.
+    /// Returns a `curl` command that submits the form, with placeholders `<FILE>` and, for a
+    /// prefix, `<NAME>`.
     pub(crate) async fn curl_command(
         &self,
         client: &S3Client,
@@ -63,7 +65,7 @@ impl PresignedPost<'_> {
         let signed = client.sign_with(&region, |signer| signer.sign_form(now, policy));
         fields.extend(signed.into_iter().flatten());
         fields.push(("key", key.clone()));
-        // With -F, curl would take a value that begins with @ for the name of a file.
+        // With -F, curl would treat a value that starts with @ as a file name.
         let field = |(name, value): &(&str, String)| {
             format!(" --form-string {name}='{}'", value.replace('\'', r"'\''"))
         };

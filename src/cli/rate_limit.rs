@@ -1,4 +1,4 @@
-//! How fast bytes may travel, of all requests together.
+//! Bandwidth limiting across concurrent requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// How much lost time is made up for: timers are late, and that must not add up.
+/// How much unused time can be reclaimed, so that late timers do not lower the average rate.
 const MAX_BURST: Duration = Duration::from_millis(50);
 
-/// A limit that its clones share.
+/// A bandwidth limit shared by all of its clones.
 #[derive(Clone)]
 pub(crate) struct RateLimiter {
     bytes_per_second: u64,
-    /// When all that was let through has had its time.
+    /// The time up to which the bandwidth is already reserved.
     next_free: Arc<Mutex<Instant>>,
 }
 
 impl RateLimiter {
-    /// `None` for 0, which stands for no limit.
+    /// Creates a limiter, or returns `None` for 0, which means unlimited.
     pub(crate) fn new(bytes_per_second: u64) -> Option<Self> {
         let next_free = Arc::new(Mutex::new(Instant::now()));
         (bytes_per_second > 0).then_some(Self {
@@ -27,7 +27,7 @@ impl RateLimiter {
         })
     }
 
-    /// Ends when so many more bytes have had their time.
+    /// Reserves bandwidth for `len` bytes and returns a timer that expires when they may pass.
     pub(crate) fn acquire(&self, len: usize) -> Sleep {
         let nanos = (len as u64).saturating_mul(1_000_000_000) / self.bytes_per_second;
         let mut next_free = self.next_free.lock();

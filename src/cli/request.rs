@@ -1,4 +1,4 @@
-//! One request, and the answer to it.
+//! HTTP request and response types.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -17,25 +17,25 @@ use tokio::time::Sleep;
 use crate::error::{ApiError, Error};
 use crate::rate_limit::RateLimiter;
 
-/// What a server is asked. It can be sent again.
+/// An unsigned request. The body is held in memory so that the request can be retried.
 #[derive(Clone)]
 pub(crate) struct ApiRequest {
     pub(crate) method: Method,
     pub(crate) bucket: String,
-    /// Without a bucket: a path of the server's own.
+    /// The object key or, if `bucket` is empty, a path below the server root.
     pub(crate) key: String,
-    /// Encoded.
+    /// The percent-encoded query string.
     pub(crate) query: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    /// What is known of the body already; else it is summed when it is sent.
+    /// The payload hash to sign. If `None`, the SHA-256 of the body is computed when sending.
     pub(crate) payload_hash: Option<PayloadHash>,
-    /// Sees the body go, or that of the answer come.
+    /// Tracks the request body or, for GET, the response body.
     pub(crate) progress: Option<ProgressBar>,
 }
 
 impl ApiRequest {
-    /// About a bucket, or an object in it.
+    /// Creates a request for an object, or for the bucket if `key` is empty.
     pub(crate) fn new(method: Method, bucket: &str, key: &str) -> Self {
         Self {
             method,
@@ -49,12 +49,12 @@ impl ApiRequest {
         }
     }
 
-    /// About the server itself.
+    /// Creates a request that does not address a bucket.
     pub(crate) fn service(method: Method, path: &str) -> Self {
         Self::new(method, "", path)
     }
 
-    /// Adds a parameter.
+    /// Appends a query parameter, percent-encoding its name and value.
     pub(crate) fn query(mut self, name: &str, value: &str) -> Self {
         if !self.query.is_empty() {
             self.query.push('&');
@@ -65,7 +65,7 @@ impl ApiRequest {
         self
     }
 
-    /// Adds a header of which is known that it can be one.
+    /// Sets a header. Panics unless `name` is a valid lowercase header name.
     pub(crate) fn header(mut self, name: &'static str, value: HeaderValue) -> Self {
         self.headers.insert(HeaderName::from_static(name), value);
         self
@@ -82,7 +82,7 @@ impl ApiRequest {
         self
     }
 
-    /// Adds a sum of the body, which AWS wants of some documents.
+    /// Adds the `Content-MD5` header, which AWS requires for some operations.
     pub(crate) fn with_content_md5(self) -> Self {
         let md5 = STANDARD.encode(Md5::digest(&self.body));
         match HeaderValue::from_str(&md5) {
@@ -91,7 +91,7 @@ impl ApiRequest {
         }
     }
 
-    /// The path with every byte encoded that must be; a slash in a key is one in the path.
+    /// Returns the percent-encoded path. Slashes in the key are not encoded.
     pub(crate) fn path(&self, with_bucket: bool) -> String {
         let mut path = String::from("/");
         if with_bucket && !self.bucket.is_empty() {
@@ -108,7 +108,7 @@ impl ApiRequest {
     }
 }
 
-/// An answer, all of it.
+/// A fully buffered response.
 pub(crate) struct ApiResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
@@ -116,7 +116,7 @@ pub(crate) struct ApiResponse {
 }
 
 impl ApiResponse {
-    /// A header's value; empty if there is none.
+    /// Returns a header value, or `""` if it is missing or not ASCII.
     pub(crate) fn header(&self, name: &str) -> &str {
         let value = self.headers.get(name);
         value
@@ -124,13 +124,16 @@ impl ApiResponse {
             .unwrap_or_default()
     }
 
-    /// The document, which has this root.
+    /// Parses the body as an XML document with the given root element.
     pub(crate) fn parse_xml(&self, root: &str) -> Result<Element, Error> {
         Element::parse(&self.body, root, MAX_XML_LEN)
             .map_err(|_| Error::InvalidResponse(root.to_owned()))
     }
 
-    /// Why it is no success; `None` if it is one. What takes long may begin to answer before it fails.
+    /// Extracts the error from the response, or returns `None` if the request succeeded.
+    ///
+    /// A long-running operation such as CopyObject can fail after sending status 200, so the body
+    /// of a 2xx response is checked too, except for GET and HEAD.
     pub(crate) fn to_error(&self, method: &Method, resource: &str) -> Option<ApiError> {
         if self.status.is_success() && matches!(*method, Method::GET | Method::HEAD) {
             return None;
@@ -159,23 +162,23 @@ impl ApiResponse {
             }
         }
         if api_error.code.is_empty() {
-            // An answer to HEAD has no body to say more.
+            // Responses to HEAD have no error body, so fall back on the status.
             let reason = self.status.canonical_reason().unwrap_or("Unknown");
             api_error.code = reason.replace(' ', "");
             api_error.message = match self.status {
-                StatusCode::NOT_FOUND => "It does not exist".to_owned(),
-                StatusCode::FORBIDDEN => "It is not allowed".to_owned(),
-                status => format!("The server answers {status}"),
+                StatusCode::NOT_FOUND => "The resource does not exist".to_owned(),
+                StatusCode::FORBIDDEN => "Access denied".to_owned(),
+                status => format!("The server returned {status}"),
             };
         }
         Some(api_error)
     }
 }
 
-/// The longest document: a thousand of the longest keys fit.
+/// Size limit of an XML response in bytes. Fits a listing of 1,000 maximum-length keys.
 const MAX_XML_LEN: usize = 16 << 20;
 
-/// The text of an element's child; empty if there is none.
+/// Returns the text of the first child element called `name`, or `""` if there is none.
 pub(crate) fn child_text<'a>(parent: &'a Element, name: &str) -> &'a str {
     let mut children = parent.children.iter();
     let child = children.find(|child| child.name == name);
@@ -184,14 +187,14 @@ pub(crate) fn child_text<'a>(parent: &'a Element, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// How much of a body is sent at a time, so that somebody who watches sees it go.
+/// Bytes per body frame. Small frames keep the progress bar moving smoothly.
 const FRAME_LEN: usize = 64 << 10;
 
-/// A body on its way.
+/// A request body that applies the upload rate limit and reports progress.
 pub(crate) struct ThrottledBody {
     remaining: Bytes,
     limiter: Option<RateLimiter>,
-    /// Ends when the next frame may go.
+    /// Completes when the rate limit allows the next frame.
     delay: Option<Pin<Box<Sleep>>>,
     progress: Option<ProgressBar>,
 }
@@ -277,12 +280,12 @@ mod tests {
                 "XMinioAdminNoSuchUser",
                 "m",
             ),
-            (404, "", "NotFound", "It does not exist"),
+            (404, "", "NotFound", "The resource does not exist"),
             (
                 502,
                 "<html>",
                 "BadGateway",
-                "The server answers 502 Bad Gateway",
+                "The server returned 502 Bad Gateway",
             ),
         ];
         for (status, body, code, message) in table {
@@ -301,7 +304,7 @@ mod tests {
             response(200, "<Error/>")
                 .to_error(&Method::GET, "a")
                 .is_none(),
-            "the bytes of an object"
+            "object content must not be parsed as an error"
         );
         assert!(response(204, "").to_error(&Method::DELETE, "a").is_none());
         let region =

@@ -1,4 +1,4 @@
-//! Where hosts are: where the command line says, else where the system does.
+//! DNS resolution with `--resolve` overrides.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -9,19 +9,19 @@ use hyper_util::client::legacy::connect::dns::Name;
 use tokio::net::lookup_host;
 use tower::Service;
 
-/// `HOST[:PORT]`, and the address that it is to have.
+/// A `HOST[:PORT]` and the address it resolves to.
 pub(crate) type HostOverride = (String, IpAddr);
 
-/// Reads `HOST[:PORT]=IP`.
+/// Parses `HOST[:PORT]=IP`.
 pub(crate) fn parse_override(text: &str) -> Result<HostOverride, String> {
     let parse = || {
         let (host, address) = text.split_once('=')?;
         Some((host.to_ascii_lowercase(), address.parse().ok()?))
     };
-    parse().ok_or_else(|| "it must be like minio.local:9000=10.10.75.1".to_owned())
+    parse().ok_or_else(|| "expected HOST[:PORT]=IP, such as minio.local:9000=10.10.75.1".to_owned())
 }
 
-/// For the hosts of one server, which have one port.
+/// Resolves the host names of one server, all of which use the same port.
 #[derive(Clone)]
 pub(crate) struct Resolver {
     pub(crate) overrides: Vec<HostOverride>,

@@ -1,4 +1,4 @@
-//! Which uploads were begun and not ended, so that they go on where they stopped.
+//! Persists the IDs of incomplete multipart uploads so that they can be resumed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, Write};
@@ -6,15 +6,17 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-/// What is remembered of one upload. Nobody else uploads the same while this is held.
+/// A file that stores one upload ID. Its lock keeps other processes from resuming the same upload.
 pub(crate) struct ResumeFile {
     path: PathBuf,
     file: File,
 }
 
 impl ResumeFile {
-    /// Remembers an upload by all that makes it the same one again. `None` if another process is at it, or where
-    /// nothing can be kept: then it is begun anew next time, and nothing is lost but time.
+    /// Opens and locks the file for the upload described by `identity`.
+    ///
+    /// Returns `None` if another process holds the lock or the file cannot be created. The upload
+    /// still works in that case, but cannot be resumed.
     pub(crate) fn open(directory: &Path, identity: &[&str]) -> Option<Self> {
         let name = Sha256::digest(identity.join("\0"));
         let name: String = name.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -33,7 +35,7 @@ impl ResumeFile {
         Some(Self { path, file })
     }
 
-    /// The upload's id, if it was begun.
+    /// Returns the saved upload ID, if any.
     pub(crate) fn upload_id(&mut self) -> Option<String> {
         let mut id = String::new();
         self.file.rewind().ok()?;
@@ -42,13 +44,13 @@ impl ResumeFile {
     }
 
     pub(crate) fn save(&mut self, id: &str) {
-        // What cannot be kept is begun anew next time.
+        // Errors are ignored: without a saved ID, the next attempt starts from the beginning.
         let _ = self.file.set_len(0);
         let _ = self.file.rewind();
         let _ = self.file.write_all(id.as_bytes());
     }
 
-    /// The upload is over.
+    /// Deletes the file once the upload has completed.
     pub(crate) fn remove(self) {
         let _ = fs::remove_file(&self.path);
     }
@@ -66,7 +68,7 @@ mod tests {
         assert_eq!(first.upload_id(), None);
         first.save("a longer id");
         first.save("id");
-        assert!(open("a").is_none(), "somebody is at it");
+        assert!(open("a").is_none(), "the file must be locked");
         assert_eq!(open("b").unwrap().upload_id(), None);
         drop(first);
         let mut reopened = open("a").unwrap();

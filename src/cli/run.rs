@@ -1,4 +1,4 @@
-//! One command line, one exit code.
+//! Entry point: parses the command line, runs the command and sets the exit code.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,10 +20,11 @@ use crate::s3_client::TransportOptions;
 use crate::session::Session;
 use crate::tls::TlsVerification;
 
-/// The name under which everything is a word of the client.
+/// When the binary has this name, the client handles every command line.
 const MC: &str = "mc";
 
-/// Whether a command line is for the client: the program is called `mc`, or the first word is one of its.
+/// Returns whether the client should handle a command line: the program is named `mc`, or the
+/// subcommand is a client command.
 pub fn is_client_command(arguments: &[OsString]) -> bool {
     let mut args = arguments.iter().map(|arg| arg.to_string_lossy()).skip(1);
     if program_name(arguments) == MC {
@@ -43,7 +44,7 @@ pub fn is_client_command(arguments: &[OsString]) -> bool {
     false
 }
 
-/// Whether the next word belongs to a flag that is written so.
+/// Returns whether `flag` is a spelling of `option` and consumes the next argument.
 fn takes_value(option: &Arg, flag: &str) -> bool {
     let longs = option
         .get_long()
@@ -54,7 +55,7 @@ fn takes_value(option: &Arg, flag: &str) -> bool {
     option.get_action().takes_values() && spellings.any(|spelling| spelling == flag)
 }
 
-/// The words of the client, each with what it is for.
+/// Returns the client's commands with their descriptions, one per line, for `--help`.
 pub fn command_summary() -> String {
     let cli = Cli::command();
     let commands = cli
@@ -70,7 +71,9 @@ pub fn command_summary() -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Does what a command line says; the program's name is first.
+/// Runs a client command and returns its exit code. `arguments` starts with the program name.
+///
+/// Creates its own Tokio runtime, so it must not be called from async code.
 pub fn run(arguments: &[OsString], env_vars: &BTreeMap<String, String>) -> ExitCode {
     let program = program_name(arguments);
     let cli = Cli::command().bin_name(program.clone());
@@ -80,7 +83,7 @@ pub fn run(arguments: &[OsString], env_vars: &BTreeMap<String, String>) -> ExitC
     let parsed = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
-            // Nobody is left to tell if this fails.
+            // A failure to print cannot be reported.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -90,9 +93,9 @@ pub fn run(arguments: &[OsString], env_vars: &BTreeMap<String, String>) -> ExitC
         .and_then(|session| Runtime::new()?.block_on(parsed.command.run(session)));
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        // A reader that has seen enough, such as `head`, is no failure.
+        // A reader such as `head` may close the pipe early.
         Err(Error::Output(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        // What failed alone was told.
+        // The only failure has already been printed.
         Err(Error::PartialFailure(1)) => ExitCode::FAILURE,
         Err(error) => {
             output.print_error(&program, &error);
@@ -101,7 +104,7 @@ pub fn run(arguments: &[OsString], env_vars: &BTreeMap<String, String>) -> ExitC
     }
 }
 
-/// Whether one of `mc`'s variables says yes.
+/// Returns whether a boolean environment variable is enabled.
 fn env_flag(env_vars: &BTreeMap<String, String>, name: &str) -> bool {
     let value = env_vars.get(name).map(String::as_str);
     matches!(value, Some("1" | "on" | "true" | "yes"))
@@ -150,7 +153,7 @@ fn new_session(
     })
 }
 
-/// What the program was called as.
+/// Returns the file name under which the program was invoked.
 fn program_name(arguments: &[OsString]) -> String {
     let name = arguments
         .first()
@@ -158,7 +161,7 @@ fn program_name(arguments: &[OsString]) -> String {
     name.map_or_else(|| MC.to_owned(), |name| name.to_string_lossy().into_owned())
 }
 
-/// Where the configuration is: with `mc`'s, whatever the program is called.
+/// Returns the configuration directory, which is shared with `mc` regardless of the program name.
 fn config_dir(global: &GlobalArgs, env_vars: &BTreeMap<String, String>) -> PathBuf {
     let variable = |name: &str| {
         env_vars

@@ -1,4 +1,4 @@
-//! A server: requests are signed, sent, and sent again where that can help.
+//! HTTP client for one server: request signing, region discovery and retries.
 
 use std::collections::BTreeMap;
 use std::io::{Write, stderr};
@@ -32,18 +32,18 @@ use crate::sse::SseRules;
 use crate::tls::{self, TlsVerification};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a server may take nothing of what is sent.
+/// How long sent data may remain unacknowledged before the connection is dropped.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a request is sent that fails in a way that may pass.
+/// Maximum number of attempts for a request that fails with transient errors.
 const MAX_ATTEMPTS: u32 = 6;
-/// How much room is made for an answer before it comes.
+/// Maximum number of bytes allocated for a response body before it arrives.
 const MAX_BODY_PREALLOC: usize = 64 << 20;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
-/// The region of servers that have none.
+/// The signing region for servers without a configured region.
 const DEFAULT_REGION: &str = "us-east-1";
 const AWS_DOMAIN: &str = "amazonaws.com";
 
-/// What a command line says of how bytes travel, to and from whichever server.
+/// Command-line options that apply to requests to every server.
 #[derive(Clone, Default)]
 pub(crate) struct TransportOptions {
     pub(crate) sse: SseRules,
@@ -56,7 +56,7 @@ pub(crate) struct TransportOptions {
 
 type HttpClient = Client<HttpsConnector<HttpConnector<Resolver>>, ThrottledBody>;
 
-/// A server, as whom an alias names.
+/// A client for the endpoint and credentials of one alias.
 pub(crate) struct S3Client {
     alias: String,
     client: HttpClient,
@@ -64,11 +64,11 @@ pub(crate) struct S3Client {
     authority: Authority,
     credential: Option<(AccessKey, SecretKey)>,
     token: Option<HeaderValue>,
-    /// Whether buckets are a part of the host's name.
+    /// Whether to use virtual-hosted-style addressing (`BUCKET.HOST`).
     virtual_hosted: bool,
-    /// By region.
+    /// Cached signers by region.
     signers: Mutex<BTreeMap<String, Signer>>,
-    /// By bucket; the empty one is the server itself.
+    /// Discovered regions by bucket. The empty name holds the server's own region.
     regions: Mutex<BTreeMap<String, String>>,
     debug: bool,
     pub(crate) transport: TransportOptions,
@@ -85,29 +85,29 @@ impl S3Client {
     ) -> Result<Self, Error> {
         let invalid = |reason: &str| {
             Error::Usage(format!(
-                "the alias `{name}`: {reason}. Set it again: `alias set {name} URL KEY SECRET`"
+                "invalid alias `{name}`: {reason}. Update it with `alias set {name} URL KEY \
+                 SECRET`"
             ))
         };
-        let url: Uri = alias.url.parse().map_err(|_| invalid("its URL is none"))?;
+        let url: Uri = alias.url.parse().map_err(|_| invalid("malformed URL"))?;
         let is_http = url.scheme() == Some(&Scheme::HTTP);
         let (Some(authority), true) = (
             url.authority(),
             is_http || url.scheme() == Some(&Scheme::HTTPS),
         ) else {
-            return Err(invalid("its URL must begin with http:// or https://"));
+            return Err(invalid("the URL must start with http:// or https://"));
         };
         if alias.api.eq_ignore_ascii_case("s3v2") {
-            return Err(invalid("signatures of version 2 are not made here"));
+            return Err(invalid("Signature Version 2 is not supported"));
         }
         let credential = match alias.access_key.as_str() {
             "" => None,
             key => {
-                let key =
-                    AccessKey::parse(key).ok_or_else(|| invalid("its access key cannot be one"))?;
+                let key = AccessKey::parse(key).ok_or_else(|| invalid("malformed access key"))?;
                 Some((key, SecretKey::new(alias.secret_key.as_str())))
             }
         };
-        // To read all certificates of the machine takes a while.
+        // Loading the system CA certificates is slow, and unnecessary for plain HTTP.
         let verification = if is_http {
             TlsVerification::Disabled
         } else {
@@ -140,33 +140,38 @@ impl S3Client {
         })
     }
 
-    /// The secret with which some documents are encrypted.
+    /// Returns the secret key, which also encrypts admin API payloads. Fails for an anonymous
+    /// alias.
     pub(crate) fn require_secret(&self) -> Result<&SecretKey, Error> {
         let secret = self.credential.as_ref().map(|(_, secret)| secret);
         secret.ok_or_else(|| {
             let name = &self.alias;
-            Error::Usage(format!("the alias `{name}` has no keys, and nobody administrates a server as anybody: `alias set {name} URL KEY SECRET`"))
+            Error::Usage(format!(
+                "this command requires credentials, but the alias `{name}` has none: run `alias \
+                 set {name} URL KEY SECRET`"
+            ))
         })
     }
 
-    /// Whether nobody on the way can change what is sent.
+    /// Returns whether requests use HTTPS.
     pub(crate) fn is_secure(&self) -> bool {
         self.scheme == Scheme::HTTPS
     }
 
-    /// Without a slash at the end.
+    /// Returns the endpoint URL without a trailing slash.
     pub(crate) fn url(&self) -> String {
         format!("{}://{}", self.scheme, self.authority)
     }
 
-    /// The URL of something, by which anybody finds it who may.
+    /// Returns the unsigned URL of a bucket or object.
     pub(crate) fn object_url(&self, bucket: &str, key: &str) -> String {
         let request = ApiRequest::new(Method::GET, bucket, key);
         let (authority, path) = self.host_and_path(&request, &self.region(bucket));
         format!("{}://{authority}{path}", self.scheme)
     }
 
-    /// The region of a bucket that is to be made. Of AWS, the host of that region is asked from now on.
+    /// Chooses the region for a new bucket. With a regional AWS endpoint, later requests for the
+    /// bucket go to the chosen region's endpoint.
     pub(crate) fn select_region(&self, bucket: &str, requested: Option<&str>) -> String {
         let endpoint_region = self.endpoint_region();
         let region = requested
@@ -181,7 +186,7 @@ impl S3Client {
         region
     }
 
-    /// The region of a bucket, which must be there.
+    /// Looks up the region of an existing bucket.
     pub(crate) async fn find_region(&self, bucket: &str) -> Result<String, Error> {
         let reported = match self.send(&ApiRequest::new(Method::HEAD, bucket, "")).await {
             Err(error) if error.code() == "Forbidden" => String::new(),
@@ -194,13 +199,13 @@ impl S3Client {
         })
     }
 
-    /// A link for whoever has it, for this long. `query` has more parameters, encoded.
+    /// Returns a presigned URL for `request` that is valid for `lifetime`.
     pub(crate) async fn presign(
         &self,
         request: &ApiRequest,
         lifetime: Duration,
     ) -> Result<String, Error> {
-        // A signature for another region would be found out only by whoever follows the link.
+        // Look up the region now. A wrong one would go unnoticed until the URL is used.
         let region = self.find_region(&request.bucket).await?;
         let (authority, path) = self.host_and_path(request, &region);
         let request = match self.token.as_ref().and_then(|token| token.to_str().ok()) {
@@ -221,7 +226,8 @@ impl S3Client {
         Ok(format!("{}://{authority}{path}?{query}", self.scheme))
     }
 
-    /// Asks until there is an answer, or no hope. Only a success is one.
+    /// Sends a request, retrying transient failures with exponential backoff and switching region
+    /// at most once. An error response becomes [`Error::Api`].
     pub(crate) async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
         let (mut attempts, mut backoff) = (1, INITIAL_BACKOFF);
         let mut redirected = false;
@@ -235,7 +241,8 @@ impl S3Client {
                     }
                 }
                 Err(error) => {
-                    // Where nobody listens, nobody will in a moment; and what is done twice must not be POST.
+                    // A failure to connect is unlikely to clear up soon, and POST is not
+                    // idempotent.
                     let retryable = request.method != Method::POST && !error.1;
                     if !retryable || attempts == MAX_ATTEMPTS {
                         return Err(error.0);
@@ -257,7 +264,7 @@ impl S3Client {
         }
     }
 
-    /// Asks once, for whoever wants to know how it is now.
+    /// Sends a request without retries, for health checks.
     pub(crate) async fn send_once(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
         let response = self
             .round_trip(request, &self.region(""))
@@ -269,7 +276,7 @@ impl S3Client {
         }
     }
 
-    /// Asks for what goes on and on.
+    /// Sends a request whose response is a stream of JSON lines.
     pub(crate) async fn send_streaming(&self, request: &ApiRequest) -> Result<JsonLines, Error> {
         let mut redirected = false;
         loop {
@@ -305,17 +312,17 @@ impl S3Client {
         }
     }
 
-    /// Waits, and says how long the next time.
+    /// Sleeps for `backoff` and returns the next delay.
     async fn back_off(&self, backoff: Duration) -> Duration {
         sleep(backoff).await;
         backoff * 2
     }
 
-    /// For which region a request must be signed that was refused, if that is why.
+    /// Returns the correct region if the request was signed for the wrong one.
     async fn corrected_region(&self, api_error: &ApiError, region: &str) -> Option<String> {
         let other = match (&api_error.region, api_error.code.as_str()) {
             (Some(other), _) => other.clone(),
-            // Neither the admin API says which, nor an answer to HEAD.
+            // Admin API and HEAD errors omit the region, so get it from a ListBuckets error.
             (None, "AuthorizationHeaderMalformed" | "BadRequest") => {
                 let response = self
                     .round_trip(&ApiRequest::service(Method::GET, ""), region)
@@ -328,7 +335,8 @@ impl S3Client {
         (other != region).then_some(other)
     }
 
-    /// One request. On failure also whether there is no connection to be had.
+    /// Makes one attempt. The flag in the error is true if the request could not be built or no
+    /// connection could be established.
     async fn round_trip(
         &self,
         request: &ApiRequest,
@@ -364,7 +372,7 @@ impl S3Client {
                 |response| response.status.to_string(),
             );
             let path = request.path(true);
-            // Nobody is left to tell if this fails.
+            // A failure to print cannot be reported.
             let _ = writeln!(
                 stderr(),
                 "{} {path}?{}: {outcome}",
@@ -378,7 +386,8 @@ impl S3Client {
         if let (true, Some(progress), Some(start_position)) =
             (failed, &request.progress, start_position)
         {
-            // It will be sent again. Others may have counted meanwhile; the bar is for people.
+            // Roll back the progress, since a retry sends the body again. Concurrent requests make
+            // this approximate, which is acceptable for a progress bar.
             progress.dec(
                 progress
                     .position()
@@ -417,7 +426,7 @@ impl S3Client {
             HeaderValue::from_static(concat!("sarsen/", env!("CARGO_PKG_VERSION"))),
         );
         if request.body.is_empty() && matches!(request.method, Method::PUT | Method::POST) {
-            // hyper would leave it out, and AWS answer 411.
+            // hyper would omit the header, and AWS would respond with 411 Length Required.
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
         let mut target = format!("{}://{authority}{path}", self.scheme);
@@ -431,7 +440,10 @@ impl S3Client {
         ));
         *http_request.method_mut() = request.method.clone();
         *http_request.uri_mut() = target.parse().map_err(|_| {
-            Error::Usage(format!("`{}` cannot be a URL", self.resource_name(request)))
+            Error::Usage(format!(
+                "cannot build a valid URL for `{}`",
+                self.resource_name(request)
+            ))
         })?;
         *http_request.headers_mut() = headers;
         debug_assert!(
@@ -440,7 +452,7 @@ impl S3Client {
         Ok(http_request)
     }
 
-    /// Does something with the signer of a region; `None` for an alias without keys.
+    /// Calls `sign` with the signer for `region`. Returns `None` for an anonymous alias.
     pub(crate) fn sign_with<T>(
         &self,
         region: &str,
@@ -454,7 +466,7 @@ impl S3Client {
         })))
     }
 
-    /// Host and path.
+    /// Returns the URL authority and encoded path of a request.
     fn host_and_path(&self, request: &ApiRequest, region: &str) -> (String, String) {
         let mut authority = self.authority.to_string();
         if authority == "s3.amazonaws.com" && region != DEFAULT_REGION {
@@ -462,7 +474,7 @@ impl S3Client {
         } else if let Some(endpoint_region) = self.endpoint_region() {
             authority = authority.replacen(endpoint_region, region, 1);
         }
-        // No certificate fits the host of a bucket with dots.
+        // Wildcard certificates do not match bucket names that contain dots.
         let virtual_hosted =
             self.virtual_hosted && !request.bucket.is_empty() && !request.bucket.contains('.');
         if virtual_hosted {
@@ -471,7 +483,7 @@ impl S3Client {
         (authority, request.path(!virtual_hosted))
     }
 
-    /// The region of a bucket, as far as it is known.
+    /// Returns the cached region of a bucket, falling back on the server's region.
     fn region(&self, bucket: &str) -> String {
         let regions = self.regions.lock();
         let region = regions.get(bucket).or_else(|| regions.get(""));
@@ -481,7 +493,7 @@ impl S3Client {
         region.unwrap_or(DEFAULT_REGION).to_owned()
     }
 
-    /// The region in the name of a host of AWS, which serves no buckets of others.
+    /// Returns the region in an AWS endpoint name. Such an endpoint serves only that region.
     fn endpoint_region(&self) -> Option<&str> {
         let host = self.authority.host().trim_end_matches(".cn");
         let name = host.strip_suffix(AWS_DOMAIN)?.strip_suffix('.')?;
@@ -489,7 +501,7 @@ impl S3Client {
         (!name.contains('.')).then_some(name)
     }
 
-    /// What a request is about, for people.
+    /// Returns the target of a request as `alias/bucket/key`, for error messages.
     fn resource_name(&self, request: &ApiRequest) -> String {
         let key = if request.bucket.is_empty() {
             ""
@@ -556,7 +568,7 @@ async fn read_response(
     })
 }
 
-/// What libraries say last is why.
+/// Returns the message of the innermost error in a source chain.
 pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
@@ -565,7 +577,7 @@ pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     cause.to_string()
 }
 
-/// Now.
+/// Returns the current wall-clock time.
 pub(crate) fn now() -> Timestamp {
     let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)

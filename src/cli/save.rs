@@ -1,4 +1,4 @@
-//! Writes what flows in to a file, which appears when it is whole.
+//! Writes a stream to a local file atomically.
 
 use std::fs::{self, File, Permissions};
 use std::io::ErrorKind::{AlreadyExists, InvalidInput, PermissionDenied};
@@ -10,7 +10,10 @@ use crate::chunk_stream::ChunkStream;
 use crate::error::Error;
 use crate::file_attrs::FileAttrs;
 
-/// It is `durable` when this returns, if that is asked for: soon it is nowhere else.
+/// Writes `stream` to a temporary file and renames it to `path`.
+///
+/// If `durable` is set, syncs the file and its directory. A move needs this before it removes the
+/// source.
 pub(crate) async fn save_to_file(
     mut stream: ChunkStream,
     path: &Path,
@@ -18,11 +21,11 @@ pub(crate) async fn save_to_file(
     durable: bool,
 ) -> Result<(), Error> {
     if path.as_os_str().as_encoded_bytes().ends_with(b"/") {
-        // An object that stands for an empty folder.
+        // A folder marker object becomes a directory.
         if stream.next().await?.is_some_and(|bytes| !bytes.is_empty()) {
             let path = path.display();
             return Err(Error::Usage(format!(
-                "`{path}` is a folder, and its object has bytes"
+                "cannot save `{path}`: the name denotes a folder, but the object is not empty"
             )));
         }
         return fs::create_dir_all(path).map_err(Error::file(path));
@@ -32,7 +35,7 @@ pub(crate) async fn save_to_file(
         .as_ref()
         .is_some_and(|metadata| !metadata.is_file())
     {
-        // A device or a pipe, which nothing must replace.
+        // Write to a device or pipe in place, since a rename would replace it.
         let file = File::options().write(true).open(path);
         return write_stream(&mut stream, &file.map_err(Error::file(path))?, path).await;
     }
@@ -41,9 +44,9 @@ pub(crate) async fn save_to_file(
     fs::create_dir_all(parent).map_err(Error::file(parent))?;
     let (file, temp_path) = create_temp_file(path).map_err(Error::file(path))?;
     let saved = async {
-        // What is private is so from its first byte.
+        // Set permissions before writing, so that private data is never exposed.
         if let Some(existing) = existing {
-            // Not every file system has modes.
+            // Not every file system supports modes.
             let _ = file.set_permissions(Permissions::from_mode(existing.mode() & 0o777));
         }
         attrs.restore(&file).map_err(Error::file(&temp_path))?;
@@ -60,7 +63,7 @@ pub(crate) async fn save_to_file(
     }
     if durable {
         match File::open(parent).and_then(|parent| parent.sync_all()) {
-            // It may not be read, or its file system syncs no directories.
+            // The directory is unreadable, or the file system cannot sync directories.
             Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput) => {}
             synced => synced.map_err(Error::file(parent))?,
         }
@@ -68,7 +71,7 @@ pub(crate) async fn save_to_file(
     Ok(())
 }
 
-/// A new file beside that one, which no other copy writes to.
+/// Creates a uniquely named temporary file next to `path`.
 fn create_temp_file(path: &Path) -> io::Result<(File, PathBuf)> {
     let mut number = std::process::id();
     loop {

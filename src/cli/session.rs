@@ -1,4 +1,4 @@
-//! What all commands have in common: the servers that are known, and how to print.
+//! State shared by all commands: configuration, clients and output options.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,20 +16,20 @@ use crate::output::Output;
 use crate::s3_client::{S3Client, TransportOptions};
 use crate::tls::TlsVerification;
 
-/// One run of the client.
+/// The context of one client invocation.
 pub(crate) struct Session {
-    /// What it was called as.
+    /// The name under which the program was invoked.
     pub(crate) program: String,
     pub(crate) output: Output,
     pub(crate) config: Config,
     pub(crate) verification: TlsVerification,
-    /// Whether each request is told.
+    /// Whether each request is logged to standard error.
     pub(crate) debug: bool,
     pub(crate) transport: TransportOptions,
     pub(crate) clients: Mutex<BTreeMap<String, Arc<S3Client>>>,
 }
 
-/// What is at a place.
+/// The file, object or folder at a [`Location`].
 #[derive(Clone)]
 pub(crate) enum Resource {
     File(PathBuf, ListEntry),
@@ -38,32 +38,33 @@ pub(crate) enum Resource {
 }
 
 impl Session {
-    /// What a path names.
+    /// Parses a local or remote path.
     pub(crate) fn parse_location(&self, text: &str) -> Location {
         Location::parse(text, |name| self.config.alias(name).is_some())
     }
 
-    /// Something on a server.
+    /// Parses a path that must start with a known alias.
     pub(crate) fn parse_remote(&self, text: &str) -> Result<RemotePath, Error> {
         match self.parse_location(text) {
             Location::Remote(remote) => Ok(remote),
             Location::Local(_) => {
                 let name = text.split('/').next().unwrap_or_default();
                 Err(Error::Usage(format!(
-                    "`{name}` is no alias: `alias list` shows those that there are, `alias set {name} URL KEY SECRET` makes it one"
+                    "unknown alias `{name}`: check `alias list`, or add it with `alias set \
+                     {name} URL KEY SECRET`"
                 )))
             }
         }
     }
 
-    /// A bucket, or something in it.
+    /// Parses a remote path that must include a bucket, and returns it with its client.
     pub(crate) fn resolve_bucket(&self, text: &str) -> Result<(Arc<S3Client>, RemotePath), Error> {
         let remote = self.parse_remote(text)?;
         remote.require_bucket()?;
         Ok((self.client(&remote.alias)?, remote))
     }
 
-    /// The server behind an alias.
+    /// Returns the client for an alias, creating it on first use.
     pub(crate) fn client(&self, name: &str) -> Result<Arc<S3Client>, Error> {
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(name) {
@@ -74,7 +75,7 @@ impl Session {
         Ok(client)
     }
 
-    /// A server that may not be in the configuration yet.
+    /// Creates an uncached client for an alias that need not be in the configuration.
     pub(crate) fn new_client(&self, name: &str, alias: &Alias) -> Result<S3Client, Error> {
         let ca_dir = self.config.directory().join("certs/CAs");
         S3Client::new(
@@ -87,7 +88,7 @@ impl Session {
         )
     }
 
-    /// What `mc` calls a place in its fields: a whole path, or a URL that is not encoded.
+    /// Formats a location as `mc` does in JSON output: an absolute path or an unencoded URL.
     pub(crate) fn url(&self, location: &Location) -> Result<String, Error> {
         let remote = match location {
             Location::Local(path) => {
@@ -107,7 +108,9 @@ impl Session {
         ))
     }
 
-    /// Whether a place is a folder or lies in it, as far as can be told: wherever links to directories lead.
+    /// Returns whether `location` is `folder` or lies inside it.
+    ///
+    /// Resolves symlinked directories, but cannot detect two URLs for the same deployment.
     pub(crate) fn is_ancestor(
         &self,
         folder: &Location,
@@ -124,7 +127,7 @@ impl Session {
         Ok(rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
     }
 
-    /// What is there. A name with a slash at its end is a folder, whether there is anything in it or not.
+    /// Looks up a location. A remote path with a trailing slash is a folder even if it is empty.
     pub(crate) async fn stat(
         &self,
         location: &Location,
@@ -158,7 +161,7 @@ impl Session {
                     BucketLister::in_folder(client, remote, ListMode::Objects, Depth::Shallow);
                 match lister.next().await {
                     Ok(Some(_)) => Ok(Resource::Folder),
-                    // Whoever may not list hears only of the object.
+                    // Report the missing object, also if the user lacks permission to list.
                     Ok(None) => Err(error),
                     Err(other) => Err(if other.code() == "NoSuchBucket" {
                         other
@@ -171,7 +174,8 @@ impl Session {
         }
     }
 
-    /// The same, or, if versions are asked for and the key has some, these: the newest first.
+    /// Like [`Self::stat`], but returns the key's versions, newest first, if `mode` selects any.
+    /// The result is never empty.
     pub(crate) async fn stat_versions(
         &self,
         location: &Location,
@@ -199,7 +203,7 @@ impl Session {
                     entry,
                 )));
             } else if entry.kind == EntryKind::File {
-                // A key comes before all that begin with it.
+                // A key sorts before all keys that it is a prefix of, so no more versions follow.
                 break;
             }
         }
@@ -213,12 +217,12 @@ impl Session {
         {
             Some(_) => Ok(vec![Resource::Folder]),
             None => Err(Error::Usage(format!(
-                "`{remote}` has no such version: `ls --versions` shows those that there are"
+                "`{remote}` has no such version: use `ls --versions` to list its versions"
             ))),
         }
     }
 
-    /// The first of these, for whoever asks for one version of each key.
+    /// Returns the first result of [`Self::stat_versions`], for modes with one version per key.
     pub(crate) async fn stat_version(
         &self,
         location: &Location,
@@ -229,15 +233,15 @@ impl Session {
         Ok(resources
             .into_iter()
             .next()
-            .expect("to find nothing is an error"))
+            .expect("stat_versions never returns an empty list"))
     }
 
-    /// What is below a folder.
+    /// Lists the current objects or files in a folder.
     pub(crate) fn list(&self, folder: &Location, depth: Depth) -> Result<Listing, Error> {
         self.list_with_mode(folder, ListMode::Objects, depth)
     }
 
-    /// The same, or its versions. Each file is its only one.
+    /// Lists a folder in the given mode. A local file counts as its own single version.
     pub(crate) fn list_with_mode(
         &self,
         folder: &Location,
@@ -259,7 +263,7 @@ impl Session {
         })
     }
 
-    /// Something in a list of a folder, as if it had been looked at.
+    /// Converts an entry of `folder`'s listing into a [`Resource`] without sending a request.
     pub(crate) fn resolve_entry(
         &self,
         folder: &Location,
@@ -277,7 +281,7 @@ impl Session {
     }
 }
 
-/// A whole path without links to directories. Its end need not be there.
+/// Makes a path absolute and resolves symlinked directories. Trailing components need not exist.
 fn canonicalize_dirs(path: &Path) -> Result<PathBuf, Error> {
     let path = absolute(path).map_err(Error::file(path))?;
     let existing = path.ancestors().find(|ancestor| ancestor.is_dir());
@@ -288,6 +292,6 @@ fn canonicalize_dirs(path: &Path) -> Result<PathBuf, Error> {
 
 fn rewind_unsupported(file: &Location) -> Error {
     Error::Usage(format!(
-        "`{file}` is on no server, and has no versions: leave out --rewind"
+        "`{file}` is a local path and has no versions: omit --rewind"
     ))
 }

@@ -1,4 +1,4 @@
-//! How objects are encrypted, by the beginnings of their names.
+//! Server-side encryption (SSE) flags, and the request headers they produce for each path prefix.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -11,34 +11,34 @@ use crate::location::RemotePath;
 
 const KEY_LEN: usize = 32;
 
-/// What whoever reads may say.
+/// Encryption flags for commands that read objects.
 #[derive(Args)]
 pub(crate) struct SseReadArgs {
-    /// The key of objects whose names begin so: 32 bytes, in base64 or hex.
+    /// SSE-C key for objects under this prefix: 32 bytes, in base64 or hex.
     #[arg(long, value_name = "ALIAS/BUCKET/PREFIX=KEY")]
     enc_c: Vec<String>,
-    /// What that was until 2024: with commas in between, and the bytes of a key may stand for themselves.
+    /// Pre-2024 form of --enc-c. Comma-separated; also accepts a raw 32-byte key.
     #[arg(long, hide = true, value_delimiter = ',')]
     encrypt_key: Vec<String>,
 }
 
-/// What whoever writes may say.
+/// Encryption flags for commands that write objects.
 #[derive(Args)]
 pub(crate) struct SseWriteArgs {
     #[command(flatten)]
     read: SseReadArgs,
-    /// Have objects whose names begin so encrypted with a key that the server chooses.
+    /// Encrypt objects under this prefix with a server-managed key (SSE-S3).
     #[arg(long, value_name = "ALIAS/BUCKET/PREFIX")]
     enc_s3: Vec<String>,
-    /// What that was until 2024.
+    /// Pre-2024 form of --enc-s3.
     #[arg(long, hide = true, value_delimiter = ',')]
     encrypt: Vec<String>,
-    /// The same with the master key of this name.
+    /// Encrypt objects under this prefix with the named master key (SSE-KMS).
     #[arg(long, value_name = "ALIAS/BUCKET/PREFIX=NAME")]
     enc_kms: Vec<String>,
 }
 
-/// Beginnings of names, of which the longest that fits counts.
+/// Encryption modes by `ALIAS/BUCKET/PREFIX`. The longest matching prefix wins.
 #[derive(Clone, Default)]
 pub(crate) struct SseRules(Vec<(String, SseMode)>);
 
@@ -50,7 +50,7 @@ enum SseMode {
 }
 
 impl SseReadArgs {
-    /// Not left to the parser of the command line, which would print a key that it refuses.
+    /// Parses the flags. This is not a clap value parser, because clap would print a rejected key.
     pub(crate) fn rules(&self) -> Result<SseRules, Error> {
         let rule = |text: &String| {
             let (prefix, text) = text.trim_end_matches('=').rsplit_once('=')?;
@@ -93,7 +93,11 @@ impl SseWriteArgs {
             let rule = text
                 .rsplit_once('=')
                 .filter(|(_, name)| HeaderValue::from_str(name).is_ok());
-            let invalid = || Error::Usage(format!("`{text}` is not like ALIAS/BUCKET/PREFIX=NAME"));
+            let invalid = || {
+                Error::Usage(format!(
+                    "invalid --enc-kms value `{text}`: expected ALIAS/BUCKET/PREFIX=NAME"
+                ))
+            };
             let (prefix, name) = rule.ok_or_else(invalid)?;
             rules.push((prefix.to_owned(), SseMode::Kms(name.to_owned())));
         }
@@ -106,7 +110,7 @@ impl SseRules {
         self.0.iter().map(|(prefix, _)| prefix.as_str())
     }
 
-    /// For the request that makes an object, or begins its upload.
+    /// Returns the headers for a request that creates the object or starts its multipart upload.
     pub(crate) fn create_headers(&self, object: &RemotePath) -> HeaderMap {
         match self.mode_for(object) {
             Some(SseMode::S3) => sse_headers("x-amz", &[("", "AES256")]),
@@ -117,12 +121,12 @@ impl SseRules {
         }
     }
 
-    /// For all other requests about its bytes.
+    /// Returns the SSE-C headers, if any, for reading the object or continuing its upload.
     pub(crate) fn access_headers(&self, object: &RemotePath) -> HeaderMap {
         self.sse_c_headers(object, "x-amz")
     }
 
-    /// For a request that has it copied.
+    /// Returns the SSE-C headers, if any, for using the object as a copy source.
     pub(crate) fn copy_source_headers(&self, object: &RemotePath) -> HeaderMap {
         self.sse_c_headers(object, "x-amz-copy-source")
     }
@@ -152,8 +156,8 @@ impl SseRules {
 fn sse_headers(header_prefix: &str, pairs: &[(&str, &str)]) -> HeaderMap {
     let header = |(suffix, value): &(&str, &str)| {
         let name = HeaderName::try_from(format!("{header_prefix}-server-side-encryption{suffix}"));
-        let value = HeaderValue::from_str(value).expect("values are looked at when they are read");
-        (name.expect("names are made of constants"), value)
+        let value = HeaderValue::from_str(value).expect("values are validated during parsing");
+        (name.expect("names are built from constants"), value)
     };
     pairs.iter().map(header).collect()
 }

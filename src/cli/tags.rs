@@ -9,7 +9,7 @@ use crate::location::RemotePath;
 use crate::request::ApiRequest;
 use crate::s3_client::S3Client;
 
-/// About the tags of something.
+/// Builds a `?tagging` request for a bucket or object.
 pub(crate) fn request(method: Method, target: &RemotePath, version: Option<&str>) -> ApiRequest {
     let request = ApiRequest::new(method, &target.bucket, &target.key).query("tagging", "");
     match version {
@@ -18,7 +18,7 @@ pub(crate) fn request(method: Method, target: &RemotePath, version: Option<&str>
     }
 }
 
-/// The tags that something has. A bucket without any is an error, as S3 has it.
+/// Fetches the tags of a bucket or object. S3 returns an error for a bucket without tags.
 pub(crate) async fn read(
     client: &S3Client,
     target: &RemotePath,
@@ -29,7 +29,7 @@ pub(crate) async fn read(
         .map_err(|_| Error::InvalidResponse(target.to_string()))
 }
 
-/// What carries them.
+/// Returns whether `target` is a bucket or an object.
 pub(crate) fn resource_kind(target: &RemotePath) -> TagTarget {
     match target.key.is_empty() {
         true => TagTarget::Bucket,
@@ -37,7 +37,7 @@ pub(crate) fn resource_kind(target: &RemotePath) -> TagTarget {
     }
 }
 
-/// Reads `name=value&name=value`, as people write it: nothing is decoded.
+/// Parses `name=value&name=value` from the command line, without percent-decoding.
 pub(crate) fn parse(text: &str, target: TagTarget) -> Result<TagSet, Error> {
     let pairs = text.split('&').filter(|pair| !pair.is_empty());
     let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
@@ -46,7 +46,7 @@ pub(crate) fn parse(text: &str, target: TagTarget) -> Result<TagSet, Error> {
         .map_err(|error| Error::Usage(format!("`{text}`: {}", error.message)))
 }
 
-/// For a new object.
+/// Encodes tags as an `x-amz-tagging` header value.
 pub(crate) fn header(tags: &TagSet) -> Result<HeaderValue, Error> {
     let pairs = tags.pairs().iter();
     let pairs: Vec<String> = pairs

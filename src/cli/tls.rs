@@ -1,4 +1,4 @@
-//! Whom the client believes to be a server.
+//! TLS configuration and server certificate verification.
 
 use std::fs;
 use std::path::Path;
@@ -17,16 +17,16 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::error::Error;
 
-/// How much a server must prove.
+/// Whether server certificates are verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TlsVerification {
-    /// Its name, by an authority that this machine or its user trusts.
+    /// The certificate must match the host name and be trusted by the system or the user.
     Enabled,
-    /// Nothing.
+    /// Any certificate is accepted.
     Disabled,
 }
 
-/// `authorities` is a directory of certificates, beside those of the machine.
+/// Builds the TLS configuration. Certificates in `ca_dir` are trusted in addition to system roots.
 pub(crate) fn config(verification: TlsVerification, ca_dir: &Path) -> Result<ClientConfig, Error> {
     let provider = Arc::new(default_provider());
     let verifier = match verification {
@@ -48,17 +48,17 @@ pub(crate) fn config(verification: TlsVerification, ca_dir: &Path) -> Result<Cli
     Ok(builder.with_no_client_auth())
 }
 
-/// Who says whether a server is believed.
+/// A server certificate verifier that also accepts directly trusted certificates.
 #[derive(Debug)]
 pub struct CertVerifier {
     provider: Arc<CryptoProvider>,
     verification: TlsVerification,
     roots: Option<Arc<WebPkiServerVerifier>>,
-    /// Certificates that the user trusts: a server may have one itself, as `mc` keeps them.
+    /// Certificates that the user trusts. As with `mc`, these can be CAs or server certificates.
     user_certs: Vec<CertificateDer<'static>>,
 }
 
-/// The certificates in a directory.
+/// Loads all PEM certificates in a directory.
 fn load_certs(ca_dir: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let mut user_certs = Vec::new();
     for entry in fs::read_dir(ca_dir).into_iter().flatten() {
@@ -67,7 +67,7 @@ fn load_certs(ca_dir: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
         let certificates = certificates.and_then(Iterator::collect::<Result<Vec<_>, _>>);
         user_certs.extend(certificates.map_err(|error| {
             Error::Usage(format!(
-                "`{}` holds no certificate: {error}",
+                "failed to read certificates from `{}`: {error}",
                 path.display()
             ))
         })?);
@@ -76,8 +76,11 @@ fn load_certs(ca_dir: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
 }
 
 impl CertVerifier {
-    /// Believes what any of these authorities have certified, and a server that shows one of `own` itself: what
-    /// `openssl req -x509` makes is marked as an authority, and would be refused for that.
+    /// Creates a verifier that trusts both lists as root CAs.
+    ///
+    /// A server may also present one of `user_certs` itself, in which case only the host name is
+    /// checked. Self-signed certificates from `openssl req -x509` are marked as CAs, so normal
+    /// validation would reject them.
     pub fn new(
         user_certs: Vec<CertificateDer<'static>>,
         system_certs: Vec<CertificateDer<'static>>,
@@ -89,7 +92,8 @@ impl CertVerifier {
         Self {
             provider,
             verification: TlsVerification::Enabled,
-            // A machine without any authority trusts nobody but its user's own.
+            // Building fails without any roots. Only exact matches in `user_certs` are accepted
+            // then.
             roots: roots.build().ok(),
             user_certs,
         }

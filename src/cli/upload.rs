@@ -1,4 +1,4 @@
-//! Objects are made: whole, or in parts that are sent at the same time.
+//! Single-request and concurrent multipart uploads.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -23,22 +23,22 @@ use crate::request::{ApiRequest, child_text};
 use crate::resume::ResumeFile;
 use crate::s3_client::S3Client;
 
-/// How many parts are on their way at the same time, unless somebody says.
+/// Default number of parts uploaded concurrently.
 const DEFAULT_PART_CONCURRENCY: usize = 4;
 
-/// An object that is to be made.
+/// The target and options of an object upload.
 #[derive(Clone)]
 pub(crate) struct Upload {
     pub(crate) client: Arc<S3Client>,
     pub(crate) target: RemotePath,
-    /// What is kept with it.
+    /// Metadata, tagging and encryption headers of the new object.
     pub(crate) headers: HeaderMap,
     pub(crate) algorithm: ChecksumAlgorithm,
     pub(crate) parts: PartOptions,
     pub(crate) progress: Option<ProgressBar>,
 }
 
-/// What somebody wishes of the parts of an upload.
+/// User overrides for part size and concurrency.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PartOptions {
     pub(crate) len: Option<u64>,
@@ -46,18 +46,18 @@ pub(crate) struct PartOptions {
 }
 
 impl PartOptions {
-    /// Fails if so many bytes would be more parts than S3 takes.
+    /// Fails if the chosen part size would split `bytes` into more parts than S3 allows.
     pub(crate) fn check_part_count(self, bytes: u64, to: &RemotePath) -> Result<(), Error> {
         match self.len.is_some_and(|len| bytes.div_ceil(len) > MAX_PARTS) {
             true => Err(Error::Usage(format!(
-                "`{to}` would have more than {MAX_PARTS} parts: raise --part-size, or leave it out"
+                "`{to}` would have more than {MAX_PARTS} parts: increase or omit --part-size"
             ))),
             false => Ok(()),
         }
     }
 }
 
-/// A part that the server has.
+/// A part that the server has stored.
 #[derive(Debug, Clone)]
 pub(crate) struct UploadedPart {
     number: u32,
@@ -67,7 +67,10 @@ pub(crate) struct UploadedPart {
 }
 
 impl Upload {
-    /// Makes it of all that flows. An upload that is remembered stays open if it fails, and goes on next time.
+    /// Uploads `stream`, as a multipart upload if it has more than one chunk.
+    ///
+    /// With a `resume_file`, a failed upload is left open for the next attempt. Without one, it is
+    /// aborted.
     pub(crate) async fn run(
         self,
         mut stream: ChunkStream,
@@ -97,7 +100,7 @@ impl Upload {
         result
     }
 
-    /// Makes it by one request, which can be sent again only from memory.
+    /// Uploads `stream` with one PutObject, buffering all of it in memory to allow retries.
     pub(crate) async fn run_single_put(self, mut stream: ChunkStream) -> Result<(), Error> {
         let mut body = Vec::new();
         while let Some(chunk) = stream.next().await? {
@@ -106,7 +109,8 @@ impl Upload {
         self.put(body.into()).await
     }
 
-    /// Gives up an upload that failed. Why is told already; servers give up what is left after a while.
+    /// Aborts a failed upload. Errors are ignored: the caller reports the original failure, and
+    /// servers eventually expire stale uploads.
     pub(crate) async fn abort(&self, upload_id: &str) {
         let _ = self
             .client
@@ -123,14 +127,15 @@ impl Upload {
         self.client.send(&request).await.map(drop)
     }
 
-    /// About an upload.
+    /// Builds a request for an existing multipart upload.
     fn request(&self, method: Method, upload_id: &str) -> ApiRequest {
         ApiRequest::new(method, &self.target.bucket, &self.target.key)
             .query("uploadId", upload_id)
             .headers(&self.client.transport.sse.access_headers(&self.target))
     }
 
-    /// The sum is signed, and the server looks at it; a second one is for whoever could change both.
+    /// Adds the signed checksum header, which the server verifies. The payload's SHA-256 only adds
+    /// protection against tampering, so it is skipped over HTTPS.
     fn with_checksum(&self, mut request: ApiRequest, checksum: Checksum) -> ApiRequest {
         if let Ok(value) = HeaderValue::from_str(&checksum.to_base64()) {
             request = request.header(self.algorithm.header(), value);
@@ -140,7 +145,8 @@ impl Upload {
         request
     }
 
-    /// An upload with the parts that it has: one that was begun earlier, if it is still open.
+    /// Resumes the saved upload if it is still open, or starts a new one. Returns the upload ID and
+    /// the parts already stored.
     async fn resume_or_initiate(
         &self,
         resume_file: Option<&mut ResumeFile>,
@@ -160,7 +166,7 @@ impl Upload {
         Ok((upload_id, BTreeMap::new()))
     }
 
-    /// Begins an upload whose parts must have this sum, if any.
+    /// Starts a multipart upload and returns its ID. Parts must use `algorithm`, if given.
     pub(crate) async fn initiate(
         &self,
         algorithm: Option<ChecksumAlgorithm>,
@@ -191,7 +197,7 @@ impl Upload {
         Ok(child_text(&result, "UploadId").to_owned())
     }
 
-    /// What the server has of an upload.
+    /// Lists the stored parts by part number.
     async fn list_parts(&self, upload_id: &str) -> Result<BTreeMap<u32, UploadedPart>, Error> {
         let mut parts = BTreeMap::new();
         let mut marker = "0".to_owned();
@@ -223,7 +229,7 @@ impl Upload {
         }
     }
 
-    /// Sends all pieces; `begun` are the first ones, the very first last.
+    /// Uploads all chunks as parts. `buffered` holds the chunks already read, in reverse order.
     async fn upload_parts(
         &self,
         upload_id: &str,
@@ -302,7 +308,7 @@ impl Upload {
         })
     }
 
-    /// A part that the server takes from an object that it has.
+    /// Copies a part from an existing object with UploadPartCopy.
     pub(crate) async fn copy_part(
         &self,
         upload_id: &str,
@@ -328,7 +334,7 @@ impl Upload {
         })
     }
 
-    /// Makes an object of the parts, and looks whether it is of these.
+    /// Completes the upload and verifies the object's checksum against those of the parts.
     pub(crate) async fn complete(
         &self,
         upload_id: &str,
@@ -356,7 +362,7 @@ impl Upload {
             .iter()
             .map(|part| Some((part.checksum?, part.len)))
             .collect();
-        // Older servers sum up the sums, whatever they are asked for.
+        // Older servers return a composite checksum regardless of the requested type.
         let expected = expected.and_then(|parts| match reported.contains('-') {
             true => composite_checksum(
                 &parts
@@ -375,7 +381,7 @@ impl Upload {
     }
 }
 
-/// Headers of an object that go with it wherever it is copied.
+/// Returns the headers that a copy of the object must keep.
 pub(crate) fn metadata_headers(headers: &HeaderMap) -> HeaderMap {
     let headers = headers
         .iter()
@@ -385,7 +391,7 @@ pub(crate) fn metadata_headers(headers: &HeaderMap) -> HeaderMap {
         .collect()
 }
 
-/// Whether a header is about an object, and not about an answer.
+/// Returns whether a header is object metadata, as opposed to a property of the response.
 pub(crate) fn is_metadata_header(name: &str) -> bool {
     const STANDARD_HEADERS: [&str; 6] = [
         "cache-control",
@@ -398,7 +404,7 @@ pub(crate) fn is_metadata_header(name: &str) -> bool {
     STANDARD_HEADERS.contains(&name) || name.starts_with("x-amz-meta-")
 }
 
-/// Reads `--attr`: `name=value;name=value`. What is no header of HTTP becomes metadata of the user.
+/// Parses `--attr` (`name=value;name=value`). Non-standard names become user metadata.
 pub(crate) fn parse_attributes(text: &str) -> Result<HeaderMap, Error> {
     let mut headers = HeaderMap::new();
     for pair in text
@@ -408,7 +414,7 @@ pub(crate) fn parse_attributes(text: &str) -> Result<HeaderMap, Error> {
     {
         let invalid = || {
             Error::Usage(format!(
-                "`{pair}`: an attribute is NAME=VALUE, and several have `;` between them"
+                "invalid attribute `{pair}`: expected NAME=VALUE pairs separated by `;`"
             ))
         };
         let (name, value) = pair.split_once('=').ok_or_else(invalid)?;

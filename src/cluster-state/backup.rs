@@ -1,8 +1,10 @@
-//! A backup: all intent in one file.
+//! Backup files of the cluster state.
 //!
-//! `sarsen ledger backup 1 <deployment> ‖ newline ‖ record ‖ blake3 of all before it (32)`. The record is sealed
-//! like those on drives (see `seal.rs`), since it holds credentials: its name is the first line, its sequence the last
-//! entry, and its content the state, encoded like a snapshot (see `snapshot.rs`).
+//! The format is `MAGIC ‖ "1 " ‖ deployment ID ‖ newline ‖ record ‖ BLAKE3 of all preceding bytes`.
+//!
+//! The record holds credentials, so it is encrypted like those on drives (see `record_cipher.rs`).
+//! Its name is the first line, its sequence number is the last applied index, and its content is
+//! the state, encoded like a snapshot (see `snapshot.rs`).
 
 use std::str;
 
@@ -20,34 +22,38 @@ const MAGIC: &str = "sarsen ledger backup ";
 const FORMAT: &str = "1";
 const HASH_LEN: usize = 32;
 
-/// Why a file gives no ledger back. Each is what the file is, or does.
+/// The reason why a backup cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// It begins as no backup does.
-    #[error("no backup of a ledger")]
+    /// The file does not start with the backup header.
+    #[error("not a cluster state backup")]
     NotABackup,
-    /// It was written by another release.
-    #[error("a backup of format {0}, which this release does not read")]
+    /// The format version is unknown.
+    #[error("backup format {0} is not supported by this release")]
     UnsupportedFormat(String),
-    /// Not every byte is as it was written.
-    #[error("a damaged backup, or only a part of one")]
+    /// The file is corrupt or truncated.
+    #[error("the backup is corrupt or truncated")]
     Corrupt,
-    /// It is whole, and sealed otherwise.
-    #[error("a backup that does not open with this deployment's cluster secret")]
+    /// The file is intact, but was encrypted with another secret.
+    #[error("the backup cannot be decrypted with this deployment's cluster secret")]
     WrongSecret,
 }
 
-/// A backup that is whole, and not opened yet.
+/// A backup whose checksum is verified, but which is not decrypted yet.
 #[derive(Debug)]
 pub struct Backup<'a> {
-    /// The deployment that it is of, in UUID form.
+    /// The ID of the source deployment, in UUID form.
     pub deployment: &'a str,
     header: &'a [u8],
     record: &'a [u8],
 }
 
 impl<'a> Backup<'a> {
-    /// Takes a file apart.
+    /// Parses a backup file and verifies its checksum.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is not an intact backup in a supported format.
     pub fn parse(file: &'a [u8]) -> Result<Self, BackupError> {
         let rest = file.strip_prefix(MAGIC.as_bytes());
         let rest = rest.ok_or(BackupError::NotABackup)?;
@@ -74,7 +80,12 @@ impl<'a> Backup<'a> {
         })
     }
 
-    /// The last entry that it holds, and the state as of then.
+    /// Returns the last applied index and the state at that index.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError::WrongSecret`] if decryption fails, or [`BackupError::Corrupt`] if decoding
+    /// does.
     pub fn decrypt(&self, secret: &ClusterSecret) -> Result<(u64, State), BackupError> {
         let decrypted = StateCipher::new(secret).decrypt(self.header, self.record);
         let (index, state) = decrypted.ok_or(BackupError::WrongSecret)?;
@@ -93,12 +104,16 @@ fn encode_backup(cipher: &StateCipher, index: u64, state: &State) -> Result<Vec<
 }
 
 impl ClusterState {
-    /// A backup with every change that was acknowledged before the call.
+    /// Creates a backup that includes every change acknowledged before the call.
+    ///
+    /// # Errors
+    ///
+    /// Fails without a Raft quorum, or if the state cannot be encoded.
     pub fn back_up(&self) -> BoxFuture<'_, Result<Vec<u8>, Error>> {
         Box::pin(async move {
             self.barrier().await?;
             let (index, mut state) = self.machine.state();
-            // Nobody holds a slot by a restored lease.
+            // Leases must not survive a restore.
             state.leases.clear();
             let cipher = self.cipher.clone();
             let written = spawn_blocking(move || encode_backup(&cipher, index, &state)).await;
@@ -169,6 +184,6 @@ mod tests {
         assert_eq!(backup.deployment, state.deployment);
         assert_eq!(backup.decrypt(&secret).unwrap(), (9, state));
         let leaked = file.windows(6).any(|bytes| bytes == b"photos");
-        assert!(!leaked, "names are sealed");
+        assert!(!leaked, "bucket names must be encrypted");
     }
 }

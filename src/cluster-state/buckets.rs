@@ -1,4 +1,4 @@
-//! Buckets: what each is set to, and how it comes and goes.
+//! Bucket configuration, creation and deletion.
 
 use std::collections::BTreeSet;
 
@@ -21,43 +21,44 @@ pub enum Versioning {
     Suspended,
 }
 
-/// Which key of the server's encrypts an object.
+/// Selects the server-managed key that encrypts an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Encryption {
-    /// The one that the server chooses.
+    /// SSE-S3: the server chooses the key.
     #[serde(rename = "Server")]
     SseS3,
-    /// One for clients to know by name. `None`: the default key.
+    /// SSE-KMS with the named master key, or with the default key if `None`.
     #[serde(rename = "Named")]
     SseKms(Option<String>),
 }
 
-/// A bucket.
+/// The configuration and deletion state of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// Its incarnation, packed.
+    /// The epoch of the entry that created the bucket.
     id: u64,
-    /// When it was made, in milliseconds.
+    /// The creation time in Unix milliseconds.
     pub created_ms: u64,
-    /// Its versioning.
+    /// The versioning state.
     pub versioning: Versioning,
-    /// Its tags.
+    /// The tags, as key-value pairs.
     pub tags: Vec<(String, String)>,
-    /// Its policy, as it was written.
+    /// The bucket policy, as submitted.
     #[serde(default)]
     pub policy: Option<String>,
-    /// How new objects are encrypted whose clients say nothing.
+    /// The default encryption, for requests that specify none.
     #[serde(default)]
     pub encryption: Option<Encryption>,
-    /// What was said with that of `BucketKeyEnabled`, to be told again: there always is such a key.
+    /// The submitted `BucketKeyEnabled` value. It is only reported back, because a bucket key is
+    /// always used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket_key: Option<bool>,
-    /// How many bytes it may hold, all versions together.
+    /// The maximum total size of all versions, in bytes.
     #[serde(default)]
     pub quota: Option<u64>,
-    /// Whether it is being looked through before its deletion: no new object begins.
+    /// Whether the bucket is closed to new writes while a deletion checks that it is empty.
     pub deleting: bool,
-    /// The entry since which it is, packed.
+    /// The epoch at which `deleting` was last set.
     #[serde(default)]
     #[serde(rename = "closed")]
     pub closed_epoch: u64,
@@ -67,12 +68,12 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Its incarnation.
+    /// Returns the bucket's ID. A bucket that is deleted and created again gets a new one.
     pub fn id(&self) -> BucketId {
         BucketId::from_u64(self.id)
     }
 
-    /// Takes over the setting that a command carries.
+    /// Applies the bucket setting that `command` carries.
     pub(crate) fn configure(&mut self, command: &Command) {
         match command {
             Command::SetVersioning { versioning, .. } => self.versioning = *versioning,
@@ -167,7 +168,8 @@ impl State {
         Ok(())
     }
 
-    /// What was found in a bucket counts only if it was closed all the time `since`.
+    /// Deletes or reopens a bucket. The emptiness check is valid only if the bucket has been closed
+    /// continuously from epoch `since`.
     pub(crate) fn finish_bucket_deletion(
         &mut self,
         name: &str,
@@ -226,7 +228,8 @@ mod tests {
         }
     }
 
-    /// Fails if one deletion opens the bucket again, and another one takes it away with what was written then.
+    /// Otherwise one deletion could reopen the bucket, and a concurrent one could delete it along
+    /// with the objects written since.
     #[test]
     fn deletion_is_rejected_if_bucket_was_reopened_during_check() {
         let mut state = State::default();

@@ -41,7 +41,7 @@ impl Drop for KeyMaterial {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct KeyVersion {
     name: String,
-    /// The packed Raft entry that created it. Orders the versions of a key.
+    /// The epoch of the entry that created it. Orders the versions of a key.
     entry: u64,
     material: KeyMaterial,
 }

@@ -1,4 +1,4 @@
-//! Every change of intent, one variant each.
+//! The commands that change the cluster state.
 
 use std::collections::BTreeSet;
 
@@ -18,61 +18,63 @@ use crate::settings::SettingsChange;
 use crate::state::PositionedDrive;
 use crate::transport::MESSAGE_LEN_MAX;
 
-/// A change of intent, as it stands in the log. Variants are only ever added: an entry written
-/// by an older release must always be readable.
+/// A change to the cluster state, as stored in the Raft log.
+///
+/// Variants are only ever added, because entries written by older releases must stay readable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first entry of a deployment: what was formed.
+    /// Initialises a new deployment.
     #[serde(rename = "Form")]
     Bootstrap {
         /// The deployment's id, in UUID form.
         deployment: String,
         /// Every drive of every set.
         drives: Vec<PositionedDrive>,
-        /// The home of each slot, a pool by its number; empty if there is but one.
+        /// The owning pool of each slot. Empty if there is only one pool.
         #[serde(default)]
         #[serde(rename = "homes")]
         slot_owners: Vec<u16>,
     },
-    /// Something changes about pools.
+    /// Changes the pools or the ownership of slots.
     Pools(PoolChange),
-    /// A process asks for all slots that no other living process holds. With one node: all.
+    /// Leases all slots to one process.
     #[serde(rename = "Grant")]
     GrantAllSlots {
         /// The node.
         node: u64,
-        /// The process's start: random, new at each start.
+        /// The random ID of the process, which changes with every start.
         #[serde(rename = "start")]
         incarnation: u64,
     },
-    /// Slots change hands: each that is named goes to the process beside it, with this entry as its
-    /// epoch.
+    /// Leases slots to processes, with the epoch of this entry.
     #[serde(rename = "Lease")]
     GrantLeases {
-        /// Who gets what.
+        /// The slots for each process.
         grants: Vec<LeaseGrant>,
     },
-    /// A drive takes (or takes again, empty) a place in a set.
+    /// Assigns a new or erased drive to a position. It must be rebuilt before it counts toward
+    /// quorum.
     #[serde(rename = "Admit")]
     AdmitDrive {
-        /// Who and where.
+        /// The drive and its position.
         #[serde(rename = "seat")]
         drive: PositionedDrive,
     },
-    /// A drive's rebuild is complete: it votes. Or it did before a backup was restored that does not know it.
+    /// Makes a drive count toward quorum, after its rebuild or after a restore cleared its
+    /// assignment.
     #[serde(rename = "Activate")]
     ActivateDrive {
-        /// Who and where.
+        /// The drive and its position.
         #[serde(rename = "seat")]
         drive: PositionedDrive,
     },
-    /// The root credential becomes this one.
+    /// Replaces the root credential.
     SetRoot {
         /// The new credential.
         credential: Credential,
         /// Set only in entries of earlier builds, which had no [`Command::PresentRoot`].
         from_environment: bool,
-        /// What it must be until then.
+        /// If set, the command is rejected unless this is the current credential.
         #[serde(default)]
         replaces: Option<Credential>,
     },
@@ -88,54 +90,54 @@ pub enum Command {
     /// Applies a [`Command::SetRoot`] or [`Command::PresentRoot`], and revokes root's sessions if
     /// it replaces the credential. Entries of earlier builds lack this wrapper and keep them.
     RotateRoot(Box<Command>),
-    /// A new bucket.
+    /// Creates a bucket.
     CreateBucket {
-        /// Its name, already parsed.
+        /// The validated bucket name.
         name: String,
-        /// When, in milliseconds; for people.
+        /// The creation time in Unix milliseconds. Informational only.
         created_ms: u64,
     },
-    /// No new object may begin in the bucket: it is about to be looked through and deleted.
+    /// Closes a bucket to new writes, so that it can be checked for emptiness and deleted.
     BeginDeleteBucket {
-        /// Its name.
+        /// The bucket's name.
         name: String,
-        /// Its incarnation.
+        /// The bucket's ID.
         id: u64,
     },
-    /// The bucket was found empty: it is gone. Or it was not: it is back.
+    /// Deletes a closed bucket if it was found empty, and reopens it otherwise.
     EndDeleteBucket {
-        /// Its name.
+        /// The bucket's name.
         name: String,
-        /// Its incarnation.
+        /// The bucket's ID.
         id: u64,
         /// Whether it was empty.
         empty: bool,
-        /// The entry after which it was looked through, packed. Old entries do not say.
+        /// The epoch after which the emptiness check started. Absent in entries of earlier builds.
         #[serde(default)]
         since: Option<u64>,
     },
-    /// Versioning is switched on or suspended.
+    /// Enables or suspends versioning.
     SetVersioning {
         /// The bucket's name.
         name: String,
         /// The new state.
         versioning: Versioning,
     },
-    /// The bucket's tags are replaced.
+    /// Replaces a bucket's tags.
     SetBucketTags {
         /// The bucket's name.
         name: String,
         /// The tags; empty removes them.
         tags: Vec<(String, String)>,
     },
-    /// The bucket's policy is replaced.
+    /// Replaces a bucket's policy.
     SetBucketPolicy {
         /// The bucket's name.
         name: String,
         /// The policy; `None` removes it.
         policy: Option<String>,
     },
-    /// The encryption of new objects in a bucket is replaced, for those whose clients say nothing.
+    /// Replaces a bucket's default encryption.
     SetBucketEncryption {
         /// The bucket's name.
         name: String,
@@ -145,11 +147,11 @@ pub enum Command {
         #[serde(default)]
         bucket_key: Option<bool>,
     },
-    /// How much a bucket may hold is set.
+    /// Sets a bucket's quota.
     SetBucketQuota {
         /// The bucket's name.
         name: String,
-        /// Bytes; `None` lets it hold as much as there is room.
+        /// The quota in bytes; `None` removes it.
         quota: Option<u64>,
     },
     /// Applies a change to a bucket's settings, unless the bucket was deleted and created again.
@@ -161,40 +163,41 @@ pub enum Command {
         /// The change.
         command: Box<Command>,
     },
-    /// Something changes about users, groups or policies.
+    /// Changes users, groups, policies or service accounts.
     Identity {
-        /// What.
+        /// The change.
         change: IdentityChange,
-        /// When, in milliseconds; for people.
+        /// The proposer's time in Unix milliseconds. Informational only.
         now_ms: u64,
     },
-    /// Something changes about settings.
+    /// Changes the runtime settings.
     Settings {
-        /// What.
+        /// The change.
         change: SettingsChange,
-        /// When, in milliseconds; for people.
+        /// The proposer's time in Unix milliseconds. Informational only.
         now_ms: u64,
     },
-    /// Something changes about master keys, or a re-wrap.
+    /// Changes master keys or re-wrap jobs.
     Keys(KeysChange),
-    /// Sessions are signed by a new key.
+    /// Adds a key for signing session tokens.
     AddSessionKey {
         /// The key.
         key: SessionKey,
-        /// When, in milliseconds: it is refused within a day of the last one.
+        /// The proposer's time in Unix milliseconds. A key is rejected within a day of the previous
+        /// one.
         now_ms: u64,
     },
     /// Discards all keys that sign sessions, which ends every session.
     RevokeSessionKeys,
     /// Replaces the node CA with a newer one.
     SetNodeCa(NodeCa),
-    /// A change that is made once, however often it is sent: between nodes an answer may be lost.
-    /// [`Ledger::propose`](crate::Ledger::propose) makes it of the others.
+    /// Applies a command at most once, even if it is resent after a lost response.
+    /// [`ClusterState::propose`](crate::ClusterState::propose) adds this wrapper.
     #[serde(rename = "Once")]
     Deduplicated {
-        /// Its own number: random.
+        /// A random request ID.
         id: u64,
-        /// The last entry that its sender had applied before it sent it first.
+        /// The proposer's applied index when it first sent the command.
         since: u64,
         /// The change.
         command: Box<Command>,
@@ -300,61 +303,65 @@ impl Command {
         }
     }
 
-    /// Fails for one that fits no message. The log would take it, and nothing behind it for good.
+    /// Rejects a command that does not fit in one Raft message. It could be appended but never
+    /// replicated, and would block the log permanently.
     pub(crate) fn check_len(&self) -> Result<(), CommandError> {
         let fits = serde_json::to_vec(self).is_ok_and(|text| text.len() <= MESSAGE_LEN_MAX);
         fits.then_some(()).ok_or(CommandError::Full)
     }
 }
 
-/// A change of which pools there are, or of what is where. Variants are only ever added.
+/// A change to the pools or to the ownership of slots. Variants are only ever added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PoolChange {
-    /// Pools begin that were not known: nothing was ever stored there, so all their drives vote. They get
-    /// their part of the slots as soon as homes are given anew.
+    /// Adds pools. They have no data to rebuild, so their drives count toward quorum at once. They
+    /// receive slots in the next rebalance.
     #[serde(rename = "Grow")]
     Expand {
-        /// Every drive of every set of theirs.
+        /// All drives of the new pools.
         drives: Vec<PositionedDrive>,
-        /// Whether they may hold keys all the same: a ledger that was restored does not know.
+        /// Whether the pools may already hold objects, because the state was restored from a backup
+        /// that predates them.
         used: bool,
     },
-    /// A pool gives up all its slots, or takes some again. It asks for homes to be given anew.
+    /// Starts or cancels the decommissioning of a pool, and requests a rebalance.
     Drain {
         /// The pool.
         pool: u16,
-        /// Whether it is to be emptied.
+        /// `true` to start, `false` to cancel.
         drain: bool,
-        /// When this is wanted, in milliseconds; for people.
+        /// The proposer's time in Unix milliseconds. Informational only.
         #[serde(default)]
         now_ms: u64,
     },
-    /// Homes are to be given anew, as pools have space.
+    /// Requests that slots are reassigned according to the space of the pools.
     #[serde(rename = "Balance")]
     Rebalance,
-    /// Keys stay where they are, until the next of the changes above.
+    /// Pauses migration until the next expansion, drain or rebalance request.
     Stop,
-    /// All nodes were started with the same drives. An empty pool that is not named any more is forgotten: if it is named
-    /// again, it begins anew.
+    /// Records the layout with which all nodes were started. Decommissioned pools that it omits are
+    /// removed; if one is configured again, it is added as a new pool.
     #[serde(rename = "Name")]
     SetLayout {
-        /// The numbers of nodes and pools.
+        /// The serialised numbering of nodes and pools.
         layout: String,
-        /// The pools that are named.
+        /// The configured pools.
         pools: BTreeSet<u16>,
     },
-    /// Slots get new homes, and so do their keys, one by one. For each slot this is a new grant to its holder.
+    /// Assigns slots to other pools and starts migrating their keys. The lease of each slot gets a
+    /// new epoch.
     #[serde(rename = "Move")]
     StartMigration {
-        /// Slots, and the pool of each.
+        /// Pairs of slot and destination pool.
         slots: Vec<(u16, u16)>,
-        /// Whether homes are given as they should be by that.
+        /// Whether these assignments complete the rebalance.
         balanced: bool,
     },
-    /// Nothing is left of some slots in their old homes, as their holders found.
+    /// Finishes the migration of slots whose leaseholders found no keys left in the source pool.
     #[serde(rename = "EndMove")]
     FinishMigration {
-        /// Slots, and the grant under which that was found, packed.
+        /// Pairs of slot and the lease epoch under which it was checked. Outdated epochs are
+        /// ignored.
         slots: Vec<(u16, u64)>,
     },
     /// Gives up all objects of a lost pool, and reassigns its slots without moving anything.
@@ -373,12 +380,12 @@ pub enum PoolChange {
     },
 }
 
-/// Slots for one process.
+/// The slots that are leased to one process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseGrant {
-    /// The node; 0 means nobody.
+    /// The node, or 0 to leave the slots unassigned.
     pub node: u64,
-    /// The process's start.
+    /// The random ID of the process.
     #[serde(rename = "start")]
     pub incarnation: u64,
     /// The slots.

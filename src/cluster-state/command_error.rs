@@ -1,20 +1,20 @@
-//! Why a change of intent is not made.
+//! Errors from applying a command.
 
 use serde::{Deserialize, Serialize};
 
 use crate::limits::LimitExceeded;
 
-/// How the application of a command ended. Deterministic, like the state.
+/// The reason why the state machine rejected a command. Every node reaches the same result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandError {
-    /// A deployment is formed once.
-    #[error("already formed")]
+    /// The deployment was already initialised.
+    #[error("the deployment is already bootstrapped")]
     #[serde(rename = "AlreadyFormed")]
     AlreadyBootstrapped,
     /// There is a bucket of that name.
     #[error("the bucket exists")]
     BucketExists,
-    /// There is no bucket of that name (and incarnation).
+    /// No bucket has this name, or its ID differs.
     #[error("no such bucket")]
     NoSuchBucket,
     /// The bucket is being deleted.
@@ -22,26 +22,27 @@ pub enum CommandError {
     BucketDeleting,
     /// An entry of an earlier build exceeded that build's limit for buckets.
     #[error(
-        "Buckets, with their policies and tags, take all the room that the ledger has for them. Remove some first."
+        "The size limit for buckets, with their policies and tags, has been reached. Remove \
+         unused buckets first."
     )]
     BucketsFull,
-    /// The environment's credential was superseded earlier.
+    /// The root credential in the environment was revoked by an earlier rotation.
     #[error("the credential was superseded")]
     Superseded,
-    /// There is such a pool.
+    /// The pool already exists.
     #[error("the pool exists")]
     #[serde(rename = "PoolKnown")]
     PoolExists,
-    /// There is no such pool, or no other one that could take what it has.
-    #[error("no such pool, or no other one")]
+    /// The pool does not exist, or no other pool can take over its slots.
+    #[error("no such pool, or no other pool can take over its data")]
     NoOtherPool,
     /// The pool's objects were given up, and its drives may still hold outdated ones.
     #[error(
         "the pool was abandoned: remove it from the drive list, and erase its drives before you add them again"
     )]
     PoolAbandoned,
-    /// Another drive sits there, or the drive sits elsewhere.
-    #[error("the seat is another drive's")]
+    /// The position is assigned to another drive, or the drive to another position.
+    #[error("the drive or its position is already assigned differently")]
     #[serde(rename = "SeatTaken")]
     PositionConflict,
     /// There is no user of that name.
@@ -56,25 +57,25 @@ pub enum CommandError {
     /// There is no such access key.
     #[error("no such access key")]
     NoSuchKey,
-    /// Somebody else has that access key.
+    /// The access key or key name is already in use.
     #[error("the access key is taken")]
     NameTaken,
-    /// Somebody else changed it meanwhile.
-    #[error("it was changed meanwhile")]
+    /// A concurrent change invalidated the command's precondition.
+    #[error("conflict with a concurrent change; retry the request")]
     #[serde(rename = "Overtaken")]
     Conflict,
-    /// Root has that name.
-    #[error("root has that name")]
+    /// The access key is that of the root credential.
+    #[error("the name is used by the root user")]
     #[serde(rename = "NameOfRoot")]
     NameUsedByRoot,
-    /// Somebody has the policy.
+    /// The policy is attached to a user or group.
     #[error("the policy is in use")]
     #[serde(rename = "PolicyHeld")]
     PolicyInUse,
     /// The group has members.
     #[error("the group has members")]
     GroupNotEmpty,
-    /// All is as it should become.
+    /// The requested state is already in effect.
     #[error("nothing would change")]
     #[serde(rename = "NothingChanges")]
     NoChange,
@@ -84,13 +85,13 @@ pub enum CommandError {
     /// The change exceeds a configurable limit.
     #[error("{0}")]
     Limit(LimitExceeded),
-    /// There is no such job, or it is over.
+    /// The job does not exist or has ended.
     #[error("no such job is running")]
     NoSuchJob,
-    /// As many jobs run or wait as may.
+    /// The limit of running and queued jobs is reached.
     #[error("too many jobs are running")]
     TooManyJobs,
-    /// Nobody remembers such settings.
+    /// The revision is not in the settings history.
     #[error("no such revision of the settings")]
     NoSuchRevision,
 }

@@ -5,13 +5,15 @@ use std::fmt;
 use auth::{AccessKey, SecretKey};
 use serde::{Deserialize, Serialize};
 
-/// The user and password that everybody knows.
+/// MinIO's publicly known default user name and password.
 pub const MINIO_DEFAULT_CREDENTIAL: &str = "minioadmin";
-/// Below so many characters a password may be found by trying.
+/// Passwords with fewer characters than this cause a warning.
 const SECRET_KEY_LEN_SAFE: usize = 12;
 
-/// A credential. The secret is kept recoverable, since SigV4 needs it; entries and snapshots
-/// are sealed as a whole.
+/// An access key and its secret key.
+///
+/// The secret is not hashed, because SigV4 verification needs it. Log entries and snapshots are
+/// encrypted as a whole.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
     /// The access key.
@@ -21,7 +23,7 @@ pub struct Credential {
 }
 
 impl Credential {
-    /// One that nobody can guess.
+    /// Generates a random credential.
     pub fn random() -> Result<Self, getrandom::Error> {
         let (mut name, mut secret) = ([0; 20], [0; 40]);
         getrandom::fill(&mut name)?;
@@ -33,16 +35,20 @@ impl Credential {
     }
 }
 
-/// Why somebody else may know a root password, or find it.
+/// Returns a warning if a root password is the well-known default or too short.
 pub fn weak_password_warning(secret: &str) -> Option<String> {
     let len = secret.chars().count();
     if secret == MINIO_DEFAULT_CREDENTIAL {
         return Some(format!(
-            "THE ROOT PASSWORD IS {MINIO_DEFAULT_CREDENTIAL:?}, WHICH EVERYBODY KNOWS: fit for tests only"
+            "THE ROOT PASSWORD IS THE WELL-KNOWN DEFAULT {MINIO_DEFAULT_CREDENTIAL:?}; use it \
+             only for testing"
         ));
     }
     (len < SECRET_KEY_LEN_SAFE).then(|| {
-        format!("the root password has {len} characters, and whoever finds it has everything: take {SECRET_KEY_LEN_SAFE} or more")
+        format!(
+            "the root password has {len} characters and may be guessed; use at least \
+             {SECRET_KEY_LEN_SAFE}"
+        )
     })
 }
 

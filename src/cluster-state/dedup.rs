@@ -1,5 +1,5 @@
-//! What became of changes that another node may send again. Part of the replicated state: every
-//! node gives the same answer.
+//! Deduplication of retried proposals. The table is replicated, so that every node returns the same
+//! result for a retry.
 
 use std::collections::VecDeque;
 
@@ -7,28 +7,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::command_error::CommandError;
 
-/// How many are remembered. One that was sent before so many others is not made any more.
+/// Number of results that are kept. A command that is older than all of them is not applied.
 const RESULTS_MAX: usize = 1024;
 
-/// What applying an entry gave.
+/// The result of applying a log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ApplyResult {
-    /// Where it stands: the first time, if it is in the log more than once.
+    /// The entry's index. For a duplicate, the index of the first occurrence.
     pub(crate) index: u64,
-    /// What became of it.
+    /// Whether the command took effect.
     pub(crate) outcome: Outcome,
 }
 
-/// What became of a change.
+/// The outcome of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
-    /// It is made.
+    /// The command took effect.
     #[serde(rename = "Made")]
     Applied,
-    /// The state refuses it.
+    /// The state machine rejected the command.
     #[serde(rename = "Refused")]
     Rejected(CommandError),
-    /// It came so late that nobody knows whether it was made before: this time it was not.
+    /// The command was skipped, because the result of an earlier attempt may have been evicted.
     #[serde(rename = "Late")]
     Expired,
 }
@@ -39,19 +39,19 @@ impl From<Result<(), CommandError>> for Outcome {
     }
 }
 
-/// The last changes that had a number of their own.
+/// The results of the most recent commands, with their request IDs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub(crate) struct DedupTable {
     #[serde(rename = "kept")]
     results: VecDeque<(u64, ApplyResult)>,
-    /// The last entry that is forgotten.
+    /// The log index of the most recently evicted result.
     #[serde(rename = "forgotten")]
     last_evicted: u64,
 }
 
 impl DedupTable {
-    /// The answer to the change `id`, which was first sent after entry `since`, if it must not be
-    /// made now.
+    /// Returns the result for request `id`, first sent after entry `since`, if it is or may be a
+    /// duplicate. `None` means that the command must be applied.
     pub(crate) fn find(&self, id: u64, since: u64, index: u64) -> Option<ApplyResult> {
         let has_id = |(known, _): &&(u64, ApplyResult)| *known == id;
         if let Some((_, applied)) = self.results.iter().rev().find(has_id) {
@@ -61,7 +61,7 @@ impl DedupTable {
         (since < self.last_evicted).then_some(ApplyResult { index, outcome })
     }
 
-    /// Remembers what became of a change.
+    /// Records a result, and evicts the oldest one if the table is full.
     pub(crate) fn insert(&mut self, id: u64, applied: ApplyResult) {
         self.results.push_back((id, applied));
         if self.results.len() > RESULTS_MAX
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(
             table.find(8, 1, 5000),
             None,
-            "sent after all that is forgotten"
+            "a command sent after the last evicted entry must be applied"
         );
     }
 }

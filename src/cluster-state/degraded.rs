@@ -138,7 +138,7 @@ impl ClusterState {
         })
     }
 
-    /// Whether this node was opened by [`Ledger::open_detached`].
+    /// Whether this node was opened by [`ClusterState::open_detached`].
     pub fn is_detached(&self) -> bool {
         self.detached.is_some()
     }
@@ -245,7 +245,7 @@ impl ClusterState {
         encoded.await.map_err(Error::snapshot)?
     }
 
-    /// Handles [`Request::Image`].
+    /// Handles [`RaftRequest::Image`].
     pub(crate) async fn image_chunk(
         &self,
         kind: ImageKind,
@@ -287,7 +287,7 @@ impl ClusterState {
     }
 }
 
-/// Keeps the view of a detached node current until the ledger is dropped.
+/// Keeps the view of a detached node current until the handle is dropped.
 ///
 /// A barrier fetches missing log entries. If it fails, the peers may have compacted them.
 pub(crate) async fn follow_peers(cluster_state: Weak<ClusterState>) {

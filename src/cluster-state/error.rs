@@ -1,37 +1,40 @@
-//! Why the ledger cannot serve, or did not change.
+//! Errors of storage, replication and proposals.
 
 use crate::command_error::CommandError;
 
-/// Why the ledger cannot be opened.
+/// A failure to open, store or replicate the cluster state.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Fewer drives than a majority answered.
-    #[error("the ledger needs a majority of this node's drives, and fewer of them answer")]
+    /// Too few local drives respond or hold an intact copy.
+    #[error("the cluster state needs a majority of this node's drives, but too few are available")]
     TooFewDrives,
     /// Two pools of this node each changed the cluster state while the other was offline.
     #[error(
         "pools hold diverged copies of the cluster state, because each was used without the other: see \"Lost pool\" in the manual"
     )]
     Diverged,
-    /// There are records, and none opens with this secret.
-    #[error("the ledger is sealed with another cluster secret, or all its copies are damaged")]
+    /// Records exist, but none can be decrypted with this secret.
+    #[error(
+        "failed to decrypt the cluster state: the cluster secret is wrong, or all copies are \
+         corrupt"
+    )]
     WrongSecret,
-    /// A record that must be there is on no drive that answers, or damaged on all.
-    #[error("the ledger lacks {0}, or all copies of it are damaged")]
+    /// A required record is missing or corrupt on every drive that responds.
+    #[error("the cluster state is incomplete: {0} is missing or corrupt on all drives")]
     MissingRecord(&'static str),
-    /// The operating system gives no randomness.
-    #[error("no randomness to be had")]
+    /// The operating system's random number generator failed.
+    #[error("the system random number generator failed")]
     Randomness,
-    /// There is no leader whom a majority follows, or this node does not reach it.
-    #[error("no majority of the ledger's nodes answers")]
+    /// There is no leader with a quorum, or this node cannot reach it.
+    #[error("no Raft quorum is reachable")]
     NoMajority,
-    /// Another node's request is not for this one, or not now.
-    #[error("refused: {0}")]
+    /// A peer's request is invalid, or this node cannot serve it now.
+    #[error("request rejected: {0}")]
     Rejected(&'static str),
-    /// Every generation was used.
-    #[error("the ledger was begun anew too often: no generation is left")]
+    /// The generation counter has reached its maximum.
+    #[error("the cluster state was recovered or restored too often: no generation number is left")]
     GenerationsExhausted,
-    /// Raft does not run.
+    /// Raft reported an error or has stopped.
     #[error("raft: {0}")]
     Raft(String),
     /// A snapshot could not be encoded, decoded or stored.
@@ -48,13 +51,13 @@ impl Error {
     }
 }
 
-/// Why a change was not made.
+/// The reason why a proposal failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// The state refuses it.
+    /// The state machine rejected the command.
     #[error(transparent)]
     Rejected(#[from] CommandError),
-    /// It is not known whether it will be made.
+    /// The outcome is unknown: the command may still be committed.
     #[error("unavailable: {0}")]
     Unavailable(String),
 }

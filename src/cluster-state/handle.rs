@@ -1,4 +1,4 @@
-//! The ledger from outside: open, propose, view.
+//! [`ClusterState`], the handle through which a node proposes changes and reads the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,30 +37,31 @@ use crate::transport::{
 };
 use crate::voters::wait_for_peer_quorum;
 
-/// Entries between two snapshots of a server, as long as the state is small.
+/// Default number of log entries between snapshots. A large state is snapshotted less often.
 pub const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
-/// Bytes of a snapshot in one message.
+/// Maximum number of snapshot bytes per message.
 const SNAPSHOT_CHUNK_LEN: u64 = 512 << 10;
-/// Upper bound of the timeout of a snapshot message, which `wire.rs` scales with the snapshot.
+/// Upper bound of the timeout of a snapshot message, which `transport.rs` scales with the snapshot.
 const SNAPSHOT_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
-/// How long a change may take.
+/// Total time allowed for committing a proposal, including retries.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the others may take to apply a change before it is acknowledged without them.
+/// How long a committed change waits for peers to apply it before it is acknowledged anyway.
 const PEER_APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a barrier may take.
+/// Total time allowed for a read barrier, including retries.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a leader may take to answer. Less than all of the above: then the next one is asked.
+/// Timeout of one request to the leader. It is shorter than the proposal and barrier timeouts,
+/// which leaves time to retry with a new leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node may be without contact to a quorum before it reports Raft as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
-/// The pause between two questions whether there is news.
+/// Interval between the background barriers that measure staleness.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause before something is tried again.
+/// Delay before a failed operation is retried.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Among several nodes: a leader that no majority answered for so long may have a successor.
+/// Time without a quorum acknowledgement after which a leader may have been replaced.
 const LEADER_LEASE: Duration = Duration::from_millis(800);
 
-/// A node as the ledger must know it.
+/// The address and pools of a cluster node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeConfig {
     /// Its host and port.
@@ -69,35 +70,37 @@ pub struct NodeConfig {
     pub pools: BTreeSet<u16>,
 }
 
-/// What a ledger is opened with.
+/// Configuration for [`ClusterState::open`].
 #[derive(Clone)]
 pub struct ClusterStateConfig {
-    /// The node's drives, over which its copy is mirrored.
+    /// The local drives, over which the Raft log and snapshot are mirrored.
     pub drives: Vec<Arc<dyn Drive>>,
-    /// Those among them that are new to this node, and hold nothing yet.
+    /// The drives in `drives` that are new to this node and hold no Raft records yet.
     pub added_drives: BTreeSet<DriveId>,
-    /// Whether it had others before, which may know more: it learns from other nodes then.
+    /// Whether drives were removed from this node. They may hold newer records, so the node
+    /// discards its copy and fetches the state from its peers.
     pub has_removed_drives: bool,
-    /// Whether the deployment is known to have had a ledger: this node founds none then.
+    /// Whether the deployment is known to have had a Raft group. If so, this node never takes part
+    /// in bootstrapping a new one.
     pub was_bootstrapped: bool,
-    /// What records are sealed with.
+    /// The secret from which the record encryption key is derived.
     pub secret: ClusterSecret,
-    /// This node.
+    /// The ID of this node.
     pub node: u64,
     /// All nodes, this one included.
     pub nodes: BTreeMap<u64, NodeConfig>,
-    /// The nodes that have left the others.
+    /// Nodes that were removed from the cluster.
     pub removed_nodes: BTreeSet<u64>,
-    /// The way to the others.
+    /// Transport to the other nodes.
     pub transport: Arc<dyn RaftTransport>,
-    /// Says which nodes live: changes are acknowledged when all of these have applied them.
+    /// Returns the live nodes. A proposal waits for these to apply the change.
     pub live_nodes: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
-    /// Entries between two snapshots, as long as the state is small.
+    /// Number of log entries between snapshots. A large state is snapshotted less often.
     pub snapshot_every: u64,
 }
 
 impl ClusterStateConfig {
-    /// For a ledger with one node.
+    /// Returns the configuration of a single-node deployment.
     pub fn single_node(drives: Vec<Arc<dyn Drive>>, secret: ClusterSecret, node: u64) -> Self {
         Self {
             drives,
@@ -123,18 +126,18 @@ impl ClusterStateConfig {
     }
 }
 
-/// This node's part of the ledger.
+/// A node's handle to the Raft group and to its replica of the [`State`].
 pub struct ClusterState {
     pub(crate) node: u64,
     pub(crate) nodes: BTreeMap<u64, NodeConfig>,
     pub(crate) removed_nodes: BTreeSet<u64>,
     pub(crate) raft: Raft<TypeConfig>,
     pub(crate) log: LogStore,
-    /// The last entry of the log when that was opened.
+    /// The last log entry at startup.
     last_log_id_at_open: Option<LogId<u64>>,
     pub(crate) machine: StateMachine,
     pub(crate) cipher: StateCipher,
-    /// Held while a new key for sessions is proposed.
+    /// Held while a new session signing key is proposed.
     pub(crate) session_key_rotation: Arc<tokio::sync::Semaphore>,
     keyring_root: Zeroizing<[u8; 32]>,
     transport: Arc<dyn RaftTransport>,
@@ -150,17 +153,18 @@ pub struct ClusterState {
     pub(crate) is_installing: Arc<AtomicBool>,
     pub(crate) live_nodes: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
     pub(crate) proxy: ProxyState,
-    /// Whether this node may have forgotten what it promised: then it has no vote.
+    /// Whether this node may have lost its vote or acknowledged entries. It must not vote until it
+    /// has caught up.
     pub(crate) is_joining: AtomicBool,
-    /// Whether it has met a node with a ledger as a newcomer: then it founds none.
+    /// Whether this node knows of an existing Raft group, and so must not bootstrap one.
     pub(crate) has_seen_cluster: AtomicBool,
-    /// Done once it has said that it follows no leader.
+    /// Limits the warning about an unconfirmed leader to once per process.
     pub(crate) unconfirmed_leader_warning: Once,
-    /// Counts those who asked for a barrier.
+    /// Number of barrier calls so far.
     barriers_requested: AtomicU64,
-    /// How many of them had asked when the last barrier began that was reached.
+    /// The value of `barriers_requested` when the last successful barrier started.
     barriers_completed: tokio::sync::Mutex<u64>,
-    /// When that was: then the view held all that there was.
+    /// When the last successful barrier started. The view includes everything committed before.
     pub(crate) last_synced_at: Mutex<Instant>,
     /// The limits that this node attaches to the commands it proposes.
     limits: Mutex<Limits>,
@@ -168,11 +172,16 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// Opens the ledger, at once: [`Ledger::ready`] says when it takes changes. Nodes that have no
-    /// records yet found it together.
+    /// Opens the cluster state without waiting for a leader; see [`ClusterState::wait_ready`].
+    /// Nodes without Raft records bootstrap a new group together.
     ///
-    /// This and all else that reaches into Raft is boxed: a future is compiled where it is polled, and Raft
-    /// would be once more in every crate that calls.
+    /// This and all other futures that call into Raft are boxed. A future is compiled in the crate
+    /// that polls it, so every calling crate would otherwise compile Raft again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if too few drives respond, their records cannot be decrypted or are incomplete, or
+    /// Raft does not start.
     pub fn open(config: ClusterStateConfig) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
         Box::pin(Self::open_inner(config))
     }
@@ -208,7 +217,7 @@ impl ClusterState {
             log.save_empty_vote().await?;
         }
         let mut raft_config = raft_config(single_node, config.snapshot_every)?;
-        // One that may have forgotten what it promised does not ask for votes either.
+        // A node that may have lost its vote must not stand for election either.
         raft_config.enable_elect = !is_joining;
         let view = Arc::clone(&machine.view);
         let transport = GenerationTransport::new(Arc::clone(&config.transport), move || {
@@ -277,7 +286,8 @@ impl ClusterState {
         }
     }
 
-    /// Raft ends for good if it cannot keep its log. Only its caller says so, at the next change.
+    /// Logs a fatal Raft error, such as a failed log write. Otherwise it would go unnoticed until
+    /// the next proposal.
     fn log_fatal_error(&self) -> impl Future<Output = ()> + use<> {
         let mut metrics = self.raft.metrics();
         async move {
@@ -285,7 +295,7 @@ impl ClusterState {
             if let Ok(metrics) = stopped.await
                 && let Err(reason) = &metrics.running_state
             {
-                tracing::error!(%reason, "the ledger has ended on this node: start it again");
+                tracing::error!(%reason, "Raft stopped after a fatal error; restart this node");
             }
         }
     }
@@ -294,7 +304,11 @@ impl ClusterState {
         self.nodes.len() <= 1
     }
 
-    /// Waits until there is a leader and this node's view holds all that was committed by then.
+    /// Waits until there is a leader and the local view includes everything committed by then.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoMajority`] on timeout, or [`Error::Raft`] in a single-node deployment.
     pub fn wait_ready(&self, time_limit: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(self.wait_ready_inner(time_limit))
     }
@@ -311,21 +325,29 @@ impl ClusterState {
         }
         let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
         let wait = self.raft.wait(Some(time_limit));
-        let elected = wait.current_leader(self.node, "the only voter leads");
+        let elected = wait.current_leader(self.node, "single voter becomes leader");
         elected.await.map_err(|error| failed(&error))?;
         let applied = self.raft.ensure_linearizable().await;
         applied.map(|_| ()).map_err(|error| failed(&error))
     }
 
-    /// Makes a change. On success it is durable, and the views of this node and of every living one
-    /// hold it; one that lags is waited for no longer than two seconds. The epoch is that of its entry.
+    /// Commits a command and returns the epoch of its log entry.
     ///
-    /// The change may use the administrators' reserve. Use [`Ledger::propose_as`] for a client.
+    /// On success the change is durable and visible on this node and on every live node. The call
+    /// waits at most two seconds for a lagging node.
+    ///
+    /// The change may use the administrators' reserve. Use [`ClusterState::propose_as`] for a
+    /// client.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError::Rejected`] if the command is invalid in the current state.
+    /// [`ProposeError::Unavailable`] if it was not confirmed in time; it may still take effect.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Epoch, ProposeError>> {
         self.propose_as(Principal::Administrator, command)
     }
 
-    /// Makes a change like [`Ledger::propose`], within the limits of a principal.
+    /// Commits a command like [`ClusterState::propose`], within the limits of a principal.
     pub fn propose_as(
         &self,
         principal: Principal,
@@ -372,26 +394,27 @@ impl ClusterState {
         let result = async {
             if self.is_single_node() {
                 let applied = self.write_local(command).await?;
-                return applied.ok_or_else(|| unavailable("this node does not lead"));
+                return applied.ok_or_else(|| unavailable("this node is not the Raft leader"));
             }
             let applied = self.write_with_retry(command).await?;
             self.wait_applied(applied.index).await;
             Ok(applied)
         };
         let result = timeout(PROPOSE_TIMEOUT, result).await;
-        let applied =
-            result.map_err(|_| unavailable("no majority of the ledger's nodes answers"))??;
+        let applied = result.map_err(|_| unavailable("no Raft quorum is reachable"))??;
         match applied.outcome {
             Outcome::Applied => {}
             Outcome::Rejected(error) => return Err(error.into()),
-            Outcome::Expired => return Err(unavailable("this node is too far behind")),
+            Outcome::Expired => {
+                return Err(unavailable("this node lags too far behind the Raft leader"));
+            }
         }
         self.wait_applied_on_peers(applied.index).await;
         Ok(Epoch::new(self.view().generation, applied.index))
     }
 
-    /// Has Raft take a change here. `None` if this node does not lead, or no more: then it may be made
-    /// yet, or not.
+    /// Submits a command to the local Raft instance. Returns `None` if this node is not, or no
+    /// longer, the leader; the command may then still be committed.
     pub(crate) async fn write_local(
         &self,
         command: Command,
@@ -403,7 +426,8 @@ impl ClusterState {
         }
     }
 
-    /// Has whoever leads take a change, and asks again until one says that it did: it is made once.
+    /// Submits a command to the leader, retrying until it is confirmed. A random request ID ensures
+    /// that it is applied at most once.
     async fn write_with_retry(&self, command: Command) -> Result<ApplyResult, ProposeError> {
         let unavailable = |error: getrandom::Error| ProposeError::Unavailable(error.to_string());
         let command = Command::Deduplicated {
@@ -428,7 +452,7 @@ impl ClusterState {
             .await
     }
 
-    /// One attempt at whoever leads. `None` if it may be made yet, or not.
+    /// Submits a command to the current leader once. Returns `None` if the outcome is unknown.
     pub(crate) async fn write_at_leader(
         &self,
         command: &Command,
@@ -460,22 +484,22 @@ impl ClusterState {
         }
     }
 
-    /// Waits until another than this one leads, or nobody.
+    /// Waits until `leader` is no longer the known leader.
     async fn wait_leader_change(&self, leader: u64) {
         let mut metrics = self.raft.metrics();
         let changed = metrics.wait_for(|metrics| metrics.current_leader != Some(leader));
-        // It fails if Raft has stopped: then nobody leads here.
+        // An error means that Raft has stopped, so there is no leader either.
         let _ = changed.await;
     }
 
-    /// Waits until every living node's view holds the entry, but not for long.
+    /// Waits up to `PEER_APPLY_TIMEOUT` for every live peer to apply the entry at `index`.
     async fn wait_applied_on_peers(&self, index: u64) {
-        // Those that serve nobody yet may not have heard of the ledger.
+        // Nodes of a pending pool serve no clients, and may not have joined the Raft group yet.
         let is_active_peer = |node: &u64| *node != self.node && self.is_in_active_pool(*node);
         let peers = (self.live_nodes)().into_iter().filter(is_active_peer);
         let waits = peers.map(|node| async move {
             let wait = async {
-                // One that dies meanwhile is not waited for.
+                // Stop waiting if the node goes offline.
                 while (self.live_nodes)().contains(&node) {
                     let request = RaftRequest::WaitApplied(index);
                     if self
@@ -494,21 +518,27 @@ impl ClusterState {
         let lagging = join_all(waits).await.into_iter().filter_map(Result::err);
         for node in lagging {
             let address = self.nodes.get(&node).map(|node| &node.address);
-            tracing::warn!(node, ?address, index, "a node lags behind the ledger");
+            tracing::warn!(
+                node,
+                ?address,
+                index,
+                "timed out waiting for a node to apply a Raft entry"
+            );
         }
     }
 
-    /// Returns the number of this node.
+    /// Returns the ID of this node.
     pub fn node(&self) -> u64 {
         self.node
     }
 
-    /// What the others call this node. Empty if it is alone.
+    /// Returns the address of this node, which is empty in a single-node deployment.
     pub fn address(&self) -> &str {
         self.nodes.get(&self.node).map_or("", |node| &node.address)
     }
 
-    /// The other nodes that have begun and not left, living or not, with their addresses.
+    /// Returns the IDs and addresses of the other nodes of all active pools, including offline
+    /// nodes but not removed ones.
     pub fn peers(&self) -> Vec<(u64, String)> {
         let nodes = self
             .nodes
@@ -520,9 +550,11 @@ impl ClusterState {
         nodes.filter(|(node, _)| is_active_peer(*node)).collect()
     }
 
-    /// The addresses of those that do not say soon that their view holds all that this one's does.
+    /// Returns the addresses of the peers that do not confirm, within two seconds, that they have
+    /// applied everything this node has.
     pub fn lagging_peers(&self) -> BoxFuture<'_, Vec<String>> {
-        // The view shows an entry a moment before that counts as applied; the log has it before both.
+        // An entry becomes visible just before the applied index advances, but it is in the log
+        // before either.
         let index = self.log.last().map_or(0, |last| last.index);
         let index = index.max(*self.watch_applied().borrow());
         let mut requests = Vec::new();
@@ -541,17 +573,22 @@ impl ClusterState {
         })
     }
 
-    /// Afterwards this node's view holds all that was committed before the call.
+    /// Waits until the local view includes everything committed before this call, which makes a
+    /// following read linearizable.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoMajority`] if no leader with a quorum responds in time.
     pub fn barrier(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             if self.is_single_node() {
-                // A change is acknowledged when the view holds it, and nobody else makes any.
+                // All changes go through this node, which applies them before it acknowledges them.
                 return Ok(());
             }
             if self.is_read_only() {
                 return self.confirm_unchanged().await;
             }
-            // One question to the leader serves all who came before it is asked.
+            // One request to the leader serves all callers that arrived before it was sent.
             let ticket = self.barriers_requested.fetch_add(1, Ordering::SeqCst) + 1;
             let sync = async {
                 let mut completed = self.barriers_completed.lock().await;
@@ -571,7 +608,7 @@ impl ClusterState {
         })
     }
 
-    /// The last entry that is committed, as soon as anybody tells.
+    /// Fetches the commit index from the leader, directly or through a peer, until it succeeds.
     async fn read_index_with_retry(&self) -> u64 {
         let direct = async {
             loop {
@@ -589,7 +626,7 @@ impl ClusterState {
             .await
     }
 
-    /// The last entry that is committed, from whoever leads.
+    /// Makes one attempt to fetch the commit index from the leader.
     pub(crate) async fn read_index_from_leader(&self) -> Option<u64> {
         let leader = self.leader()?;
         if leader == self.node {
@@ -605,21 +642,23 @@ impl ClusterState {
         }
     }
 
-    /// The last entry that is committed, if a majority says that this node leads.
+    /// Returns the commit index if a quorum confirms that this node is the leader.
     pub(crate) async fn local_read_index(&self) -> Option<u64> {
         let (committed, _) = self.raft.get_read_log_id().await.ok()?;
-        // A leader that starts again goes on in its term, and knows no more how much of its log it had committed.
+        // A restarted leader continues in its term but may have lost its commit index. Any entry
+        // that it had at startup may therefore be committed.
         committed
             .max(self.last_log_id_at_open)
             .map(|committed| committed.index)
     }
 
-    /// All intent, as of the last entry applied here. Cheap.
+    /// Returns the state as of the last locally applied entry. This only clones an `Arc`.
     pub fn view(&self) -> Arc<State> {
         self.machine.view.state()
     }
 
-    /// For how long the view may have missed changes: a node that is cut off does not hear of them.
+    /// Returns the time since the view was last known to be current. It grows while this node is
+    /// partitioned from the quorum.
     pub fn staleness(&self) -> Duration {
         match self.is_single_node() {
             true => Duration::ZERO,
@@ -627,22 +666,22 @@ impl ClusterState {
         }
     }
 
-    /// What the keys derive from that encrypt objects, on all nodes alike.
+    /// Returns the root key of the built-in keyring, which is the same on all nodes.
     pub fn keyring_root(&self) -> &[u8; 32] {
         &self.keyring_root
     }
 
-    /// The last entry that the view holds, now and from now on.
+    /// Subscribes to the index of the last entry that the view includes.
     pub fn watch_applied(&self) -> tokio::sync::watch::Receiver<u64> {
         self.machine.view.watch_applied()
     }
 
-    /// Whether this node leads, and a majority said so lately.
+    /// Whether this node is the leader and was recently acknowledged by a quorum.
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.node)
     }
 
-    /// Whether Raft has ended on this node, for good.
+    /// Whether Raft has stopped permanently on this node.
     pub fn has_stopped(&self) -> bool {
         self.raft.metrics().borrow().running_state.is_err()
     }
@@ -661,7 +700,7 @@ impl ClusterState {
         self.machine.snapshot_stats()
     }
 
-    /// Who leads, as far as this node knows.
+    /// Returns the leader known to this node.
     pub fn leader(&self) -> Option<u64> {
         if let Some(detached) = &self.detached {
             return *detached.leader.lock();
@@ -670,14 +709,14 @@ impl ClusterState {
         let metrics = metrics.borrow();
         let leader = metrics.current_leader?;
         let acknowledged = metrics.millis_since_quorum_ack;
-        // What Raft said last stays as it is while that stands still.
+        // The metrics are not updated while Raft is blocked on a write, so check the drives too.
         let has_lease = metrics.state == ServerState::Leader
             && !self.machine.lacks_drives()
             && acknowledged.is_some_and(|ago| u128::from(ago) < LEADER_LEASE.as_millis());
         (leader != self.node || has_lease).then_some(leader)
     }
 
-    /// The nodes that vote. The others hold the state, too.
+    /// Returns the Raft voters. The other nodes replicate the state as learners.
     pub fn voters(&self) -> BTreeSet<u64> {
         if let Some(detached) = &self.detached {
             return detached.voters.lock().clone();
@@ -694,8 +733,11 @@ impl ClusterState {
         }
     }
 
-    /// Gives every drive that answers what it lacks of this node's copy: one that took a seat counts
-    /// only then, and one that was away missed some. Says which hold all of it now, durably.
+    /// Copies missing Raft records to every local drive that responds, and returns the drives that
+    /// then hold a complete, durable copy.
+    ///
+    /// A replacement drive needs this before it counts toward quorum, and a drive that was offline
+    /// has missed writes.
     pub fn repair_copies(&self) -> BoxFuture<'_, Result<Vec<DriveId>, Error>> {
         Box::pin(async move { self.machine.repair_copies().await })
     }
@@ -705,27 +747,27 @@ impl ClusterState {
         Box::pin(self.machine.refresh_pools())
     }
 
-    /// Stops taking part.
+    /// Stops Raft and the background tasks.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut tasks = std::mem::take(&mut *self.tasks.lock());
             tasks.shutdown().await;
             self.machine.close().await;
             if let Err(error) = self.raft.shutdown().await {
-                tracing::warn!(%error, "raft did not stop cleanly");
+                tracing::warn!(%error, "failed to shut down Raft cleanly");
             }
         })
     }
 }
 
-/// Asks every second whether there is news, so that it is known how old the view is.
+/// Runs a barrier every second, so that the staleness of the view is known.
 async fn refresh_loop(cluster_state: Weak<ClusterState>) {
     loop {
         sleep(REFRESH_INTERVAL).await;
         let Some(cluster_state) = cluster_state.upgrade() else {
             return;
         };
-        // If nobody answers, the view grows older.
+        // A failure shows up as growing staleness.
         let _ = cluster_state.barrier().await;
     }
 }
@@ -737,7 +779,7 @@ fn raft_config(single_node: bool, snapshot_every: u64) -> Result<Config, Error> 
         heartbeat_interval: 50,
         election_timeout_min: 150,
         election_timeout_max: 300,
-        // `Machine::compact` triggers snapshots.
+        // `StateMachine::compact` triggers snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_LEN,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT_MAX),

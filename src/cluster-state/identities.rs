@@ -1,7 +1,7 @@
-//! Users, their groups, and policies.
+//! IAM records: users, groups, policies and service accounts.
 //!
-//! A policy that somebody has cannot go: without it, what it denies would be allowed. Who is in which group is
-//! written with the user, and nowhere else.
+//! An attached policy cannot be removed, because that would lift its `Deny` statements. Group
+//! membership is stored only in the user's record.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ mod federated;
 mod ldap;
 mod sessions;
 
-/// Everybody but root, and what they may do.
+/// All IAM records except the root credential.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Identities {
     /// Users by their access keys.
@@ -30,14 +30,14 @@ pub struct Identities {
     pub groups: IndexedMap<Group>,
     /// Policies by their names, without those that are built in.
     pub policies: IndexedMap<NamedPolicy>,
-    /// Keys that were made for programs.
+    /// Service accounts by their access keys.
     #[serde(default)]
     #[serde(rename = "keys")]
     pub service_accounts: IndexedMap<ServiceAccount>,
-    /// The entry that ended the sessions of root which began before, packed.
+    /// The epoch at which root's sessions were last revoked.
     #[serde(default)]
     pub sessions_since: u64,
-    /// The same of guests, whom another service knows.
+    /// Session revocations of federated users.
     #[serde(default)]
     #[serde(rename = "guests")]
     pub federated: FederatedRevocations,
@@ -49,23 +49,23 @@ pub struct Identities {
     pub(crate) spare: usize,
 }
 
-/// A user.
+/// A local or LDAP user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// How they sign.
+    /// The user's access key and secret key.
     pub credential: Credential,
-    /// Whether they may do anything at all.
+    /// Whether the user is enabled.
     pub enabled: bool,
-    /// Their own policies.
+    /// The directly attached policies.
     pub policies: BTreeSet<String>,
-    /// Their groups.
+    /// The groups that the user belongs to.
     pub groups: BTreeSet<String>,
-    /// When anything of this changed last, in milliseconds; for people.
+    /// The modification time in Unix milliseconds. Informational only.
     pub changed_ms: u64,
-    /// The entry that made them, or ended the sessions that began before, packed.
+    /// The epoch at which the user was created or their sessions were last revoked.
     #[serde(default)]
     pub sessions_since: u64,
-    /// What they call themselves, if it is a directory that knows them. Then they have no secret here.
+    /// The login name of an LDAP user, who has no secret key. `None` for a local user.
     #[serde(default)]
     pub login: Option<String>,
 }
@@ -73,51 +73,51 @@ pub struct User {
 /// A group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Whether its policies count.
+    /// Whether the group's policies apply to its members.
     pub enabled: bool,
-    /// What its members have from it.
+    /// The attached policies.
     pub policies: BTreeSet<String>,
-    /// When anything of this changed last, in milliseconds; for people.
+    /// The modification time in Unix milliseconds. Informational only.
     pub changed_ms: u64,
 }
 
-/// A policy with a name.
+/// A stored IAM policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedPolicy {
-    /// What it says.
+    /// The policy document.
     pub text: PolicyText,
-    /// The entry that wrote it, packed: another text has another number.
+    /// The epoch of the last write, which changes whenever the text does.
     #[serde(rename = "entry")]
     pub revision: u64,
-    /// When there was one of this name first, in milliseconds; for people.
+    /// The creation time in Unix milliseconds. Informational only.
     pub created_ms: u64,
-    /// When it was written, in milliseconds; for people.
+    /// The modification time in Unix milliseconds. Informational only.
     pub changed_ms: u64,
 }
 
-/// An access key that somebody made for a program. It goes when its owner does.
+/// An access key that belongs to a user, and is removed together with that user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceAccount {
-    /// How the program signs.
+    /// The access key and secret key.
     pub credential: Credential,
-    /// The user whose it is. Without one it is root's, whatever root is called.
+    /// The parent user. `None` means root, even after root is renamed.
     pub owner: Option<String>,
-    /// What it may do of that which its owner may. Without one: all of it.
+    /// An inline policy that restricts the owner's permissions. `None` inherits all of them.
     pub policy: Option<String>,
-    /// Whether it may do anything.
+    /// Whether the service account is enabled.
     pub enabled: bool,
-    /// When it ends, in milliseconds.
+    /// The expiry time in Unix milliseconds.
     pub expires_ms: Option<u64>,
-    /// For people.
+    /// A display name.
     pub name: String,
-    /// For people.
+    /// A free-form description.
     pub description: String,
-    /// The entry that wrote this, packed: whatever it was proposed with.
+    /// The epoch of the last write. The value in a proposed command is ignored.
     #[serde(rename = "entry")]
     pub revision: u64,
 }
 
-/// Who can have policies.
+/// A user or group to which policies can be attached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PolicyTarget {
     /// A user, by access key.
@@ -126,137 +126,137 @@ pub enum PolicyTarget {
     Group(String),
 }
 
-/// How the policies of somebody change.
+/// How a list of policies changes those attached to a [`PolicyTarget`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AssignMode {
-    /// They have these, and no others.
+    /// Replaces all attached policies.
     Replace,
-    /// They have these, too.
+    /// Attaches the policies in addition.
     Attach,
-    /// They have these no more.
+    /// Detaches the policies.
     Detach,
 }
 
 /// A change of identities. Variants are only ever added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityChange {
-    /// There is such a user from now on. One who was there keeps policies and groups.
+    /// Creates or updates a user. An existing user keeps their policies and groups.
     SetUser {
-        /// How they sign.
+        /// The user's access key and secret key.
         credential: Credential,
-        /// Whether they may do anything at all.
+        /// Whether the user is enabled.
         enabled: bool,
     },
-    /// A user has another secret, if they are still there: it makes and enables nobody.
+    /// Changes the secret key of an existing user. Never creates or enables a user.
     SetSecret {
-        /// How they sign.
+        /// The user's access key and new secret key.
         credential: Credential,
     },
-    /// A directory knows this user, who was here before or not.
+    /// Creates or updates an LDAP user from the LDAP server's data.
     #[serde(rename = "KnowUser")]
     SyncLdapUser {
         /// Their distinguished name.
         name: String,
-        /// What they call themselves.
+        /// Their login name.
         login: String,
         /// The distinguished names of their groups. Those without policies are not kept.
         groups: BTreeSet<String>,
     },
-    /// A user is let do things, or not.
+    /// Enables or disables a user.
     EnableUser {
         /// The access key.
         name: String,
-        /// Whether they may.
+        /// The new status.
         enabled: bool,
     },
-    /// A user is gone.
+    /// Removes a user and their service accounts.
     RemoveUser {
         /// The access key.
         name: String,
     },
-    /// Sessions that somebody has begun are over.
+    /// Revokes all sessions of a user.
     #[serde(rename = "EndSessions")]
     RevokeSessions {
-        /// The user's access key, or root's if nobody is named.
+        /// The user's access key, or `None` for root.
         owner: Option<String>,
     },
-    /// The same of a guest.
+    /// Revokes all sessions of a federated user.
     #[serde(rename = "EndSessionsOfGuest")]
     RevokeFederatedSessions {
-        /// Their name, or nobody's to mean all of them.
+        /// The user's name, or `None` for all federated users.
         name: Option<String>,
     },
-    /// Those of one kind are.
+    /// Revokes one owner's sessions of one kind.
     #[serde(rename = "EndSessionsOfKind")]
     RevokeSessionsOfKind {
-        /// Whose.
+        /// The owner of the sessions.
         #[serde(rename = "whose")]
         owner: RevocationTarget,
-        /// Which.
+        /// The kind with which the sessions were issued.
         kind: String,
     },
-    /// There is such a key from now on.
+    /// Creates or updates a service account.
     #[serde(rename = "SetKey")]
     SetServiceAccount {
-        /// The key.
+        /// The service account.
         key: Box<ServiceAccount>,
-        /// The entry of the one that it takes the place of: if that is another one by now, nothing changes.
+        /// The expected current revision for an update, or `None` to create the account.
         replaces: Option<u64>,
     },
-    /// A key is gone.
+    /// Removes a service account.
     #[serde(rename = "RemoveKey")]
     RemoveServiceAccount {
         /// The access key.
         name: String,
     },
-    /// There is such a policy from now on, for all who have the one of that name.
+    /// Creates or replaces a policy. Existing attachments use the new text.
     SetPolicy {
         /// Its name.
         name: String,
-        /// What it says.
+        /// The policy document.
         text: PolicyText,
     },
-    /// A policy that nobody has is gone.
+    /// Removes a policy, unless it is attached.
     RemovePolicy {
         /// Its name.
         name: String,
     },
-    /// Somebody gets other policies.
+    /// Changes the policies attached to a user or group.
     #[serde(rename = "Assign")]
     AssignPolicies {
-        /// Who.
+        /// The user or group.
         #[serde(rename = "to")]
         target: PolicyTarget,
-        /// How.
+        /// Whether to replace, attach or detach.
         #[serde(rename = "how")]
         mode: AssignMode,
-        /// Which.
+        /// The policy names.
         policies: BTreeSet<String>,
     },
-    /// Users are members of a group from now on, which is made if it is not there.
+    /// Adds users to a group, creating it if necessary.
     #[serde(rename = "Join")]
     AddGroupMembers {
         /// The group.
         group: String,
-        /// Their access keys.
+        /// The users' access keys.
         users: BTreeSet<String>,
     },
-    /// Users are members no more.
+    /// Removes users from a group.
     #[serde(rename = "Leave")]
     RemoveGroupMembers {
         /// The group.
         group: String,
-        /// Their access keys.
+        /// The users' access keys.
         users: BTreeSet<String>,
     },
-    /// The policies of a group count, or not.
+    /// Enables or disables a group.
     EnableGroup {
         /// The group.
         name: String,
-        /// Whether they do.
+        /// The new status.
         enabled: bool,
     },
-    /// A group without members is gone.
+    /// Removes a group, unless it has members.
     RemoveGroup {
         /// The group.
         name: String,
@@ -264,7 +264,7 @@ pub enum IdentityChange {
 }
 
 impl Identities {
-    /// The policies that count for a user: their own, and those of their groups.
+    /// Returns the policies attached to a user directly or through an enabled group.
     pub fn effective_policies<'a>(&'a self, user: &'a User) -> BTreeSet<&'a str> {
         let groups = user.groups.iter().filter_map(|name| self.groups.get(name));
         let inherited = groups.filter(|group| group.enabled);
@@ -276,19 +276,20 @@ impl Identities {
             .collect()
     }
 
-    /// The members of a group.
+    /// Iterates over the members of a group.
     pub fn members<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a str> {
         let members = self.users.find(IndexKey::Group(group.to_owned()));
         members.map(|(name, _)| name.as_str())
     }
 
-    /// Whether somebody has the policy.
+    /// Whether a policy is attached to any user or group.
     pub fn is_policy_attached(&self, policy: &str) -> bool {
         let key = || IndexKey::Policy(policy.to_owned());
         self.users.find(key()).next().is_some() || self.groups.find(key()).next().is_some()
     }
 
-    /// Changes all or nothing. `entry` is that of the change, packed, and `now_ms` when it was made.
+    /// Applies a change atomically. `epoch` identifies its log entry, and `now_ms` is the
+    /// proposer's time.
     pub(crate) fn apply(
         &mut self,
         change: &IdentityChange,
@@ -381,7 +382,7 @@ impl Identities {
         }
     }
 
-    /// Ends all sessions there are, as of this entry, packed.
+    /// Revokes the sessions of all users at `epoch`.
     pub(crate) fn revoke_all_sessions(&mut self, epoch: u64) {
         self.sessions_since = epoch;
         self.federated.revoke_sessions(None, epoch);
@@ -492,7 +493,7 @@ impl Identities {
         epoch: u64,
         now_ms: u64,
     ) -> Result<(), CommandError> {
-        // What is gone can still be taken away.
+        // A policy that no longer exists can still be detached.
         let exists =
             |name: &String| self.policies.contains_key(name) || auth::built_in(name).is_some();
         if mode != AssignMode::Detach && !policies.iter().all(exists) {

@@ -36,7 +36,7 @@ pub enum IndexKey {
     Login(String),
 }
 
-/// A value of a [`ByName`].
+/// A value of a [`IndexedMap`].
 pub trait IndexedRecord: Clone + Serialize {
     /// Returns the keys under which the record is indexed.
     fn index_keys(&self) -> BTreeSet<IndexKey> {

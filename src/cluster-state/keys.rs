@@ -10,117 +10,119 @@ use crate::command_error::CommandError;
 use crate::shared::Shared;
 use crate::state::State;
 
-/// Jobs that are remembered, running or not.
+/// Maximum number of stored jobs, running or finished.
 const JOBS_MAX: usize = 32;
-/// Keys of the built-in keyring.
+/// Maximum number of keys in the built-in keyring.
 const BUILT_IN_MAX: usize = 1_000;
 /// Random versions of all built-in keys. They must fit into a drive's `sarsen.keys` file (4 MiB).
 const BUILT_IN_VERSIONS_MAX: usize = 5_000;
 
-/// Rotations and re-wraps.
+/// The state of master keys and re-wrap jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterKeyState {
-    /// The last entry that asked all nodes for new bucket keys, packed.
+    /// The key generation: the epoch of the last entry that required new bucket keys on all nodes.
     #[serde(rename = "era")]
     pub key_generation: u64,
-    /// The era that began when a master key got its newest version, by the key's name.
+    /// The key generation of each master key's last rotation, by key name.
     pub rotated: BTreeMap<String, u64>,
-    /// The names of keys that were made in the built-in keyring.
+    /// The names of the keys created in the built-in keyring.
     pub built_in: BTreeSet<String>,
-    /// By the era that each began.
+    /// Re-wrap jobs by ID, which is the key generation that the job started.
     pub jobs: BTreeMap<u64, RewrapJob>,
     /// The random versions of built-in keys. A key without one derives from the cluster secret.
     #[serde(default, skip_serializing_if = "KeyVersions::is_empty")]
     pub versions: Shared<KeyVersions>,
 }
 
-/// A re-wrap.
+/// A job that re-encrypts the envelopes of objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RewrapJob {
-    /// The access key of whoever asked for it.
+    /// The access key that started the job.
     #[serde(rename = "by")]
     pub requested_by: String,
-    /// The keys of the node that was asked. One with others must not go on with it.
+    /// The key configuration of the node that accepted the job. A node with a different one must
+    /// not run it.
     #[serde(rename = "setup")]
     pub key_config: String,
-    /// Which objects get which key. Without it, each that is behind gets the newest version of its own.
+    /// Selects the objects and their new key. If `None`, every outdated envelope is re-wrapped with
+    /// the newest version of its own key.
     pub batch: Option<KeyRotateSpec>,
-    /// When it was asked for, in milliseconds.
+    /// The start time in Unix milliseconds.
     pub started_ms: u64,
-    /// How far it is.
+    /// The last checkpoint.
     pub progress: RewrapProgress,
 }
 
 /// A batch job of the type `keyrotate`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRotateSpec {
-    /// As it was written.
+    /// The job definition, as submitted.
     pub definition: String,
     /// The bucket.
     pub bucket: String,
-    /// What keys of objects begin with.
+    /// The prefix of the object keys.
     pub prefix: String,
-    /// The key that they get.
+    /// The target encryption.
     pub encryption: Encryption,
-    /// Their new encryption context.
+    /// The new encryption context.
     pub context: String,
-    /// Only versions that were written within this time, in milliseconds.
+    /// Selects versions written in this range of Unix milliseconds.
     pub written_ms: std::ops::Range<u64>,
-    /// Only those with one of these tags, if any are named. Values are patterns.
+    /// If not empty, selects versions with one of these tags. Values are patterns.
     pub tags: Vec<(String, String)>,
-    /// Likewise, headers and metadata.
+    /// Like `tags`, for headers and user metadata.
     pub metadata: Vec<(String, String)>,
-    /// Only those under this master key.
+    /// Selects versions that use this master key.
     pub master: Option<String>,
 }
 
-/// How far a job is. Another node goes on from here.
+/// A checkpoint from which any node can resume a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RewrapProgress {
-    /// Whether it goes on.
+    /// The job's state.
     pub state: RewrapJobState,
-    /// The bucket and the key up to which all versions were seen.
+    /// The last bucket and key whose versions were all processed.
     pub after: Option<(String, String)>,
-    /// Versions that got another key.
+    /// The number of re-wrapped versions.
     pub rewrapped: u64,
-    /// Versions and open uploads that should have and did not.
+    /// The number of versions and incomplete uploads that could not be re-wrapped.
     pub failed: u64,
-    /// Why the last of them did not.
+    /// The most recent error.
     pub error: Option<String>,
-    /// How many of the versions and uploads that were seen need each master key afterwards, by `SOURCE/NAME`.
+    /// How many processed versions and uploads still depend on each master key, by `SOURCE/NAME`.
     pub in_use: BTreeMap<String, u64>,
-    /// When this was so, in milliseconds.
+    /// The time of the checkpoint in Unix milliseconds.
     pub updated_ms: u64,
 }
 
-/// Whether a job goes on.
+/// The state of a re-wrap job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RewrapJobState {
-    /// It does, or waits for older ones.
+    /// Running, or queued behind older jobs.
     #[default]
     Running,
-    /// It has seen everything.
+    /// All objects were processed.
     Done,
-    /// Somebody ended it.
+    /// Cancelled by an operator.
     Cancelled,
 }
 
-/// A change of these. Variants are only ever added.
+/// A change to [`MasterKeyState`]. Variants are only ever added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeysChange {
     /// The built-in keyring gets a key that derives from the cluster secret. Only in old entries.
     Create(String),
-    /// A master key has a new version.
+    /// Records that a master key has a new version.
     Rotated(String),
-    /// A job begins.
+    /// Starts a job.
     Start(Box<RewrapJob>),
-    /// It got further. Refused once it is over.
+    /// Stores a job's checkpoint. Rejected once the job has ended.
     Advance(u64, RewrapProgress),
-    /// It ends where it is.
+    /// Cancels a job.
     Cancel(u64),
     /// Creates a built-in key with a random first version.
     CreateBuiltIn(String, KeyMaterial),
-    /// Adds a random version to a built-in key, and begins an era.
+    /// Adds a random version to a built-in key, and starts a new key generation.
     RotateBuiltIn(String, KeyMaterial),
     /// Adds versions that a restore or a recovery had dropped. Never refused.
     Reinstate(KeyVersions),
@@ -134,14 +136,14 @@ impl State {
 }
 
 impl RewrapJob {
-    /// Whether there is more to do.
+    /// Whether the job is running or queued.
     pub fn is_running(&self) -> bool {
         self.progress.state == RewrapJobState::Running
     }
 }
 
 impl MasterKeyState {
-    /// The era in which a master key got its newest version.
+    /// Returns the key generation of a master key's last rotation, or 0 if there was none.
     pub fn version(&self, name: &str) -> u64 {
         self.rotated.get(name).copied().unwrap_or(0)
     }

@@ -1,6 +1,36 @@
-//! Intent, replicated: openraft inside, `propose` and `view` outside.
+//! The Raft-replicated cluster state: buckets, IAM, settings, topology and slot leases.
 //!
-//! Knows nothing of objects and shards; of drives only that they keep small records.
+//! Every node holds the whole [`State`] in memory. [`ClusterState::propose`] commits a [`Command`],
+//! and [`ClusterState::view`] returns the locally applied state. The Raft log and snapshots are
+//! encrypted and mirrored over the metadata KV stores of the node's drives. This crate does not
+//! handle object data.
+//!
+//! # Invariants
+//!
+//! Applying a command is deterministic: timestamps and random values are part of the command. A
+//! change is acknowledged only after a majority of the voters has stored it, each on a majority of
+//! its drives.
+//!
+//! Entries and snapshots are JSON, keyed by the serialised names of fields and variants. Those
+//! names must never change; the files in `golden/` check this.
+//!
+//! # Epochs
+//!
+//! A log entry is identified by its [`Epoch`](types::Epoch): the generation of the cluster state
+//! and the entry's index. The state stores epochs packed into a `u64`, and uses them as unique,
+//! increasing IDs and revision numbers.
+//!
+//! # Examples
+//!
+//! ```
+//! use cluster_state::{Command, State};
+//!
+//! let mut state = State::default();
+//! let create = Command::CreateBucket { name: "photos".to_owned(), created_ms: 0 };
+//! assert!(state.apply(1, &create).is_ok());
+//! assert!(state.buckets.contains_key("photos"));
+//! assert!(state.apply(2, &create).is_err());
+//! ```
 
 mod backup;
 mod buckets;

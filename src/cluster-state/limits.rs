@@ -296,7 +296,7 @@ pub(crate) fn may_restrict_access(command: &Command, before: &Identities) -> boo
             before.users.contains_key(&credential.access_key)
         }
         IdentityChange::SetServiceAccount { replaces, .. } => replaces.is_some(),
-        // A first LDAP sign-in restricts nothing, but other tenants must not be able to block it.
+        // A first LDAP login restricts nothing, but other tenants must not be able to block it.
         IdentityChange::SyncLdapUser { .. }
         | IdentityChange::SetSecret { .. }
         | IdentityChange::AssignPolicies { .. }

@@ -1,5 +1,7 @@
-//! Sealed records, mirrored over a node's drives: durable on a majority, read from the newest of
-//! a majority.
+//! Mirrors encrypted Raft records over a node's drives.
+//!
+//! A write is durable once a majority of the drives has it. Opening reads a majority and takes the
+//! copy of each record with the highest sequence number.
 
 mod catch_up;
 mod chunks;
@@ -30,31 +32,34 @@ pub(crate) use chunks::{SNAPSHOT, write_snapshot};
 pub use exclusion::without_failed_pools;
 
 const PREFIX: &[u8] = b"raft/";
-/// How long a drive may take to leave a damaged part of its index behind.
+/// How long to wait for a drive to discard a corrupt part of its index.
 const CORRUPTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it is asked meanwhile.
+/// Delay between scans during that wait.
 const CORRUPTION_RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How long a write waits for the rest once a majority has it: a drive that hangs must not depose a
-/// leader.
+/// How long a write waits for the other drives once a majority has it. It is short, so that a hung
+/// drive cannot cost a leader its leadership.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(50);
-/// How soon a write is done again for which drives were missing.
+/// Delay before a write is retried that too few drives accepted.
 const WRITE_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// So many writes may be known to drives alone that are away when the records are opened. What is written
-/// afterwards is newer.
+/// Sequence numbers skipped on opening, so that new writes supersede any that reached only drives
+/// which are offline now.
 const SEQUENCE_GAP: u64 = 1 << 28;
 
-/// The first record that is written after opening. Once a majority has it, the next opening counts on from above all that
-/// this one writes, even if that reaches one drive alone.
+/// The first record written after opening. Once a majority has it, the next opening starts above
+/// every sequence number of this run, even one that reached only a single drive.
 ///
-/// It holds the name of the records' *life*: a new one begins whenever a node has none, or too few. A drive that was away
-/// then keeps those of an earlier life, whose sequences say nothing beside the new ones.
+/// It holds the *lineage* ID, which changes whenever the node starts without an intact copy. A
+/// drive that was offline then keeps records of the old lineage, whose sequence numbers cannot be
+/// compared with the new ones.
 const LINEAGE_RECORD: &str = "opened";
 
-/// A name and what a drive keeps under it.
+/// A key and its encrypted value, as a drive stores them.
 pub(crate) type RawRecord = (Bytes, Bytes);
 
-/// What each of the drives keeps under a prefix. One that meets damage is no absent drive: it
-/// leaves the damage behind, joins, and then says what else it has.
+/// Scans a prefix on all drives.
+///
+/// A drive that reports corruption is retried instead of treated as offline: it discards the
+/// corrupt part, starts rebuilding, and then returns its remaining records.
 pub(crate) async fn scan_all(
     drives: &[Arc<dyn Drive>],
     prefix: &[u8],
@@ -79,16 +84,16 @@ async fn scan_within(
     join_all(drives.iter().map(scan)).await
 }
 
-/// Whether there are other nodes that know the ledger.
+/// Whether the state can be fetched from peers if the local copy is incomplete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerFallback {
-    /// This one is alone.
+    /// There are no peers, so an incomplete copy is an error.
     None,
-    /// There are none that know more, says an operator, whatever its drives forgot.
+    /// An operator accepts the local copy even if it lacks acknowledged writes.
     AcceptStale,
-    /// There are.
+    /// An incomplete copy is discarded and fetched from the peers.
     Available,
-    /// There are, and this one may have forgotten something, whatever its drives say.
+    /// The local copy is discarded even if it looks complete, because it may be outdated.
     Required,
 }
 
@@ -96,11 +101,12 @@ pub(crate) enum PeerFallback {
 pub(crate) struct RecordChange {
     /// The name, after the common prefix.
     pub(crate) name: String,
-    /// The content, or `None` to remove the record: then a drive that is away may bring it back.
+    /// The content, or `None` to remove the record. A removal leaves no tombstone, so an offline
+    /// drive may bring the record back.
     pub(crate) content: Option<Vec<u8>>,
 }
 
-/// Whether a drive has a record that opens with this secret.
+/// Whether a drive holds a Raft record that `secret` decrypts.
 pub fn can_decrypt_records<'a>(
     drive: &'a dyn Drive,
     secret: &'a crate::ClusterSecret,
@@ -140,27 +146,27 @@ pub(crate) async fn read_only_records(
     Ok(records)
 }
 
-/// The mirrored records.
+/// A key-value store that is replicated over the local drives.
 pub(crate) struct Mirror {
     exclusions: Exclusions,
     drives: Vec<Arc<dyn Drive>>,
     cipher: StateCipher,
     sequence: u64,
-    /// Whether a majority knows from where the sequence counts.
+    /// Whether a majority of the drives has recorded where this run's sequence numbers start.
     is_sequence_reserved: bool,
-    /// See [`OPENED`].
+    /// See [`LINEAGE_RECORD`].
     lineage: Vec<u8>,
-    /// All that is durable. Drives that are replaced get it from here, however many they are.
+    /// All durable records. Any number of replaced drives can be refilled from this copy.
     newest: NewestRecords,
     /// The snapshot, if its record in `newest` is a manifest.
     chunks: Option<ChunkSet>,
-    /// Whether a write waits for drives that are away.
+    /// Whether a write is retried until enough drives are online.
     waits_for_drives: bool,
-    /// Whether one does so now.
+    /// Whether a write is currently waiting for drives.
     pub(crate) lacks_drives: Arc<AtomicBool>,
 }
 
-/// Of each record the newest, with its sequence, by what it is stored under.
+/// The sequence number and plaintext of the newest copy of each record, by storage key.
 type NewestRecords = BTreeMap<Bytes, (u64, Vec<u8>)>;
 
 type DriveFilter<'a> = dyn Fn(&dyn Drive) -> bool + Sync + 'a;
@@ -168,11 +174,11 @@ type DriveFilter<'a> = dyn Fn(&dyn Drive) -> bool + Sync + 'a;
 /// Records by name.
 pub(crate) type Records = BTreeMap<String, Vec<u8>>;
 
-/// What the drives hold of the records.
+/// The copies of the records on all drives.
 struct DriveCopies {
-    /// All of each drive that answers.
+    /// The scan result of each drive.
     scans: Vec<Result<Vec<RawRecord>, drive::Error>>,
-    /// Of each drive, whether it may hold records of an earlier life.
+    /// For each drive, whether its records may belong to an old lineage.
     outdated: Vec<bool>,
     newest: NewestRecords,
 }
@@ -187,7 +193,8 @@ fn read_lineage(scan: &[RawRecord], cipher: &StateCipher) -> Option<Vec<u8>> {
     Some(cipher.decrypt(&key, record)?.1)
 }
 
-/// Which drives may be of an earlier life: the present one began on a majority. Where that leaves it open, all may be.
+/// Returns for each drive whether its lineage may be an old one. The current lineage was written to
+/// a majority; if that does not identify it, all lineages count as old.
 fn find_outdated(lineages: &[Option<Vec<u8>>]) -> Vec<bool> {
     let mut possible: BTreeSet<&Vec<u8>> = lineages.iter().flatten().collect();
     if possible.len() > 1 {
@@ -224,7 +231,8 @@ impl DriveCopies {
         let lineage = |scan: &Result<Vec<RawRecord>, _>| read_lineage(scan.as_ref().ok()?, cipher);
         let lineages: Vec<_> = scans.iter().map(lineage).collect();
         let outdated = find_outdated(&lineages);
-        // If it is open which life is the present one, these records only show that there is something to forget.
+        // If the current lineage is ambiguous, the records are read only to show that there is
+        // something to discard.
         let is_ambiguous = lineages
             .iter()
             .zip(&outdated)
@@ -254,8 +262,8 @@ impl DriveCopies {
         })
     }
 
-    /// Whether nothing can be missing. A drive that is being rebuilt may have held what it lacks now: of
-    /// those that hold what they ever took, as many must answer as meet every majority.
+    /// Whether no acknowledged record can be missing. The intact drives that responded must overlap
+    /// every majority. A rebuilding drive is not intact, since it may have lost records.
     fn has_read_quorum(&self, drives: &[Arc<dyn Drive>]) -> bool {
         let is_complete = |drive: &Arc<dyn Drive>| drive.status() != Status::Rebuilding;
         let replies = drives.iter().zip(&self.scans).zip(&self.outdated);
@@ -268,7 +276,8 @@ impl DriveCopies {
             || intact.count() >= drives.len() - drives.len() / 2
     }
 
-    /// No earlier one began on these drives at this sequence.
+    /// Derives a lineage ID from the responding drives and the sequence number, a combination that
+    /// no earlier lineage started with.
     fn new_lineage(&self, drives: &[Arc<dyn Drive>], sequence: u64) -> Vec<u8> {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&sequence.to_be_bytes());
@@ -311,7 +320,7 @@ fn raft_records(newest: &NewestRecords) -> Records {
         .collect()
 }
 
-/// What a node's drives hold, before anything is written.
+/// The result of reading a node's drives, before anything is written to them.
 pub(crate) struct MirrorScan {
     exclusions: Exclusions,
     drives: Vec<Arc<dyn Drive>>,
@@ -321,14 +330,15 @@ pub(crate) struct MirrorScan {
     chunks: Option<ChunkSet>,
     /// Whether no record and no chunk can be missing.
     is_intact: bool,
-    /// Whether it is of no use, and must be learned from other nodes.
+    /// Whether the local copy is unusable and must be fetched from peers.
     must_discard: bool,
 }
 
 impl MirrorScan {
-    /// With too few drives that hold what they ever took, a node that is alone cannot go on. One of several
-    /// (`others`) can: it forgets the rest, and learns from them. Drives that are `added` hold nothing yet:
-    /// they get copies, and have no say before.
+    /// Reads all copies. `fallback` decides what happens if too few drives are intact.
+    ///
+    /// The `added` drives are still empty, so they do not count toward the read quorum. They
+    /// receive copies when the mirror is opened.
     pub(crate) async fn read(
         drives: Vec<Arc<dyn Drive>>,
         added: &BTreeSet<DriveId>,
@@ -368,7 +378,7 @@ impl MirrorScan {
         })
     }
 
-    /// The records that [`open`](Self::open) forgets.
+    /// Returns the records that [`open`](Self::open) will discard.
     pub(crate) fn records_to_discard(&self) -> Records {
         match self.must_discard {
             true => raft_records(&self.copies.newest),
@@ -376,18 +386,21 @@ impl MirrorScan {
         }
     }
 
-    /// Copies that are stale or damaged on some drive are made good there.
+    /// Opens the mirror, and repairs stale or corrupt copies.
     pub(crate) async fn open(self) -> Result<(Mirror, Records), Error> {
         let (mut drives, mut copies) = (self.drives, self.copies);
         let sequences = copies.newest.values().map(|(sequence, _)| *sequence);
         let sequence = sequences.max().unwrap_or(0) + SEQUENCE_GAP;
-        // The drives of a pool that is left out may be named again, and be most of all: no new life could tell them apart.
+        // Keep the lineage of an intact copy even if it is discarded. The drives of a removed pool
+        // may be configured again and form a majority, which would outvote a new lineage.
         let lineage = match copies.newest.get(&record_key(LINEAGE_RECORD)) {
             Some((_, lineage)) if self.is_intact => lineage.clone(),
             Some(_) | None => copies.new_lineage(&drives, sequence),
         };
         if self.must_discard {
-            tracing::warn!("too few drives know all of the ledger: this node learns it anew");
+            tracing::warn!(
+                "local copy of the cluster state may be incomplete; fetching it from other nodes"
+            );
             copies.discard(&drives, &self.cipher).await?;
         }
         let (chunks, mut exclusions) = (self.chunks, self.exclusions);
@@ -406,7 +419,7 @@ impl MirrorScan {
             waits_for_drives: false,
             lacks_drives: Arc::default(),
         };
-        // A drive that does not take them is one of the minority until it is opened anew.
+        // A drive that cannot be updated stays in the minority until it is reopened.
         for (drive, scan) in mirror.drives.iter().zip(copies.scans) {
             if let Ok(scan) = scan {
                 mirror.recover_drive(drive.as_ref(), &scan).await;
@@ -434,7 +447,7 @@ impl Mirror {
         }
     }
 
-    /// Reads every record of a node that learns from nobody.
+    /// Opens the mirror of a node that cannot fall back on peers.
     pub(crate) async fn open(
         drives: Vec<Arc<dyn Drive>>,
         cipher: StateCipher,
@@ -443,7 +456,7 @@ impl Mirror {
         scan.open().await
     }
 
-    /// Removes every record, readable or not, and begins with none.
+    /// Removes every record, readable or not, and returns an empty mirror.
     pub(crate) async fn clear(
         drives: Vec<Arc<dyn Drive>>,
         cipher: StateCipher,
@@ -463,13 +476,13 @@ impl Mirror {
         Ok(mirror)
     }
 
-    /// Whether a write that too few drives take is done again until they do: Raft cannot go on without. To other
-    /// nodes this one is as good as paused meanwhile.
+    /// Sets whether a write is retried until enough drives accept it, since a failed write stops
+    /// Raft permanently. To its peers, the node appears paused meanwhile.
     pub(crate) fn wait_for_drives(&mut self, enabled: bool) {
         self.waits_for_drives = enabled;
     }
 
-    /// What is written from now on is newer than whatever was written in an earlier generation of the ledger.
+    /// Raises the sequence number above all those used before `generation`.
     pub(crate) fn advance_to_generation(&mut self, generation: u16) {
         self.sequence = self.sequence.max(u64::from(generation) << 48);
     }
@@ -549,14 +562,15 @@ impl Mirror {
         }
         let mut stragglers = Box::pin(async move { while replies.next().await.is_some() {} });
         if timeout(STRAGGLER_TIMEOUT, &mut stragglers).await.is_err() {
-            // Each drive keeps the order of its requests, and counts those that it does not answer.
+            // Finishing in the background is safe: each drive keeps its requests in order and
+            // counts its own timeouts.
             tokio::spawn(stragglers);
         }
         Ok(())
     }
 }
 
-/// Writes through a mirror that others use meanwhile. See [`Mirror::wait_for_drives`].
+/// Writes to a shared mirror, releasing the lock between retries. See [`Mirror::wait_for_drives`].
 pub(crate) async fn write(mirror: &Mutex<Mirror>, changes: &[RecordChange]) -> Result<(), Error> {
     let mut logged = false;
     loop {
@@ -569,7 +583,9 @@ pub(crate) async fn write(mirror: &Mutex<Mirror>, changes: &[RecordChange]) -> R
         }
         drop(guard);
         if !logged {
-            tracing::error!("the ledger waits for a majority of this node's drives");
+            tracing::error!(
+                "Raft writes are blocked until a majority of this node's drives is writable"
+            );
             logged = true;
         }
         sleep(WRITE_RETRY_DELAY).await;
@@ -583,7 +599,7 @@ mod tests {
     use super::*;
     use crate::secret::ClusterSecret;
 
-    /// Fails if records that are learned anew begin to be counted anew.
+    /// Sequence numbers must keep increasing after the records are discarded.
     #[tokio::test]
     async fn returning_drive_does_not_restore_discarded_records() {
         let memory_drive = |drive_index| Arc::new(MemoryDrive::at(0, drive_index));
@@ -614,7 +630,7 @@ mod tests {
             replaced.inject_fault(Fault::Rebuilding);
         }
         let (mut mirror, records) = open(PeerFallback::Available).await;
-        assert!(records.is_empty(), "too few know all: it is learned anew");
+        assert!(records.is_empty(), "an incomplete copy must be discarded");
         mirror.write(&vote("new")).await.unwrap();
         memory_drives[3].clear_fault(Fault::Offline);
         memory_drives[..2]
@@ -623,13 +639,11 @@ mod tests {
         let (_, records) = open(PeerFallback::Available).await;
         assert_eq!(records["vote"], b"new");
         let (_, records) = open(PeerFallback::Required).await;
-        assert!(
-            records.is_empty(),
-            "drives that are gone may know a newer one"
-        );
+        assert!(records.is_empty(), "removed drives may hold a newer vote");
     }
 
-    /// Fails if the higher sequences of an earlier life win, or if what only that one had comes back.
+    /// Records of an old lineage must be ignored, even if their sequence numbers are higher or the
+    /// new lineage lacks them.
     #[tokio::test]
     async fn returning_drive_is_ignored_after_all_others_were_replaced() {
         let cipher = StateCipher::new(&ClusterSecret::generate().unwrap());
@@ -658,7 +672,11 @@ mod tests {
         let expected = Records::from([("vote".to_owned(), b"new".to_vec())]);
         assert_eq!(open(&memory_drives).await.1, expected);
         memory_drives[0].inject_fault(Fault::Offline);
-        assert_eq!(open(&memory_drives).await.1, expected, "it was made good");
+        assert_eq!(
+            open(&memory_drives).await.1,
+            expected,
+            "the returning drive must have been repaired"
+        );
     }
 
     #[tokio::test]

@@ -134,7 +134,7 @@ impl NodeCa {
     ///
     /// # Errors
     ///
-    /// [`Refusal::Overtaken`] unless `next` is newer: a retired CA never returns.
+    /// [`CommandError::Conflict`] unless `next` is newer: a retired CA never returns.
     pub fn advance_to(&mut self, next: &Self) -> Result<(), CommandError> {
         if next.version <= self.version {
             return Err(CommandError::Conflict);

@@ -1,4 +1,4 @@
-//! Long policies are kept compressed, because their statements are much alike.
+//! Compressed storage of long policy documents, whose statements are very repetitive.
 
 use std::borrow::Cow;
 use std::io::{Read, read_to_string};
@@ -9,15 +9,17 @@ use flate2::Compression;
 use flate2::read::{DeflateDecoder, DeflateEncoder};
 use serde::{Deserialize, Serialize};
 
-/// Up to so many bytes there is little to gain.
+/// Documents up to this many bytes are not worth compressing.
 const PLAIN_LEN_MAX: usize = 1024;
 
-/// The text of a policy. Whoever proposes it compresses it: two machines need not compress alike, and all must count the
-/// same bytes.
+/// A policy document.
+///
+/// The proposer compresses it, not the state machine: compression output may differ between nodes,
+/// and all must compute the same size.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum PolicyText {
-    /// As it was written.
+    /// Uncompressed.
     Plain(String),
     /// Compressed.
     Compressed {
@@ -27,7 +29,7 @@ pub enum PolicyText {
 }
 
 impl PolicyText {
-    /// Compresses a text, if that pays.
+    /// Stores a document, compressing it if it is long.
     pub fn new(text: &str) -> Self {
         if text.len() <= PLAIN_LEN_MAX {
             return Self::Plain(text.to_owned());
@@ -36,13 +38,14 @@ impl PolicyText {
         let mut encoder = DeflateEncoder::new(text.as_bytes(), Compression::best());
         encoder
             .read_to_end(&mut compressed)
-            .expect("memory is read without fail");
+            .expect("reading from memory cannot fail");
         Self::Compressed {
             deflate: STANDARD.encode(compressed),
         }
     }
 
-    /// As it was written. What cannot be unpacked is empty, which is no policy and allows nothing.
+    /// Returns the original document. Corrupt data yields an empty string, which is an invalid
+    /// policy and grants nothing.
     pub fn decompress(&self) -> Cow<'_, str> {
         match self {
             Self::Plain(text) => text.into(),

@@ -1,4 +1,4 @@
-//! Where the keys of each slot are (decision 0010).
+//! Ownership of slots by pools, and migration between pools (decision 0010).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,24 +8,24 @@ use types::Slot;
 use crate::command_error::CommandError;
 use crate::state::{PositionedDrive, State};
 
-/// The homes of slots, and what is to become of pools.
+/// Slot ownership, and the progress of decommissioning and rebalancing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(default)]
 pub struct Pools {
-    /// The home of each slot, a pool by its number; empty if all are at home in the first one.
+    /// The owning pool of each slot. Empty if the first pool owns all slots.
     #[serde(rename = "homes")]
     pub slot_owners: Vec<u16>,
-    /// The slots on the move, and the old home of each.
+    /// The source pool of each slot that is being migrated.
     #[serde(rename = "moves")]
     pub migrations: BTreeMap<u16, u16>,
-    /// The pools that are being emptied, or are empty.
+    /// The pools that are being decommissioned, or have been.
     pub drained: BTreeSet<u16>,
-    /// Since when, in milliseconds; for people.
+    /// When each decommission started, in Unix milliseconds. Informational only.
     pub drained_since_ms: BTreeMap<u16, u64>,
-    /// Whether homes are to be given anew.
+    /// Whether slots must be reassigned.
     #[serde(rename = "uneven")]
     pub needs_rebalance: bool,
-    /// Whether an operator wants keys to stay where they are for now.
+    /// Whether an operator paused migration.
     pub stopped: bool,
     /// Pools that an operator asked to fill. They may receive slots from stronger pools until the
     /// slots are balanced.
@@ -94,7 +94,7 @@ impl Pools {
     ///
     /// # Errors
     ///
-    /// [`Refusal::PoolAbandoned`] if they were not erased since their pool was abandoned.
+    /// [`CommandError::PoolAbandoned`] if they were not erased since their pool was abandoned.
     pub(crate) fn check_not_abandoned(
         &self,
         drives: &[PositionedDrive],
@@ -118,7 +118,7 @@ impl Pools {
         sum.bytes = sum.bytes.saturating_add(report.bytes);
     }
 
-    /// Empties a pool, or does so no more. Says which slots turn back to it.
+    /// Starts or cancels a decommission. Returns the slots whose migration a cancellation reversed.
     pub(crate) fn drain(
         &mut self,
         known: &BTreeSet<u16>,
@@ -151,7 +151,7 @@ impl Pools {
         Ok(self.start_migrations(&leaving, false))
     }
 
-    /// Whether nothing is to move. A pool that is being emptied goes before a stop.
+    /// Whether migration is paused. An unfinished decommission overrides a pause.
     pub fn is_migration_paused(&self) -> bool {
         self.stopped
             && self
@@ -160,7 +160,7 @@ impl Pools {
                 .all(|pool| self.is_decommissioned(*pool))
     }
 
-    /// Whether a pool is drained, and nothing is left there.
+    /// Whether a pool is drained and holds no more keys.
     pub fn is_decommissioned(&self, pool: u16) -> bool {
         let owns_slots =
             self.slot_owners.contains(&pool) || self.slot_owners.is_empty() && pool == 0;
@@ -168,15 +168,17 @@ impl Pools {
         self.drained.contains(&pool) && !has_keys
     }
 
-    /// Whether a slot still has its home in a pool that is to be emptied.
+    /// Whether a pool that is being drained still owns a slot.
     pub fn has_slots_in_draining_pool(&self) -> bool {
         self.slot_owners
             .iter()
             .any(|owner| self.drained.contains(owner))
     }
 
-    /// Gives slots new homes. Says which: one that is on the move can only be turned back. They may have been chosen before
-    /// a pool was drained.
+    /// Assigns slots to new pools, and returns the slots that changed.
+    ///
+    /// A slot that is already migrating can only return to its source. Drained destinations are
+    /// skipped, because the plan may predate the drain.
     pub(crate) fn start_migrations(&mut self, slots: &[(u16, u16)], balanced: bool) -> Vec<u16> {
         self.slot_owners.resize(usize::from(Slot::COUNT), 0);
         if self.migrations.is_empty() && !slots.is_empty() {
@@ -204,8 +206,11 @@ impl Pools {
         started
     }
 
-    /// Slots may have moved among these pools since this was true: each of two may have keys of each. With more than two,
-    /// only what was on the move then is looked for in a second one: `false` says so.
+    /// Marks every slot as migrating, so that lookups search both pools. This is for a restored
+    /// state, which may have missed migrations.
+    ///
+    /// Returns `false` and changes nothing if there are more than two pools, because a slot can
+    /// have only one source.
     pub fn search_both_pools(&mut self, pools: &BTreeSet<u16>) -> bool {
         let Some((first, last)) = pools.first().zip(pools.last()).filter(|_| pools.len() == 2)
         else {
@@ -271,7 +276,7 @@ impl State {
         Ok(reassigned)
     }
 
-    /// Whether a pool has begun.
+    /// Whether a pool has been added to the deployment.
     pub fn has_pool(&self, pool: u16) -> bool {
         let mut assignments = self
             .assignments
@@ -279,7 +284,7 @@ impl State {
         assignments.next().is_some()
     }
 
-    /// Forgets the empty pools that are not named any more.
+    /// Removes the decommissioned pools that are no longer configured.
     pub(crate) fn remove_unconfigured_pools(&mut self, configured: &BTreeSet<u16>) {
         let Self {
             assignments, pools, ..
@@ -340,7 +345,7 @@ mod tests {
                 },
             );
         }
-        // They are on their way out of the first pool.
+        // Pool 0 is not empty while its slots are migrating.
         let slots = (0..Slot::COUNT).map(|slot| (slot, 3)).collect();
         let balanced = true;
         apply(3, PoolChange::StartMigration { slots, balanced });
@@ -351,7 +356,7 @@ mod tests {
         assert_eq!(has, [true, true, false, true]);
     }
 
-    /// Fails if the drives before the one that is refused keep their seats: the pool would be known, with a part of them.
+    /// If the drives before the rejected one stayed assigned, a partial pool would exist.
     #[test]
     fn rejected_expansion_assigns_no_drives() {
         let grow = |pool, drives: [&str; 2]| {
@@ -447,14 +452,17 @@ mod tests {
         assert_eq!(pools.drain(&known, 0, true), Ok(vec![]));
         assert!(std::mem::take(&mut pools.needs_rebalance));
         assert_eq!(pools.drain(&known, 0, true), Ok(vec![]));
-        assert!(!pools.needs_rebalance, "nothing new");
+        assert!(
+            !pools.needs_rebalance,
+            "a repeated drain needs no rebalance"
+        );
         assert_eq!(pools.drain(&known, 1, true), Ok(vec![]));
         assert_eq!(pools.drain(&known, 2, true), Err(CommandError::NoOtherPool));
         pools.start_migrations(&[(7, 2), (8, 2), (9, 2)], true);
         assert_eq!(
             pools.drain(&known, 0, false),
             Ok(vec![7, 8, 9]),
-            "they turn back"
+            "cancelling must reverse the migrations"
         );
         assert!(pools.needs_rebalance && pools.slot_owners[7..10] == [0; 3]);
         assert_eq!(pools.drain(&known, 2, true), Ok(vec![]));

@@ -1,6 +1,8 @@
-//! The way through another node (decision 0019). A node whose link to the leader is cut, or that lacks the drives to keep
-//! entries, is as good as paused to Raft. It serves on all the same: another node asks the leader for it, and lends it
-//! the entries that are committed.
+//! Reaches the Raft leader through another node (decision 0019).
+//!
+//! To Raft, a node appears paused if it is partitioned from the leader or has too few drives to
+//! store entries. It still serves clients: a peer relays its requests to the leader and supplies
+//! the committed entries.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -11,23 +13,23 @@ use tokio::time::sleep;
 use crate::handle::{ClusterState, RETRY_DELAY};
 use crate::transport::{RaftRequest, RaftResponse};
 
-/// How long the straight way has to itself, unless it failed last time.
+/// How long only the direct path is tried, unless the previous request needed the proxy.
 const PROXY_DELAY: Duration = Duration::from_millis(300);
-/// How long the other node may take before the next one is asked.
+/// Timeout of a proxied request, after which the next peer is tried.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a node remembers of its detours.
+/// Tracks which peer is the proxy, and whether it was needed.
 #[derive(Default)]
 pub(crate) struct ProxyState {
-    /// Counts the nodes that failed: the same one is asked as long as it helps.
+    /// Number of failures. It selects the peer, so the same one is used until it fails.
     failures: AtomicUsize,
-    /// Whether the leader's last answer came this way.
+    /// Whether the leader's last response came through the proxy.
     was_used: AtomicBool,
 }
 
 impl ClusterState {
-    /// Asks the leader until there is an answer: by `straight`, and through another node if that takes long. Both may be
-    /// heard.
+    /// Races `direct` against a delayed request through a peer, and returns the first response. The
+    /// leader may receive both requests.
     pub(crate) async fn call_direct_or_proxied<T>(
         &self,
         direct: impl Future<Output = T>,
@@ -52,7 +54,8 @@ impl ClusterState {
         response
     }
 
-    /// Waits until the view holds an entry that is committed.
+    /// Waits until the view includes the committed entry at `index`, fetching it from a peer if
+    /// replication is slow.
     pub(crate) async fn wait_applied(&self, index: u64) {
         let fetch = async {
             let was_used = self.proxy.was_used.load(Ordering::Relaxed);
@@ -65,7 +68,7 @@ impl ClusterState {
                 {
                     self.machine.apply_fetched(generation, &entries);
                 }
-                // It may be there now.
+                // Let the other branch check whether the entry has arrived.
                 tokio::task::yield_now().await;
             }
         };
@@ -77,7 +80,8 @@ impl ClusterState {
     }
 
     async fn delay_proxy(&self, skip_delay: bool) {
-        // What lets a newcomer vote is that its own log has reached a barrier.
+        // A joining node never uses the proxy: it may vote only once its own log has passed a
+        // barrier.
         if self.is_joining.load(Ordering::SeqCst) {
             pending::<()>().await;
         }
@@ -86,7 +90,7 @@ impl ClusterState {
         }
     }
 
-    /// Asks some living node; pauses if that does not help.
+    /// Sends a request to the selected live peer. On failure, selects the next peer and backs off.
     async fn call_proxy(&self, request: &RaftRequest) -> Option<RaftResponse> {
         let mut peers = (self.live_nodes)();
         peers.retain(|node| *node != self.node);

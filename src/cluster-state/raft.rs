@@ -41,7 +41,7 @@ use crate::view::{StateImage, View};
 pub use compaction::SnapshotStats;
 
 openraft::declare_raft_types!(
-    /// The ledger's Raft.
+    /// The openraft type configuration.
     pub(crate) TypeConfig:
         D = Command,
         R = ApplyResult,
@@ -54,12 +54,14 @@ type RaftStorageError = StorageError<u64>;
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
-/// The index behind the last entry. That entries were removed is not known to a drive that was away: it brings them back.
+/// Record with the index after the last entry. It invalidates truncated entries, which a drive that
+/// was offline would otherwise bring back.
 const END: &str = "end";
 const ENTRY: &str = "log/";
-/// Holds 1 as long as this node does not know what it may have promised before it lost its records.
+/// Record with one byte: 0 if this node may vote, and 1 while it is joining, that is, while it may
+/// have lost its vote or acknowledged entries.
 const JOIN_STATE: &str = "newcomer";
-/// What that record says of a newcomer that knows of a ledger. Of any other it says 1, and 0 of a node that may vote.
+/// Value of that record for a joining node that has seen an existing Raft group.
 const JOINING_EXISTING_CLUSTER: u8 = 2;
 
 /// Bytes of entries that are sent at once. openraft allows one heartbeat interval per message.
@@ -109,10 +111,11 @@ struct Log {
     purged: Option<LogId<u64>>,
 }
 
-/// The index behind what the snapshot on the drives holds; `None` if one that came could not be kept.
+/// The first index that the durable snapshot does not cover, or `None` if installing a snapshot
+/// failed.
 type SnapshotEnd = watch::Sender<Option<u64>>;
 
-/// Raft's log.
+/// The Raft log, held in memory and written through to the mirror.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     mirror: Arc<Mutex<Mirror>>,
@@ -120,7 +123,7 @@ pub(crate) struct LogStore {
     log: Arc<RwLock<Log>>,
 }
 
-/// The records of a log, decoded; a hole in it is damage.
+/// Decodes the log from its records. A gap is treated as corruption.
 fn read_log(records: &Records) -> Result<Log, Error> {
     fn read_record<T: for<'a> Deserialize<'a>>(
         records: &Records,
@@ -179,19 +182,20 @@ impl LogStore {
         })
     }
 
-    /// The last entry, if there ever was one.
+    /// Returns the ID of the last entry, even if it has been purged.
     pub(crate) fn last(&self) -> Option<LogId<u64>> {
         let log = self.log.read();
         let last = log.entries.values().next_back().map(|entry| entry.log_id);
         last.or(log.purged)
     }
 
-    /// The vote that is on the drives, if it is for anybody.
+    /// Returns the stored vote, unless it is the empty placeholder.
     pub(crate) fn vote(&self) -> Option<Vote<u64>> {
         self.log.read().vote.filter(|vote| *vote != Vote::default())
     }
 
-    /// Writes down that there is no vote: a drive that was away when all was forgotten would bring an old one back.
+    /// Stores an empty vote if there is none. Otherwise a drive that was offline when the records
+    /// were discarded could bring back an old vote.
     pub(crate) async fn save_empty_vote(&mut self) -> Result<(), Error> {
         if self.log.read().vote.is_some() {
             return Ok(());
@@ -200,14 +204,15 @@ impl LogStore {
         saved.map_err(|error| Error::Raft(error.to_string()))
     }
 
-    /// Some of the entries behind `after`, up to one that was applied; none if the next one is not here.
+    /// Returns one message's worth of the entries after `after`, up to `applied`. The result is
+    /// empty if the log lacks the first of them.
     pub(crate) fn committed_after(
         &self,
         after: u64,
         applied: LogId<u64>,
     ) -> Vec<Entry<TypeConfig>> {
         let log = self.log.read();
-        // Entries that a snapshot has overtaken may never have been committed.
+        // Entries that an installed snapshot has superseded may never have been committed.
         let last = log.entries.get(&applied.index);
         if last.is_none_or(|last| last.log_id != applied) {
             return Vec::new();
@@ -218,7 +223,7 @@ impl LogStore {
 
     /// Removes entries from the drives, including those that a stale drive brought back.
     ///
-    /// `note` is written first, and invalidates the entries that a crash leaves behind.
+    /// `marker` is written first, and invalidates the entries that a crash leaves behind.
     async fn remove(
         &self,
         indexes: RangeInclusive<u64>,
@@ -296,7 +301,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         &mut self,
         committed: Option<LogId<u64>>,
     ) -> Result<(), RaftStorageError> {
-        // It rides with the next write: losing it costs a replay, nothing else.
+        // Persisted with the next append. Losing it only costs a replay.
         self.log.write().committed = committed;
         Ok(())
     }
@@ -353,7 +358,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, through: LogId<u64>) -> Result<(), RaftStorageError> {
-        // Raft asks for this while a snapshot from the leader is still on its way to the drives. A crash would leave neither.
+        // openraft purges while the leader's snapshot is still being stored. Wait for it, or a
+        // crash would lose both the entries and the snapshot.
         let mut snapshot_end = self.snapshot_end.subscribe();
         let snapshot_end = snapshot_end.wait_for(|end| end.is_none_or(|end| end > through.index));
         if !snapshot_end.await.is_ok_and(|end| end.is_some()) {
@@ -368,7 +374,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// The state machine: every node's view.
+/// The Raft state machine, which applies entries and publishes the view.
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     mirror: Arc<Mutex<Mirror>>,
@@ -411,18 +417,18 @@ impl StateMachine {
         })
     }
 
-    /// Whether Raft stands still, since too few drives take what it writes.
+    /// Whether Raft is blocked because too few drives accept its writes.
     pub(crate) fn lacks_drives(&self) -> bool {
         self.lacks_drives.load(Ordering::Relaxed)
     }
 
-    /// See [`View::borrow`].
+    /// See [`View::apply_fetched`].
     pub(crate) fn apply_fetched(&self, generation: u16, entries: &[Entry<TypeConfig>]) {
         self.view
             .apply_fetched(&self.image.read(), generation, entries);
     }
 
-    /// The last entry applied here, and the state as of then.
+    /// Returns the last index that the view includes, and the state at that index.
     pub(crate) fn state(&self) -> (u64, State) {
         self.view.indexed_state(&self.image.read())
     }
@@ -442,13 +448,13 @@ impl StateMachine {
         image
     }
 
-    /// The last entry applied here, and the members as of then.
+    /// Returns the last locally applied entry, and the Raft membership at that entry.
     pub(crate) fn last_applied(&self) -> (Option<LogId<u64>>, Membership<u64, BasicNode>) {
         let image = self.image.read();
         (image.last, image.membership.membership().clone())
     }
 
-    /// Goes on from this state, as if the entry `last` had left it. Durable on return.
+    /// Replaces the state as if entry `last` had produced it, and stores a durable snapshot.
     pub(crate) async fn reset_to(
         &mut self,
         state: State,
@@ -465,7 +471,7 @@ impl StateMachine {
         self.take_snapshot().await.map(drop).map_err(write_failed)
     }
 
-    /// See [`Mirror::outdo`].
+    /// See [`Mirror::advance_to_generation`].
     pub(crate) async fn advance_to_generation(&self, generation: u16) {
         self.mirror.lock().await.advance_to_generation(generation);
     }
@@ -477,12 +483,12 @@ impl StateMachine {
         drop(self.snapshot_lock.lock().await);
     }
 
-    /// Notes, durably, whether this node may have forgotten what it promised.
+    /// Durably records whether this node must catch up before it votes.
     pub(crate) async fn save_joining(&self, is_joining: bool) -> Result<(), Error> {
         self.save_join_state(u8::from(is_joining)).await
     }
 
-    /// The same for a newcomer that has met a node with a ledger.
+    /// Durably records that this joining node has seen an existing Raft group.
     pub(crate) async fn save_seen_cluster(&self) -> Result<(), Error> {
         self.save_join_state(JOINING_EXISTING_CLUSTER).await
     }
@@ -495,7 +501,8 @@ impl StateMachine {
         mirror::write(&self.mirror, &[marker]).await
     }
 
-    /// Gives every drive that answers the records that it lacks. Says which hold all of them.
+    /// Copies missing records to every drive that responds. Returns the drives with a complete
+    /// copy.
     pub(crate) async fn repair_copies(&self) -> Result<Vec<DriveId>, Error> {
         let _exclusive = self.snapshot_lock.lock().await;
         Ok(mirror::repair_drives(&self.mirror).await)
@@ -570,14 +577,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Whether these are the records of a node that may have forgotten what it promised: it has none, or
-/// lost them and did not catch up since.
+/// Whether the node must catch up before it votes: it has no records, or lost them and has not
+/// caught up since.
 pub(crate) fn needs_join(records: &Records) -> bool {
     let is_marked = records.get(JOIN_STATE).is_some_and(|marker| *marker != [0]);
     is_marked || records.keys().all(|name| name == JOIN_STATE)
 }
 
-/// Whether they are those of a newcomer that has met a node with a ledger.
+/// Whether the records are those of a joining node that has seen an existing Raft group.
 pub(crate) fn knows_existing_cluster(records: &Records) -> bool {
     records
         .get(JOIN_STATE)

@@ -1,8 +1,10 @@
-//! Records at rest: AES-256-GCM under a key of the cluster secret, with random nonces (an entry
-//! may be replaced at its index, so a nonce must never follow from it).
+//! Encryption of cluster state records at rest, with AES-256-GCM.
 //!
-//! A sealed record is `format (1) ‖ sequence (8, little endian) ‖ nonce (12) ‖ ciphertext ‖ tag
-//! (16)`; the record's name and its first nine bytes are authenticated with it.
+//! Nonces are random. Raft may replace the entry at an index, so a nonce derived from the index
+//! could be reused.
+//!
+//! A record is `format (1) ‖ sequence (8, little endian) ‖ nonce (12) ‖ ciphertext ‖ tag (16)`. Its
+//! name and its first nine bytes are authenticated as associated data.
 
 use std::sync::Arc;
 
@@ -13,18 +15,22 @@ use crate::secret::ClusterSecret;
 
 const FORMAT: u8 = 1;
 
-/// Seals and opens records.
+/// Encrypts and decrypts cluster state records.
 #[derive(Clone)]
 pub struct StateCipher(Arc<Cipher>);
 
 impl StateCipher {
-    /// By a key of this secret.
+    /// Creates a cipher with a key derived from `secret`.
     pub fn new(secret: &ClusterSecret) -> Self {
         let key = secret.derive("sarsen 2026-11-23 ledger records v1");
         Self(Arc::new(Cipher::new(&key)))
     }
 
-    /// Seals a record under its name and sequence.
+    /// Encrypts a record and binds it to its name and sequence number.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Randomness`] if no nonce can be generated.
     pub fn encrypt(&self, name: &[u8], sequence: u64, plaintext: &[u8]) -> Result<Vec<u8>, Error> {
         let mut nonce = [0; 12];
         getrandom::fill(&mut nonce).map_err(|_| Error::Randomness)?;
@@ -35,7 +41,8 @@ impl StateCipher {
         Ok([header.as_slice(), &nonce, &ciphertext, &tag].concat())
     }
 
-    /// Opens a record: its sequence and content; `None` if it is damaged or sealed otherwise.
+    /// Returns a record's sequence number and plaintext, or `None` if it is corrupt or was
+    /// encrypted with another key or name.
     pub fn decrypt(&self, name: &[u8], record: &[u8]) -> Option<(u64, Vec<u8>)> {
         let (header, rest) = record.split_first_chunk::<9>()?;
         let (nonce, encrypted) = rest.split_first_chunk::<12>()?;

@@ -1,9 +1,9 @@
-//! A ledger that one node begins anew, without the consent of a majority: after that is lost for good, or from
-//! a backup.
+//! Forced recovery: one node starts a new Raft group without a quorum, after the majority is
+//! permanently lost or from a backup.
 //!
-//! The new ledger has a generation above all that were known. Its terms and its entries are above all of before,
-//! too, so that to a node that comes from there its leader is one that sends a snapshot. What such a node itself
-//! says is of an older generation, and refused: see `answer.rs`.
+//! The new group's generation, terms and log indexes are above all earlier ones. A node of the old
+//! group therefore sees an ordinary newer leader that sends a snapshot. Its own requests carry the
+//! old generation and are rejected (see `request_handler.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -24,47 +24,55 @@ use crate::secret::ClusterSecret;
 use crate::state::State;
 use crate::transport::{GenerationTransport, RaftClient, RaftRequest, RaftResponse, RaftTransport};
 
-/// So many nodes can begin anew at once, each without the others, and no two take the same generation.
+/// A node picks a generation equal to its ID modulo this value, so that this many nodes can recover
+/// independently without picking the same one.
 const GENERATION_STRIDE: u16 = 64;
-/// Entries and terms of one generation, as a power of two.
+/// The terms and log indexes of a generation start at its number shifted left by this many bits.
 const GENERATION_SHIFT: u32 = 32;
 
-/// Why a ledger is not to be begun anew.
+/// The reason why a forced recovery must not run on this node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryCheckError {
-    /// It goes on as it is.
+    /// The Raft group can continue without a recovery.
     #[error(
-        "a majority of the ledger's nodes is there, with this one: start it as always, and nothing is lost"
+        "recovery is not needed: this node and the running nodes form a Raft quorum; start this \
+         node normally"
     )]
     QuorumAvailable,
-    /// It was done elsewhere.
-    #[error("node {0} knows a newer ledger: start this one as always, and it learns that")]
+    /// The given node is already in a newer generation.
+    #[error(
+        "node {0} has a newer generation of the cluster state; start this node normally to fetch \
+         it"
+    )]
     NewerGeneration(u64),
-    /// Less would be lost.
-    #[error("node {0} knows more than this one: stop it, and recover the ledger there")]
+    /// The given node has a more recent log, so recovering there loses less.
+    #[error("node {0} has a more recent Raft log; stop that node and run the recovery there")]
     PeerAhead(u64),
-    /// There is nothing to begin with.
-    #[error("this node holds no ledger: recover it on one that does, or restore a backup")]
+    /// This node has no state to recover from.
+    #[error(
+        "this node has no cluster state; run the recovery on a node that does, or restore a \
+         backup"
+    )]
     NoLocalState,
 }
 
-/// What a node says of its ledger.
+/// The Raft status that a node reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerRaftStatus {
-    /// Whether it has a vote, and so may help to a majority.
+    /// Whether it is allowed to vote.
     pub(crate) can_vote: bool,
     /// Whether it can read every log entry that it has acknowledged.
     pub(crate) has_log: bool,
-    /// Whether it was elected last, as far as it knows.
+    /// Whether it won the last election that it knows of.
     pub(crate) is_leader: bool,
     generation: u16,
     pub(crate) last: Option<LogId<u64>>,
-    /// Who votes, as far as it knows: two sets while that changes.
+    /// The voters known to it: two sets during joint consensus.
     pub(crate) voters: Vec<BTreeSet<u64>>,
 }
 
 impl PeerRaftStatus {
-    /// Converts the response of `node` to [`Request::Meet`].
+    /// Converts the response of `node` to [`RaftRequest::Status`].
     pub(crate) fn from_response(node: u64, reply: RaftResponse) -> Option<Self> {
         let RaftResponse::Status {
             can_vote,
@@ -90,8 +98,8 @@ impl PeerRaftStatus {
     }
 }
 
-/// Whether these nodes are enough for one without records to learn the ledger: they can elect a leader, or are half of all
-/// that vote there and have one.
+/// Whether these peers can replicate the state to an empty node: they can elect a leader, or they
+/// are half of the voters and already include one.
 pub(crate) fn can_supply_state(peers: &BTreeMap<u64, PeerRaftStatus>) -> bool {
     let can_vote = |node: &&u64| peers.get(node).is_some_and(|status| status.can_vote);
     peers.values().any(|status| {
@@ -102,7 +110,7 @@ pub(crate) fn can_supply_state(peers: &BTreeMap<u64, PeerRaftStatus>) -> bool {
     })
 }
 
-/// Asks nodes for their ledgers, side by side. Those that do not answer in time are left out.
+/// Requests the Raft status of `nodes` concurrently. Nodes that do not respond in time are omitted.
 pub fn query_raft_status(
     transport: Arc<dyn RaftTransport>,
     nodes: &[u64],
@@ -124,7 +132,7 @@ pub fn query_raft_status(
     })
 }
 
-/// What a stopped node holds of the ledger.
+/// The Raft log and state machine of a stopped node, opened for recovery.
 pub struct LocalRaftState {
     log: LogStore,
     machine: StateMachine,
@@ -136,8 +144,14 @@ fn raft_error(error: impl Display) -> Error {
 }
 
 impl LocalRaftState {
-    /// Reads it. Every entry of the log counts, whether or not this node heard that it is committed: a leader
-    /// would commit it, too, and the last change that was acknowledged is mostly one of these.
+    /// Reads the local records and applies the whole log.
+    ///
+    /// This includes entries not known to be committed. A new leader would commit them too, and the
+    /// last acknowledged change is usually among them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if too few drives are intact, or the records cannot be decrypted or are incomplete.
     pub fn read(
         drives: Vec<Arc<dyn Drive>>,
         secret: &ClusterSecret,
@@ -145,7 +159,7 @@ impl LocalRaftState {
         Box::pin(async move { Self::read_with_fallback(drives, secret, PeerFallback::None).await })
     }
 
-    /// The same, even if too many of the drives forgot something.
+    /// Like [`Self::read`], but succeeds even if too many drives lost acknowledged writes.
     pub fn read_accepting_stale(
         drives: Vec<Arc<dyn Drive>>,
         secret: &ClusterSecret,
@@ -176,7 +190,11 @@ impl LocalRaftState {
         })
     }
 
-    /// Removes what is there, readable or not: a backup takes its place.
+    /// Removes all local records, readable or not, before a backup is restored.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooFewDrives`] if no majority of the drives responds, or one cannot be cleared.
     pub fn clear(
         drives: Vec<Arc<dyn Drive>>,
         secret: &ClusterSecret,
@@ -192,17 +210,21 @@ impl LocalRaftState {
         })
     }
 
-    /// All intent that this node knows of.
+    /// Returns the state after the whole local log.
     pub fn state(&self) -> Arc<State> {
         self.machine.view.state()
     }
 
-    /// The index of the last entry that it knows of. Those of a newer generation are higher.
+    /// Returns the index of the last entry. Indexes of newer generations are higher.
     pub fn last_index(&self) -> u64 {
         self.machine.last_applied().0.map_or(0, |last| last.index)
     }
 
-    /// Whether node `me`, whose remains these are, may begin anew without the nodes that do not answer.
+    /// Checks that this node may force a recovery, given the status of the reachable peers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if recovery is unnecessary, or should run on another node.
     pub fn check_recovery(
         &self,
         local_node: u64,
@@ -234,9 +256,14 @@ impl LocalRaftState {
         })
     }
 
-    /// Begins a ledger with this state, whose one member is node `me` until it takes in others. Its generation is
-    /// above `used`, that of the state, and that of the ledger before. Durable on return; what is cut off on the way is
-    /// to be done again.
+    /// Durably starts a new Raft group from `state`, with this node as its only member.
+    ///
+    /// Returns the new generation, which is above `highest_used` and those of `state` and the local
+    /// records. An interrupted call must be repeated.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no generation number is left, or the drives cannot be written.
     pub fn force_new_cluster(
         self,
         local_node: u64,
@@ -261,10 +288,10 @@ impl LocalRaftState {
             .keys
             .make_mut()
             .merge_versions(&previous_keys.versions);
-        // Some that were revoked may not be known to be.
+        // Revocations may have been lost, so revoke all sessions.
         let epoch = Epoch::new(generation, 0).as_u64();
         state.identities.make_mut().revoke_all_sessions(epoch);
-        // Nobody that held a slot, or looked through a bucket, goes on with it.
+        // Leases and unfinished bucket deletions must not continue in the new generation.
         state.leases.clear();
         state.root_votes.reset_after_recovery();
         state.buckets.update_all(|bucket| bucket.deleting = false);
@@ -275,7 +302,7 @@ impl LocalRaftState {
             BTreeMap::from([(local_node, BasicNode::default())]),
         );
         self.machine.advance_to_generation(generation).await;
-        // A vote alone changes nothing; with the snapshot the log of before is over.
+        // Storing the vote alone is harmless. The snapshot is what supersedes the old log.
         let vote = Vote::new(first, local_node);
         self.log.save_vote(&vote).await.map_err(raft_error)?;
         let result = self.machine.reset_to(state, last, members).await;
@@ -286,7 +313,7 @@ impl LocalRaftState {
     }
 }
 
-/// The generation of a ledger that node `me` begins after one of generation `after`.
+/// Returns the first generation above `after` that is reserved for `local_node`.
 fn next_generation(after: u16, local_node: u64) -> Option<u16> {
     let is_own = |generation: &u16| {
         u64::from(generation % GENERATION_STRIDE) == local_node % u64::from(GENERATION_STRIDE)
@@ -295,8 +322,10 @@ fn next_generation(after: u16, local_node: u64) -> Option<u16> {
 }
 
 impl State {
-    /// The state that this backup gives back on a node that knows `known`, which may be nothing. Buckets that were
-    /// made since, drives that took seats, versions of keys and the homes of slots are kept: objects hang on them.
+    /// Merges this state from a backup with the node's `local` state, which may be empty.
+    ///
+    /// Newer buckets, drive assignments, key versions and slot owners are kept, because stored
+    /// objects depend on them.
     pub fn merge_for_restore(mut self, local: &Self) -> Self {
         if local.deployment == self.deployment {
             self.assignments.clone_from(&local.assignments);
@@ -309,7 +338,7 @@ impl State {
                     .filter(|saved| saved.id() == current.id())
                 {
                     Some(saved) => {
-                        // Versions that were made since must stay within reach.
+                        // Object versions created since the backup must stay accessible.
                         let mut saved = saved.clone();
                         saved.versioning = current.versioning;
                         saved
@@ -322,7 +351,8 @@ impl State {
             return self;
         }
         for assignment in self.assignments.values_mut() {
-            // Some may have been replaced since: each drive knows of itself whether it votes.
+            // Drives may have been replaced since the backup. Each drive records for itself whether
+            // it counts toward quorum.
             assignment.drive.clear();
             (assignment.in_quorum, assignment.accept_stale) = (true, false);
         }
@@ -414,10 +444,14 @@ mod tests {
         assert_eq!(restored.assignments, known.assignments);
         let restored = backup.clone().merge_for_restore(&State::default());
         assert_eq!(restored.buckets, backup.buckets);
-        assert_eq!(restored.assignments[&(0, 0, 0)].drive, "", "nobody knows");
+        assert_eq!(
+            restored.assignments[&(0, 0, 0)].drive,
+            "",
+            "drive ID must be cleared"
+        );
         assert!(
             !restored.assignments[&(0, 0, 0)].accept_stale,
-            "that was said long ago"
+            "acceptance of stale drives must not be restored"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What a node answers the others.
+//! Handles requests from the other nodes of the Raft group.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,13 +15,17 @@ use crate::handle::ClusterState;
 use crate::raft::TypeConfig;
 use crate::transport::{RaftRequest, RaftResponse};
 
-/// How long an answer may take.
+/// How long a handler waits for Raft before it fails the request.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(3);
 const INSTALLING: &str = "this node is installing a snapshot";
 
 impl ClusterState {
-    /// Answers a request of the node `from`, which is surely that node. An error says that nothing was
-    /// done, unless the request was to propose something: that may be sent again.
+    /// Handles an encoded request from node `from`, which the caller must have authenticated.
+    ///
+    /// # Errors
+    ///
+    /// An error means that the request had no effect, except for a proposal. That may still be
+    /// committed, and is safe to resend.
     pub fn handle_request(
         &self,
         from: u64,
@@ -31,7 +35,7 @@ impl ClusterState {
     }
 
     async fn handle_request_inner(&self, from: u64, request: Vec<u8>) -> Result<Vec<u8>, Error> {
-        let malformed = || Error::Rejected("the request is not understood");
+        let malformed = || Error::Rejected("malformed request");
         let (request, generation) = request.split_last_chunk().ok_or_else(malformed)?;
         let request = serde_json::from_slice(request).map_err(|_| malformed())?;
         let generation = u16::from_be_bytes(*generation);
@@ -49,26 +53,32 @@ impl ClusterState {
         serde_json::to_vec(&reply).map_err(|error| Error::Raft(error.to_string()))
     }
 
-    /// Nodes of different generations know different ledgers, and do not vote or write in each other's. Only the
-    /// leader of a newer one is heard: this node learns from it, and has no part in the older one any more.
+    /// Rejects requests from another generation, which is a separate Raft group.
+    ///
+    /// The exception is replication from the leader of a newer generation: this node then leaves
+    /// its old group and joins the new one.
     async fn check_generation(&self, generation: u16, request: &RaftRequest) -> Result<(), Error> {
         let local = self.view().generation;
         match request {
             RaftRequest::Status | RaftRequest::Image(..) => Ok(()),
             _ if self.is_detached() && !matches!(request, RaftRequest::WaitApplied(_)) => {
-                Err(Error::Rejected("this node lacks drives for the ledger"))
+                Err(Error::Rejected("too few drives to store the cluster state"))
             }
             _ if generation == local => Ok(()),
-            _ if generation < local => Err(Error::Rejected("the ledger was begun anew since")),
+            _ if generation < local => Err(Error::Rejected(
+                "sender's generation was superseded by a recovery",
+            )),
             RaftRequest::Append(_) | RaftRequest::Snapshot(_) => self.rejoin_after_recovery().await,
-            _ => Err(Error::Rejected("this node does not know that ledger yet")),
+            _ => Err(Error::Rejected(
+                "this node has not joined the sender's generation yet",
+            )),
         }
     }
 
     async fn dispatch(&self, from: u64, request: RaftRequest) -> Result<RaftResponse, Error> {
         let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
         Ok(match request {
-            // They would pile up in front of Raft.
+            // Raft is blocked, so these requests would pile up in its queue.
             RaftRequest::Append(_)
             | RaftRequest::Vote(_)
             | RaftRequest::Snapshot(_)
@@ -76,7 +86,7 @@ impl ClusterState {
             | RaftRequest::Barrier
                 if self.machine.lacks_drives() =>
             {
-                return Err(Error::Rejected("this node lacks drives for the ledger"));
+                return Err(Error::Rejected("too few drives to store the cluster state"));
             }
             RaftRequest::Append(_) | RaftRequest::Vote(_) | RaftRequest::Snapshot(_)
                 if self.is_installing.load(Ordering::SeqCst) =>
@@ -91,7 +101,9 @@ impl ClusterState {
             RaftRequest::Vote(request) => {
                 check_vote_sender(&request.vote, from)?;
                 if self.is_joining.load(Ordering::SeqCst) {
-                    return Err(Error::Rejected("this node has no vote yet"));
+                    return Err(Error::Rejected(
+                        "this node cannot vote until it has caught up",
+                    ));
                 }
                 let voted = self.raft.vote(request).await;
                 RaftResponse::Vote(voted.map_err(|error| failed(&error))?)
@@ -104,11 +116,15 @@ impl ClusterState {
                 let written = timeout(HANDLER_TIMEOUT, self.write_local(command)).await;
                 let written = written.map_err(|error| failed(&error))?;
                 let applied = written.map_err(|error| failed(&error))?;
-                RaftResponse::Propose(applied.ok_or(Error::Rejected("this node does not lead"))?)
+                RaftResponse::Propose(
+                    applied.ok_or(Error::Rejected("this node is not the Raft leader"))?,
+                )
             }
             RaftRequest::Barrier => {
                 let committed = self.local_read_index().await;
-                RaftResponse::Barrier(committed.ok_or(Error::Rejected("this node does not lead"))?)
+                RaftResponse::Barrier(
+                    committed.ok_or(Error::Rejected("this node is not the Raft leader"))?,
+                )
             }
             RaftRequest::ProxyPropose(command) => {
                 let written = timeout(HANDLER_TIMEOUT, self.write_at_leader(&command)).await;
@@ -185,7 +201,7 @@ impl ClusterState {
             };
         }
         let can_vote = !self.is_joining.load(Ordering::SeqCst);
-        // The first entry names the founders; the next one is that of their first leader.
+        // Entry 0 lists the initial voters. Any later entry was written by a leader.
         let last = self.log.last();
         let members = Arc::clone(&self.raft.metrics().borrow().membership_config);
         RaftResponse::Status {
@@ -219,11 +235,11 @@ async fn reset_election_timer(raft: &Raft<TypeConfig>, vote: Vote<u64>) {
     let _ = raft.append_entries(heartbeat).await;
 }
 
-/// A node asks for votes and leads in its own name alone.
+/// Checks that the sender campaigns or leads under its own node ID.
 fn check_vote_sender(vote: &Vote<u64>, from: u64) -> Result<(), Error> {
     if vote.leader_id().voted_for() == Some(from) {
         Ok(())
     } else {
-        Err(Error::Rejected("a node speaks for another one"))
+        Err(Error::Rejected("vote does not belong to the sender"))
     }
 }

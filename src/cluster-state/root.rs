@@ -1,4 +1,4 @@
-//! The root credential, and how it becomes another one.
+//! Rotation of the root credential.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -133,9 +133,11 @@ impl State {
         Ok(())
     }
 
-    /// Root gets another name or secret. A value of the environment that was replaced is not taken again: nodes that are
-    /// started one by one would change it to and fro. `replaces` is the one that this change was made with, if that must
-    /// still be root's: whoever knows an old one has no say any more.
+    /// Replaces the root credential and revokes the previous one.
+    ///
+    /// A revoked credential from the environment is rejected, or a rolling restart would switch
+    /// back and forth. `replaces`, if set, is the credential that authorised the change. It must
+    /// still be current, so that an old credential cannot override a newer rotation.
     pub(crate) fn change_root(
         &mut self,
         credential: &Credential,
@@ -270,7 +272,7 @@ mod tests {
         assert_eq!(
             state.root,
             Some(credential("one")),
-            "an operator's word counts"
+            "an explicit rotation may reinstate a credential"
         );
     }
 

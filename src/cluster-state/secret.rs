@@ -1,9 +1,11 @@
-//! The cluster secret: 32 random bytes from which the keys of the ledger and of drives derive, and its
-//! shares (Shamir, "How to share a secret", 1979, over GF(2^8)).
+//! The cluster secret and its shares.
 //!
-//! A share is `form (1) ‖ threshold (1) ‖ place from 1 (1) ‖ check (16) ‖ value (32)`. In the first
-//! form the polynomials were random. In the second they derive from the secret, so that a place's share
-//! is always the same: it can be made again on any drive, at any time.
+//! The secret is 32 random bytes, from which the encryption keys of the cluster state and the
+//! drives are derived. It is split over GF(2^8) (Shamir, "How to share a secret", 1979).
+//!
+//! A share is `format (1) ‖ threshold (1) ‖ x, from 1 (1) ‖ fingerprint (16) ‖ y (32)`. Format 1
+//! used random polynomials. Format 2 derives them from the secret, so a drive's share is
+//! deterministic and can be recreated at any time.
 
 use types::DeploymentId;
 use zeroize::Zeroizing;
@@ -14,24 +16,28 @@ const SHARE_FORMAT_V1: u8 = 1;
 const SHARE_FORMAT_V2: u8 = 2;
 const LEN: usize = 32;
 
-/// The cluster secret. Wiped when dropped; never shown.
+/// The cluster secret. It is zeroized on drop, and deliberately has no `Debug`.
 #[derive(Clone)]
 pub struct ClusterSecret(Zeroizing<[u8; LEN]>);
 
 impl ClusterSecret {
-    /// A new one, from the operating system's randomness.
+    /// Generates a random secret.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Randomness`] if the system random number generator fails.
     pub fn generate() -> Result<Self, Error> {
         let mut bytes = Zeroizing::new([0; LEN]);
         getrandom::fill(&mut *bytes).map_err(|_| Error::Randomness)?;
         Ok(Self(bytes))
     }
 
-    /// The secret of these bytes.
+    /// Creates a secret from raw bytes.
     pub fn from_bytes(bytes: [u8; LEN]) -> Self {
         Self(Zeroizing::new(bytes))
     }
 
-    /// 64 hexadecimal digits: for the file that keeps it, never for logs.
+    /// Encodes the secret as 64 hexadecimal digits, for the secret file. Never log the result.
     pub fn to_hex(&self) -> Zeroizing<String> {
         Zeroizing::new(self.0.iter().map(|byte| format!("{byte:02x}")).collect())
     }
@@ -53,28 +59,29 @@ impl ClusterSecret {
         Some(Self(bytes))
     }
 
-    /// Its bytes.
+    /// Returns the raw bytes.
     pub fn bytes(&self) -> &[u8; LEN] {
         &self.0
     }
 
-    /// What the authority between the nodes of a deployment is made of. An operator may give two of them the same secret.
+    /// Derives the seed of the node CA. It includes the deployment ID, because an operator may give
+    /// two deployments the same secret.
     pub fn node_seed(&self, deployment: DeploymentId) -> Zeroizing<[u8; 32]> {
         let base_key = self.derive("sarsen 2026-12-17 node authority v1");
         Zeroizing::new(blake3::keyed_hash(&base_key, &deployment.to_bytes()).into())
     }
 
-    /// What drives are sealed with.
+    /// Derives the secret with which drives encrypt their metadata.
     pub fn drive_secret(&self) -> drive::Secret {
         drive::Secret::new(&self.derive("sarsen 2026-12-26 drives v1"))
     }
 
-    /// A key for one purpose.
+    /// Derives a key for one purpose. The label must never change.
     pub(crate) fn derive(&self, purpose: &str) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(blake3::derive_key(purpose, &*self.0))
     }
 
-    /// Tells one secret from another without revealing it.
+    /// Returns a value that identifies the secret without revealing it.
     fn fingerprint(&self) -> [u8; 16] {
         let derived = self.derive("sarsen 2026-11-23 cluster secret check v1");
         let mut fingerprint = [0; 16];
@@ -82,8 +89,8 @@ impl ClusterSecret {
         fingerprint
     }
 
-    /// The share of a place, from 0: any `threshold` of them give the secret back, and fewer reveal nothing.
-    /// Places from 255 on have the shares of the first ones again.
+    /// Returns the share for a zero-based drive index. Any `threshold` distinct shares reconstruct
+    /// the secret, and fewer reveal nothing. Shares repeat from index 255.
     pub fn share(&self, drive_index: usize, threshold: u8) -> Share {
         let key = self.derive("sarsen 2026-11-25 cluster secret share coefficients v2");
         let derived = |power: u8| {
@@ -103,7 +110,7 @@ impl ClusterSecret {
         }
     }
 
-    /// The secret of which these are shares. `None` if they are too few or do not agree.
+    /// Reconstructs the secret. Returns `None` if the shares are too few or inconsistent.
     pub fn combine(shares: &[Share]) -> Option<Self> {
         shares.iter().find_map(|first| {
             let scheme = |share: &Share| (share.format, share.threshold, share.fingerprint);
@@ -119,7 +126,7 @@ impl ClusterSecret {
     }
 }
 
-/// One point of the polynomials.
+/// A Shamir share of the cluster secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Share {
     format: u8,
@@ -130,10 +137,10 @@ pub struct Share {
 }
 
 impl Share {
-    /// Its bytes.
+    /// The encoded length in bytes.
     pub const LEN: usize = 3 + 16 + LEN;
 
-    /// As it is kept.
+    /// Encodes the share for storage.
     pub fn encode(&self) -> Vec<u8> {
         [
             &[self.format, self.threshold, self.x][..],
@@ -143,7 +150,7 @@ impl Share {
         .concat()
     }
 
-    /// The inverse.
+    /// Decodes a share. Returns `None` if the length or format is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let ([format @ (SHARE_FORMAT_V1 | SHARE_FORMAT_V2), threshold, x], rest) =
             bytes.split_first_chunk()?
@@ -178,7 +185,7 @@ fn inverse(a: u8) -> u8 {
     })
 }
 
-/// The polynomials' values at `x`.
+/// Evaluates the polynomials at `x`.
 fn evaluate(coefficients: &[Zeroizing<[u8; LEN]>], x: u8) -> [u8; LEN] {
     let mut y = [0; LEN];
     for row in coefficients.iter().rev() {
@@ -189,7 +196,7 @@ fn evaluate(coefficients: &[Zeroizing<[u8; LEN]>], x: u8) -> [u8; LEN] {
     y
 }
 
-/// The polynomials' values at zero, from their values at the shares' places.
+/// Computes the polynomials' values at zero by Lagrange interpolation.
 fn interpolate(shares: &[&Share]) -> Zeroizing<[u8; LEN]> {
     let mut bytes = Zeroizing::new([0; LEN]);
     for share in shares {
@@ -225,7 +232,10 @@ mod tests {
         let secret = ClusterSecret::generate().unwrap();
         for threshold in 1..=4 {
             let shares = split(&secret, 6, threshold);
-            assert!(shares == split(&secret, 6, threshold), "always the same");
+            assert!(
+                shares == split(&secret, 6, threshold),
+                "shares must be deterministic"
+            );
             for mask in 0u32..1 << 6 {
                 let subset = (0..6).filter(|index| mask & (1 << index) != 0);
                 let subset: Vec<Share> = subset.map(|index| shares[index].clone()).collect();
@@ -251,7 +261,10 @@ mod tests {
         let mut bytes = share.encode();
         assert!(bytes.len() == Share::LEN && Share::decode(&bytes) == Some(share));
         bytes[0] = 3;
-        assert!(Share::decode(&bytes).is_none(), "a form of later");
+        assert!(
+            Share::decode(&bytes).is_none(),
+            "unknown format must be rejected"
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The keys that sign sessions. One is made when a session is asked for and the newest is a day old.
+//! The keys that sign session tokens. A new key is added when a session is requested and the newest
+//! key is a day old.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,26 +15,27 @@ use crate::error::ProposeError;
 use crate::handle::ClusterState;
 
 const DAY_MS: u64 = 86_400_000;
-/// So many are kept. They are a day apart or more, so the oldest has signed nothing for a year, which is the longest session.
-/// By their number, and not their age: one clock that is far ahead ends no session.
+/// Number of keys that are kept. Keys are at least a day apart, so an evicted key has signed
+/// nothing for a year, the maximum session duration. Eviction is by count instead of age, so that a
+/// clock that is far ahead cannot invalidate sessions.
 const KEYS_MAX: usize = 368;
 
-/// The keys that count.
+/// The valid session signing keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionKeys {
-    /// By the entry that made each, packed: its id.
+    /// Keys by ID, which is the epoch of the entry that added the key.
     keys: BTreeMap<u64, SessionKey>,
-    /// When the next one is due, in milliseconds.
+    /// When the next key is due, in Unix milliseconds.
     due_ms: u64,
 }
 
 impl SessionKeys {
-    /// The key of an id.
+    /// Returns the key with this ID.
     pub fn get(&self, id: u64) -> Option<&SessionKey> {
         self.keys.get(&id)
     }
 
-    /// Whether there may be a key of this id that is not known here yet.
+    /// Whether `id` is newer than all known keys, so that this node may not have applied it yet.
     pub fn may_be_unreplicated(&self, id: u64) -> bool {
         self.keys.range(id..).next().is_none()
     }
@@ -49,7 +51,7 @@ impl SessionKeys {
         Ok(())
     }
 
-    /// Of nodes that find a key due at once, the first has its way.
+    /// Adds a key if one is due. Of several concurrent proposals, the first wins.
     pub(crate) fn add(
         &mut self,
         key: &SessionKey,
@@ -69,8 +71,14 @@ impl SessionKeys {
 }
 
 impl ClusterState {
-    /// The key that signs sessions now, and its id. Only the very first one is waited for: a ledger without its majority goes on
-    /// with the one that it has.
+    /// Returns the current signing key and its ID.
+    ///
+    /// Only the first key is awaited. Later rotations run in the background, so sessions can be
+    /// issued without a Raft quorum.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no key exists and none can be committed.
     pub fn session_key(
         self: &Arc<Self>,
         now: Timestamp,
@@ -88,7 +96,7 @@ impl ClusterState {
                 let cluster_state = Arc::clone(self);
                 tokio::spawn(async move {
                     if let Err(error) = cluster_state.add_session_key(now).await {
-                        tracing::warn!(%error, "sessions are signed by their old key for now");
+                        tracing::warn!(%error, "failed to rotate the session signing key");
                     }
                     drop(permit);
                 });
@@ -128,6 +136,9 @@ mod tests {
         assert!(keys.get(0).is_some());
         keys.add(&key, 368, u64::MAX).unwrap();
         assert!(keys.get(0).is_none() && !keys.may_be_unreplicated(0));
-        assert!(keys.get(1).is_some(), "a clock that is far ahead");
+        assert!(
+            keys.get(1).is_some(),
+            "a clock jump must not evict more keys"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What operators set for all nodes while these run. What a setting means, nobody here knows.
+//! Cluster-wide runtime settings and their history. The text is opaque to this crate.
 
 use std::fmt;
 
@@ -6,29 +6,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::command_error::CommandError;
 
-/// So many revisions are remembered.
+/// Number of revisions kept in the history.
 const HISTORY_MAX: usize = 20;
-/// The longest text: with all revisions it must fit into a snapshot.
+/// Maximum size of one revision in bytes, which bounds the size of the history in a snapshot.
 const TEXT_LEN_MAX: usize = 16 << 10;
 
-/// All settings, and what they were.
+/// The current settings and their history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Settings {
-    /// Those that count.
+    /// The revision in effect.
     #[serde(rename = "now")]
     pub current: Revision,
-    /// Those that were set, the oldest first.
+    /// Recent revisions, oldest first.
     pub history: Vec<Revision>,
 }
 
-/// The settings as they were set once. There may be secrets among them.
+/// One revision of the settings. `Debug` omits the text, which may contain secrets.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Revision {
-    /// The entry that set them, packed; 0 if nobody ever did.
+    /// The epoch of the entry that created the revision, or 0 if nothing was ever set.
     pub id: u64,
-    /// When that was, in milliseconds; for people.
+    /// The creation time in Unix milliseconds. Informational only.
     pub since_ms: u64,
-    /// The settings, as operators write them.
+    /// The settings in their text format.
     pub text: String,
 }
 
@@ -43,9 +43,9 @@ impl fmt::Debug for Revision {
 /// A change of settings. Variants are only ever added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SettingsChange {
-    /// They become these, made of those that `revision` names.
+    /// Replaces the settings. The `id` must be that of the current revision (compare-and-swap).
     Set(Revision),
-    /// A revision is forgotten, or all are.
+    /// Removes one revision from the history, or all if `None`.
     #[serde(rename = "Forget")]
     ClearHistory(Option<u64>),
 }

@@ -1,28 +1,31 @@
-//! What copies of the state have in common until one of them changes it.
+//! Copy-on-write parts of the state.
 
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A part of the state. To copy it is cheap: each entry of the ledger shows a new copy of the whole.
+/// A copy-on-write value. Cloning must be cheap, because every applied entry publishes a clone of
+/// the whole state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Shared<T>(Arc<T>);
 
 impl<T: Clone> Shared<T> {
-    /// To change this copy alone.
+    /// Returns a mutable reference, cloning the value first if it is shared.
     pub(crate) fn make_mut(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
     }
 
-    /// By which it is known again for as long as it is not changed.
+    /// Returns a token that stays equal to later ones until the value is modified.
     pub fn change_token(&self) -> ChangeToken<T> {
         ChangeToken(Arc::downgrade(&self.0))
     }
 }
 
-/// Tells a part from what a change makes of it, and keeps none of its content. `Arc::make_mut` moves what has
-/// weak references, and these keep its address from being used again.
+/// Detects modifications of a [`Shared`] value without keeping its content alive.
+///
+/// `Arc::make_mut` moves a value that has weak references, and the weak reference keeps the old
+/// address from being reused.
 #[derive(Debug, Clone)]
 pub struct ChangeToken<T>(Weak<T>);
 

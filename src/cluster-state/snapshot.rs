@@ -99,7 +99,7 @@ pub(crate) struct EncodedSnapshot {
     pub(crate) meta: SnapshotMeta<u64, BasicNode>,
     /// What the drives store: `meta` as one line of JSON, followed by `image`.
     pub(crate) record: Bytes,
-    /// The encoded [`Image`].
+    /// The encoded [`StateImage`].
     pub(crate) image: Bytes,
 }
 

@@ -1,4 +1,6 @@
-//! The state that the log adds up to. Deterministic: no clock, no randomness, ordered maps only.
+//! The replicated state, and how commands change it.
+//!
+//! This code must be deterministic: no clock, no randomness and only ordered maps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,60 +21,61 @@ use crate::session_keys::SessionKeys;
 use crate::settings::Settings;
 use crate::shared::Shared;
 
-/// A drive's place.
+/// A drive's ID together with its position in the deployment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PositionedDrive {
     /// The pool, from 0.
     pub pool: u16,
     /// The set within the pool.
     pub set: u16,
-    /// The place within the set.
+    /// The drive's index within the set.
     #[serde(rename = "place")]
     pub index: u8,
     /// The drive's id, in UUID form.
     pub drive: String,
 }
 
-/// A seat as the ledger keeps it.
+/// The drive that is assigned to a position, and its quorum status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriveAssignment {
-    /// The drive's id, in UUID form. Empty after a backup was restored, until the drive that sits there says that it
-    /// votes.
+    /// The drive's ID, in UUID form. Empty after a restore, until the drive at this position is
+    /// activated.
     pub drive: String,
-    /// The entry that admitted it, packed: the set's membership index is the highest of its
-    /// seats' (commit rule 10).
+    /// The epoch of the drive's admission. The highest one in a set is the set's membership epoch
+    /// (commit rule 10).
     #[serde(rename = "admitted")]
     pub admitted_epoch: u64,
-    /// Whether it votes, or is still being rebuilt.
+    /// Whether the drive counts toward quorum. `false` while it is being rebuilt.
     #[serde(rename = "votes")]
     pub in_quorum: bool,
-    /// Whether an operator has it vote as it is, whatever it forgot. That holds once: for the next start of its node.
+    /// Whether an operator accepted the drive although it lost acknowledged writes. Applies only to
+    /// the next start of its node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "trusted")]
     pub accept_stale: bool,
 }
 
-/// Who holds a slot, and since which entry. Node 0 is nobody.
+/// The lease of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The node.
+    /// The leaseholder's node, or 0 if the slot is unassigned.
     pub node: u64,
-    /// The process's start.
+    /// The random ID of the leaseholder's process.
     #[serde(rename = "start")]
     pub incarnation: u64,
-    /// The grant, packed.
+    /// The packed epoch of the grant.
     #[serde(rename = "grant")]
     grant_epoch: u64,
 }
 
 impl Lease {
-    /// The epoch of the grant.
+    /// Returns the epoch of the grant.
     pub fn epoch(&self) -> Epoch {
         Epoch::from_u64(self.grant_epoch)
     }
 }
 
-/// Seats as a list of pairs: JSON knows text alone as the key of a map.
+/// Serialises the assignments as a list of pairs, because JSON map keys must be strings.
 mod assignment_pairs {
     use std::collections::BTreeMap;
 
@@ -97,14 +100,14 @@ mod assignment_pairs {
     }
 }
 
-/// All intent.
+/// The complete replicated state of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct State {
-    /// The deployment's id; empty before it is formed.
+    /// The deployment's ID, or empty before bootstrap.
     pub deployment: String,
-    /// The ledger's generation: grows when a ledger is restored or begun anew.
+    /// The generation, which increases with every restore or forced recovery.
     pub generation: u16,
-    /// Every seat, by pool, set and place.
+    /// The drive assignments, by pool, set and drive index.
     #[serde(with = "assignment_pairs")]
     #[serde(rename = "seats")]
     pub assignments: BTreeMap<(u16, u16, u8), DriveAssignment>,
@@ -118,24 +121,24 @@ pub struct State {
     pub root_votes: RootVotes,
     /// The buckets, by name.
     pub buckets: IndexedMap<Bucket>,
-    /// The lease of each slot, in their order; empty before the first grant.
+    /// The leases, indexed by slot. Empty before the first grant.
     pub leases: Vec<Lease>,
-    /// Where the keys of each slot are.
+    /// Slot ownership and migrations between pools.
     #[serde(default)]
     pub pools: Pools,
     /// Users, groups and policies.
     #[serde(default)]
     pub identities: Shared<Identities>,
-    /// What signs their sessions.
+    /// The keys that sign session tokens.
     #[serde(default)]
     pub session_keys: Shared<SessionKeys>,
-    /// What operators set for all nodes.
+    /// Cluster-wide runtime settings.
     #[serde(default)]
     pub settings: Shared<Settings>,
     /// Rotations of master keys, and re-wraps.
     #[serde(default)]
     pub keys: Shared<MasterKeyState>,
-    /// The numbers of nodes and pools, as whoever gives them writes that.
+    /// The serialised numbering of nodes and pools. Opaque to this crate.
     #[serde(default)]
     pub layout: String,
     /// The CA of the node certificates.
@@ -144,7 +147,11 @@ pub struct State {
 }
 
 impl State {
-    /// Applies the entry at `index`.
+    /// Applies the command of the log entry at `index`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the command is invalid in this state.
     pub fn apply(&mut self, index: u64, command: &Command) -> Result<(), CommandError> {
         let epoch = Epoch::new(self.generation, index);
         match command {
@@ -255,7 +262,7 @@ impl State {
         match change {
             PoolChange::Expand { drives, used } => {
                 self.pools.check_not_abandoned(drives)?;
-                // Any of the drives may be refused, and then none has a seat.
+                // Work on a copy, so that no drive is assigned if one of them is rejected.
                 let mut expanded = self.clone();
                 expanded.add_pools(epoch, drives)?;
                 *self = expanded;
@@ -311,7 +318,7 @@ impl State {
         Ok(())
     }
 
-    /// The membership index of a set: the highest admission among its seats.
+    /// Returns the membership epoch of an erasure set: the epoch of its latest drive admission.
     pub fn membership_epoch(&self, pool: u16, set: u16) -> Epoch {
         let assignments = self
             .assignments
@@ -351,7 +358,7 @@ impl State {
         Ok(())
     }
 
-    /// Grants slots anew to those that hold them.
+    /// Gives the leases of `slots` a new epoch without changing the leaseholders.
     fn renew_leases(&mut self, epoch: Epoch, slots: &[u16]) {
         for slot in slots {
             if let Some(lease) = self.leases.get_mut(usize::from(*slot)) {
@@ -440,7 +447,7 @@ impl State {
 mod tests {
     use super::*;
 
-    /// Without it no snapshot can be written, and after enough entries no server starts.
+    /// Tuple keys need a custom encoding. Without it, no snapshot could be written.
     #[test]
     fn state_with_drive_assignments_round_trips_through_json() {
         let mut state = State::default();
@@ -475,7 +482,7 @@ mod tests {
         assert_eq!(lease_of(0), (1, 101, Epoch::new(0, 5)));
         assert_eq!(lease_of(3), (2, 102, Epoch::new(0, 6)));
         assert_eq!(lease_of(1023), (2, 102, Epoch::new(0, 6)));
-        assert_eq!(lease_of(1).0, 0, "nobody's");
+        assert_eq!(lease_of(1).0, 0, "slot must stay unassigned");
     }
 
     #[test]

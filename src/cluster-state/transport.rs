@@ -1,5 +1,6 @@
-//! What the nodes of a ledger say to each other, as JSON, and Raft's use of it. How it travels, and
-//! who is at the other end, is the caller's affair: see [`Wire`].
+//! The JSON messages between Raft nodes, and openraft's network layer on top of them.
+//!
+//! The caller provides delivery and peer authentication through [`RaftTransport`].
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -23,47 +24,49 @@ use crate::dedup::ApplyResult;
 use crate::degraded::{ImageChunk, ImageKind};
 use crate::raft::TypeConfig;
 
-/// Entries in one message are halved as long as it is longer.
+/// Message size in bytes above which a batch of entries is halved.
 pub(crate) const MESSAGE_LEN_MAX: usize = 3 << 20;
-/// How long Raft leaves a node alone that cannot be reached.
+/// How long Raft waits before it retries an unreachable node.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(200);
 /// How long a node may take to accept one chunk of a snapshot.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Additional time per MiB of the snapshot for the last chunk, which triggers the installation.
 const INSTALL_TIMEOUT_PER_MIB: Duration = Duration::from_secs(4);
 
-/// An answer that is on its way.
+/// The pending response of a [`RaftTransport::call`].
 pub type TransportFuture =
     Pin<Box<dyn Future<Output = Result<Vec<u8>, RaftTransportError>> + Send>>;
 
-/// The way to the other nodes.
+/// Delivers requests to other nodes.
 pub trait RaftTransport: Send + Sync + 'static {
-    /// Has the node `to` answer a request by its [`Ledger::answer`](crate::Ledger::answer).
+    /// Sends a request to node `to`, which must pass it to
+    /// [`ClusterState::handle_request`](crate::ClusterState::handle_request).
     fn call(&self, to: u64, request: Vec<u8>, time_limit: Duration) -> TransportFuture;
 }
 
-/// Why there is no answer.
+/// The reason why a request got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RaftTransportError {
-    /// The request was surely not heard, or refused.
-    #[error("not reached: {0}")]
+    /// The request was certainly not delivered, or was rejected.
+    #[error("node unreachable: {0}")]
     Unreachable(String),
-    /// Perhaps it was heard, and done.
-    #[error("no answer: {0}")]
+    /// The request may have been delivered and executed.
+    #[error("no response: {0}")]
     NoResponse(String),
 }
 
-/// The wire of a ledger with one node: there is nobody to call.
+/// The transport of a single-node deployment. Every call fails.
 pub(crate) struct NoTransport;
 
 impl RaftTransport for NoTransport {
     fn call(&self, _to: u64, _request: Vec<u8>, _time_limit: Duration) -> TransportFuture {
-        let error = RaftTransportError::Unreachable("this ledger has one node".to_owned());
+        let error =
+            RaftTransportError::Unreachable("a single-node deployment has no peers".to_owned());
         Box::pin(std::future::ready(Err(error)))
     }
 }
 
-/// The way to nodes that know the same ledger: each request ends with the generation of the sender's, in two bytes.
+/// Appends the sender's generation to each request, as two big-endian bytes.
 pub(crate) struct GenerationTransport<G> {
     transport: Arc<dyn RaftTransport>,
     generation: G,
@@ -113,39 +116,39 @@ struct SnapshotChunk {
     done: bool,
 }
 
-/// What one node asks of another.
+/// A request between the nodes of the Raft group.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum RaftRequest {
-    /// Raft's.
+    /// Raft's `AppendEntries` RPC.
     Append(AppendEntriesRequest<TypeConfig>),
-    /// Raft's.
+    /// Raft's `RequestVote` RPC.
     Vote(VoteRequest<u64>),
-    /// Raft's.
+    /// Raft's `InstallSnapshot` RPC.
     Snapshot(#[serde(with = "SnapshotChunk")] InstallSnapshotRequest<TypeConfig>),
-    /// The leader is to make this change: a [`Command::Once`].
+    /// Forwards a [`Command::Deduplicated`] to the leader.
     Propose(Command),
-    /// The leader is to say which entry is committed by now.
+    /// Requests the leader's commit index.
     Barrier,
-    /// Any node is to have the leader make this change, and answer as that one does.
+    /// Like `Propose`, but the receiver relays it to the leader.
     #[serde(rename = "ProposeThrough")]
     ProxyPropose(Command),
-    /// Any node is to ask the leader for a barrier, and answer as that one does.
+    /// Like `Barrier`, but the receiver relays it to the leader.
     #[serde(rename = "BarrierThrough")]
     ProxyBarrier,
-    /// Entries behind this one that are committed.
+    /// Requests committed entries after this index.
     #[serde(rename = "Lend")]
     FetchCommitted(u64),
-    /// To be answered as soon as the node's view holds this entry.
+    /// Returns once the receiver's view includes this index.
     #[serde(rename = "Reach")]
     WaitApplied(u64),
-    /// What the node knows of a ledger.
+    /// Requests the receiver's Raft status.
     #[serde(rename = "Meet")]
     Status,
     /// A chunk of an image, starting at this byte offset.
     Image(ImageKind, usize),
 }
 
-/// The answer to the request of the same name.
+/// The response to the [`RaftRequest`] variant of the same name.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum RaftResponse {
     Append(AppendEntriesResponse<u64>),
@@ -160,10 +163,10 @@ pub(crate) enum RaftResponse {
     Image(ImageChunk),
     #[serde(rename = "Meet")]
     Status {
-        /// Whether it ever had a leader.
+        /// Whether the node's Raft group has ever had a leader.
         #[serde(rename = "founded")]
         bootstrapped: bool,
-        /// Whether the node may vote there.
+        /// Whether the node is allowed to vote.
         #[serde(rename = "votes")]
         can_vote: bool,
         /// Whether the node can read every log entry that it has acknowledged.
@@ -171,15 +174,15 @@ pub(crate) enum RaftResponse {
         has_log: bool,
         generation: u16,
         last: Option<LogId<u64>>,
-        /// Whom it follows, or wants for a leader; none if it has not taken part yet, or has forgotten.
+        /// The node's stored vote. `None` if it never had one, or lost it.
         vote: Option<Vote<u64>>,
-        /// The voters as it knows them: two sets while they change.
+        /// The voters known to the node: two sets during joint consensus.
         #[serde(default)]
         voters: Vec<BTreeSet<u64>>,
     },
 }
 
-/// The way to one node.
+/// A client for one peer.
 #[derive(Clone)]
 pub(crate) struct RaftClient {
     pub(crate) transport: Arc<dyn RaftTransport>,
@@ -187,11 +190,11 @@ pub(crate) struct RaftClient {
 }
 
 fn unexpected_response() -> RaftTransportError {
-    RaftTransportError::NoResponse("an answer to something else".to_owned())
+    RaftTransportError::NoResponse("unexpected response type".to_owned())
 }
 
 impl RaftClient {
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for the response.
     pub(crate) async fn call(
         &self,
         request: &RaftRequest,
@@ -214,7 +217,7 @@ impl RaftClient {
     }
 }
 
-/// Raft's ways to the nodes.
+/// Creates the clients that openraft uses.
 pub(crate) struct RaftClientFactory(pub(crate) Arc<dyn RaftTransport>);
 
 impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {

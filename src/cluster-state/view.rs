@@ -1,5 +1,7 @@
-//! What a node shows of the ledger: the state that its own Raft has come to, or a later one, by entries that another node
-//! has lent it. Raft never sees those.
+//! The state that a node exposes to readers.
+//!
+//! This is normally the state of the local Raft instance. It runs ahead of that when the node
+//! fetches committed entries from a peer (see `proxy.rs`). Such entries are never passed to Raft.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use crate::dedup::{ApplyResult, DedupTable, Outcome};
 use crate::raft::TypeConfig;
 use crate::state::State;
 
-/// All that the entries up to one have left: what a snapshot holds.
+/// The contents of the state machine after a log entry, as stored in a snapshot.
 #[derive(Clone, Serialize, Deserialize, Default)]
 pub(crate) struct StateImage {
     pub(crate) state: State,
@@ -62,12 +64,12 @@ impl StateImage {
     }
 }
 
-/// The newest state that a node knows.
+/// The most recent state known to this node.
 pub(crate) struct View {
     state: RwLock<Arc<State>>,
-    /// The last entry that it holds.
+    /// The index of the last entry that `state` includes.
     applied: watch::Sender<u64>,
-    /// What was borrowed, as long as that is ahead of the node's own.
+    /// The image built from fetched entries, while it is ahead of the local one.
     fetched: Mutex<Option<StateImage>>,
 }
 
@@ -84,21 +86,21 @@ impl View {
         Arc::clone(&self.state.read())
     }
 
-    /// The last entry that it holds, now and from now on.
+    /// Subscribes to the index of the last entry that the view includes.
     pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
 
-    /// Waits until it holds the entry.
+    /// Waits until the view includes the entry at `index`.
     pub(crate) async fn wait_applied(&self, index: u64) {
-        // It cannot fail: the sender is here.
+        // Cannot fail, because `self` owns the sender.
         let _ = self
             .watch_applied()
             .wait_for(|applied| *applied >= index)
             .await;
     }
 
-    /// The node's own Raft has come so far.
+    /// Publishes the image of the local Raft instance, unless the fetched one is still ahead.
     pub(crate) fn update_from_local(&self, local: &StateImage) {
         let mut fetched = self.fetched.lock();
         fetched.take_if(|fetched| !fetched.is_ahead_of(local));
@@ -107,7 +109,8 @@ impl View {
         }
     }
 
-    /// Goes on by committed entries of that generation, as far as they follow what is shown.
+    /// Applies committed entries from a peer, if they belong to the view's generation and continue
+    /// it without a gap.
     pub(crate) fn apply_fetched(
         &self,
         local: &StateImage,
@@ -128,7 +131,7 @@ impl View {
         self.publish(image);
     }
 
-    /// Shows an image from outside this node's Raft, if it is ahead of the current one.
+    /// Publishes an image from outside this node's Raft, if it is ahead of the current one.
     pub(crate) fn adopt(&self, local: &StateImage, image: StateImage) {
         let mut fetched = self.fetched.lock();
         if image.is_ahead_of(fetched.as_ref().unwrap_or(local)) {
@@ -136,7 +139,7 @@ impl View {
         }
     }
 
-    /// Returns the state that is shown, with the index of its last entry.
+    /// Returns the published state, with the index of its last entry.
     pub(crate) fn indexed_state(&self, local: &StateImage) -> (u64, State) {
         let fetched = self.fetched.lock();
         let visible = fetched.as_ref().unwrap_or(local);
@@ -172,7 +175,11 @@ mod tests {
         let visible = || (*view.watch_applied().borrow(), view.state().buckets.len());
         view.apply_fetched(&local, 0, &[entry(2)]);
         view.apply_fetched(&local, 1, &[entry(1)]);
-        assert_eq!(visible(), (0, 0), "a gap, and another ledger");
+        assert_eq!(
+            visible(),
+            (0, 0),
+            "gaps and other generations must be ignored"
+        );
         view.apply_fetched(&local, 0, &[entry(1), entry(2)]);
         view.apply_fetched(&local, 0, &[entry(2), entry(3)]);
         for index in 1..=4 {

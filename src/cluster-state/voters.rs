@@ -1,7 +1,11 @@
-//! How nodes come to the ledger. Those that have no records found it together if a majority has none,
-//! and no node that ever answered had any.
-//! A node that comes later, or lost its records, is fed by a leader for whom others vouch, and votes only when it holds
-//! what was committed by then: else it might act against what it had promised.
+//! Bootstrap of the Raft group, and management of its membership.
+//!
+//! Nodes without records bootstrap a group only if a majority of the initial voters is empty and
+//! they have never seen a node with an existing group.
+//!
+//! A node that starts later, or lost its records, is *joining*. It accepts entries only from a
+//! leader that other nodes confirm, and votes only after it has caught up. Otherwise it could
+//! contradict a vote or acknowledgement that it has lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -19,32 +23,35 @@ use crate::handle::{ClusterState, ClusterStateConfig, NodeConfig};
 use crate::recovery::{can_supply_state, query_raft_status};
 use crate::transport::{RaftRequest, RaftResponse};
 
-/// More voters make changes slower, and the ledger hardly safer. The other nodes learn.
+/// Maximum number of voters; the other nodes are learners. More voters would slow down commits and
+/// add little safety.
 const VOTERS_MAX: usize = 7;
-/// How long another node may take to say whether it has records.
+/// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-/// The pause between two questions of a newcomer.
+/// Delay between attempts to join.
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How often the leader looks whether a node is to be taken in.
+/// Interval at which the leader checks whether the membership must change.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a change of the members may take.
+/// Timeout of a membership change.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Entries by which a node may lag behind that becomes a voter.
+/// Maximum number of entries by which a learner may lag when it is promoted.
 const PROMOTION_LAG_MAX: u64 = 100;
-/// How long a voter is not heard of before another node gets its vote: longer than a restart takes.
+/// How long a voter may be offline before it is replaced. Longer than a restart takes.
 const VOTER_OFFLINE_MAX: Duration = Duration::from_secs(60);
-/// How often a node says that it waits for others to learn from.
+/// Interval between warnings while a node waits for its peers.
 const WARN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A node that is to forget its records keeps them until enough others are there that can teach it: if all forgot at once,
-/// nothing would be left.
+/// Waits until enough peers can supply the state. A node calls this before it discards its own
+/// records, because the state would be lost if all nodes did so at once.
 pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
     let reason = match config.has_removed_drives {
         true => {
-            "a pool is left out. If it is so on most nodes, name it again; one that is empty leaves node by node"
+            "a pool was removed from the drive list. If this applies to most nodes, add it back; \
+             remove a decommissioned pool one node at a time"
         }
         false => {
-            "too many of its drives are new. If it is so on most nodes, recover or restore the ledger"
+            "too many local drives are new. If this applies to most nodes, run `sarsen \
+             cluster-state recover` or `restore`"
         }
     };
     let mut peers: Vec<u64> = config.nodes.keys().copied().collect();
@@ -54,14 +61,14 @@ pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
         &query_raft_status(Arc::clone(&config.transport), &peers, STATUS_TIMEOUT).await,
     ) {
         if warned.elapsed() >= WARN_INTERVAL {
-            tracing::warn!("this node waits for others to learn the ledger from: {reason}");
+            tracing::warn!("waiting for other nodes to supply the cluster state: {reason}");
             warned = Instant::now();
         }
         sleep(JOIN_RETRY_DELAY).await;
     }
 }
 
-/// Brings this node to the ledger, and others as long as it leads.
+/// Joins this node to the Raft group, then manages the membership whenever it is the leader.
 pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
     let mut offline = OfflineSince::new();
     loop {
@@ -71,7 +78,7 @@ pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
         offline = cluster_state.update_offline(&offline);
         let delay = if cluster_state.is_joining.load(Ordering::SeqCst) {
             if let Err(error) = cluster_state.try_join().await {
-                tracing::warn!(%error, "this node does not come to the ledger yet");
+                tracing::warn!(%error, "failed to join the Raft group; retrying");
             }
             JOIN_RETRY_DELAY
         } else {
@@ -82,7 +89,7 @@ pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
                 )
                 .await
             {
-                tracing::warn!(%error, "the ledger does not take a node in yet");
+                tracing::warn!(%error, "failed to change the Raft membership; retrying");
             }
             RECONCILE_INTERVAL
         };
@@ -91,21 +98,22 @@ pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
     }
 }
 
-/// The nodes that do not live, and since when.
+/// The offline nodes, and when each was first seen offline.
 type OfflineSince = BTreeMap<u64, Instant>;
 
-/// What a newcomer hears from the others.
+/// What a joining node concludes from the status of its peers.
 enum Discovery {
-    /// There is a ledger already.
+    /// A Raft group already exists.
     ExistingCluster,
-    /// A majority has no records either.
+    /// A majority of the initial voters has no records.
     CanBootstrap,
-    /// Too few answer to tell.
+    /// Too few nodes responded to decide.
     TooFewResponses,
 }
 
 impl ClusterState {
-    /// The voters of a new ledger: nodes of the first pool. To the others a ledger comes.
+    /// Returns the voters of a new group, all from the first pool. The leader adds other nodes
+    /// later.
     fn initial_voters(&self) -> BTreeSet<u64> {
         let first = self.nodes.values().flat_map(|node| &node.pools).min();
         let is_initial_voter =
@@ -117,7 +125,7 @@ impl ClusterState {
             .collect()
     }
 
-    /// Whether a node has drives in a pool that has begun.
+    /// Whether a node has drives in an active pool. True for all nodes before bootstrap.
     pub(crate) fn is_in_active_pool(&self, node: u64) -> bool {
         let state = self.view();
         let pools = self.nodes.get(&node).map(|node| &node.pools);
@@ -133,7 +141,8 @@ impl ClusterState {
         offline.map(|node| (*node, since(node))).collect()
     }
 
-    /// Those of the nodes that `count` that may vote from now on: not those that only have pools which are emptied, since they may leave.
+    /// Returns the nodes selected by `include` that may be voters, best first. Nodes that have only
+    /// drained pools are skipped, because they may be removed.
     fn voter_candidates(&self, include: impl Fn(&u64) -> bool) -> Vec<u64> {
         let state = self.view();
         let is_active = |pool: &u16| state.has_pool(*pool) && !state.pools.drained.contains(pool);
@@ -149,12 +158,12 @@ impl ClusterState {
         }
     }
 
-    /// One step of a newcomer's.
+    /// Makes one attempt to join or bootstrap the Raft group.
     async fn try_join(&self) -> Result<(), Error> {
         let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
         let is_initialized = self.raft.is_initialized().await;
         if is_initialized.map_err(|error| failed(&error))? {
-            // The leader that feeds this node knows what was committed.
+            // A leader is replicating to this node. After a barrier, it has every committed entry.
             if self.barrier().await.is_ok() {
                 self.enable_voting().await?;
             }
@@ -165,7 +174,8 @@ impl ClusterState {
             return Ok(());
         }
         match self.discover_cluster(&initial_voters).await {
-            // Whoever has it may be stopped next, to begin it anew.
+            // Persist this: the node with the state may be stopped next for a forced recovery, and
+            // this one must not bootstrap meanwhile.
             Discovery::ExistingCluster => {
                 self.machine.save_seen_cluster().await?;
                 self.has_seen_cluster.store(true, Ordering::SeqCst);
@@ -183,8 +193,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Whether a node answers that has a newer generation of the ledger. Whatever this one changes is given up then,
-    /// though it may have a majority.
+    /// Whether a reachable node has a newer generation. If so, changes made in this node's
+    /// generation will be discarded, even if it still has a quorum.
     pub fn is_superseded(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let local = self.view().generation;
@@ -198,10 +208,13 @@ impl ClusterState {
         })
     }
 
-    /// Another node began the ledger anew: this one has no vote any more until a leader has taught it all.
+    /// Stops voting after a forced recovery on another node, until this node has caught up with the
+    /// new leader.
     pub(crate) async fn rejoin_after_recovery(&self) -> Result<(), Error> {
         if !self.is_joining.load(Ordering::SeqCst) {
-            tracing::warn!("the ledger was begun anew on another node: this one learns it");
+            tracing::warn!(
+                "cluster state was recovered or restored on another node; resynchronising"
+            );
             self.raft.runtime_config().elect(false);
             self.machine.save_joining(true).await?;
             self.is_joining.store(true, Ordering::SeqCst);
@@ -217,7 +230,8 @@ impl ClusterState {
     }
 
     async fn discover_cluster(&self, initial_voters: &BTreeSet<u64>) -> Discovery {
-        // Founders alone count, but any node may hold a ledger that they have lost.
+        // Only initial voters count toward the majority, but any node may hold a state that they
+        // lost.
         let peers = self.nodes.keys().filter(|node| **node != self.node);
         let responses = join_all(peers.map(|node| async move {
             let client = self.client(*node);
@@ -248,8 +262,11 @@ impl ClusterState {
         }
     }
 
-    /// A node without a vote on its drives may have helped to replace this leader, and would now help it to commit. It
-    /// follows only if the voters who do not say that they know of no later one are too few to have elected any.
+    /// Checks that a joining node may accept entries from `leader`.
+    ///
+    /// A node that lost its vote may have helped to elect a later leader, and must not help the
+    /// deposed one to commit. Voters confirm the leader by reporting no later vote. The check
+    /// passes once the remaining voters are too few to have elected another leader.
     pub(crate) async fn confirm_leader(
         &self,
         leader: u64,
@@ -296,18 +313,20 @@ impl ClusterState {
             tracing::warn!(
                 leader,
                 ?confirmed_by,
-                "this node has no ledger, and learns it once more nodes vouch for the leader"
+                "node has no cluster state; waiting for more nodes to confirm the Raft leader"
             );
         });
-        Err(Error::Rejected("too few nodes vouch for this leader"))
+        Err(Error::Rejected("too few nodes confirm this leader"))
     }
 
-    /// As the leader: takes in a node that is not a member, lets those vote that learned enough, and others go.
+    /// Makes at most one membership change as the leader: adds a learner, removes departed nodes,
+    /// or changes the voters.
     async fn reconcile_membership(&self, offline: &OfflineSince) -> Result<(), Error> {
         let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
         let metrics = self.raft.metrics().borrow().clone();
         let members = metrics.membership_config.membership();
-        // A change takes two entries, and whoever made the first may have stopped there. Until the second, both sets must agree.
+        // Finish a joint consensus that was interrupted after its first entry. Until then, every
+        // commit needs a majority of both voter sets.
         if let [_, goal] = &members.get_joint_config()[..] {
             let finished = self.raft.change_membership(goal.clone(), true);
             finished.await.map_err(|error| failed(&error))?;
@@ -349,7 +368,7 @@ impl ClusterState {
             next = swap_voter(&voters, &self.voter_candidates(is_eligible), is_healthy);
         }
         if next != voters {
-            tracing::info!(voters = ?next, "other nodes vote in the ledger from now on");
+            tracing::info!(voters = ?next, "changing Raft voters");
             let changed = self.raft.change_membership(next, true);
             changed.await.map_err(|error| failed(&error))?;
         }
@@ -357,8 +376,8 @@ impl ClusterState {
     }
 }
 
-/// Nodes in the order in which they get votes: the first of each host, then the second, so that a host that fails takes few along.
-/// Within each round, pools alternate for the same reason.
+/// Orders nodes by preference as voters: the first of each host, then the second, so that a host
+/// failure costs few votes. Within each round, pools alternate for the same reason.
 fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -> Vec<u64> {
     let mut hosts: BTreeMap<&str, usize> = BTreeMap::new();
     let mut pools: BTreeMap<(usize, Option<&u16>), usize> = BTreeMap::new();
@@ -389,8 +408,8 @@ fn break_tie(mut candidates: Vec<u64>, nodes: &BTreeMap<u64, NodeConfig>) -> Vec
     candidates
 }
 
-/// Who votes from now on: the voters that may go on, and with them the first candidates that `learned` enough. Nobody gives up his
-/// vote before most of those have one that are to vote in the end.
+/// Returns the next voter set: the voters that are still candidates, plus the best candidates that
+/// have caught up. No voter is demoted until that set has more than half of its target size.
 fn next_voters(
     voters: &BTreeSet<u64>,
     candidates: &[u64],
@@ -411,8 +430,10 @@ fn next_voters(
     }
 }
 
-/// The voters after one of them, who is not among the first candidates, has given his vote to one who is. So a node that is gone
-/// loses it, and has it back when it returns: else the votes would gather on few hosts. Never are fewer voters fit than before.
+/// Replaces one voter that is not among the preferred candidates with a healthy node that is.
+///
+/// An offline node thus loses its vote and regains it on return, which keeps the votes from
+/// collecting on a few hosts. The number of healthy voters never decreases.
 fn swap_voter(
     voters: &BTreeSet<u64>,
     candidates: &[u64],

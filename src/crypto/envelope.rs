@@ -1,4 +1,4 @@
-//! The envelope of an object's key.
+//! Envelope encryption: an object's data key, wrapped with a key encryption key.
 
 use sha2::{Digest, Sha256};
 use types::{BucketId, DeploymentId, ObjectKey};
@@ -10,44 +10,44 @@ use crate::key::{Cipher, DataKey, KeyEncryptionKey, Purpose, key_commitment, ver
 const FORMAT_VERSION: u8 = 1;
 const FIXED_LEN: usize = 2 + 32 + 32 + 48;
 
-/// A bucket key as envelopes carry it: only its source opens it.
+/// A bucket key as stored in an envelope. Only its key source can recover the plaintext.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct WrappedKey {
-    /// The kind of its source.
+    /// The type of the key source.
     pub source: String,
-    /// The name of its master key there.
+    /// The name of the master key within that source.
     pub master: String,
-    /// When it was made, in the order of rotations.
+    /// The key generation number at creation. It increases with every rotation and re-wrap.
     pub generation: u64,
-    /// What the source needs to give it again.
+    /// Opaque data from which the source recovers the bucket key.
     pub wrapped: Vec<u8>,
 }
 
 impl WrappedKey {
-    /// `SOURCE/NAME` of its master key.
+    /// Returns the master key's `SOURCE/NAME`.
     pub fn master_path(&self) -> String {
         format!("{}/{}", self.source, self.master)
     }
 }
 
-/// Whose key opens an envelope.
+/// The server-side encryption mode, which determines the key that wraps the data key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EnvelopeKind {
-    /// The client's, sent with each request (SSE-C).
+    /// SSE-C: the client sends the key with each request.
     SseC,
-    /// The server's (SSE-S3).
+    /// SSE-S3: a bucket key under the default master key.
     SseS3(WrappedKey),
-    /// One under a master key that the client may name (SSE-KMS).
+    /// SSE-KMS: a bucket key under a master key that the client may choose.
     SseKms {
-        /// The key.
+        /// The bucket key.
         key: WrappedKey,
-        /// The encryption context, as it came.
+        /// The encryption context, as sent by the client.
         context: String,
     },
 }
 
 impl EnvelopeKind {
-    /// SSE-KMS if there is an encryption context, be it empty; else SSE-S3.
+    /// Returns SSE-KMS if there is an encryption context, even an empty one, and otherwise SSE-S3.
     pub fn server_managed(key: WrappedKey, context: Option<String>) -> Self {
         match context {
             None => Self::SseS3(key),
@@ -55,7 +55,7 @@ impl EnvelopeKind {
         }
     }
 
-    /// The key, unless it is the client's.
+    /// Returns the wrapped bucket key, or `None` for SSE-C.
     pub fn key(&self) -> Option<&WrappedKey> {
         match self {
             Self::SseC => None,
@@ -63,7 +63,7 @@ impl EnvelopeKind {
         }
     }
 
-    /// The encryption context of SSE-KMS.
+    /// Returns the SSE-KMS encryption context.
     pub fn context(&self) -> Option<&str> {
         match self {
             Self::SseC | Self::SseS3(_) => None,
@@ -79,7 +79,7 @@ impl EnvelopeKind {
         }
     }
 
-    /// Appends what follows the envelope's fixed part.
+    /// Appends the label, the variable-length part at the end of an envelope.
     fn encode_label(&self, label: &mut Vec<u8>) {
         let Some(key) = self.key() else {
             return;
@@ -87,7 +87,7 @@ impl EnvelopeKind {
         label.extend(key.generation.to_le_bytes());
         for field in [key.source.as_bytes(), key.master.as_bytes(), &key.wrapped] {
             let len =
-                u32::try_from(field.len()).expect("names and answers of key servers are bounded");
+                u32::try_from(field.len()).expect("key names and key server responses are bounded");
             label.extend(len.to_le_bytes());
             label.extend(field);
         }
@@ -118,11 +118,13 @@ impl EnvelopeKind {
     }
 }
 
-/// What an envelope belongs to. In another place, or with other metadata beside it, it does not open.
+/// A hash of the object that an envelope belongs to.
+///
+/// An envelope cannot be unwrapped for another object or with modified metadata.
 pub struct EnvelopeContext([u8; 32]);
 
 impl EnvelopeContext {
-    /// An object, and the names and values that are kept with it, in order.
+    /// Hashes an object's identity and its metadata pairs. The order of the pairs matters.
     pub fn new<'a>(
         deployment: DeploymentId,
         bucket: BucketId,
@@ -132,7 +134,7 @@ impl EnvelopeContext {
         let mut hash = Sha256::new();
         hash.update(deployment.to_bytes());
         hash.update(bucket.as_u64().to_le_bytes());
-        // With its length in front, no text passes for the end of another and the begin of the next.
+        // Length prefixes make the concatenation unambiguous.
         let mut add = |text: &str| {
             hash.update(u64::try_from(text.len()).unwrap_or(u64::MAX).to_le_bytes());
             hash.update(text);
@@ -146,13 +148,15 @@ impl EnvelopeContext {
     }
 }
 
-/// What tells the data key of an envelope from others, however it is wrapped; zeros if these bytes are no envelope.
+/// Returns the key commitment of an encoded envelope, or zeros if the input is too short.
+///
+/// The commitment identifies the data key regardless of how it is wrapped.
 pub(crate) fn commitment_of(envelope: &[u8]) -> [u8; 32] {
     let after_salt = envelope.get(2 + 32..).unwrap_or_default();
     after_salt.first_chunk().copied().unwrap_or_default()
 }
 
-/// A data key under a key from outside.
+/// A data key, encrypted with a bucket key or an SSE-C key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
     kind: EnvelopeKind,
@@ -163,7 +167,7 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// Puts a data key into an envelope. The salt is random, and used for nothing else.
+    /// Wraps a data key with `kek`. `salt` must be random and never reused.
     pub fn wrap_key(
         kind: EnvelopeKind,
         kek: &KeyEncryptionKey,
@@ -184,7 +188,11 @@ impl Envelope {
         envelope
     }
 
-    /// The data key.
+    /// Decrypts the data key.
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if `kek` or `context` is wrong, or the envelope was modified.
     pub fn unwrap_key(
         &self,
         kek: &KeyEncryptionKey,
@@ -193,22 +201,27 @@ impl Envelope {
         let mut key = Box::new(Zeroizing::new(self.wrapped));
         let cipher = self.cipher(kek, context);
         cipher.decrypt([0; 12], &self.aad(), &mut key[..], self.tag)?;
-        // GCM alone would let somebody make an envelope that two keys open, each to another data key.
+        // GCM is not key-committing. Without this check, an attacker could craft an envelope that
+        // two keys decrypt to different data keys.
         verify_equal(&key_commitment(&key), &self.commitment)?;
         Ok(DataKey(key))
     }
 
-    /// Whose key opens it.
+    /// Returns the encryption mode.
     pub fn kind(&self) -> &EnvelopeKind {
         &self.kind
     }
 
-    /// As `FORMAT.md` draws it.
+    /// Encodes the envelope as specified in `FORMAT.md`.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.encode_with(&[&self.salt, &self.commitment, &self.wrapped, &self.tag])
     }
 
-    /// Reads it.
+    /// Decodes an envelope, without authenticating it.
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if the input is malformed or has an unknown format version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CryptoError> {
         let (bytes, label) = bytes.split_first_chunk::<FIXED_LEN>().ok_or(CryptoError)?;
         let ([format, kind], rest) = bytes.split_first_chunk().ok_or(CryptoError)?;
@@ -229,7 +242,7 @@ impl Envelope {
         self.encode_with(&[])
     }
 
-    /// The first two bytes, these fields, and the label.
+    /// Concatenates the two header bytes, `fields` and the label.
     fn encode_with(&self, fields: &[&[u8]]) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(2 * FIXED_LEN);
         bytes.extend([FORMAT_VERSION, self.kind.code()]);
@@ -238,8 +251,8 @@ impl Envelope {
         bytes
     }
 
-    /// Used for this data key alone, as the salt is: so the nonce may always be the same, and there is no limit to how many
-    /// envelopes one key from outside makes.
+    /// Derives the wrapping cipher. The salt makes it unique to this envelope, so a fixed nonce is
+    /// safe and one `kek` can wrap any number of data keys.
     fn cipher(&self, kek: &KeyEncryptionKey, context: &EnvelopeContext) -> Cipher {
         Cipher::derived(&kek.0, &self.salt, &Purpose::Wrap(context.0))
     }

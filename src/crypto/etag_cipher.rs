@@ -1,5 +1,7 @@
-//! Entity tags of encrypted objects. S3 says that they are the MD5 of what is encrypted, which would tell whoever has the
-//! drives whether an object is one that they know.
+//! Encryption of stored ETags.
+//!
+//! The ETag of an SSE-S3 object is the MD5 of its plaintext. Stored in the clear, it would let an
+//! attacker with access to the drives recognise known content.
 
 use aes_gcm::aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes_gcm::aes::{Aes256, Block};
@@ -8,26 +10,29 @@ use types::{BucketId, Etag};
 
 use crate::key::{Key, Purpose, derive};
 
-/// What an entity tag belongs to. The same tag looks different in another place.
+/// The object or part that an ETag belongs to. Equal ETags encrypt differently in different
+/// contexts.
 #[derive(Clone, Copy)]
 pub struct EtagContext<'a> {
     /// The bucket.
     pub bucket: BucketId,
     /// The object's key.
     pub key: &'a str,
-    /// The part's number; 0 for the object.
+    /// The part number, or 0 for the object itself.
     pub part: u16,
 }
 
-/// Turns MD5s into blocks that tell nothing, and back: AES-256 in the form of XEX (Rogaway, "Efficient Instantiations of
-/// Tweakable Blockciphers", 2004). Without randomness, so that tags can be compared as they are kept.
+/// Encrypts MD5 digests with AES-256 in XEX mode (Rogaway, "Efficient Instantiations of Tweakable
+/// Blockciphers", 2004).
+///
+/// Encryption is deterministic, so ETags can be compared in their stored form.
 pub struct EtagCipher {
     cipher: Aes256,
     tweak: Key,
 }
 
 impl EtagCipher {
-    /// By keys of this secret.
+    /// Derives the cipher and tweak keys from the deployment's root key.
     pub fn new(root: &[u8; 32]) -> Self {
         let key = derive(root, &[], &Purpose::EtagCipher);
         Self {
@@ -36,7 +41,7 @@ impl EtagCipher {
         }
     }
 
-    /// The tag as drives keep it.
+    /// Encrypts an ETag for storage. An encrypted ETag is returned unchanged.
     pub fn encrypt(&self, context: EtagContext<'_>, etag: Etag) -> Etag {
         match etag {
             Etag::Md5(digest) => Etag::EncryptedMd5(self.encrypt_md5(context, digest)),
@@ -47,7 +52,7 @@ impl EtagCipher {
         }
     }
 
-    /// The tag as clients know it. What is not veiled stays as it is.
+    /// Decrypts a stored ETag. A plaintext ETag is returned unchanged.
     pub fn decrypt(&self, context: EtagContext<'_>, etag: Etag) -> Etag {
         match etag {
             Etag::EncryptedMd5(digest) => Etag::Md5(self.decrypt_md5(context, digest)),
@@ -58,12 +63,12 @@ impl EtagCipher {
         }
     }
 
-    /// The MD5 of an object or a part as drives keep it.
+    /// Encrypts the MD5 of an object or part.
     pub fn encrypt_md5(&self, context: EtagContext<'_>, md5: [u8; 16]) -> [u8; 16] {
         self.xex(context, md5, |block| self.cipher.encrypt_block(block))
     }
 
-    /// The MD5 that was hidden.
+    /// Decrypts the output of [`Self::encrypt_md5`].
     pub fn decrypt_md5(&self, context: EtagContext<'_>, encrypted: [u8; 16]) -> [u8; 16] {
         self.xex(context, encrypted, |block| self.cipher.decrypt_block(block))
     }

@@ -1,4 +1,4 @@
-//! Keys, and what is derived from them (HKDF with SHA-256, RFC 5869).
+//! Key types and key derivation (HKDF with SHA-256, RFC 5869).
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -9,39 +9,39 @@ use zeroize::{Zeroizing, zeroize_stack};
 use crate::CryptoError;
 use crate::stream::{EncryptedPart, TAG_LEN};
 
-/// Random bytes that make a derived key one of its own. No secret, and never used twice.
+/// Random bytes that make a derived key unique. Not secret, but must never be reused.
 pub type Salt = [u8; 16];
 
-/// The bytes of a key. On the heap, since a move would leave a copy behind that nobody wipes.
+/// Key material. Boxed, because moving an array would leave a copy that is never zeroized.
 pub(crate) type Key = Box<Zeroizing<[u8; 32]>>;
 
-/// More than hashes and ciphers use of a stack.
+/// Bytes of stack to zeroize, which is more than the hashes and ciphers use.
 const STACK_WIPE_LEN: usize = 4096;
 
-/// What a key of 32 bytes is for: two purposes never share one.
+/// The purpose of a derived key. Each has its own HKDF label, for domain separation.
 pub(crate) enum Purpose<'a> {
-    /// To wrap a data key, in this place.
+    /// Wrapping a data key, with the hash of the envelope context.
     Wrap([u8; 32]),
-    /// To show that a data key is the right one.
+    /// The commitment to a data key.
     Commit,
-    /// A run of bytes: its number, and how many there are.
+    /// Encrypting object data, with the part number and plaintext size.
     Part(u16, u64),
-    /// Something short.
+    /// Encrypting a small value, such as a checksum.
     SmallValue,
-    /// To be one of many below another key.
+    /// A child key with the given label.
     Child(&'a [u8]),
-    /// To tell a key from others.
+    /// A non-secret identifier of a key.
     Fingerprint,
-    /// To bind envelopes to their versions.
+    /// The MAC that binds envelopes to versions.
     VersionMac,
-    /// To veil entity tags.
+    /// Encrypting ETags.
     EtagCipher,
-    /// So that each place has other ones.
+    /// The per-object tweak for ETag encryption.
     EtagTweak,
 }
 
 impl Purpose<'_> {
-    /// HKDF of a key for this purpose. It leaves traces on the stack.
+    /// Derives a key for this purpose. The caller must wipe the stack afterwards.
     fn derive(&self, key: &[u8; 32], salt: &[u8], derived: &mut [u8; 32]) {
         let info: &[&[u8]] = match self {
             Self::Wrap(context) => &[b"sarsen wrap v1", context],
@@ -67,7 +67,7 @@ pub(crate) fn derive(key: &[u8; 32], salt: &[u8], purpose: &Purpose<'_>) -> Key 
     derived
 }
 
-/// What shows that a data key is the right one. It is no secret, so it needs no place on the heap.
+/// Returns the commitment to a data key. It is not secret, so it need not be boxed or zeroized.
 pub(crate) fn key_commitment(key: &[u8; 32]) -> [u8; 32] {
     let mut commitment = [0; 32];
     with_stack_wipe(|| Purpose::Commit.derive(key, &[], &mut commitment));
@@ -79,7 +79,7 @@ pub(crate) fn verify_equal(a: &[u8], b: &[u8]) -> Result<(), CryptoError> {
     verify_slices_are_equal(a, b).map_err(|_| CryptoError)
 }
 
-/// Does something with keys, and wipes the stack that it used: libraries leave copies there.
+/// Runs `f`, then zeroizes the stack that it used, where libraries leave copies of keys.
 pub(crate) fn with_stack_wipe<T>(f: impl FnOnce() -> T) -> T {
     #[inline(never)]
     fn call_in_new_frame<T>(f: impl FnOnce() -> T) -> T {
@@ -90,7 +90,7 @@ pub(crate) fn with_stack_wipe<T>(f: impl FnOnce() -> T) -> T {
     result
 }
 
-/// AES-256-GCM under a key that was derived for it, for all that is encrypted at rest. Why by AWS-LC: decision 0014.
+/// AES-256-GCM with a dedicated key, for encryption at rest. Uses AWS-LC (decision 0014).
 pub struct Cipher {
     cipher: LessSafeKey,
     #[cfg(feature = "recorder")]
@@ -98,12 +98,12 @@ pub struct Cipher {
 }
 
 impl Cipher {
-    /// Under this key.
+    /// Creates a cipher that uses `key` directly.
     pub fn new(key: &[u8; 32]) -> Self {
         with_stack_wipe(|| Self::from_key(key))
     }
 
-    /// Under the key that is derived from this one.
+    /// Creates a cipher with a key derived from `key`.
     pub(crate) fn derived(key: &[u8; 32], salt: &[u8], purpose: &Purpose<'_>) -> Self {
         with_stack_wipe(|| {
             let mut derived = [0; 32];
@@ -121,7 +121,7 @@ impl Cipher {
         }
     }
 
-    /// Encrypts in place, and returns the tag.
+    /// Encrypts `buffer` in place and returns the tag. `nonce` must be unique for this key.
     pub fn encrypt(&self, nonce: [u8; 12], aad: &[u8], buffer: &mut [u8]) -> [u8; TAG_LEN] {
         #[cfg(feature = "recorder")]
         crate::recorder::record(&self.fingerprint, &nonce);
@@ -130,11 +130,15 @@ impl Cipher {
             self.cipher
                 .seal_in_place_separate_tag(nonce, Aad::from(aad), buffer)
         });
-        let tag = tag.expect("a package is shorter than 64 GiB");
+        let tag = tag.expect("the plaintext is shorter than 64 GiB");
         tag.as_ref().try_into().expect("a tag has 16 bytes")
     }
 
-    /// Decrypts in place. What does not open is of no use afterwards.
+    /// Decrypts `buffer` in place.
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if authentication fails. The contents of `buffer` are then unspecified.
     pub fn decrypt(
         &self,
         nonce: [u8; 12],
@@ -152,22 +156,22 @@ impl Cipher {
     }
 }
 
-/// A key above data keys: a client's, a bucket key, or a master key.
+/// A key that protects other keys: an SSE-C key, a bucket key or a master key.
 #[derive(Clone)]
 pub struct KeyEncryptionKey(pub(crate) Key);
 
 impl KeyEncryptionKey {
-    /// From its bytes.
+    /// Creates a key from raw bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(Box::new(bytes.into()))
     }
 
-    /// The key below this one that has this label. It tells nothing of this one, or of others.
+    /// Derives the child key for `label`, which reveals nothing about its parent or siblings.
     pub fn derive_child(&self, label: &[u8]) -> Self {
         Self(derive(&self.0, &[], &Purpose::Child(label)))
     }
 
-    /// What tells this key from others, and nothing of it.
+    /// Returns an identifier that reveals nothing about the key.
     pub fn fingerprint(&self) -> [u8; 8] {
         let derived = derive(&self.0, &[], &Purpose::Fingerprint);
         std::array::from_fn(|i| derived[i])
@@ -180,27 +184,27 @@ impl PartialEq for KeyEncryptionKey {
     }
 }
 
-/// The key of one object, from which those of its bytes follow.
+/// The key of one object, from which the keys of its parts are derived.
 #[derive(Clone)]
 pub struct DataKey(pub(crate) Key);
 
-/// Something short that is encrypted: `salt (16) ‖ ciphertext ‖ tag (16)`.
+/// A small encrypted value: `salt (16) ‖ ciphertext ‖ tag (16)`.
 pub type EncryptedValue = Vec<u8>;
 
 impl DataKey {
-    /// From random bytes that are used for nothing else.
+    /// Creates a key from fresh random bytes.
     pub fn new(random: &[u8; 32]) -> Self {
         let mut key = Key::default();
         key.copy_from_slice(random);
         Self(key)
     }
 
-    /// The cipher of a run of bytes.
+    /// Derives the cipher for one part.
     pub(crate) fn part_cipher(&self, part: &EncryptedPart) -> Cipher {
         Cipher::derived(&self.0, &part.salt, &Purpose::Part(part.number, part.size))
     }
 
-    /// Encrypts something short, such as a checksum.
+    /// Encrypts a small value, such as a checksum. `salt` must never be reused.
     pub fn encrypt(&self, salt: &Salt, plaintext: &[u8]) -> EncryptedValue {
         let mut buffer = plaintext.to_vec();
         let tag = self
@@ -209,7 +213,11 @@ impl DataKey {
         [&salt[..], &buffer, &tag].concat()
     }
 
-    /// Decrypts it.
+    /// Decrypts the output of [`Self::encrypt`].
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if the input is truncated or fails authentication.
     pub fn decrypt(&self, encrypted: &[u8]) -> Result<Vec<u8>, CryptoError> {
         let (salt, rest) = encrypted.split_first_chunk().ok_or(CryptoError)?;
         let (buffer, tag) = rest.split_last_chunk().ok_or(CryptoError)?;
@@ -219,7 +227,7 @@ impl DataKey {
         Ok(buffer)
     }
 
-    /// Used for one text alone, as the salt is: so the nonce may always be the same.
+    /// Derives the cipher for one small value. The salt makes it unique, so a fixed nonce is safe.
     fn small_value_cipher(&self, salt: &Salt) -> Cipher {
         Cipher::derived(&self.0, salt, &Purpose::SmallValue)
     }

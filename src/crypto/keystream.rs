@@ -1,21 +1,25 @@
-//! The half of SIV that encrypts (Rogaway and Shrimpton, "Deterministic Authenticated-Encryption", 2006; RFC 5297).
+//! The encryption step of SIV mode (Rogaway and Shrimpton, "Deterministic
+//! Authenticated-Encryption", 2006; RFC 5297).
 
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
 
 use crate::key::with_stack_wipe;
 
-/// AES-256 in counter mode (NIST SP 800-38A), for texts that have a MAC anyway. It proves nothing by itself.
+/// AES-256 in counter mode (NIST SP 800-38A), for data that already has a MAC. It provides no
+/// authentication itself.
 pub struct Keystream(EncryptingKey);
 
 impl Keystream {
-    /// Under this key.
+    /// Creates a cipher that uses `key` directly.
     pub fn new(key: &[u8; 32]) -> Self {
         let key = with_stack_wipe(|| EncryptingKey::ctr(UnboundCipherKey::new(&AES_256, key)?));
         Self(key.expect("the key has 32 bytes"))
     }
 
-    /// Encrypts or decrypts in place. `mac`, the first counter, must be a MAC of the plain text under another key:
-    /// then no two texts share a stream, and there is no nonce that anybody could use twice.
+    /// Encrypts or decrypts `buffer` in place.
+    ///
+    /// `mac` is the initial counter, and must be a MAC of the plaintext under a different key.
+    /// Distinct plaintexts then get distinct keystreams, and there is no nonce to misuse.
     pub fn apply(&self, mac: [u8; 16], buffer: &mut [u8]) {
         let iv = EncryptionContext::Iv128(mac.into());
         let result = self.0.less_safe_encrypt(buffer, iv);

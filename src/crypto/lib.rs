@@ -1,6 +1,22 @@
-//! Encryption of objects, pure: an envelope that holds an object's key, and the packages that its bytes travel in.
+//! Object encryption: envelopes for data keys, chunked AES-256-GCM for object data, and ETag
+//! encryption.
 //!
-//! `FORMAT.md` draws both byte by byte. Randomness comes from the caller, who must never use it twice.
+//! `FORMAT.md` specifies the formats byte by byte. The crate is pure: the caller supplies all
+//! random keys and salts, and **must never reuse one**, because nonces are deterministic.
+//!
+//! # Examples
+//!
+//! ```
+//! use crypto::{CryptoError, DataKey, Salt};
+//!
+//! fn round_trip(random_key: &[u8; 32], random_salt: &Salt) -> Result<(), CryptoError> {
+//!     let key = DataKey::new(random_key);
+//!     let encrypted = key.encrypt(random_salt, b"checksum");
+//!     assert_eq!(key.decrypt(&encrypted)?, b"checksum");
+//!     Ok(())
+//! }
+//! # round_trip(&[1; 32], &[2; 16]).unwrap();
+//! ```
 
 mod envelope;
 mod etag_cipher;
@@ -23,7 +39,7 @@ pub use stream::{
 };
 pub use version_mac::{VersionMac, VersionMacTag};
 
-/// What was sealed does not open: with another key, in another place, or changed on the way.
+/// Data is malformed or failed authentication: it was modified, or the key or context is wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("what was sealed does not open")]
+#[error("decryption failed: wrong key, or corrupt or modified data")]
 pub struct CryptoError;

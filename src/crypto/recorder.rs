@@ -1,4 +1,5 @@
-//! For builds that test: notes each key and nonce that encrypt something, so that small worlds and `scripts/soak nonces` find any that come twice.
+//! Records every key and nonce used for encryption in test builds, so that the simulation and
+//! `scripts/soak nonces` can detect nonce reuse.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -9,16 +10,17 @@ use std::io::Write;
 type KeyNonce = ([u8; 32], [u8; 12]);
 
 thread_local! {
-    // No hash set: its keys would change what a seed means for a small world.
+    // Not a `HashSet`: creating one advances the thread's hash keys, which would change the
+    // simulation for a given seed.
     static USED_NONCES: RefCell<Option<BTreeSet<KeyNonce>>> = const { RefCell::new(None) };
 }
 
-/// From now on this thread panics when it encrypts with a key and a nonce for the second time.
+/// Makes the current thread panic if it encrypts twice with the same key and nonce.
 pub fn detect_nonce_reuse() {
     USED_NONCES.set(Some(BTreeSet::new()));
 }
 
-/// With how many it has encrypted since.
+/// Returns the number of encryptions on this thread since [`detect_nonce_reuse`].
 pub fn recorded_nonce_count() -> usize {
     USED_NONCES.with_borrow(|pairs| pairs.as_ref().map_or(0, BTreeSet::len))
 }
@@ -33,7 +35,8 @@ pub(crate) fn record(fingerprint: &[u8; 32], nonce: &[u8; 12]) {
     append(fingerprint, nonce);
 }
 
-/// Appends a line to the file that `NONCE_RECORD` named when this was built: tests start servers without variables of their own.
+/// Appends a line to the file named by `NONCE_RECORD`. The variable is read at build time, because
+/// tests do not pass their environment to the servers they start.
 fn append(fingerprint: &[u8; 32], nonce: &[u8; 12]) {
     let Some(path) = option_env!("NONCE_RECORD") else {
         return;
@@ -44,9 +47,10 @@ fn append(fingerprint: &[u8; 32], nonce: &[u8; 12]) {
         .map(|byte| format!("{byte:02x}"))
         .collect();
     let file = OpenOptions::new().create(true).append(true).open(path);
-    // One write of 64 bytes: processes do not mix theirs, and it lies within a page, so that no kill cuts it.
+    // A single 64-byte write does not interleave with other processes, and never crosses a page
+    // boundary, so killing the process cannot tear it.
     let written = file.and_then(|mut file| file.write_all(format!("{line:63}\n").as_bytes()));
-    written.expect("a record with gaps would prove nothing");
+    written.expect("failed to append to the nonce record");
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! The packages that an object's bytes travel in: AES-256-GCM in the form of STREAM (Hoang, Reyhanitabar, Rogaway and
-//! Vizár, "Online Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance", 2015).
+//! Chunked encryption of object data: AES-256-GCM in the STREAM construction (Hoang, Reyhanitabar,
+//! Rogaway and Vizár, "Online Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance",
+//! 2015).
 
 use bytes::{Buf, Bytes, BytesMut};
 use types::ByteRange;
@@ -7,19 +8,23 @@ use types::ByteRange;
 use crate::CryptoError;
 use crate::key::{Cipher, DataKey, Salt};
 
-/// Bytes of an object in each package but the last.
+/// Plaintext bytes in every chunk except the last.
 pub(crate) const CHUNK_LEN: u64 = 64 << 10;
-/// Behind each package.
+/// Length of the authentication tag that follows each chunk.
 pub(crate) const TAG_LEN: usize = 16;
 
 const TAG_LEN_U64: u64 = TAG_LEN as u64;
 
-/// How long so many bytes are once they are encrypted.
+/// Returns the ciphertext length for a plaintext of `size` bytes.
 pub fn ciphertext_len(size: u64) -> u64 {
     size.saturating_add(size.div_ceil(CHUNK_LEN).saturating_mul(TAG_LEN_U64))
 }
 
-/// How many bytes were encrypted, if they are so long now.
+/// Returns the plaintext length for a ciphertext of `len` bytes.
+///
+/// # Errors
+///
+/// [`CryptoError`] if no plaintext encrypts to that length.
 pub fn plaintext_len(len: u64) -> Result<u64, CryptoError> {
     let tags = len.div_ceil(CHUNK_LEN + TAG_LEN_U64) * TAG_LEN_U64;
     let size = len.checked_sub(tags).ok_or(CryptoError)?;
@@ -29,18 +34,20 @@ pub fn plaintext_len(len: u64) -> Result<u64, CryptoError> {
     }
 }
 
-/// Bytes that were encrypted by themselves: those of an object, or of one of its parts.
+/// The parameters of one independently encrypted stream: a single-part object, or one part of a
+/// multipart object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncryptedPart {
-    /// The part's number; 0 for an object that was written whole.
+    /// The part number, or 0 for a single-part object.
     pub number: u16,
-    /// How many bytes there are.
+    /// The plaintext size in bytes.
     pub size: u64,
-    /// Used for nothing else.
+    /// The random salt from which the part's key is derived. Never reused.
     pub salt: Salt,
 }
 
-/// What a range of an object has of each of its runs.
+/// Intersects an object range with each part. The results are relative to the part and may be
+/// empty.
 fn part_ranges(
     parts: &[EncryptedPart],
     range: ByteRange,
@@ -57,7 +64,8 @@ fn part_ranges(
     })
 }
 
-/// The packages in which a range of an object lies: bytes of what its runs became, one behind the other.
+/// Returns the range of the concatenated ciphertext that must be read to decrypt the plaintext
+/// `range`. It consists of whole chunks.
 pub fn ciphertext_range(parts: &[EncryptedPart], range: ByteRange) -> ByteRange {
     let (mut part_offset, mut result) = (0, ByteRange::full(0));
     for (part, part_range) in part_ranges(parts, range) {
@@ -75,11 +83,11 @@ pub fn ciphertext_range(parts: &[EncryptedPart], range: ByteRange) -> ByteRange 
     result
 }
 
-/// The packages of a run, one after the other.
+/// A position in the chunk sequence of one part.
 struct ChunkCursor {
     cipher: Cipher,
     size: u64,
-    /// The number of the next one.
+    /// The index of the next chunk.
     next_index: u64,
 }
 
@@ -92,7 +100,7 @@ impl ChunkCursor {
         }
     }
 
-    /// The bytes of the object that the next one has; none behind the last.
+    /// Returns the plaintext range of the next chunk, which is empty after the last.
     fn range(&self) -> ByteRange {
         let start = (self.next_index * CHUNK_LEN).min(self.size);
         let end = (start + CHUNK_LEN).min(self.size);
@@ -103,7 +111,8 @@ impl ChunkCursor {
         usize::try_from(self.range().len()).unwrap_or(0)
     }
 
-    /// `0 (7) ‖ number (4, big endian) ‖ whether it is the last (1)`. Each key has one run to encrypt, so no nonce comes twice.
+    /// Returns `0 (7) ‖ chunk index (4, big endian) ‖ last-chunk flag (1)`. Each key encrypts only
+    /// one part, so nonces never repeat.
     fn nonce(&self) -> Result<[u8; 12], CryptoError> {
         let number = u32::try_from(self.next_index).map_err(|_| CryptoError)?;
         let mut nonce = [0; 12];
@@ -113,15 +122,16 @@ impl ChunkCursor {
     }
 }
 
-/// Encrypts a run as its bytes come.
+/// Encrypts one part incrementally.
 pub struct StreamEncryptor {
-    /// Until the last one is made: key and buffer are wiped while they are in a core's cache, and not after the commit.
+    /// `None` after the last chunk, so that the key and buffer are wiped while still in the CPU
+    /// cache rather than after the commit.
     cursor: Option<ChunkCursor>,
     chunk: BytesMut,
 }
 
 impl StreamEncryptor {
-    /// Of a run with this key.
+    /// Creates an encryptor for `part`.
     pub fn new(key: &DataKey, part: &EncryptedPart) -> Self {
         Self {
             cursor: (part.size > 0).then(|| ChunkCursor::new(key, part)),
@@ -129,13 +139,17 @@ impl StreamEncryptor {
         }
     }
 
-    /// Takes from the front of `piece` what the next package still needs, and returns that once it is full. Fails if there are
-    /// more bytes than were announced.
+    /// Consumes up to one chunk from the front of `input`, and returns the encrypted chunk once it
+    /// is complete.
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if the input exceeds the part's declared size.
     pub fn update(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, CryptoError> {
         let Some(cursor) = &mut self.cursor else {
             return input.is_empty().then_some(None).ok_or(CryptoError);
         };
-        // With room for a tag, or it would be moved to get one.
+        // Reserve space for the tag too, to avoid a reallocation.
         let needed = cursor.len() + TAG_LEN - self.chunk.len();
         self.chunk.reserve(needed);
         if !fill(&mut self.chunk, input, cursor.len()) {
@@ -153,17 +167,18 @@ impl StreamEncryptor {
     }
 }
 
-/// Decrypts a range of an object.
+/// Decrypts a byte range of an object incrementally.
 pub struct StreamDecryptor {
     key: DataKey,
     parts: std::vec::IntoIter<(EncryptedPart, ByteRange)>,
     current: Option<(ChunkCursor, ByteRange)>,
-    /// Between two pieces: the begin of a package.
+    /// Holds an incomplete chunk between calls.
     buffer: BytesMut,
 }
 
 impl StreamDecryptor {
-    /// Of an object that these runs make. What comes are the packages of [`sealed_range`].
+    /// Creates a decryptor for the plaintext `range`. Its input must be the bytes at
+    /// [`ciphertext_range`].
     pub fn new(key: &DataKey, parts: &[EncryptedPart], range: ByteRange) -> Self {
         let ranges: Vec<_> = part_ranges(parts, range)
             .filter(|(_, part_range)| !part_range.is_empty())
@@ -176,8 +191,13 @@ impl StreamDecryptor {
         }
     }
 
-    /// Takes the next sealed bytes, and returns what the range has of all packages that they make whole, if each is true. In
-    /// one piece, since each piece may cost a write to the client.
+    /// Consumes ciphertext and returns the requested plaintext of all chunks that it completes.
+    ///
+    /// The output is a single buffer, because each buffer may cost one write to the client.
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if a chunk fails authentication or the input extends past the range.
     pub fn update(&mut self, mut input: Bytes) -> Result<Bytes, CryptoError> {
         let mut output_len = 0;
         while !input.is_empty() {
@@ -207,7 +227,7 @@ impl StreamDecryptor {
             };
             self.buffer
                 .truncate(output_len + offset_in_chunk(part_range.end)?);
-            // Only the first package of a range begins before it.
+            // Only the first chunk can start before the range.
             self.buffer.advance(offset_in_chunk(part_range.start)?);
             output_len = self.buffer.len();
             if span.end >= part_range.end {
@@ -218,7 +238,7 @@ impl StreamDecryptor {
     }
 }
 
-/// Moves bytes from the front of a piece until there are `len`, and says whether there are.
+/// Moves bytes from `input` until `buffer` has `len` bytes. Returns whether it does.
 fn fill(buffer: &mut BytesMut, input: &mut Bytes, len: usize) -> bool {
     let taken = input.split_to(input.len().min(len - buffer.len()));
     buffer.extend_from_slice(&taken);
@@ -236,7 +256,7 @@ mod tests {
         DataKey(Box::new(Zeroizing::new([5; 32])))
     }
 
-    /// Runs of these sizes, and their bytes.
+    /// Returns parts of the given sizes and their concatenated plaintext.
     fn object(sizes: &[u64]) -> (Vec<EncryptedPart>, Vec<u8>) {
         let part = |(number, size): (u16, &u64)| EncryptedPart {
             number,
@@ -328,7 +348,7 @@ mod tests {
             flipped[at] ^= 1;
             assert!(all(&flipped).is_err(), "{at}");
         }
-        // Whoever says that it is shorter or longer, or another part, has another key for all of it.
+        // A different size or part number derives a different key, so even the first chunk fails.
         let first = |part: EncryptedPart| {
             decrypt(
                 &[part],

@@ -1,5 +1,7 @@
-//! What ties an envelope to its version and to all of its runs. Both are known only when the version is ordered, long after the
-//! envelope was made and on a node that may never see its key.
+//! A MAC that binds an envelope to its object version and to all of its parts.
+//!
+//! The envelope cannot authenticate these itself. They are known only at commit time, long after it
+//! was created, and on a node that may never see the data key.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -10,20 +12,22 @@ use crate::envelope::commitment_of;
 use crate::key::{Purpose, derive, verify_equal};
 use crate::stream::EncryptedPart;
 
-/// The first half of an HMAC-SHA-256.
+/// An HMAC-SHA-256 truncated to 16 bytes.
 pub type VersionMacTag = [u8; 16];
 
-/// Makes and checks bindings.
+/// Computes and verifies the MACs of encrypted object versions.
 pub struct VersionMac(Hmac<Sha256>);
 
 impl VersionMac {
-    /// By a key of this secret.
+    /// Derives the MAC key from the deployment's root key.
     pub fn new(root: &[u8; 32]) -> Self {
         let key = derive(root, &[], &Purpose::VersionMac);
         Self(Hmac::new_from_slice(&key[..]).expect("HMAC takes keys of any length"))
     }
 
-    /// Covers nothing that heal, a move, new tags or a re-wrap change.
+    /// Computes the MAC of a version.
+    ///
+    /// It covers nothing that is changed by heal, pool migration, tagging or a re-wrap.
     pub fn compute(
         &self,
         header: &RecordHeader,
@@ -48,7 +52,11 @@ impl VersionMac {
         std::array::from_fn(|i| digest[i])
     }
 
-    /// Fails unless this is the binding of all that.
+    /// Verifies the MAC of a version in constant time.
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if `tag` does not match.
     pub fn verify(
         &self,
         tag: &VersionMacTag,

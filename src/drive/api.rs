@@ -1,4 +1,4 @@
-//! What a drive promises, whoever implements it.
+//! The [`Drive`] trait and its request and response types.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,141 +9,148 @@ use types::{DataId, DeploymentId, DriveId, Epoch, RecordHeader, RecordKind, Sequ
 
 use crate::record_key::RecordKey;
 
-/// Why a drive did not do what was asked. Nothing here ever means "absent".
+/// A failed drive operation. No variant is evidence that a key is absent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The request's fence is below the one stored; its holder is deposed.
-    #[error("fenced: slot's fence is {stored:?}")]
+    /// The request's fence is below the stored one: the sender has lost its lease.
+    #[error("request fenced: the slot's stored fence is {stored:?}")]
     Fenced {
         /// The stored fence.
         stored: Epoch,
     },
-    /// The same order came with another data id: two holders share an epoch. An alarm.
-    #[error("order {0:?} is taken by other data")]
+    /// A different record already has this sequence number. This is a protocol violation: two
+    /// leaseholders used the same epoch (commit rule 6).
+    #[error("sequence number {0:?} is already used by a different record")]
     SequenceConflict(SequenceNumber),
-    /// The commit names staged bytes that this drive does not have, whole and synced.
-    #[error("data {0} is not staged here")]
+    /// The commit refers to a shard file that is not fully staged on this drive.
+    #[error("shard {0} is not staged on this drive")]
     NotStaged(DataId),
-    /// What was read is damaged or foreign, or the disk cannot read it; other copies must serve.
+    /// The stored data is damaged, misplaced or unreadable. The caller must use other drives.
     #[error("corrupt: {0}")]
     Corrupt(&'static str),
-    /// A shard file or row that is asked for by its exact name is not here.
+    /// A shard file or record that was requested by its exact ID does not exist.
     #[error("missing")]
     Missing,
-    /// No answer within the drive's deadline; the request may still happen.
+    /// The drive did not respond in time. The request may still take effect.
     #[error("timed out")]
     Timeout,
     /// No space or inodes left for a write.
     #[error("full")]
     Full,
-    /// The drive takes no writes (read-only mount).
+    /// The file system is mounted read-only.
     #[error("read-only")]
     ReadOnly,
-    /// The drive is out of service: its thread stopped after a failed sync, it is gone, foreign
-    /// or not admitted.
+    /// The drive is out of service, for example because a sync failed or because it is missing,
+    /// foreign or not admitted.
     #[error("offline: {0}")]
     Offline(Arc<str>),
-    /// The operating system refused something, and that says nothing of what is stored.
+    /// A system call failed for a reason that implies nothing about the stored data.
     #[error("i/o: {0}")]
     Io(std::io::ErrorKind),
 }
 
-/// A future that a drive answers with.
+/// The boxed future that drive operations return.
 pub type DriveFuture<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
-/// Who a drive is: the content of `sarsen.json`.
+/// The identity and position of a drive, as stored in `sarsen.json`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The deployment it belongs to.
+    /// The deployment that the drive belongs to.
     pub deployment: DeploymentId,
-    /// Itself.
+    /// The drive's unique ID.
     pub drive: DriveId,
-    /// The pool, from 0.
+    /// Zero-based pool index.
     pub pool: u16,
-    /// The set within the pool, from 0.
+    /// Zero-based index of the erasure set within the pool.
     pub set: u16,
-    /// The place within the set, from 0.
+    /// Zero-based index of the drive within the set.
     pub drive_index: u8,
 }
 
-/// How a drive fares. Cheap to ask; never does I/O.
+/// The operating state of a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Status {
-    /// Reads, writes, votes.
+    /// Serves reads and writes, and counts toward both quorums.
     Online,
-    /// Commits count, answers do not vote, until its rebuild is complete (commit rule 10).
+    /// Counts toward the write quorum, but not toward the read quorum until its rebuild completes
+    /// (commit rule 10).
     Rebuilding,
     /// Serves reads only.
     ReadOnly,
-    /// Serves reads, deletions and the small store; refuses new bytes.
+    /// Serves reads, deletions and the metadata KV, but rejects new object data.
     Full,
-    /// Answers nothing.
+    /// Rejects all requests, for the given reason.
     Offline(Arc<str>),
 }
 
-/// The right by which a holder, heal or rebuild writes or raises (commit rule 2).
+/// The fencing token that a leaseholder, heal or rebuild sends with a request (commit rule 2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fence {
-    /// The slot of the register.
+    /// The slot of the record key.
     pub slot: Slot,
-    /// max(slot's grant, set's membership index).
+    /// The higher of the slot's lease epoch and the set's membership index.
     pub epoch: Epoch,
 }
 
-/// A row as the holder made it: the same for all drives of the set.
+/// A version record as created by the leaseholder. It is identical on all drives of the set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// What lists and quorums need.
+    /// The fields that listings and quorum decisions need.
     pub header: RecordHeader,
-    /// The data ids of the shard files that belong to the row: one for `Placed::File`, one a
-    /// part for `Placed::Parts`.
+    /// The data IDs of the record's shard files: one for `DataLocation::File`, and one per part for
+    /// `DataLocation::Parts`.
     pub files: Arc<[DataId]>,
-    /// Everything else of the version; opaque to the drive. Empty if no drive could read it.
+    /// Encoded object metadata, opaque to the drive. Empty if no drive could read it.
     pub metadata: Bytes,
 }
 
-/// One row to be made durable and visible.
+/// A request to make one record durable and visible.
 #[derive(Debug, Clone)]
 pub struct Commit {
-    /// By what right.
+    /// The sender's fencing token.
     pub fence: Fence,
-    /// Of what.
+    /// The key to store the record under.
     pub record_key: Arc<RecordKey>,
-    /// The row.
+    /// The record to store.
     pub record: Arc<Record>,
-    /// For `Placed::Inline`: this drive's frame (32 bytes of hash, then the shard). Or [`NO_SHARD`].
+    /// This drive's frame of an inline object (a 32-byte hash, then the shard), or [`NO_SHARD`].
     pub inline: Option<Bytes>,
 }
 
-/// In the place of a frame: the drive is to hold the row without its shard, be that inline or a file, since it cannot be rebuilt.
-/// A drive that has the row keeps it as it is.
+/// A value for [`Commit::inline`] that stores a record without its inline shard or shard file,
+/// because the shard cannot be reconstructed.
+///
+/// A drive that already has the record leaves it unchanged.
 pub const NO_SHARD: Bytes = Bytes::from_static(&[0]);
 
-/// A commit that is durable.
+/// The acknowledgement of a durable commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Committed {
-    /// The drive's log position (batch number) that holds it; grows for ever.
+    /// The log position (batch number) of the commit. Positions never decrease.
     pub position: u64,
 }
 
-/// Which rows of a register are wanted.
+/// Selects which records of a key to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionSelector {
-    /// From the newest born on, up to and including the first version that is settled and no
-    /// tombstone: enough to decide what is current.
+    /// The newest versions, down to and including the first that is marked committed and is not a
+    /// tombstone. This is enough to determine the current version.
     Latest,
-    /// All rows of the version born then.
+    /// All records of the version that was created at this sequence number.
     CreatedAt(SequenceNumber),
-    /// All rows of the null version.
+    /// All records of the null version.
     Null,
-    /// All rows.
+    /// All records.
     All,
-    /// The one row of that birth and order, or [`Error::Missing`].
+    /// The record with this `(created_seq, seq)`. The read fails with [`Error::Missing`] if there
+    /// is none.
     Exact(SequenceNumber, SequenceNumber),
 }
 
 impl VersionSelector {
-    /// Whether a list shows a register whose newest row this is. Only behind such a one a scan may skip.
+    /// Returns whether a listing includes a key whose newest record is `newest`.
+    ///
+    /// A scan may skip the rest of a common prefix only after such a key.
     pub fn is_listed(self, newest: &RecordHeader) -> bool {
         match newest.kind {
             RecordKind::Object => true,
@@ -153,200 +160,224 @@ impl VersionSelector {
     }
 }
 
-/// Frames come with the rows of a history until so many bytes of them have: it may be of any length.
+/// A response stops including inline frames once they total this many bytes, because a version
+/// history can be arbitrarily long.
 pub(crate) const INLINE_BYTES_BUDGET: usize = 256 << 10;
 
-/// Reads the rows of a register, after raising the fence if one is given.
+/// A request for the records of one key. With a fence, this is a fenced read.
 #[derive(Debug, Clone)]
 pub struct RecordsRequest {
-    /// Raise to this first, durably (rule 3); refused if a higher one is stored.
+    /// A fence to store durably before reading (commit rule 3). The request fails if the stored
+    /// fence is higher.
     pub raise_fence: Option<Fence>,
-    /// The slot of the register, for settle marks.
+    /// The key's slot, used to look up commit watermarks.
     pub slot: Slot,
-    /// Of what.
+    /// The key to read.
     pub record_key: Arc<RecordKey>,
-    /// Which rows.
+    /// Which records to return.
     pub selector: VersionSelector,
 }
 
-/// One row as a drive holds it.
+/// One drive's copy of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveRecord {
-    /// Its head.
+    /// The record's header.
     pub header: RecordHeader,
-    /// Whether the drive knows that it is on W drives.
+    /// Whether this drive has been notified that the record reached its write quorum.
     pub committed: bool,
-    /// Files and tail; present for the newest row that is an object or marker (the likely
-    /// answer) and for `Want::Exact`, `Want::All`. Of a whole history (`Want::All`) a row that is
-    /// damaged is shown by its head alone; else one damaged row fails the request.
+    /// The full record, with file IDs and metadata.
+    ///
+    /// Present for the newest object or delete marker, which is the likely result, and for every
+    /// record selected by `VersionSelector::Exact` or `VersionSelector::All`. With `All`, a damaged
+    /// record is returned with its header only. With other selectors it fails the request.
     pub record: Option<Arc<Record>>,
-    /// The frame of an inline row; present when `row` is, but of a long history only for its first rows. Not verified: the reader does that.
+    /// The frame of an inline object, which the caller must verify. Present with `record`, except
+    /// that a long history includes frames for its first records only.
     pub inline: Option<Bytes>,
 }
 
-/// The rows found, in index order: newest born first, then newest order first. Empty means that
-/// this drive holds none of those wanted: an honest "absent" (only a voting drive may say so).
+/// The records of a key, by descending `created_seq` and then descending `seq`.
+///
+/// An empty list means that the drive has no matching record. That is evidence of absence only if
+/// the drive counts toward the read quorum.
 pub type DriveRecords = Vec<DriveRecord>;
 
-/// Orders of one slot and epoch up to which everything is on W drives, or was never issued.
+/// The sequences up to which the writes of one slot and epoch are committed (commit rule 6).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommitWatermark {
     /// The slot.
     pub slot: Slot,
     /// The lease's epoch.
     pub epoch: Epoch,
-    /// All sequences up to this one are on W drives or were never issued.
+    /// Every sequence up to and including this one is on a write quorum or was never issued.
     pub committed: u64,
-    /// All sequences up to this one are on all N drives or were never issued.
+    /// Every sequence up to and including this one is on all drives or was never issued.
     pub complete: u64,
 }
 
-/// A batch of settle marks.
+/// A batch of commit watermarks and peer log positions for one drive.
 #[derive(Debug, Clone, Default)]
 pub struct WatermarkUpdate {
-    /// The marks, in any order; a lower one than stored is ignored.
+    /// Watermarks in any order. Those below the stored ones are ignored.
     pub watermarks: Vec<CommitWatermark>,
-    /// Per slot: every epoch below is settled wholly (found so by a recount).
+    /// Per slot, the epoch below which a heal scan found every record committed.
     pub floors: Vec<(Slot, Epoch)>,
-    /// Place in set and log position that this drive's peers have acknowledged; kept in the
-    /// next batch header, so that a rolled-back drive is found out.
+    /// The `(drive index, log position)` that each of the set's other drives has acknowledged.
+    /// Stored in the next batch header, so that a rolled-back drive can be detected.
     pub peer_positions: Vec<(u8, u64)>,
 }
 
-/// Rows to take away for good: collected tombstones and what they hide, voided rows, aborted
-/// uploads. The caller proved that the commit rules allow it.
+/// A request to remove records permanently: collected tombstones and the records they hide, void
+/// records, or aborted uploads. The caller must ensure that the commit rules allow it.
 #[derive(Debug, Clone)]
 pub struct Discard {
-    /// By what right.
+    /// The sender's fencing token.
     pub fence: Fence,
-    /// Of what.
+    /// The key that the records belong to.
     pub record_key: Arc<RecordKey>,
-    /// The rows, by birth and order.
+    /// The `(created_seq, seq)` of each record to remove.
     pub records: Vec<(SequenceNumber, SequenceNumber)>,
-    /// Shard files that live on under another row (a completed upload's parts).
+    /// Shard files to keep because another record uses them, such as the parts of a completed
+    /// upload.
     pub keep: Arc<[DataId]>,
 }
 
-/// An ordered scan over the registers of a bucket's space.
+/// A request for one page of an ordered scan over a bucket's key space.
 #[derive(Debug, Clone)]
 pub struct Scan {
-    /// The first index key to look at, inclusive (register bytes, or any bytes between).
+    /// Inclusive lower bound. It need not be a valid record key.
     pub start: Vec<u8>,
-    /// Every register returned begins with these bytes.
+    /// Only record keys that start with these bytes are returned.
     pub prefix: Vec<u8>,
-    /// Skip ahead after a settled, living register whose name holds these bytes at or after
-    /// `prefix.len()`: the next one returned does not share the name up to and including them.
+    /// Lets the drive skip common prefixes. After a committed, listed key that contains the
+    /// delimiter at or after `prefix.len()`, the scan skips the keys that match it up to and
+    /// including the delimiter.
     pub delimiter: Option<Arc<[u8]>>,
-    /// `Want::Latest` or `Want::All` for each register.
+    /// `VersionSelector::Latest` or `VersionSelector::All`, applied to each key.
     pub selector: VersionSelector,
-    /// Stop after about this many rows, at a register's end. A page may end sooner, even without any.
+    /// Soft limit on the page size: a key's records are never split. A page may be shorter, or even
+    /// empty, before the scan ends.
     pub max_records: usize,
 }
 
-/// One row in a scan's page.
+/// One record in a [`ScanPage`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanRecord {
-    /// The register's bytes as a range of the page's buffer.
+    /// The record key, as a range of [`ScanPage::key_bytes`].
     pub record_key: std::ops::Range<u32>,
-    /// The head.
+    /// The record's header.
     pub header: RecordHeader,
-    /// Whether the drive knows that it is on W drives.
+    /// Whether this drive has been notified that the record reached its write quorum.
     pub committed: bool,
-    /// Whether the drive knows that it has not all of it: that part of its log is gone, or it came with [`NO_SHARD`]. Said for `Want::All` alone.
+    /// Whether the drive is known to lack part of the record, because its log entry is lost or it
+    /// was committed with [`NO_SHARD`]. Set only for `VersionSelector::All`.
     pub incomplete: bool,
 }
 
 /// One page of a scan.
 #[derive(Debug, Clone, Default)]
 pub struct ScanPage {
-    /// The registers' bytes, one after another.
+    /// The concatenated record keys.
     pub key_bytes: Vec<u8>,
-    /// The rows, in index order.
+    /// The records, in index order.
     pub records: Vec<ScanRecord>,
-    /// Where to go on: everything before it was looked at. `None` at the end.
+    /// The start of the next page, or `None` if the scan is complete.
     pub next: Option<Vec<u8>>,
 }
 
-/// Reads bytes of a shard file.
+/// A request for a byte range of a shard file.
 #[derive(Debug, Clone, Copy)]
 pub struct ShardRead {
-    /// Whose file.
+    /// The file's data ID.
     pub data: DataId,
-    /// From this byte of the frames (the file's own header is not counted).
+    /// Byte offset from the first frame, which excludes the file header.
     pub offset: u64,
-    /// That many bytes; an end of file before them is [`Error::Corrupt`].
+    /// Number of bytes to read. A file that is too short causes [`Error::Corrupt`].
     pub len: usize,
-    /// From the disk, and past the page cache where the file system allows it: for long reads of what nobody else wants.
+    /// Bypass the page cache if the file system supports it. Meant for long reads of cold data.
     pub direct: bool,
 }
 
-/// Shard files that somebody reads. As long as this lives they can be read, even if the rows that
-/// list them go; only a crash takes them away. What no row listed at the beginning is
-/// [`Error::Missing`], though a reader of earlier days may still have it.
+/// A handle that pins shard files for reading.
+///
+/// The files stay readable while the handle exists, even if their records are removed. Pins do not
+/// survive a crash. A file that was already unreferenced when the handle was created is
+/// [`Error::Missing`], even if an older handle still pins it.
 pub trait ShardReader: Send + Sync {
-    /// Reads from one of the files. The bytes are not verified: the reader does that.
+    /// Reads from one of the pinned files. The caller must verify the frames.
     fn read(&self, read: ShardRead) -> DriveFuture<Bytes>;
 }
 
-/// A staged shard file: whole and synced, not yet visible.
+/// A shard file that is fully written and synced, but not yet committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StagedShard {
-    /// Whose.
+    /// The file's data ID.
     pub data: DataId,
     /// Bytes of frames written.
     pub len: u64,
 }
 
-/// A shard file being written. Dropping it discards the file.
+/// Writes a new shard file. Dropping it discards the file.
 pub trait ShardStager: Send {
-    /// Appends frames. Waits while the drive is behind (bounded queue).
+    /// Appends frames, waiting while the drive's write queue is full.
     fn append(
         &mut self,
         frames: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '_>>;
-    /// Writes out and syncs everything. The file then survives a crash until its commit, or
-    /// until it is discarded as an orphan.
+    /// Flushes and syncs the file. It then stays staged until it is committed or discarded.
     fn finish(self: Box<Self>) -> DriveFuture<StagedShard>;
 }
 
-/// One write to the drive's own small store (the ledger's copy lives there).
+/// A write to the drive's metadata KV, which holds the cluster state.
 #[derive(Debug, Clone)]
 pub struct MetaWrite {
-    /// The name; at most 64 bytes.
+    /// The key, at most 64 bytes long.
     pub key: Bytes,
-    /// The value, or `None` to remove it.
+    /// The new value, or `None` to delete the key.
     pub value: Option<Bytes>,
 }
 
-/// One drive of a set.
+/// One drive of an erasure set.
 pub trait Drive: Send + Sync {
-    /// Who it is now.
+    /// Returns the drive's current identity.
     fn identity(&self) -> Identity;
-    /// How it fares.
+    /// Returns the drive's status without performing I/O.
     fn status(&self) -> Status;
-    /// Makes a row durable, then visible. Done again with the same row it succeeds again.
+    /// Makes a record durable, then visible. Committing the same record again succeeds.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Fenced`] if the stored fence is higher.
+    /// - [`Error::SequenceConflict`] if a different record has the same sequence number.
+    /// - [`Error::NotStaged`] if the record's shard file is missing.
+    /// - Other variants if the drive cannot write.
     fn commit(&self, commit: Commit) -> DriveFuture<Committed>;
-    /// Reads rows, after raising the fence if asked. With a raise, the answer holds everything
+    /// Reads the records of a key. If the request has a fence, the response includes everything
     /// that was accepted under lower fences.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Fenced`] if the stored fence is higher, [`Error::Corrupt`] if a required record is
+    /// damaged, and other variants if the drive is unavailable.
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords>;
-    /// Lists rows in order.
+    /// Returns one page of record headers in key order.
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage>;
-    /// Notes what is settled; older rows that a settled one replaces are dropped. Lazy: it may
-    /// become durable with a later batch.
+    /// Applies commit watermarks, which lets the drive drop superseded records. The update becomes
+    /// durable with a later batch, so a crash can lose it.
     fn mark_committed(&self, update: WatermarkUpdate);
-    /// Takes rows away.
+    /// Removes records, and the shard files that only they refer to.
     fn discard(&self, discard: Discard) -> DriveFuture<()>;
-    /// Begins a shard file for `data`, which belongs to `register`. Staging a data id that a row here
-    /// already refers to makes a new local generation of its file when it is committed again.
+    /// Starts writing the shard file `data` for `record_key`. If a record already refers to `data`,
+    /// committing it again installs the file as a new local generation.
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>>;
-    /// Begins to read shard files. Never does I/O.
+    /// Pins shard files for reading, without performing I/O.
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader>;
-    /// Writes to the small store; durable on return, all or nothing. A full drive has space kept for it,
-    /// since no server starts without.
+    /// Writes to the metadata KV atomically and durably. Space is reserved for this on a full
+    /// drive, because the server cannot start without it.
     fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()>;
-    /// Reads the small store: all names that begin with `prefix`, in order.
+    /// Returns the metadata KV entries whose key starts with `prefix`, in key order.
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>>;
-    /// The log position of the last durable batch, and the highest positions of its peers that
-    /// this drive's batches remember, by place in set.
+    /// Returns the log position of the last durable batch, and the highest position that this drive
+    /// has stored for each peer, by drive index.
     fn log_positions(&self) -> (u64, Vec<(u8, u64)>);
 }

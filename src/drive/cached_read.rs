@@ -1,12 +1,12 @@
-//! Reads that take what lies in the page cache, and never wait for the disk.
+//! Non-blocking reads from the page cache.
 
 use std::io::IoSliceMut;
 use std::os::fd::AsFd;
 
 use rustix::io::ReadWriteFlags;
 
-/// Fills `bytes` from `offset` on, if that takes no disk. Whatever else is the matter is found
-/// again by the read that may wait.
+/// Fills `bytes` from `offset` if the data is cached. Returns `None` on any failure: the caller
+/// falls back to a blocking read, which reports real errors.
 pub(crate) fn read_cached(file: impl AsFd, bytes: &mut [u8], offset: u64) -> Option<()> {
     let len = bytes.len();
     let mut buffers = [IoSliceMut::new(bytes)];

@@ -1,7 +1,8 @@
-//! What keeps names and metadata from whoever has a drive alone (decision 0020).
+//! Encryption of object keys and metadata at rest, against the theft of a drive (decision 0020).
 //!
-//! All that holds a name has a keyed hash. Its key is secret, so it is a MAC; and what it covers is encrypted with a stream that
-//! begins at that MAC. This is SIV: it adds no byte, and needs neither a nonce nor randomness.
+//! Every structure that contains an object key already has a keyed hash. The hash key is secret, so
+//! the hash is a MAC, and it doubles as the IV of a stream cipher. This SIV construction adds no
+//! bytes and needs neither nonces nor randomness.
 
 use std::sync::Arc;
 
@@ -12,34 +13,38 @@ use zeroize::Zeroizing;
 
 use crate::api::Identity;
 
-/// Bytes of a hash that a stream begins at; no hash is shorter.
+/// Number of hash bytes used as the IV, and the minimum length of a stored hash.
 pub(crate) const MAC_LEN: usize = 16;
 
-/// What the drives of a deployment are sealed with. Wiped when dropped; never shown.
+/// The secret from which a deployment's drive keys are derived. It is zeroized on drop and cannot
+/// be printed.
 #[derive(Clone)]
 pub struct Secret(Zeroizing<[u8; 32]>);
 
 impl Secret {
-    /// From bytes that are used for nothing else.
+    /// Wraps key material, which must not be used for anything else.
     pub fn new(bytes: &[u8; 32]) -> Self {
         Self(Zeroizing::new(*bytes))
     }
 
-    /// What a drive keeps, to tell this secret from others: with another one all that it holds would look damaged.
+    /// Returns the value that a drive stores to recognise this secret. Without it, a wrong secret
+    /// would make the whole drive look corrupt.
     pub(crate) fn key_check_value(&self, identity: &Identity) -> [u8; MAC_LEN] {
         let material = key_material(identity, Some(self));
         truncate_hash(&blake3::derive_key("sarsen drive key check v2", &material))
     }
 }
 
-/// The id of a new deployment, which says that all of its drives are sealed: whoever could pass one off as of format 1
-/// would have it rebuilt in the clear.
+/// Creates a deployment ID that marks all of the deployment's drives as encrypted.
+///
+/// This prevents a downgrade: an attacker who could pass a drive off as format 1 would get it
+/// rebuilt in plaintext.
 pub fn new_deployment_id(random: [u8; 10]) -> DeploymentId {
     let tag = blake3::derive_key("sarsen sealed deployment v2", &random);
     DeploymentId::from_bytes(truncate_hash(&[&random[..], &tag].concat()))
 }
 
-/// Whether an id is of [`new_deployment`].
+/// Returns whether the ID was created by [`new_deployment_id`].
 pub(crate) fn requires_encryption(deployment: DeploymentId) -> bool {
     let [random @ .., _, _, _, _, _, _] = deployment.to_bytes();
     new_deployment_id(random) == deployment
@@ -52,7 +57,8 @@ pub(crate) struct DriveKeys {
 }
 
 impl DriveKeys {
-    /// Without a secret those of a drive of format 1, which anybody can derive and which encrypt nothing.
+    /// Derives a drive's keys. Without a secret these are format 1 keys, which are public and do
+    /// not encrypt.
     pub(crate) fn new(identity: &Identity, secret: Option<&Secret>) -> Self {
         let material = key_material(identity, secret);
         let key = Zeroizing::new(blake3::derive_key("sarsen drive stream v2", &material));
@@ -62,7 +68,7 @@ impl DriveKeys {
         }
     }
 
-    /// The key for one purpose.
+    /// Derives the key for one purpose.
     pub(crate) fn derive(&self, purpose: &str) -> SivKey {
         SivKey {
             hash: Zeroizing::new(blake3::derive_key(purpose, &self.material)),
@@ -77,7 +83,8 @@ fn key_material(identity: &Identity, secret: Option<&Secret>) -> Zeroizing<Vec<u
     Zeroizing::new([&deployment[..], &drive, secret].concat())
 }
 
-/// A key of one drive for one purpose: a correct byte in a wrong place fails.
+/// A MAC and encryption key for one drive and purpose. Valid data from another drive or structure
+/// fails verification.
 #[derive(Clone)]
 pub(crate) struct SivKey {
     hash: Zeroizing<[u8; 32]>,
@@ -85,7 +92,7 @@ pub(crate) struct SivKey {
 }
 
 impl SivKey {
-    /// The key below this one that has this name.
+    /// Derives a named subkey.
     pub(crate) fn child(&self, name: &[u8]) -> Self {
         Self {
             hash: Zeroizing::new(self.hash(name, &[])),
@@ -93,8 +100,10 @@ impl SivKey {
         }
     }
 
-    /// The hash of some bytes and their place. That comes last, and has one length for each key: whole
-    /// chunks of the bytes stay aligned.
+    /// Returns the MAC of `bytes` followed by `context`.
+    ///
+    /// The context must have a fixed length for each key. It comes last so that `bytes` stays
+    /// aligned to BLAKE3 chunks.
     pub(crate) fn hash(&self, bytes: &[u8], context: &[u8]) -> [u8; 32] {
         if context.is_empty() {
             return blake3::keyed_hash(&self.hash, bytes).into();
@@ -103,14 +112,16 @@ impl SivKey {
         hasher.update(bytes).update(context).finalize().into()
     }
 
-    /// Encrypts all but the first `clear` bytes, and returns the hash of what they all were.
+    /// Encrypts all but the first `clear_len` bytes in place, and returns the MAC of the whole
+    /// plaintext.
     pub(crate) fn encrypt(&self, bytes: &mut [u8], clear_len: usize, context: &[u8]) -> [u8; 32] {
         let hash = self.hash(bytes, context);
         self.apply_keystream(bytes, clear_len, &hash);
         hash
     }
 
-    /// The inverse, by [`MAC_LEN`] bytes of the hash or more. If they are wrong, `false`, and the bytes are of no use.
+    /// Decrypts in place and verifies `hash`, which must be at least [`MAC_LEN`] bytes long. On a
+    /// mismatch it returns `false` and `bytes` must not be used.
     pub(crate) fn decrypt(
         &self,
         bytes: &mut [u8],
@@ -124,14 +135,15 @@ impl SivKey {
         computed.is_some_and(|computed| computed.ct_eq(hash).into())
     }
 
-    /// Encrypts or decrypts, and checks nothing.
+    /// Encrypts or decrypts in place, without verification.
     pub(crate) fn apply_keystream(&self, bytes: &mut [u8], clear_len: usize, hash: &[u8]) {
         if let (Some(stream), Some(text)) = (&self.stream, bytes.get_mut(clear_len..)) {
             stream.apply(truncate_hash(hash), text);
         }
     }
 
-    /// Something that has no hash where it lies: encrypted, and [`MAC_LEN`] bytes of one behind it. In format 1 as it is.
+    /// Encrypts a value that has no hash field of its own, and appends a MAC of [`MAC_LEN`] bytes.
+    /// Format 1 keys return the plaintext.
     pub(crate) fn encrypt_with_mac(&self, plaintext: &[u8]) -> Vec<u8> {
         let mut encrypted = Vec::with_capacity(plaintext.len() + MAC_LEN);
         encrypted.extend_from_slice(plaintext);
@@ -142,7 +154,7 @@ impl SivKey {
         encrypted
     }
 
-    /// What was hidden, if it was by this key.
+    /// Reverses [`Self::encrypt_with_mac`]. Returns `None` if verification fails.
     pub(crate) fn decrypt_with_mac(&self, encrypted: &[u8]) -> Option<Vec<u8>> {
         if self.stream.is_none() {
             return Some(encrypted.to_vec());
@@ -177,7 +189,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Those of a drive whose ids are all of one byte.
+    /// Returns the keys of a drive whose IDs repeat the given bytes.
     pub(crate) fn keys(deployment: u8, drive: u8) -> DriveKeys {
         DriveKeys::new(&identity(deployment, drive), Some(&secret()))
     }
@@ -218,7 +230,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Fails if the stream does not depend on all of the text.
+    /// The keystream must depend on the whole plaintext.
     #[test]
     fn common_prefix_does_not_show_in_ciphertext() {
         let key = keys(1, 2).derive("a");

@@ -1,4 +1,4 @@
-//! Places where a test may kill the process.
+//! Failpoints at which crash tests abort the process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -7,36 +7,40 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-/// The environment variable that names the file which arms one.
+/// The environment variable that holds the path of the plan file.
 const ENV_VAR: &str = "DRIVE_FAILPOINT";
-/// A drive that passes nothing for so long has come to its end.
+/// Drives that hit no failpoint for this long are considered finished.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Places in the code at which a crash test may stop the process dead. Always compiled in, inert
-/// unless the environment variable `DRIVE_FAILPOINT` names a file and that file is there. It says
-/// `place:pass:drives`, and from then on each drive counts how often it passes the place. The
-/// `pass`th time, the first `drives` drives of the set go on, and every other one waits there
-/// until those have come to the end of what they are at, or have nothing more to do; then the
-/// process aborts. So a crash test can name every state between "no drive has it" and "all have
-/// it".
+/// Named points at which a crash test can abort the process.
 ///
-/// The places, in the order of one write: `stage.before-sync`, `stage.after-sync`;
-/// `publish.before-sync`, `publish.after-sync` (the names of the staged files); `commit.before-write`,
-/// `commit.before-sync`, `commit.after-sync` (durable, not yet visible), `commit.visible` (not yet
-/// acknowledged), `commit.acknowledged`; of upkeep: `flush.before-run`, `flush.after-run`,
+/// Failpoints are always compiled in, but do nothing until the file named by `DRIVE_FAILPOINT`
+/// exists. The file contains `point:n:drives`. From then on each drive counts its hits of `point`.
+/// At the `n`th hit, the first `drives` drives of the set continue and the others block. The
+/// process aborts once the continuing drives finish the operation or become idle. A test can
+/// therefore produce every state between "no drive has the write" and "all drives have it".
+///
+/// The points of a write, in order:
+///
+/// - `stage.before-sync`, `stage.after-sync`
+/// - `publish.before-sync`, `publish.after-sync` (directory entries of staged files)
+/// - `commit.before-write`, `commit.before-sync`, `commit.after-sync` (durable, not visible)
+/// - `commit.visible` (not acknowledged), `commit.acknowledged`
+///
+/// The points in background work are `flush.before-run`, `flush.after-run`,
 /// `manifest.before-rename`, `manifest.after-rename`, `drop.before-unlink`,
-/// `collect.before-recycle`, `collect.after-recycle`.
+/// `collect.before-recycle` and `collect.after-recycle`.
 #[derive(Debug, Clone, Default)]
 pub struct Failpoints {
     trap: Option<Arc<Trap>>,
     drive: u8,
 }
 
-/// A fail point that a file arms.
+/// Failpoint state shared by all drives, armed by the plan file.
 #[derive(Debug)]
 struct Trap {
     file: PathBuf,
-    /// What the file said when it was first seen; `None` if that is no plan.
+    /// The plan, read once when the file appears. `None` if it is malformed.
     plan: OnceLock<Option<CrashPlan>>,
     state: Mutex<State>,
     changed: Condvar,
@@ -49,7 +53,7 @@ struct CrashPlan {
     drives: u8,
 }
 
-/// What each drive did, by its place in the set.
+/// The progress of each drive, by drive index.
 #[derive(Debug, Default)]
 struct State {
     hits: BTreeMap<u8, u64>,
@@ -57,7 +61,8 @@ struct State {
 }
 
 impl Failpoints {
-    /// As the environment says. One value is to be shared by all drives of a process.
+    /// Reads the configuration from the environment. All drives of a process must share clones of
+    /// one value.
     pub fn from_env() -> Self {
         let trap = |file: std::ffi::OsString| {
             Arc::new(Trap {
@@ -73,7 +78,7 @@ impl Failpoints {
         }
     }
 
-    /// Counts passes, and stops nobody.
+    /// Creates failpoints that count the hits of `point` and never abort.
     #[cfg(test)]
     pub(crate) fn counting(file: PathBuf, point: &str) -> Self {
         std::fs::write(&file, format!("{point}:{}:0", u64::MAX)).unwrap();
@@ -89,14 +94,14 @@ impl Failpoints {
         }
     }
 
-    /// How often the drive passed the place.
+    /// Returns how often drive 0 has hit the point.
     #[cfg(test)]
     pub(crate) fn hit_count(&self) -> u64 {
         let trap = self.trap.as_ref().unwrap();
         trap.state.lock().hits.get(&0).copied().unwrap_or(0)
     }
 
-    /// The same, as the drive at this place of the set passes them.
+    /// Returns a handle for the drive with this index.
     pub(crate) fn for_drive(&self, drive: u8) -> Self {
         Self {
             trap: self.trap.clone(),
@@ -104,7 +109,7 @@ impl Failpoints {
         }
     }
 
-    /// Passes a place.
+    /// Hits a failpoint, which may block and abort the process.
     #[inline]
     pub(crate) fn hit(&self, point: &str) {
         if let Some(trap) = &self.trap {
@@ -131,14 +136,19 @@ impl Trap {
         self.changed.notify_all();
     }
 
-    /// Waits until the drives that go on have come to their end. One that has nothing more to do
-    /// shows it by silence: fewer drives than all may be asked for something.
+    /// Waits until the continuing drives finish. The timeout is needed because a request may not
+    /// have been sent to all of them.
     fn wait(&self, plan: &CrashPlan, state: &mut MutexGuard<'_, State>) {
         while !plan.all_finished(state) {
             if self.changed.wait_for(state, IDLE_TIMEOUT).timed_out() {
                 let (point, end) = (&plan.point, plan.final_point());
                 let finished = &state.finished;
-                tracing::warn!(?finished, point, end, "fail point: no drive has more to do");
+                tracing::warn!(
+                    ?finished,
+                    point,
+                    end,
+                    "failpoint: remaining drives are idle"
+                );
                 return;
             }
         }
@@ -155,7 +165,7 @@ impl CrashPlan {
         })
     }
 
-    /// Notes that a drive passes a place, and says whether it must stay there.
+    /// Records a hit, and returns whether the drive must block.
     fn record_hit(&self, state: &mut State, drive: u8, point: &str) -> bool {
         let hits = state.hits.entry(drive).or_default();
         *hits += u64::from(point == self.point);
@@ -172,7 +182,7 @@ impl CrashPlan {
         state.finished.len() >= usize::from(self.drives)
     }
 
-    /// Where what begins at the place comes to its end.
+    /// Returns the last point of the operation that the planned point belongs to.
     fn final_point(&self) -> &str {
         match self.point.split('.').next() {
             Some("stage") => "stage.after-sync",
@@ -194,7 +204,10 @@ mod tests {
             assert!(!plan.record_hit(&mut state, drive, "commit.before-sync"));
             assert!(!plan.record_hit(&mut state, drive, "commit.acknowledged"));
         }
-        assert!(!plan.all_finished(&state), "that was the first pass");
+        assert!(
+            !plan.all_finished(&state),
+            "the plan triggers on the second hit"
+        );
         assert!(plan.record_hit(&mut state, 1, "commit.before-sync"));
         assert!(!plan.record_hit(&mut state, 0, "commit.before-sync"));
         assert!(!plan.all_finished(&state));
@@ -228,7 +241,10 @@ mod tests {
             changed: Condvar::new(),
         };
         trap.hit(0, "commit.visible");
-        assert!(trap.plan.get().is_none(), "nothing was there yet");
+        assert!(
+            trap.plan.get().is_none(),
+            "the plan file does not exist yet"
+        );
         std::fs::write(&trap.file, "commit.visible:2:0").unwrap();
         trap.hit(0, "commit.visible");
         assert_eq!(trap.state.lock().hits.get(&0), Some(&1));

@@ -1,8 +1,29 @@
-//! One disk: its log, its index, its shard files, and nothing of sets, quorums or HTTP.
+//! The storage engine of a single drive: a group-commit log, a sorted index and shard files.
 //!
-//! [`Drive`] is the contract; [`LocalDrive`] on a mount point and the twin in memory both keep
-//! it, and one conformance suite checks both. Only this room calls `fsync`. It must not know how
-//! many drives a set has, who the holder of a slot is, or what a row's bytes mean.
+//! [`Drive`] is the interface. [`LocalDrive`] implements it on a directory, and `MemoryDrive`
+//! implements it in memory for tests. One conformance suite checks both. Quorums, leases and the
+//! meaning of object metadata belong to higher layers. `FORMAT.md` specifies the on-disk format.
+//!
+//! # Invariants
+//!
+//! - A write is synced before it is acknowledged or visible to readers.
+//! - A request whose [`Fence`] is below the stored one is rejected (commit rule 2).
+//! - Data that cannot be read causes an [`Error`]. It is never reported as absent.
+//!
+//! # Example
+//!
+//! ```
+//! use bytes::Bytes;
+//! use drive::{Drive, Error, MetaWrite};
+//!
+//! async fn round_trip(drive: &dyn Drive) -> Result<(), Error> {
+//!     let key = Bytes::from_static(b"greeting");
+//!     let value = Some(Bytes::from_static(b"hello"));
+//!     drive.meta_write(vec![MetaWrite { key: key.clone(), value }]).await?;
+//!     assert_eq!(drive.meta_scan(key).await?.len(), 1);
+//!     Ok(())
+//! }
+//! ```
 
 mod api;
 mod cached_read;
@@ -42,5 +63,6 @@ pub use record_key::{KeySpace, RecordKey};
 #[cfg(any(test, feature = "suite"))]
 pub use suite::{DriveFactory, run_conformance_suite};
 
-/// A directory on a drive that is its node's: no drive reads it, and none is foreign because of it.
+/// Name of the directory in which the node keeps its audit queues. The engine never reads it, and
+/// its presence does not make a drive foreign.
 pub const AUDIT_QUEUES: &str = "audit-queues";

@@ -1,8 +1,8 @@
-//! The twin: a drive in memory, for tests of the rooms above.
+//! An in-memory drive with fault injection, for the tests of higher layers.
 //!
-//! It keeps the contract by the plainest means, and breaks it on demand. It has no clock and no
-//! threads: a request happens when it is made, and its answer is ready at once, unless the twin
-//! is stalled. What a crash leaves open is decided by a seed.
+//! It is deterministic and uses no clock or threads. A request executes when it is made, and its
+//! future is ready immediately unless the drive is stalled. A seed decides which unacknowledged
+//! writes survive a crash.
 
 mod disk;
 #[cfg(test)]
@@ -26,31 +26,32 @@ use crate::api::{
 use crate::record_key::RecordKey;
 use disk::Disk;
 
-/// What can be wrong with a twin.
+/// A fault that can be injected into a [`MemoryDrive`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// Answers everything with [`Error::Offline`].
+    /// All requests fail with [`Error::Offline`].
     Offline,
-    /// Refuses new bytes with [`Error::Full`]; rows without bytes, deletions and the small store go through.
+    /// Object writes fail with [`Error::Full`]. Delete markers, tombstones, discards and metadata
+    /// KV writes succeed.
     Full,
-    /// Refuses every write with [`Error::ReadOnly`].
+    /// All writes fail with [`Error::ReadOnly`].
     ReadOnly,
-    /// Works, and says [`Status::Joining`].
+    /// The drive works, but reports [`Status::Rebuilding`].
     Rebuilding,
-    /// Answers every read with [`Error::Io`].
+    /// All reads fail with [`Error::Io`].
     ReadError,
-    /// Fails to take rows away.
+    /// Discards fail with [`Error::Io`].
     DiscardError,
-    /// Answers nothing until mended: requests wait in order, and happen even if nobody waits for
-    /// their answers any more.
+    /// Requests are queued until the fault is cleared. They then execute in order, even if their
+    /// callers have stopped waiting.
     Stall,
-    /// Commits wait in order until mended, and other requests overtake them.
+    /// Commits are queued until the fault is cleared, while other requests overtake them.
     LateCommits,
-    /// Acknowledges writes that a crash undoes; mending it makes them durable.
+    /// Writes are acknowledged but lost in a crash. Clearing the fault makes them durable.
     IgnoreSync,
 }
 
-/// A drive in memory. Clones are the same drive.
+/// An in-memory [`Drive`]. Clones share the same state.
 #[derive(Clone)]
 pub struct MemoryDrive {
     identity: Arc<Identity>,
@@ -61,12 +62,12 @@ type QueuedRequest = Box<dyn FnOnce(&mut State) + Send>;
 
 struct State {
     disk: Disk,
-    /// The disk as it was when a lie began.
+    /// The contents at the time [`Fault::IgnoreSync`] was injected.
     durable: Option<Box<Disk>>,
     faults: BTreeSet<Fault>,
     queued: VecDeque<QueuedRequest>,
     seed: u64,
-    /// Counts crashes: files being staged do not survive one.
+    /// Incremented by each crash, which invalidates unfinished shard files.
     incarnation: u64,
     scans: u64,
 }
@@ -79,7 +80,7 @@ enum Access {
 }
 
 impl MemoryDrive {
-    /// An empty drive. The seed decides what crashes leave of requests that were not answered.
+    /// Creates an empty drive. `seed` decides which unacknowledged requests survive a crash.
     pub fn new(identity: Identity, seed: u64) -> Self {
         let state = State {
             disk: Disk::default(),
@@ -96,7 +97,7 @@ impl MemoryDrive {
         }
     }
 
-    /// An empty drive at a place of a set, for tests that care for no more of its identity.
+    /// Creates an empty drive at the given position, with fixed IDs.
     pub fn at(set: u16, drive_index: u8) -> Self {
         let identity = Identity {
             deployment: DeploymentId::from_bytes([7; 16]),
@@ -108,7 +109,7 @@ impl MemoryDrive {
         Self::new(identity, u64::from(set) + u64::from(drive_index))
     }
 
-    /// Begins a fault.
+    /// Injects a fault.
     pub fn inject_fault(&self, fault: Fault) {
         let mut state = self.state.lock();
         state.faults.insert(fault);
@@ -117,8 +118,8 @@ impl MemoryDrive {
         }
     }
 
-    /// Ends a fault. After [`Fault::Stall`] and [`Fault::LateCommits`], all that waits happens
-    /// now, in order.
+    /// Clears a fault. Clearing [`Fault::Stall`] or [`Fault::LateCommits`] executes all queued
+    /// requests in order.
     pub fn clear_fault(&self, fault: Fault) {
         let mut state = self.state.lock();
         state.faults.remove(&fault);
@@ -133,12 +134,14 @@ impl MemoryDrive {
         }
     }
 
-    /// A power cut and a new start. What was acknowledged is there (unless the drive lied); of
-    /// settles since the last batch, and of requests that wait in a stall, some may have
-    /// happened: the first ones. Their callers hear [`Error::Offline`]. Faults go on.
+    /// Simulates a power cut and a restart.
+    ///
+    /// Acknowledged writes survive, except under [`Fault::IgnoreSync`]. Watermarks received since
+    /// the last batch may be lost. A random prefix of the queued requests takes effect, and all
+    /// their callers receive [`Error::Offline`]. Faults stay injected.
     pub fn crash(&self) {
         let mut state = self.state.lock();
-        // Callers of an earlier life hear nothing of what happens from here on.
+        // Suppresses the responses to requests made before the crash.
         state.incarnation += 1;
         let queued = std::mem::take(&mut state.queued);
         let done = state.random() % (queued.len() as u64 + 1);
@@ -156,7 +159,8 @@ impl MemoryDrive {
         state.disk.unpin_all();
     }
 
-    /// If it lies: another twin of the same identity, with what a power cut would leave of this one.
+    /// Returns a separate drive with the same identity and the contents that would survive a power
+    /// cut, or `None` unless [`Fault::IgnoreSync`] is injected.
     pub fn rolled_back(&self) -> Option<Self> {
         let state = self.state.lock();
         let drive = Self::new(Identity::clone(&self.identity), state.seed);
@@ -165,7 +169,7 @@ impl MemoryDrive {
         Some(drive)
     }
 
-    /// An empty drive in the same place, as after a replacement.
+    /// Erases the drive, as if the disk had been replaced.
     pub fn wipe(&self) {
         let mut state = self.state.lock();
         state.disk = Disk::default();
@@ -174,30 +178,32 @@ impl MemoryDrive {
         state.incarnation += 1;
     }
 
-    /// How many pages it was asked for.
+    /// Returns the number of scan requests so far.
     pub fn scan_count(&self) -> u64 {
         self.state.lock().scans
     }
 
-    /// The shard files that are not removed, in order.
+    /// Returns the sorted IDs of the committed shard files.
     pub fn files(&self) -> Vec<DataId> {
         self.state.lock().disk.files()
     }
 
-    /// The shard files that no row lists, in order. Not those that a discard was told to keep: the row
-    /// that they were kept for may never come, and a real drive finds them hours later.
+    /// Returns the sorted IDs of the shard files that no record refers to.
+    ///
+    /// Files listed in [`Discard::keep`] are excluded. The record that they were kept for may never
+    /// arrive, and a real drive removes them hours later.
     pub fn orphans(&self) -> Vec<DataId> {
         self.state.lock().disk.orphans()
     }
 
-    /// Gives up all files that are staged and not committed, as a real drive does with those that
-    /// have waited for an hour. Says how many they were.
+    /// Discards all staged, uncommitted files and returns their number. A real drive does this when
+    /// they expire.
     pub fn discard_staged(&self) -> usize {
         self.state.lock().disk.discard_staged()
     }
 
-    /// Damages a row in the index: reads and scans that need it fail with [`Error::Corrupt`] until
-    /// it is committed again. `false` if there is no such row.
+    /// Corrupts a record's index entry. Reads and scans that need it fail with [`Error::Corrupt`]
+    /// until it is committed again. Returns `false` if there is no such record.
     pub fn corrupt_index_entry(
         &self,
         record_key: &RecordKey,
@@ -210,8 +216,8 @@ impl MemoryDrive {
             .corrupt_index_entry(record_key, created_seq, seq)
     }
 
-    /// Flips a bit of a row in the log, of which the index still tells the head: reads that need
-    /// more fail with [`Error::Corrupt`], until it is committed again. `false` if there is none.
+    /// Corrupts a record's log entry. Reads that need more than its header fail with
+    /// [`Error::Corrupt`] until it is committed again. Returns `false` if there is no such record.
     pub fn corrupt_log_record(
         &self,
         record_key: &RecordKey,
@@ -224,7 +230,7 @@ impl MemoryDrive {
             .corrupt_log_record(record_key, created_seq, seq)
     }
 
-    /// Flips a bit in byte `at` of a row's inline frame; `false` if there is none.
+    /// Flips a bit at byte `offset` of an inline frame. Returns `false` if there is no such byte.
     pub fn corrupt_inline(
         &self,
         record_key: &RecordKey,
@@ -238,19 +244,19 @@ impl MemoryDrive {
             .corrupt_inline(record_key, created_seq, seq, offset)
     }
 
-    /// Flips a bit in byte `at` of a shard file; `false` if there is none.
+    /// Flips a bit at byte `offset` of a shard file. Returns `false` if there is no such byte.
     pub fn corrupt_shard(&self, data: DataId, offset: usize) -> bool {
         self.state.lock().disk.corrupt_shard(data, offset)
     }
 
-    /// Removes a shard file and leaves its row; `false` if there is none.
+    /// Removes a shard file but not its record. Returns `false` if there is no such file.
     pub fn remove_shard(&self, data: DataId) -> bool {
         self.state.lock().disk.remove_shard(data)
     }
 }
 
 impl MemoryDrive {
-    /// Does it now, or once a stall is over.
+    /// Executes a request, or queues it while the drive is stalled.
     fn execute<T: Send + 'static>(
         &self,
         request: impl FnOnce(&mut State) -> Result<T, Error> + Send + 'static,
@@ -258,7 +264,7 @@ impl MemoryDrive {
         self.execute_or_queue(&[Fault::Stall], request)
     }
 
-    /// Does it now, or once none of these faults is on.
+    /// Executes a request, or queues it if one of `faults` is injected.
     fn execute_or_queue<T: Send + 'static>(
         &self,
         faults: &[Fault],
@@ -273,7 +279,7 @@ impl MemoryDrive {
         state.queued.push_back(Box::new(move |state| {
             let result = request(state);
             if state.incarnation == incarnation {
-                // Nobody may be waiting any more; it happened all the same.
+                // The request takes effect even if the caller has stopped waiting.
                 let _ = sender.send(result);
             }
         }));
@@ -302,7 +308,7 @@ impl State {
         }
     }
 
-    /// The next number of the seed (splitmix64).
+    /// Returns the next pseudorandom number (splitmix64).
     fn random(&mut self) -> u64 {
         self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.seed;
@@ -436,7 +442,7 @@ impl Drive for MemoryDrive {
     }
 }
 
-/// Shard files that somebody reads.
+/// Pins shard files of a [`MemoryDrive`].
 struct MemoryShardReader {
     drive: MemoryDrive,
     files: Arc<[DataId]>,
@@ -463,7 +469,7 @@ impl Drop for MemoryShardReader {
     }
 }
 
-/// A shard file in the making; it is on the disk only once it is finished.
+/// Buffers a shard file, which reaches the disk only when it is finished.
 struct MemoryShardStager {
     drive: MemoryDrive,
     data: DataId,

@@ -1,4 +1,4 @@
-//! What the operating system says, in the words of the room.
+//! Conversion of operating system errors to drive errors.
 
 use std::io;
 
@@ -6,17 +6,17 @@ use rustix::io::Errno;
 
 use crate::api::Error;
 
-/// What is stored and cannot be had back: the disk gives it up, or the file system below it is
-/// damaged there. To be treated as any other damage.
-pub(crate) const UNREADABLE: Error = Error::Corrupt("the disk cannot read it");
+/// The error for stored data that the disk or file system cannot return. It is handled like any
+/// other corruption.
+pub(crate) const UNREADABLE: Error = Error::Corrupt("unrecoverable read error");
 
-/// The room's error for a refused system call.
+/// Converts the errno of a failed system call.
 pub(crate) fn from_errno(errno: Errno) -> Error {
     match errno {
         Errno::NOSPC | Errno::DQUOT => Error::Full,
         Errno::ROFS => Error::ReadOnly,
         Errno::NOENT => Error::Missing,
-        // Every name is opened without following links and as the kind it must be.
+        // Paths are opened with `O_NOFOLLOW` and the expected file type.
         Errno::LOOP | Errno::NOTDIR | Errno::ISDIR => {
             Error::Corrupt("not a plain file or directory")
         }
@@ -24,18 +24,20 @@ pub(crate) fn from_errno(errno: Errno) -> Error {
     }
 }
 
-/// The same for a call of the standard library.
+/// Converts a standard library I/O error.
 pub(crate) fn from_io(error: &io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::Full,
         io::ErrorKind::ReadOnlyFilesystem => Error::ReadOnly,
-        io::ErrorKind::UnexpectedEof => Error::Corrupt("a file is shorter than it should be"),
+        io::ErrorKind::UnexpectedEof => Error::Corrupt("file is truncated"),
         kind => Error::Io(kind),
     }
 }
 
-/// The room's error for a refused reading of something that was stored. If it were no answer, as
-/// that of a drive that is away, what a disk cannot read would never be written again elsewhere.
+/// Converts the errno of a failed read of stored data.
+///
+/// Media errors become [`Error::Corrupt`] so that the data is healed. If they were treated like an
+/// offline drive, it would never be rewritten.
 pub(crate) fn from_read_errno(errno: Errno) -> Error {
     if is_data_error(errno) {
         UNREADABLE
@@ -44,7 +46,7 @@ pub(crate) fn from_read_errno(errno: Errno) -> Error {
     }
 }
 
-/// The same for a call of the standard library.
+/// Like [`from_read_errno`], for a standard library I/O error.
 pub(crate) fn from_io_read(error: &io::Error) -> Error {
     match Errno::from_io_error(error) {
         Some(errno) if is_data_error(errno) => UNREADABLE,
@@ -57,9 +59,9 @@ pub(crate) fn is_unreadable(error: &io::Error) -> bool {
     Errno::from_io_error(error).is_some_and(is_data_error)
 }
 
-/// Whether this, in answer to a read, is said of the bytes and not of the request.
+/// Returns whether a read error concerns the stored data rather than the request.
 fn is_data_error(errno: Errno) -> bool {
-    // A bad sector; one that fails its protection; metadata that fails its checksum or makes no sense.
+    // A bad sector, a failed integrity check, or corrupt file system metadata.
     let is_media_error = matches!(errno, Errno::IO | Errno::NODATA | Errno::ILSEQ);
     is_media_error || matches!(errno, Errno::BADMSG | Errno::UCLEAN)
 }
@@ -68,9 +70,9 @@ fn is_data_error(errno: Errno) -> bool {
 pub(crate) mod tests {
     use super::*;
 
-    /// A file of which no byte can be read: every read is an I/O error.
+    /// Opens a file whose reads fail with an I/O error.
     pub(crate) fn unreadable_file() -> std::fs::File {
-        // What a process has mapped at the address of the offset; nothing is, at the lowest.
+        // Offsets are addresses in this process, and the lowest addresses are unmapped.
         std::fs::File::open("/proc/self/mem").unwrap()
     }
 
@@ -105,7 +107,7 @@ pub(crate) mod tests {
         assert_eq!(
             from_io_read(&missing),
             Error::Io(io::ErrorKind::NotFound),
-            "only what is there can be damaged"
+            "a missing file is not corruption"
         );
     }
 }

@@ -1,20 +1,20 @@
-//! Registers: the things whose changes are ordered, and how they sort.
+//! Record keys, which identify an object, a multipart upload or a part, and their sort order.
 
 use types::{BucketId, ObjectKey, SequenceNumber};
 
-/// The kinds of registers a bucket has; each is a range of its own in the index.
+/// The kind of a record key. Each kind has its own index range within a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeySpace {
-    /// Objects: what lists show.
+    /// Objects.
     Objects,
-    /// Multipart uploads that were begun and neither completed nor aborted.
+    /// Multipart uploads in progress.
     Uploads,
     /// Parts of uploads.
     Parts,
 }
 
 impl KeySpace {
-    /// The byte after the bucket id.
+    /// Returns the byte that follows the bucket ID in an encoded key.
     pub fn code(self) -> u8 {
         match self {
             Self::Objects => 1,
@@ -24,30 +24,35 @@ impl KeySpace {
     }
 }
 
-/// The name of a register, as the bytes under which its rows sort:
-/// `bucket id (8, big endian) ‖ space (1) ‖ key ‖ 0x00 [‖ upload (16) ‖ part (2, big endian)]`.
-/// Keys hold no NUL, so no register's name is a prefix of another's. A row's index key is the
-/// register ‖ `!born` (16) ‖ `!order` (16): the newest comes first.
+/// The key under which the version records of an object, upload or part are stored.
+///
+/// ```text
+/// bucket ID (8, big endian) ‖ space (1) ‖ key ‖ 0x00 [‖ upload (16) [‖ part (2, big endian)]]
+/// ```
+///
+/// Object keys contain no NUL, so no record key is a prefix of another. The index key of a record
+/// appends `!created_seq` and `!seq` (16 bytes each), so the newest record sorts first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordKey(Box<[u8]>);
 
 impl RecordKey {
-    /// Bytes before the key.
+    /// Length in bytes of the bucket ID and key space that precede the object key.
     pub const PREFIX_LEN: usize = 9;
-    /// Bytes of a row's index key after the register.
+    /// Length in bytes of the two sequence numbers that end a record's index key.
     pub const SEQ_SUFFIX_LEN: usize = 32;
 
-    /// The register of an object.
+    /// Returns the record key of an object.
     pub fn object(bucket: BucketId, key: &ObjectKey) -> Self {
         Self::build(bucket, KeySpace::Objects, key, &[])
     }
 
-    /// The register of one upload: its id is the order of its creation.
+    /// Returns the record key of an upload. `upload` is the sequence number at which it was
+    /// created.
     pub fn upload(bucket: BucketId, key: &ObjectKey, upload: SequenceNumber) -> Self {
         Self::build(bucket, KeySpace::Uploads, key, &upload.to_bytes())
     }
 
-    /// The register of one part of an upload.
+    /// Returns the record key of one part of an upload.
     pub fn part(bucket: BucketId, key: &ObjectKey, upload: SequenceNumber, part: u16) -> Self {
         let mut suffix = [0; 18];
         suffix[..16].copy_from_slice(&upload.to_bytes());
@@ -55,7 +60,7 @@ impl RecordKey {
         Self::build(bucket, KeySpace::Parts, key, &suffix)
     }
 
-    /// The prefix of the registers of all parts of an upload.
+    /// Returns the scan prefix for all parts of an upload.
     pub fn upload_parts_prefix(
         bucket: BucketId,
         key: &ObjectKey,
@@ -66,7 +71,7 @@ impl RecordKey {
             .into()
     }
 
-    /// The prefix of all registers of a space whose key begins with `prefix`.
+    /// Returns the scan prefix for the keys in `space` whose object key starts with `prefix`.
     pub fn prefix(bucket: BucketId, space: KeySpace, prefix: &str) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(Self::PREFIX_LEN + prefix.len() + 1);
         bytes.extend_from_slice(&bucket.as_u64().to_be_bytes());
@@ -75,7 +80,7 @@ impl RecordKey {
         bytes
     }
 
-    /// The register whose name these bytes are; `None` if they are none.
+    /// Parses an encoded record key. Returns `None` if it is malformed.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let encoded = bytes.get(Self::PREFIX_LEN..)?;
         let suffix_len = match bytes.get(Self::PREFIX_LEN - 1)? {
@@ -97,23 +102,23 @@ impl RecordKey {
         Self(bytes.into())
     }
 
-    /// The bytes under which it sorts.
+    /// Returns the encoded key, which defines the sort order.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The bucket that it is in.
+    /// Returns the bucket ID.
     pub fn bucket(&self) -> BucketId {
         BucketId::from_u64(self.0.first_chunk().map_or(0, |id| u64::from_be_bytes(*id)))
     }
 
-    /// The object key inside the name.
+    /// Returns the object key.
     pub fn key(&self) -> &[u8] {
         let encoded = self.0.get(Self::PREFIX_LEN..).unwrap_or_default();
         encoded.split(|byte| *byte == 0).next().unwrap_or_default()
     }
 
-    /// Which kind of thing it is.
+    /// Returns the key space.
     pub fn space(&self) -> KeySpace {
         match self.0.get(Self::PREFIX_LEN - 1) {
             Some(2) => KeySpace::Uploads,
@@ -122,28 +127,28 @@ impl RecordKey {
         }
     }
 
-    /// The register of the upload that a part belongs to; `None` for other registers.
+    /// Returns the key of the upload that this part belongs to, or `None` if this is not a part.
     pub fn upload_of_part(&self) -> Option<Self> {
         let encoded = self.0.get(..self.0.len().checked_sub(2)?)?;
         (self.space() == KeySpace::Parts)
             .then(|| Self(with_key_space(encoded, KeySpace::Uploads).into()))
     }
 
-    /// The register of the object that an upload, or a part's upload, is to become; `None` for
-    /// that of an object.
+    /// Returns the key of the object that this upload or part is for, or `None` if this is an
+    /// object.
     pub fn object_of_upload(&self) -> Option<Self> {
         let encoded = self.0.get(..=Self::PREFIX_LEN + self.key().len())?;
         (self.space() != KeySpace::Objects)
             .then(|| Self(with_key_space(encoded, KeySpace::Objects).into()))
     }
 
-    /// The prefix of the registers of all parts that may become this object; `None` for
-    /// registers of other things.
+    /// Returns the scan prefix for the parts of all uploads of this object, or `None` if this is
+    /// not an object.
     pub fn object_parts_prefix(&self) -> Option<Vec<u8>> {
         (self.space() == KeySpace::Objects).then(|| with_key_space(&self.0, KeySpace::Parts))
     }
 
-    /// The index key of a row of this register.
+    /// Returns the index key of one record of this key.
     pub fn index_key(&self, created_seq: SequenceNumber, seq: SequenceNumber) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.0.len() + Self::SEQ_SUFFIX_LEN);
         bytes.extend_from_slice(&self.0);
@@ -153,7 +158,7 @@ impl RecordKey {
     }
 }
 
-/// The same name in another space.
+/// Copies an encoded key, replacing its key space.
 fn with_key_space(encoded: &[u8], space: KeySpace) -> Vec<u8> {
     let mut bytes = encoded.to_vec();
     if let Some(code) = bytes.get_mut(RecordKey::PREFIX_LEN - 1) {

@@ -1,42 +1,50 @@
-//! The conformance suite: what every drive does, whoever implements it.
+//! The conformance suite for implementations of [`crate::Drive`].
 //!
-//! [`conformance`] checks the promises of [`crate::Drive`] against any implementation. Where the
-//! contract leaves room, these are the definitions that all implementations share:
+//! Each check starts with an empty drive and panics on a violation. The suite also defines the
+//! following details, which all implementations must share.
 //!
-//! - **Fences.** A request with a higher fence raises the stored one durably, whatever else
-//!   becomes of the request; an equal one changes nothing; a lower one changes nothing and is
-//!   refused. Requests without a fence are never refused for one.
-//! - **Orders.** An order names one row of a register. The same row again is a success, and
-//!   takes the place of the first: with its frame, and with its file if one was staged since.
-//!   Another data id under the same birth and order is [`crate::Error::OrderTaken`], and leaves the
-//!   first row as it was.
-//! - **Files.** A row with [`types::Placed::File`] needs its file: staged and finished, or here
-//!   since an earlier row. A row with [`types::Placed::Parts`] takes those of its files that are
-//!   here, and waits for none: heal brings the rest. A file that is staged is not readable until
-//!   a row refers to it; a start may discard it as an orphan, and its commit is then
-//!   [`crate::Error::NotStaged`]. A new generation is read from its commit on, not from its staging.
-//! - **Settled.** A row is settled if the mark of its slot and epoch covers its sequence, or its
-//!   epoch is below the slot's floor. Marks and floors only grow. A settle is in force no later
-//!   than the return of the next commit that was asked for after it, and durable then.
-//! - **Superseded.** Once a row is settled and here, in whatever sequence that happened, rows of
-//!   the same register and version id with a lower order are dropped. A settled tombstone drops
-//!   what it hides, and itself stays until it is discarded. Files of dropped rows are removed,
-//!   except those that a remaining row of the register lists, or of the object for a part, or of
-//!   a part for its object; a crash may leave one behind, as an orphan that is collected later.
-//! - **Readers.** A file stays for whoever began to read it while a row listed it, and for nobody
-//!   else. Whoever begins later finds it missing, since it does not count any more.
-//! - **[`crate::Want::Latest`].** A version is all rows of one birth. The walk ends with the first
-//!   version whose newest row is settled and no tombstone. A drive may return more, never less.
-//! - **Scans.** A register is looked at if its bytes are not below `start` and begin with
-//!   `prefix`. A page never splits a register, and always gets on. Tombstones are returned.
-//! - **Delimiters.** A delimiter counts within the object key alone, behind the prefix. Names are
-//!   skipped only after a register that surely shows: its newest row is settled and an object
-//!   (or, under [`crate::Want::All`], a marker). After any other the next register follows.
-//! - **Discards.** Taking away what is not there is a success.
-//! - **Crashes.** What was acknowledged is there afterwards: rows with their files, fences,
-//!   small writes, removals. What was not may be, whole or not at all.
+//! **Fences.** A higher fence is stored durably, even if the request then fails. An equal fence
+//! changes nothing. A request with a lower fence is rejected and has no effect. Requests without a
+//! fence are never fenced.
 //!
-//! Each check begins with an empty drive, names the broken promise and panics.
+//! **Sequence numbers.** A sequence number identifies one record of a key. Committing the same
+//! record again succeeds and replaces its frame, and its file if a new one was staged. A different
+//! data ID under the same sequence numbers fails with [`crate::Error::SequenceConflict`] and leaves
+//! the record unchanged.
+//!
+//! **Files.** A record with `DataLocation::File` requires its file to be fully staged or already
+//! committed. A record with `DataLocation::Parts` takes the files that are present, and heal
+//! supplies the rest. A staged file, including a new generation, is readable only after its commit.
+//! A restart may discard it, and the commit then fails with [`crate::Error::NotStaged`].
+//!
+//! **Watermarks.** A record is marked committed if the watermark of its slot and epoch covers its
+//! sequence, or if its epoch is below the slot's floor. Watermarks and floors never decrease. An
+//! update is effective and durable at the latest when the next commit returns.
+//!
+//! **Superseded records.** Once a record is both stored and marked committed, in either order,
+//! older records of the same key and version ID are dropped. A committed tombstone drops the
+//! records that it hides, and stays until it is discarded. The files of dropped records are removed
+//! unless a remaining record of the key, of a part's object or of an object's parts refers to them.
+//! A crash may leave an orphan, which is removed later.
+//!
+//! **Readers.** A file stays readable for the readers that pinned it while a record referred to it.
+//! It is missing for later readers.
+//!
+//! **[`crate::VersionSelector::Latest`].** A version consists of all records with the same
+//! `created_seq`. The result ends with the first version whose newest record is marked committed
+//! and is not a tombstone. A drive may return more, but never less.
+//!
+//! **Scans.** A scan covers the keys that are at or after `start` and begin with `prefix`,
+//! including tombstones. A page never splits a key, and always makes progress.
+//!
+//! **Delimiters.** A delimiter matches only within the object key, after the prefix. A common
+//! prefix is skipped only after a key that is certain to be listed: its newest record is marked
+//! committed and is an object or, with [`crate::VersionSelector::All`], a delete marker.
+//!
+//! **Discards.** Discarding a missing record succeeds.
+//!
+//! **Crashes.** Acknowledged records, files, fences, metadata KV writes and removals survive. An
+//! unacknowledged write survives either completely or not at all.
 
 mod durability;
 mod files;
@@ -50,17 +58,21 @@ use std::sync::Arc;
 
 use crate::api::Drive;
 
-/// How the suite comes by drives of the kind under test.
+/// Creates and restarts the drives under test.
 pub trait DriveFactory {
-    /// Makes an empty drive.
+    /// Creates an empty drive.
     fn create(&mut self) -> impl Future<Output = Arc<dyn Drive>>;
 
-    /// Stops a drive that [`Subject::make`] made, as abruptly as the implementation can be
-    /// stopped, and opens it again.
+    /// Stops a drive from [`Self::create`] as abruptly as the implementation allows, and opens it
+    /// again.
     fn reopen(&mut self, drive: Arc<dyn Drive>) -> impl Future<Output = Arc<dyn Drive>>;
 }
 
-/// Checks every promise. Panics with the first that is broken.
+/// Runs all conformance checks.
+///
+/// # Panics
+///
+/// Panics at the first violation.
 pub async fn run_conformance_suite(factory: &mut impl DriveFactory) {
     records::committed_record_reads_back(factory).await;
     records::commit_is_idempotent_and_rejects_conflicts(factory).await;

@@ -1,4 +1,4 @@
-//! One stripe: data shards to parity shards, and any k shards to the others.
+//! Reed-Solomon encoding and reconstruction of one stripe.
 
 use types::Geometry;
 
@@ -8,10 +8,10 @@ use crate::matrix::{Matrix, MatrixRow, ZERO, encoding_matrix, invert, multiply_r
 
 const SHARDS_MAX: usize = Geometry::DRIVES_MAX;
 
-/// The Reed–Solomon code of one geometry. Its parity is byte for byte that of
-/// reed-solomon-erasure's and klauspost/reedsolomon's default matrix.
+/// A Reed-Solomon codec for one geometry.
 ///
-/// Making one costs some microseconds: keep it. It is cheap to clone and has no inner state.
+/// Its parity is identical to that of reed-solomon-erasure and of klauspost/reedsolomon's default
+/// matrix. Construction takes a few microseconds, so reuse it. It is immutable and cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Codec {
     geometry: Geometry,
@@ -20,12 +20,12 @@ pub struct Codec {
 }
 
 impl Codec {
-    /// The code of `geometry`, on the fastest kernel of this CPU.
+    /// Creates a codec that uses the fastest kernel for this CPU.
     pub fn new(geometry: Geometry) -> Self {
         Self::with_kernel(geometry, Kernel::best())
     }
 
-    /// The code of `geometry` on a given kernel; the bytes are the same on all.
+    /// Creates a codec that uses `kernel`. The output is the same for all kernels.
     pub fn with_kernel(geometry: Geometry, kernel: Kernel) -> Self {
         Self {
             geometry,
@@ -34,14 +34,18 @@ impl Codec {
         }
     }
 
-    /// The geometry that it codes for.
+    /// Returns the codec's geometry.
     pub fn geometry(&self) -> Geometry {
         self.geometry
     }
 
-    /// Computes all parity shards of a stripe. `data` holds the `k` data shards, `parity` the
-    /// `m` places to write to, all of one length (any, also 0). With `m = 0` there is nothing to
-    /// do. On an error, nothing is written.
+    /// Computes the `m` parity shards of a stripe from its `k` data shards.
+    ///
+    /// All shards must have the same length, which may be 0. Does nothing if `m = 0`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ShardCount`] or [`Error::UnequalLengths`]. Nothing is written in that case.
     pub fn encode(&self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> Result<(), Error> {
         expect_count(data.len(), self.geometry.data())?;
         expect_count(parity.len(), self.geometry.parity())?;
@@ -53,13 +57,16 @@ impl Codec {
         Ok(())
     }
 
-    /// Computes the shards named by `want`, data or parity, from any `k` that are there.
+    /// Reconstructs data or parity shards from any `k` available ones.
     ///
-    /// `present` has one entry for each of the `N` shards, in order; `want` names shard indices,
-    /// in any order; `out[i]` receives shard `want[i]`. All shards and places have one length.
-    /// A wanted shard that is present is copied. On an error, nothing is written.
+    /// `present` has one entry for each of the `N` shards. `out[i]` receives the shard with index
+    /// `targets[i]`; a target that is present is copied. Corrupt input is not detected, so verify
+    /// the frames first.
     ///
-    /// It cannot know whether a present shard is right: verify frames first.
+    /// # Errors
+    ///
+    /// Fails without writing anything if fewer than `k` shards are present, a target is out of
+    /// range, or the numbers or lengths of the buffers do not match.
     pub fn rebuild(
         &self,
         present: &[Option<&[u8]>],
@@ -79,7 +86,7 @@ impl Codec {
             return Err(Error::TooFewShards { got, need: needed });
         }
 
-        // The first k present: data shards come first, and cost least.
+        // Use the first k available shards. That prefers data shards, which are cheapest.
         let mut chosen = ZERO;
         let mut inputs: [&[u8]; SHARDS_MAX] = [&[]; SHARDS_MAX];
         let shards = self.encoding.iter().zip(present);
@@ -94,7 +101,7 @@ impl Codec {
             .expect("any k rows of a Vandermonde matrix, and so of this one, are independent");
         let (inputs, _) = inputs.split_at(needed);
 
-        // At most 16 at a time, since `want` may name a shard more than once.
+        // At most 16 at a time, since `targets` may contain duplicates.
         for (targets, out) in targets.chunks(SHARDS_MAX).zip(out.chunks_mut(SHARDS_MAX)) {
             let mut rows: [MatrixRow; SHARDS_MAX] = ZERO;
             for (row, shard) in rows.iter_mut().zip(targets) {
@@ -148,7 +155,7 @@ mod tests {
         (0..len).map(|_| next()).collect()
     }
 
-    /// All shards of a stripe: noise, and the parity that the codec computes for it.
+    /// Returns a stripe of pseudo-random data shards followed by their parity.
     fn stripe(codec: &Codec, len: usize) -> Vec<Vec<u8>> {
         let geometry = codec.geometry();
         let mut shards: Vec<Vec<u8>> = (0..geometry.drives())

@@ -1,14 +1,14 @@
-//! What can go wrong with shards.
+//! Erasure coding errors.
 
-/// Why shards could not be coded.
+/// An error from encoding, reconstruction or the self test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The caller's list of shards has another length than the geometry asks for.
+    /// The caller passed the wrong number of shards.
     #[error("{got} shards given, {need} expected")]
     ShardCount {
-        /// How many were given.
+        /// The number passed.
         got: usize,
-        /// How many the geometry has.
+        /// The number expected.
         need: usize,
     },
     /// Two shards of one stripe differ in length.
@@ -22,23 +22,23 @@ pub enum Error {
     /// Fewer than `k` shards are present: the stripe cannot be read now.
     #[error("{got} shards present, {need} needed")]
     TooFewShards {
-        /// How many are present.
+        /// The number of available shards.
         got: usize,
-        /// `k`.
+        /// The number of data shards, `k`.
         need: usize,
     },
-    /// A shard index of at least `N` was asked for.
-    #[error("no shard {shard} among {drives}")]
+    /// A shard index is out of range.
+    #[error("shard index {shard} is out of range for {drives} drives")]
     NoSuchShard {
-        /// The index asked for.
+        /// The requested index.
         shard: usize,
-        /// `N`.
+        /// The total number of shards, `N`.
         drives: usize,
     },
-    /// This machine computes something else than every other one: it must not write a byte.
+    /// A known-answer test failed. This machine would corrupt data and must not write any.
     #[error("self test of {what} failed on this machine ({kernel} kernel)")]
     SelfTest {
-        /// What was tested.
+        /// The check that failed.
         what: &'static str,
         /// The kernel under test.
         kernel: &'static str,

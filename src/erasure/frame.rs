@@ -1,11 +1,10 @@
-//! Frames: a shard behind a hash that is keyed with the shard's identity, so that a right shard
-//! in the wrong place fails just as a flipped bit does.
+//! Frames: shards prefixed with a checksum that is keyed with the shard's identity. A valid shard
+//! in the wrong position therefore fails verification just like a corrupt one.
 //!
-//! # The exact bytes
+//! # Format
 //!
-//! A frame is 32 bytes of hash, then the shard's bytes. All integers are little-endian, all ids
-//! are their 16 bytes in the order in which they are written in hexadecimal. With BLAKE3's three
-//! modes named as in its specification:
+//! A frame is a 32-byte hash followed by the shard. Integers are little-endian, and IDs are their
+//! 16 bytes in display order. The BLAKE3 modes are named as in its specification:
 //!
 //! ```text
 //! part_key  = derive_key("sarsen 2026-11-23 shard frames v1",
@@ -24,35 +23,35 @@
 //! hash      = blake3(shard, key=frame_key).digest()
 //! ```
 //!
-//! The key of a part is derived once per part, the key of a frame costs one compression, and the
-//! shard is then hashed in one call: a small shard costs little more than its own bytes. The keys
-//! are no secret; they bind a shard to its place, they do not authenticate a writer.
+//! The part key is derived once and each frame key costs one compression, so the overhead is low
+//! even for small shards. The keys are not secret: they bind a shard to its position, but do not
+//! authenticate the writer.
 
 use types::{DataId, DeploymentId, Geometry};
 
 const CONTEXT: &str = "sarsen 2026-11-23 shard frames v1";
 
-/// The bytes of a frame before the shard's own: its hash.
+/// The length of the checksum that precedes the shard in a frame.
 pub const FRAME_HEADER_LEN: usize = 32;
 
-/// Where a shard belongs within its part. The shard's length completes it.
+/// The position of a shard within its part. The checksum also covers the shard's length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameId {
-    /// The stripe, from 0.
+    /// The zero-based stripe index.
     pub stripe: u64,
     /// The shard's index in the stripe: data shards are `0..k`, parity shards `k..k+m`.
     pub shard: u8,
-    /// The code of the stripe.
+    /// The stripe's erasure code.
     pub geometry: Geometry,
 }
 
-/// Seals and checks the shards of one part of one object's data.
+/// Computes and verifies the frame checksums of one part of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardKey([u8; 32]);
 
 impl ShardKey {
-    /// The key of part `part` of the data `data` in `deployment`. Data that was not uploaded in
-    /// parts is one part; its number is the caller's to fix.
+    /// Derives the key for one part. A single-part object uses a fixed part number of the caller's
+    /// choice.
     pub fn new(deployment: DeploymentId, data: DataId, part: u32) -> Self {
         let mut material = [0u8; 36];
         let fields = deployment.to_bytes().into_iter().chain(data.to_bytes());
@@ -62,12 +61,12 @@ impl ShardKey {
         Self(blake3::derive_key(CONTEXT, &material))
     }
 
-    /// The hash that goes before `shard` in its frame.
+    /// Returns the checksum that precedes `shard` in its frame.
     pub fn checksum(&self, id: FrameId, shard: &[u8]) -> [u8; FRAME_HEADER_LEN] {
         *self.hash(id, shard).as_bytes()
     }
 
-    /// Whether `head` is the hash of `shard` at this place.
+    /// Returns whether `checksum` is valid for `shard` at position `id`.
     #[must_use]
     pub fn verify(&self, id: FrameId, checksum: &[u8; FRAME_HEADER_LEN], shard: &[u8]) -> bool {
         self.hash(id, shard) == *checksum
@@ -79,8 +78,10 @@ impl ShardKey {
         out.extend_from_slice(shard);
     }
 
-    /// The shard within a whole frame, if it is the one of this place and its length is the
-    /// expected one: a frame that is cut short or runs on is as wrong as a flipped bit.
+    /// Verifies a frame and returns its shard.
+    ///
+    /// Returns `None` if the checksum does not match or the shard is not exactly `shard_len` bytes
+    /// long.
     pub fn read_frame<'a>(
         &self,
         id: FrameId,
@@ -92,8 +93,8 @@ impl ShardKey {
     }
 
     fn hash(&self, id: FrameId, shard: &[u8]) -> blake3::Hash {
-        // A shard is at most one block. Should one ever not fit 32 bits, its length still counts:
-        // the hash covers every byte and ends where the shard does.
+        // A shard is at most one block long. Even if the length saturated, the hash would still
+        // depend on it, because it covers every byte.
         let len = u32::try_from(shard.len()).unwrap_or(u32::MAX);
         let count = |shards: usize| u8::try_from(shards).expect("a set has at most 16 drives");
         let position = [

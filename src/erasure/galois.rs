@@ -16,7 +16,7 @@ pub(crate) const NIBBLES: &[[[u8; 16]; 2]; 256] = &nibble_table();
 #[cfg(target_arch = "x86_64")]
 pub(crate) const AFFINE: &[u64; 256] = &affine_table();
 
-/// `2 · a`, without a branch, so that loops over it become vectors.
+/// Returns `2 · a`. Branch-free, so that loops over it are vectorised.
 pub(crate) const fn double(a: u8) -> u8 {
     (a << 1) ^ ((a >> 7) * POLYNOMIAL_LOW)
 }
@@ -83,7 +83,7 @@ pub(crate) fn multiply(a: u8, b: u8) -> u8 {
     MUL[usize::from(a)][usize::from(b)]
 }
 
-/// The `b` with `a · b = 1`; `None` for zero.
+/// Returns the multiplicative inverse of `a`, or `None` for zero.
 pub(crate) fn invert(a: u8) -> Option<u8> {
     // The units of the field are a group of 255 elements.
     (a != 0).then(|| power(a, 254))

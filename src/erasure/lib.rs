@@ -1,11 +1,28 @@
-//! Bytes to shards and back: Reed–Solomon coding, the arithmetic of stripes, and the frames that
-//! give every shard its identity. MD5 lives here too: S3's ETags ask for it over the same bytes, and
-//! it gains from the same kind of kernel.
+//! Erasure coding: the Reed-Solomon codec, the stripe layout and checksummed shard frames. The
+//! crate also provides multi-buffer MD5 for ETags, which runs over the same data with similar SIMD
+//! kernels.
 //!
-//! The room takes slices and returns slices. It must not know what a drive, a file, a socket, a
-//! clock or an object's name is.
+//! It operates only on byte slices and has no I/O, clock or knowledge of object names. All kernels
+//! produce identical output, which [`self_test`] verifies. `unsafe` is confined to the SIMD code in
+//! `kernel/x86.rs` and `md5/x86.rs`.
 //!
-//! `unsafe` is in two files, `kernel/x86.rs` and `md5/x86.rs`: the vector instructions.
+//! # Examples
+//!
+//! ```
+//! use erasure::Codec;
+//! use types::Geometry;
+//!
+//! let codec = Codec::new(Geometry::new(2, 1)?);
+//! let (first, second) = (&b"abcd"[..], &b"efgh"[..]);
+//! let mut parity = [0u8; 4];
+//! codec.encode(&[first, second], &mut [&mut parity[..]])?;
+//!
+//! let present = [None, Some(second), Some(&parity[..])];
+//! let mut rebuilt = [0u8; 4];
+//! codec.rebuild(&present, &[0], &mut [&mut rebuilt[..]])?;
+//! assert_eq!(&rebuilt[..], first);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod codec;
 mod error;

@@ -9,10 +9,10 @@ const DIMENSION_MAX: usize = Geometry::DRIVES_MAX;
 /// The coefficients of one output, one for each input; zero beyond the inputs.
 pub(crate) type MatrixRow = [u8; DIMENSION_MAX];
 
-/// A matrix of at most 16 × 16 elements; the caller knows how much of it counts.
+/// A matrix of at most 16 × 16 elements. The caller tracks the dimensions in use.
 pub(crate) type Matrix = [MatrixRow; DIMENSION_MAX];
 
-/// An empty matrix.
+/// The zero matrix.
 pub(crate) const ZERO: Matrix = [[0; DIMENSION_MAX]; DIMENSION_MAX];
 
 /// The N × k matrix that maps data to all shards: the Vandermonde matrix `V[r][c] = r^c`, times
@@ -31,12 +31,12 @@ pub(crate) fn encoding_matrix(geometry: Geometry) -> Matrix {
     multiply(&vandermonde, &top, size)
 }
 
-/// `left · right`, where `side` columns of `left` meet `side` rows of `right`.
+/// Returns `left · right`, with inner dimension `size`.
 fn multiply(left: &Matrix, right: &Matrix, size: usize) -> Matrix {
     left.map(|row| multiply_row(&row, right, size))
 }
 
-/// `row · right`, where `side` elements of `row` meet `side` rows of `right`.
+/// Returns `row · right`, with inner dimension `size`.
 pub(crate) fn multiply_row(row: &MatrixRow, right: &Matrix, size: usize) -> MatrixRow {
     let mut product = [0; DIMENSION_MAX];
     for (coefficient, addend) in row.iter().zip(right).take(size) {
@@ -45,7 +45,8 @@ pub(crate) fn multiply_row(row: &MatrixRow, right: &Matrix, size: usize) -> Matr
     product
 }
 
-/// The inverse of the top left `side` × `side` block, by Gauss and Jordan; `None` if singular.
+/// Inverts the top left `size` × `size` block by Gauss-Jordan elimination. Returns `None` if it is
+/// singular.
 pub(crate) fn invert(matrix: &Matrix, size: usize) -> Option<Matrix> {
     let mut work = *matrix;
     let mut inverse = ZERO;
@@ -80,7 +81,7 @@ fn scale_row(row: &mut MatrixRow, factor: u8) {
 
 fn add_scaled(out: &mut MatrixRow, factor: u8, addend: &MatrixRow) {
     if factor == 0 {
-        return; // Most factors: data shards that are there need no solving.
+        return; // The common case, since available data shards have identity rows.
     }
     for (cell, other) in out.iter_mut().zip(addend) {
         *cell ^= multiply_elements(factor, *other);

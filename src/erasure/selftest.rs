@@ -1,4 +1,4 @@
-//! The self test that runs before a server takes its first byte.
+//! Known-answer tests that run at server startup.
 
 use types::{DataId, DeploymentId, Geometry};
 
@@ -8,10 +8,10 @@ use crate::frame::{FrameId, ShardKey};
 use crate::kernel::Kernel;
 use crate::md5::Md5;
 
-/// Odd, and longer than two vectors of every kernel with a tail after them.
+/// Odd and longer than two vectors of any kernel, so that the tail handling runs too.
 const SHARD_LEN: usize = 333;
 
-/// `(k, m, BLAKE3 of all parity shards in order)`: what reed-solomon-erasure 6 computes too.
+/// `(k, m, BLAKE3 of the concatenated parity shards)`, as computed by reed-solomon-erasure 6.
 const PARITY_VECTORS: [(u8, u8, &str); 6] = [
     (
         1,
@@ -52,9 +52,13 @@ const EXPECTED_FRAME_HASH: &str =
 /// The MD5 hash of the first data shard.
 const EXPECTED_MD5: u128 = 0xa280_41f5_0ff9_fc59_e1b4_9f7f_ca78_72db;
 
-/// Checks that every kernel which this machine might use computes the known parity, gets lost
-/// shards back, and that frames and MD5 have the known hashes. A CPU, a compiler or a build that computes
-/// something else must not write. Takes under a millisecond.
+/// Checks encoding and reconstruction on every available kernel, frame checksums and MD5 against
+/// known answers. Takes less than a millisecond.
+///
+/// # Errors
+///
+/// [`Error::SelfTest`] if the CPU, compiler or build produces a different result. The caller must
+/// then not write any data.
 pub fn self_test() -> Result<(), Error> {
     for kernel in Kernel::available() {
         for (k, m, parity) in PARITY_VECTORS {
@@ -70,7 +74,7 @@ pub fn self_test() -> Result<(), Error> {
     check_md5()
 }
 
-/// Shard bytes that differ from shard to shard and from place to place.
+/// Returns deterministic test data that varies by shard and offset.
 fn pattern(shard: usize) -> [u8; SHARD_LEN] {
     let mut state = shard.wrapping_add(1);
     [0; SHARD_LEN].map(|_: u8| {
@@ -149,7 +153,7 @@ fn check_frame() -> Result<(), Error> {
 }
 
 fn check_md5() -> Result<(), Error> {
-    // One more than any kernel takes side by side, so that the last goes alone.
+    // One stream more than there are lanes, so that the single-stream path runs too.
     let mut streams = vec![Md5::new(); Md5::lanes() + 1];
     let pieces = [pattern(0)];
     Md5::update_many(streams.iter_mut().map(|stream| (stream, &pieces[..])));

@@ -1,9 +1,9 @@
-//! Where the bytes of an object lie in its shard files.
+//! Maps object offsets to positions in shard files.
 //!
-//! An object's data (or that of one part of it) is cut into *blocks* of [`BLOCK_LEN`] bytes, the
-//! last one shorter. Each block becomes one *stripe*: its bytes fill the `k` data shards one after
-//! the other, each `⌈block / k⌉` bytes long, the end padded with zeros. A drive's shard file is
-//! the sequence of that drive's frames, stripe by stripe. No data, no stripes: an empty file.
+//! The data of an object or part is split into *blocks* of [`BLOCK_LEN`] bytes; the last may be
+//! shorter. Each block is encoded as one *stripe*: its bytes fill `k` consecutive data shards of
+//! `⌈block / k⌉` bytes, padded with zeros. A drive's shard file holds one frame per stripe, in
+//! order. Empty data has no stripes and an empty file.
 
 use std::ops::Range;
 
@@ -18,8 +18,8 @@ const BLOCK_LEN_U64: u64 = 1 << 20;
 const HEADER_LEN_U64: u64 = 32;
 const _: () = assert!(FRAME_HEADER_LEN == 32 && BLOCK_LEN == 1 << 20);
 
-/// The shape of `len` bytes coded by one geometry. Lengths near 2^64, which no object has,
-/// saturate instead of overflowing.
+/// The stripe layout of `len` bytes under one geometry. Unrealistic lengths near 2^64 saturate
+/// instead of overflowing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Layout {
     geometry: Geometry,
@@ -29,26 +29,26 @@ pub struct Layout {
 /// The bytes of one stripe that a range covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StripeSpan {
-    /// The stripe, from 0.
+    /// The zero-based stripe index.
     pub stripe: u64,
-    /// The bytes wanted, within the stripe's block; never empty.
+    /// The requested range, relative to the stripe's block. Never empty.
     pub bytes: Range<usize>,
-    /// The bytes of each shard of the stripe.
+    /// The length of each of the stripe's shards.
     pub shard_len: usize,
 }
 
 impl Layout {
-    /// The layout of `len` bytes of an object, or of one part of it.
+    /// Creates the layout of an object or part of `len` bytes.
     pub fn new(geometry: Geometry, len: u64) -> Self {
         Self { geometry, len }
     }
 
-    /// How many stripes there are.
+    /// Returns the number of stripes.
     pub fn stripes(&self) -> u64 {
         self.len.div_ceil(BLOCK_LEN_U64)
     }
 
-    /// The bytes of object data in a stripe; 0 past the end.
+    /// Returns the number of object bytes in a stripe, or 0 past the end.
     pub fn block_len(&self, stripe: u64) -> usize {
         let remaining = self
             .len
@@ -57,12 +57,12 @@ impl Layout {
         usize::try_from(remaining).expect("a block has at most 2^20 bytes")
     }
 
-    /// The bytes of each shard of a stripe; 0 past the end.
+    /// Returns the length of each shard of a stripe, or 0 past the end.
     pub fn shard_len(&self, stripe: u64) -> usize {
         self.geometry.shard_len(self.block_len(stripe))
     }
 
-    /// The bytes of a stripe's frame in a shard file; 0 past the end.
+    /// Returns the length of a stripe's frame, or 0 past the end.
     pub fn frame_len(&self, stripe: u64) -> usize {
         match self.shard_len(stripe) {
             0 => 0,
@@ -70,7 +70,7 @@ impl Layout {
         }
     }
 
-    /// Where a stripe's frame begins in a shard file; past the end, the file's length.
+    /// Returns the offset of a stripe's frame in a shard file, or the file length past the end.
     pub fn frame_offset(&self, stripe: u64) -> u64 {
         if stripe >= self.stripes() {
             return self.file_len();
@@ -78,7 +78,7 @@ impl Layout {
         stripe.saturating_mul(self.full_frame_len())
     }
 
-    /// The exact length of every shard file.
+    /// Returns the exact length of each shard file.
     pub fn file_len(&self) -> u64 {
         let Some(last) = self.stripes().checked_sub(1) else {
             return 0;
@@ -87,8 +87,8 @@ impl Layout {
         frames.saturating_add(u64::try_from(self.frame_len(last)).unwrap_or(u64::MAX))
     }
 
-    /// The stripes that `range` touches, in order, with the bytes of each. What lies past the end
-    /// of the data is left out.
+    /// Returns the part of each stripe that `range` covers, in order. The range is clamped to the
+    /// data.
     pub fn spans(&self, range: ByteRange) -> impl Iterator<Item = StripeSpan> + use<> {
         let layout = *self;
         let end = range.end.min(self.len);
@@ -118,7 +118,7 @@ impl Layout {
 }
 
 impl StripeSpan {
-    /// The data shards that hold bytes of the span.
+    /// Returns the indices of the data shards that overlap the span.
     pub fn shards(&self) -> Range<usize> {
         match self.shard_len {
             0 => 0..0,
@@ -126,7 +126,7 @@ impl StripeSpan {
         }
     }
 
-    /// The bytes of the span within one data shard; empty where the shard holds none of it.
+    /// Returns the span's byte range within a data shard, which is empty if they do not overlap.
     pub fn range_in_shard(&self, shard: usize) -> Range<usize> {
         let base = shard.saturating_mul(self.shard_len);
         let relative = |offset: usize| offset.saturating_sub(base).min(self.shard_len);
@@ -146,7 +146,7 @@ mod tests {
         Layout::new(Geometry::new(k, m).unwrap(), len)
     }
 
-    /// The place of one byte by the definition: its stripe, its shard, its offset in the shard.
+    /// Reference implementation: returns a byte's stripe, shard and offset in the shard.
     fn locate_byte(layout: Layout, offset: u64) -> (u64, usize, usize) {
         let stripe = offset / MIB;
         let block_end = (stripe * MIB + MIB).min(layout.len);

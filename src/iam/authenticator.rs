@@ -1,4 +1,4 @@
-//! From a request's claim to an identity.
+//! Authenticates requests against the credentials in the cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,13 +22,14 @@ use crate::policy_cache::PolicyCache;
 use crate::request_context::{RequestContext, set_name};
 use crate::session_registry::SessionRegistry;
 
-/// So many requests at once may ask the ledger's leader for a key that nobody knows here. Whoever makes keys up must
-/// not hold up others while the leader does not answer.
+/// Maximum number of requests that may wait for the Raft leader to confirm that a key is unknown.
+/// It keeps a client that invents keys from blocking others while the leader is unreachable.
 const UNKNOWN_KEY_LOOKUPS_MAX: usize = 32;
-/// For so long after a pause requests wait for what was missed. Then this node counts as cut off.
+/// How long after a process pause requests wait for missed changes. After that, the node is treated
+/// as partitioned.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Tells who sends requests, and what they may do.
+/// Authenticates requests and creates the [`RequestContext`] that authorises them.
 pub struct Iam {
     cluster_state: Arc<ClusterState>,
     key_owners: KeyOwnerCache,
@@ -41,7 +42,7 @@ pub struct Iam {
     root_disabled: bool,
 }
 
-/// Why a request for metrics is rejected.
+/// The reason for rejecting a metrics request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ScrapeError {
     /// The bearer token is not valid. Holds the access key that it names, if it names one.
@@ -50,13 +51,13 @@ pub enum ScrapeError {
     Denied,
 }
 
-/// A request whose signature holds, or that has none.
+/// A request whose signature was verified, or an anonymous request.
 pub struct AuthenticatedRequest {
-    /// Whose it is.
+    /// The caller.
     pub identity: Identity,
-    /// What was verified of it.
+    /// The verified signature; `None` for an anonymous request.
     pub verified: Option<Verified>,
-    /// All intent, as of then.
+    /// The cluster state at the time of authentication.
     pub state: Arc<State>,
     pub(crate) key_owner: Option<Arc<AccessKeyOwner>>,
 }
@@ -75,7 +76,11 @@ impl AuthenticatedRequest {
         }
     }
 
-    /// The same, unless it was signed in version 2, which covers neither all of a query nor a body.
+    /// Rejects Signature Version 2, which covers neither the whole query nor the body.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidRequest` if the request was signed with SigV2.
     pub fn require_sigv4(self) -> Result<Self, S3Error> {
         match self.verified.as_ref().is_some_and(Verified::is_version_2) {
             true => Err(map_auth_error(&auth::Error::UnsupportedMechanism)),
@@ -83,7 +88,8 @@ impl AuthenticatedRequest {
         }
     }
 
-    /// Whether a user signed themselves, or root: no program, and no session.
+    /// Returns whether a user or root signed with their own access key, rather than with a service
+    /// account or session.
     pub fn uses_primary_key(&self) -> bool {
         let key = self.identity.access_key().map(AccessKey::as_str);
         let root = self
@@ -96,7 +102,9 @@ impl AuthenticatedRequest {
 }
 
 impl Iam {
-    /// By what this ledger holds, whenever it is asked; on a node that is cut off, for no longer than `staleness_max`.
+    /// Creates an authenticator that uses the node's current cluster state.
+    ///
+    /// A partitioned node rejects requests once its state is older than `staleness_max`, if set.
     pub fn new(cluster_state: Arc<ClusterState>, staleness_max: Option<Duration>) -> Self {
         Self {
             cluster_state,
@@ -124,8 +132,11 @@ impl Iam {
         self.root_disabled
     }
 
-    /// Lets in whom these services have vouched for, by what guests' names begin with, or as [`DIRECTORY`](crate::DIRECTORY).
-    /// One that is asked no more would never say that somebody has left, so their sessions and keys do not count.
+    /// Sets the identity providers whose users are accepted.
+    ///
+    /// A provider is named by the prefix of its users' names, or by
+    /// [`LDAP_PROVIDER`](crate::LDAP_PROVIDER). A disabled provider can no longer report that a
+    /// user was removed, so the sessions and keys of its users are rejected.
     pub fn set_enabled_providers(&self, providers: BTreeSet<String>) {
         *self.providers.write() = providers;
     }
@@ -139,24 +150,24 @@ impl Iam {
                 "Your account is disabled; please contact your administrator."
             }
             Some(provider) if !self.providers.read().contains(provider) => {
-                "The identity provider that vouched for you is switched off, or not known to this node."
+                "Your identity provider is disabled or not configured on this node."
             }
             _ => return Ok(()),
         };
         Err(S3Error::new(ErrorCode::InvalidAccessKeyId, reason))
     }
 
-    /// The sessions that this node knows of.
+    /// Returns the sessions that this node has issued or seen.
     pub fn sessions(&self) -> &SessionRegistry {
         &self.sessions
     }
 
-    /// Notices when this process stands still, for as long as it is polled.
+    /// Detects process pauses for as long as the future is polled. Never returns.
     pub async fn run_pause_detector(&self) {
         self.pauses.run().await;
     }
 
-    /// Applies first what this node missed while it stood still.
+    /// Waits until the changes missed during a recent process pause are applied.
     async fn catch_up(&self) {
         if self.cluster_state.staleness() <= PAUSE_THRESHOLD {
             return;
@@ -167,19 +178,28 @@ impl Iam {
         }
     }
 
-    /// Refuses once this node is cut off for too long to know who may do what.
+    /// Checks that this node's cluster state is recent enough for access decisions.
+    ///
+    /// # Errors
+    ///
+    /// `ServiceUnavailable` if it is older than the configured maximum.
     pub fn check_staleness(&self) -> Result<(), S3Error> {
         match self.staleness_max {
             Some(max) if self.cluster_state.staleness() > max => {
-                let reason =
-                    "This node is cut off from the others, and no longer knows who may do what.";
+                let reason = "This node cannot reach the cluster and its IAM state is stale; retry on \
+                     another node.";
                 Err(S3Error::new(ErrorCode::ServiceUnavailable, reason))
             }
             _ => Ok(()),
         }
     }
 
-    /// Who sent a request to this endpoint.
+    /// Authenticates a request by its `Authorization` header or presigned query.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the credential is unknown, disabled or expired, if the signature is invalid, or if
+    /// the cluster state is stale or unavailable.
     pub async fn authenticate(
         &self,
         view: &RequestView<'_>,
@@ -203,7 +223,11 @@ impl Iam {
             .await
     }
 
-    /// Who signed the policy of a form, by its fields.
+    /// Authenticates a POST Object request by the signature of its policy field.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::authenticate`].
     pub async fn authenticate_form(
         &self,
         fields: &BTreeMap<String, String>,
@@ -221,7 +245,8 @@ impl Iam {
             .await
     }
 
-    /// The identity of an access key and its token, once a signature holds by their secret.
+    /// Looks up an access key and optional session token, and verifies the signature with their
+    /// secret.
     async fn verify_credential(
         &self,
         credential: Option<(&AccessKey, Option<&str>)>,
@@ -292,7 +317,8 @@ impl Iam {
         Ok((ctx.refreshed(Some(current), now), state))
     }
 
-    /// Whoever is behind an identity, to be asked about. Root is asked nothing.
+    /// Creates the authorisation context of a request. `context` is not called for the root
+    /// credential, to which no policy applies.
     pub fn request_context(
         &self,
         request: &AuthenticatedRequest,
@@ -301,8 +327,14 @@ impl Iam {
         RequestContext::new(request, Arc::clone(&self.policies), context)
     }
 
-    /// Whether the token of a scraper is of somebody who may read metrics. The ledger is asked nothing: a node that is cut off
-    /// says so there.
+    /// Checks that a Prometheus bearer token belongs to a user who may read metrics.
+    ///
+    /// Uses only local state, however stale, so that a partitioned node can still report the
+    /// partition in its metrics.
+    ///
+    /// # Errors
+    ///
+    /// See [`ScrapeError`].
     pub fn authorize_scrape(
         &self,
         token: &str,
@@ -328,7 +360,7 @@ impl Iam {
         permit.map(drop).map_err(|_| ScrapeError::Denied)
     }
 
-    /// Whether the policies that a guest is to have deny them a session.
+    /// Returns whether the policies of a federated user deny `sts:AssumeRoleWithWebIdentity`.
     pub fn denies_web_identity(&self, owner: &Owner, mut context: ConditionValues) -> bool {
         let (Owner::Federated(name, policies), state) = (owner, self.cluster_state.view()) else {
             return false;
@@ -342,7 +374,7 @@ impl Iam {
         policies.any(|policy| policy.denies(Some(name), action, &Resource::Service, &context))
     }
 
-    /// The secret of whoever signed, for documents that nobody else may read.
+    /// Returns the caller's secret key, which encrypts confidential admin API payloads.
     pub fn secret(&self, request: &AuthenticatedRequest) -> Option<SecretKey> {
         request
             .key_owner
@@ -350,7 +382,7 @@ impl Iam {
             .map(|key_owner| key_owner.secret.clone())
     }
 
-    /// Who has an access key.
+    /// Looks up the owner of a long-term access key.
     async fn resolve_access_key(
         &self,
         claimed: &AccessKey,
@@ -363,7 +395,10 @@ impl Iam {
         found.ok_or_else(|| ErrorCode::InvalidAccessKeyId.into())
     }
 
-    /// Whose session a token is of. Only one that was signed here, or names a key that may be new, has the ledger asked.
+    /// Verifies a session token and looks up its owner.
+    ///
+    /// The Raft leader is contacted only for a token that is authentic, or whose signing key may be
+    /// too new for this node.
     async fn resolve_session(
         &self,
         claimed: &AccessKey,
@@ -389,7 +424,8 @@ impl Iam {
         found.ok_or_else(|| ErrorCode::InvalidTokenId.into())
     }
 
-    /// Looks somebody up. If nobody is known here, another node may have made them a moment ago.
+    /// Runs a lookup, and on a miss repeats it after a read barrier, because the credential may
+    /// just have been created through another node.
     async fn find_with_barrier(
         &self,
         find: impl Fn(&Arc<State>) -> Result<Option<Arc<AccessKeyOwner>>, S3Error>,
@@ -401,7 +437,7 @@ impl Iam {
         let busy = |_| S3Error::from(ErrorCode::SlowDown);
         let _permit = self.unknown_key_lookups.try_acquire().map_err(busy)?;
         if let Err(error) = self.cluster_state.barrier().await {
-            tracing::warn!(%error, "a key is not known here, and nobody says whether there is one");
+            tracing::warn!(%error, "failed to refresh cluster state for an unknown access key");
             return Err(ErrorCode::ServiceUnavailable.into());
         }
         let state = self.cluster_state.view();

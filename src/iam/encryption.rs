@@ -1,9 +1,9 @@
-//! The encryption of a bucket, between the words of S3 and those of the ledger.
+//! Converts bucket encryption settings between their S3 and cluster state representations.
 
 use cluster_state::{Bucket, Command};
 use s3_types::{BucketEncryption, Encryption};
 
-/// What a bucket was told.
+/// Returns the default encryption configured for a bucket.
 pub fn bucket_encryption(bucket: &Bucket) -> Option<BucketEncryption> {
     let default = match bucket.encryption.clone()? {
         cluster_state::Encryption::SseS3 => Encryption::SseS3,
@@ -18,7 +18,7 @@ pub fn bucket_encryption(bucket: &Bucket) -> Option<BucketEncryption> {
     })
 }
 
-/// What tells a bucket so.
+/// Returns the command that sets or removes a bucket's default encryption.
 pub fn set_encryption_command(name: String, config: Option<BucketEncryption>) -> Command {
     Command::SetBucketEncryption {
         name,

@@ -1,8 +1,8 @@
-//! The tables from errors of signatures and of key sources to S3's.
+//! Maps authentication and KMS errors to S3 errors.
 
 use s3_types::{ErrorCode, S3Error};
 
-/// What a refused signature is in S3's words.
+/// Converts an authentication error to an S3 error.
 pub fn map_auth_error(error: &auth::Error) -> S3Error {
     use auth::Error;
     let code = match error {
@@ -46,7 +46,8 @@ fn capitalize(text: &str) -> String {
     })
 }
 
-/// What a key that cannot be had is in S3's words. Where key servers are and what they say is for the log alone.
+/// Converts a KMS error to an S3 error. Key server addresses and responses are logged, but never
+/// sent to the client.
 pub fn map_kms_error(error: kms::Error) -> S3Error {
     use kms::Error;
     let (code, key) = match error {
@@ -55,8 +56,8 @@ pub fn map_kms_error(error: kms::Error) -> S3Error {
         Error::WrongKey(key) => (ErrorCode::KMSInvalidCiphertext, key),
         Error::Unsupported(_) => return S3Error::invalid_request(error.to_string()),
         Error::Unavailable(_) | Error::Denied(_) => {
-            tracing::warn!(%error, "a key cannot be had");
-            let reason = "The key server does not answer, or refuses this server.";
+            tracing::warn!(%error, "key server request failed");
+            let reason = "The key server is unreachable or denied the request.";
             return S3Error::new(ErrorCode::ServiceUnavailable, reason);
         }
     };

@@ -1,5 +1,7 @@
-//! Whose an access key is. In the ledger's state that lies in a score of places in memory, few of which are in a cache of the
-//! processor if users are many: so it is looked up once, and kept in one.
+//! Resolves access keys to their owners.
+//!
+//! In the cluster state this information is spread over many allocations, and with many users most
+//! accesses miss the CPU cache. It is therefore collected once per key and cached.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -9,31 +11,32 @@ use cluster_state::{ChangeToken, Credential, Identities, State};
 use parking_lot::Mutex;
 use types::Timestamp;
 
-/// What a directory is called among the services that vouch for somebody.
+/// The name of LDAP among the identity providers.
 pub const LDAP_PROVIDER: &str = "ldap";
 /// The cache is cleared when it holds this many access keys.
 const CACHED_KEYS_MAX: usize = 40_000;
 
-/// Whose secret a signature must be made with.
+/// The owner, secret and status of an access key.
 pub(crate) struct AccessKeyOwner {
     pub(crate) owner: Owner,
     pub(crate) secret: SecretKey,
     pub(crate) session: Option<Session>,
     /// The ID of the key that signed the session's token.
     pub(crate) token_key_id: u64,
-    /// What the owner calls themselves, if a directory knows them.
+    /// The owner's login name, for an LDAP user.
     pub(crate) login: Option<String>,
     pub(crate) groups: Vec<String>,
     enabled: bool,
     expires_ms: Option<u64>,
-    /// The last one: but for sessions, which are not kept, it is derived once per day and region.
+    /// The most recently used signing key, so that it is derived once per day and region. Sessions
+    /// are not cached and derive it for each request.
     signing_key: Mutex<Option<SigningKey>>,
-    /// Of which identities all this is.
+    /// The version of the IAM state that this value was built from.
     version: ChangeToken<Identities>,
     policies: OnceLock<AttachedPolicies>,
 }
 
-/// The policies of somebody, and of their groups. `None` if one of them cannot be had.
+/// The policies of a user and their groups; `None` if one is missing or unparsable.
 pub(crate) type AttachedPolicies = Option<Arc<[Arc<Policy>]>>;
 
 impl AccessKeyOwner {
@@ -60,7 +63,7 @@ impl AccessKeyOwner {
         }
     }
 
-    /// Of root's own key, a user's, or one that was made for a program.
+    /// Resolves the access key of root, a user or a service account.
     fn for_access_key(name: &str, state: &State) -> Option<Self> {
         let key_owner = |owner, credential: &Credential| {
             Self::new(owner, SecretKey::new(credential.secret_key.clone()), state)
@@ -69,7 +72,7 @@ impl AccessKeyOwner {
         if name == root.access_key {
             return Some(key_owner(Owner::Root, root));
         }
-        // Whom a directory knows has no secret to sign with.
+        // An LDAP user has no secret key of their own.
         let user = state.identities.users.get(name);
         if let Some(user) = user.filter(|user| user.login.is_none()) {
             return Some(key_owner(Owner::User(name.to_owned()), &user.credential));
@@ -84,7 +87,7 @@ impl AccessKeyOwner {
         })
     }
 
-    /// Of a session, unless it was ended.
+    /// Resolves a session. Returns `None` if it was revoked.
     pub(crate) fn for_session(
         session: Session,
         secret: SecretKey,
@@ -106,7 +109,7 @@ impl AccessKeyOwner {
         self.enabled && self.expires_ms.is_none_or(|end| end > now.as_millis())
     }
 
-    /// The other service that knows the owner, if it is not the ledger alone.
+    /// Returns the owner's external identity provider; `None` for root and local users.
     pub(crate) fn provider(&self) -> Option<&str> {
         match &self.owner {
             Owner::Federated(name, _) => name.split('=').next(),
@@ -114,7 +117,7 @@ impl AccessKeyOwner {
         }
     }
 
-    /// The owner's policies in a state, which may be a later one.
+    /// Returns the owner's policies in `state`. Bypasses the cache if the IAM state has changed.
     pub(crate) fn policies(
         &self,
         state: &State,
@@ -134,7 +137,7 @@ impl AccessKeyOwner {
     }
 }
 
-/// Those that were asked for, for as long as the state is the very same.
+/// Resolved access keys. Cleared whenever the cluster state changes.
 #[derive(Default)]
 pub(crate) struct KeyOwnerCache(Mutex<CacheState>);
 

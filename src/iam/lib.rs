@@ -1,7 +1,27 @@
-//! Who sends a request, and what they may do by what is intended now: joins signatures and policies with the ledger, for
-//! every door.
+//! Authentication and authorisation for the S3, STS and admin APIs.
 //!
-//! It must not know what a request asks for, nor answer one.
+//! This crate applies the pure signature and policy logic of `auth` to the users, keys and policies
+//! in the cluster state. [`Iam`] authenticates a request, and its [`RequestContext`] issues the
+//! permits that handlers require.
+//!
+//! # Invariants
+//!
+//! - Decisions fail closed: a missing or unparsable policy denies the request.
+//! - A request is rejected for an unknown access key only after a read barrier, so a new key works
+//!   on every node at once.
+//! - This crate neither parses operations nor builds responses.
+//!
+//! # Examples
+//!
+//! ```
+//! use auth::{Action, Resource};
+//! use iam::{AuthenticatedRequest, Iam};
+//!
+//! fn can_list_buckets(iam: &Iam, request: &AuthenticatedRequest) -> bool {
+//!     let ctx = iam.request_context(request, Default::default);
+//!     ctx.authorize(&request.state, Action::ListAllMyBuckets, Resource::Service).is_ok()
+//! }
+//! ```
 
 mod admission;
 mod authenticator;

@@ -1,15 +1,19 @@
-//! A process that stood still has missed changes, and nothing tells it so: requests that waited meanwhile come before the news.
+//! Detects process pauses, such as `SIGSTOP` or a suspended VM.
+//!
+//! A paused process misses cluster state changes. When it resumes, queued client requests can be
+//! handled before the Raft messages that carry those changes.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// No change is acknowledged without a node that stood still for less.
+/// Shorter pauses are harmless: a change waits at least this long for a node before it is
+/// acknowledged.
 pub(crate) const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// When this process last ran, and last woke.
+/// Tracks when this process last ran and when its last pause ended.
 #[derive(Default)]
 pub(crate) struct PauseDetector(Mutex<PauseState>);
 
@@ -20,7 +24,7 @@ struct PauseState {
 }
 
 impl PauseDetector {
-    /// Shows that the process runs. Never ends.
+    /// Ticks periodically. Never returns.
     pub(crate) async fn run(&self) {
         self.0.lock().last_tick = Some(Instant::now());
         loop {
@@ -29,7 +33,8 @@ impl PauseDetector {
         }
     }
 
-    /// When the last pause ended, which may be now.
+    /// Records that the process is running, and returns when the last pause ended, which may be
+    /// now.
     pub(crate) fn tick(&self) -> Option<Instant> {
         let (mut state, now) = (self.0.lock(), Instant::now());
         if now.duration_since(state.last_tick?) > PAUSE_THRESHOLD {

@@ -1,4 +1,4 @@
-//! Policies, ready to decide.
+//! Caches parsed policies and collects those that apply to a request.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeSet, HashMap};
@@ -12,7 +12,7 @@ use types::{BucketId, BucketName};
 
 use crate::key_owner::{AccessKeyOwner, AttachedPolicies};
 
-/// So many of each kind are kept ready.
+/// Maximum number of cached policies of each kind.
 const CACHE_ENTRIES_MAX: usize = 4096;
 
 /// Memory for the parsed policies of sessions, and again for those of service accounts.
@@ -20,7 +20,7 @@ const CREDENTIAL_POLICY_BYTES_MAX: usize = 16 << 20;
 /// Memory for parsed bucket policies.
 const BUCKET_POLICY_BYTES_MAX: usize = 64 << 20;
 
-/// Policies that were read, each with what tells it from the next one of the same place.
+/// Parsed policies by key `K`, each with a version `V` that reveals when it is outdated.
 struct VersionedCache<K, V> {
     bytes_max: usize,
     cache: Mutex<CacheState<K, V>>,
@@ -72,7 +72,8 @@ impl<K: Hash + Eq, V: PartialEq + Clone> VersionedCache<K, V> {
     }
 }
 
-/// The policies of buckets and sessions by their text, and those with names and of keys by the entry that wrote them.
+/// Caches of parsed policies. Bucket and session policies are versioned by their text, named and
+/// service account policies by the Raft entry that wrote them.
 pub(crate) struct PolicyCache {
     buckets: VersionedCache<BucketId, String>,
     sessions: VersionedCache<String, String>,
@@ -93,8 +94,10 @@ impl Default for PolicyCache {
 }
 
 impl PolicyCache {
-    /// All that have a say when somebody does something in a bucket, or elsewhere. `None` if one of them is
-    /// not understood, or is gone: what it denies is not known, so nothing is allowed.
+    /// Returns all policies that apply to a caller, including that of `bucket`.
+    ///
+    /// Returns `None` if one is missing or unparsable. It might contain a Deny, so the request must
+    /// be denied.
     pub(crate) fn policy_set(
         &self,
         state: &State,
@@ -114,7 +117,7 @@ impl PolicyCache {
                 policy_set.inline = Some(ok_or_log(&session.access_key, policy)?);
             }
         } else if let Some(key) = key.filter(|key| Some(*key) != identity.user().or(root)) {
-            // It was made for a program.
+            // The key belongs to a service account.
             let account = identities.service_accounts.get(key)?;
             if let Some(text) = &account.policy {
                 let parse = || Policy::parse_for_identity(text);
@@ -194,7 +197,7 @@ fn disabled_group_policies<'a>(
 }
 
 fn ok_or_log(name: &str, parsed: Result<Arc<Policy>, MalformedPolicy>) -> Option<Arc<Policy>> {
-    let log = |error: &MalformedPolicy| tracing::error!(%error, name, "a policy is not understood");
+    let log = |error: &MalformedPolicy| tracing::error!(%error, name, "failed to parse policy");
     parsed.inspect_err(log).ok()
 }
 

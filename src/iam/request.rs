@@ -1,4 +1,4 @@
-//! Which request something is done for. Its span knows, so that no room below has to.
+//! Request IDs. They are stored in the tracing span, so lower layers need not pass them along.
 
 use http::HeaderName;
 use tracing::{Dispatch, Id, Span};
@@ -6,28 +6,29 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::registry::{LookupSpan, SpanRef};
 use types::RequestId;
 
-/// Where an answer names its request.
+/// The response header that carries the request ID.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 
-/// For a request that has just come.
+/// Generates a random request ID.
 pub fn new_request_id() -> RequestId {
-    // Without randomness an id is useless, but a request is still served.
+    // If the RNG fails, serve the request anyway, with ID 0.
     RequestId::new(getrandom::u64().unwrap_or_default())
 }
 
-/// What is logged in it names the request, however little is logged.
+/// Creates a span that adds the request ID to log events. It has error level, so that it is enabled
+/// under every log level.
 pub fn request_span(id: RequestId) -> Span {
     let span = tracing::error_span!("request", request_id = %id);
     span.with_subscriber(|span| lookup_span(span)?.extensions_mut().replace(id));
     span
 }
 
-/// The request in whose span this runs, if any, and if anything is logged.
+/// Returns the request ID of the current span; `None` outside a request or if logging is off.
 pub fn current_request_id() -> Option<RequestId> {
     Span::current().with_subscriber(|span| span_request_id(&lookup_span(span)?))?
 }
 
-/// The request whose span this is, or lies in.
+/// Returns the request ID stored in a span or one of its ancestors.
 pub fn span_request_id<'a, R: LookupSpan<'a>>(span: &SpanRef<'a, R>) -> Option<RequestId> {
     span.scope()
         .find_map(|span| span.extensions().get().copied())

@@ -1,4 +1,4 @@
-//! Whoever sends a request, and what policies may ask of it.
+//! The per-request authorisation context: the caller and the values of condition keys.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -25,21 +25,22 @@ const TIME_SLICE: Duration = Duration::from_millis(1);
 const TIME_KEYS: [&str; 2] = ["aws:CurrentTime", "aws:EpochTime"];
 const GROUP_KEYS: [&str; 2] = ["aws:groups", "ldap:groups"];
 
-/// Where a request comes from.
+/// The origin of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientConnection {
-    /// The other end of the connection.
+    /// The client's IP address.
     pub address: IpAddr,
-    /// Whether that is encrypted.
+    /// Whether the client uses TLS.
     pub secure: bool,
 }
 
-/// Whoever sent a request.
+/// The caller and condition key values of one request. Handlers obtain permits from it.
 pub struct RequestContext {
     identity: Identity,
     key_owner: Option<Arc<AccessKeyOwner>>,
     context: ConditionValues,
-    /// Whether what the request itself says is too long to decide by.
+    /// Whether a client-supplied condition value exceeds the length limit, which denies the
+    /// request.
     is_overlong: bool,
     policies: Arc<PolicyCache>,
     /// When the request last yielded between decisions.
@@ -60,7 +61,7 @@ impl RequestContext {
             .map(|root| root.access_key.as_str());
         let key = identity.access_key().map(|key| key.as_str());
         let mut conditions = ConditionValues::default();
-        // Root itself is asked nothing, only keys of root's are.
+        // No policy applies to the root credential, only to root's service accounts and sessions.
         if key.is_none() || key != root {
             conditions = context();
             conditions.limit_work();
@@ -86,7 +87,7 @@ impl RequestContext {
             set_groups(&mut conditions, key_owner);
             if let Some(login) = key_owner.login.as_deref() {
                 conditions.set("ldap:user", name);
-                // Without one, no variable stands for it.
+                // Leave an empty login unset, so that the policy variable does not resolve.
                 if !login.is_empty() {
                     conditions.set("ldap:username", login);
                 }
@@ -102,7 +103,7 @@ impl RequestContext {
         }
     }
 
-    /// Who it is.
+    /// Returns the caller's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -164,7 +165,11 @@ impl RequestContext {
         self.check_not_denied_by(&policy_set, action, resource, &ConditionValues::default())
     }
 
-    /// Decides, by what is intended in `state`.
+    /// Authorises an action on a resource under the policies in `state`.
+    ///
+    /// # Errors
+    ///
+    /// `AccessDenied` if the policies do not allow it or cannot be evaluated.
     pub fn authorize(
         &self,
         state: &State,
@@ -175,7 +180,11 @@ impl RequestContext {
         self.decide(|| authorize(&self.identity, action, resource, &policy_set, &self.context))
     }
 
-    /// Decides by these policies, which may ask for more than every request has.
+    /// Authorises an action under the given policies, with additional condition values.
+    ///
+    /// # Errors
+    ///
+    /// `AccessDenied` if the policies do not allow it.
     pub fn authorize_with(
         &self,
         policy_set: &PolicySet,
@@ -190,7 +199,12 @@ impl RequestContext {
         self.decide(|| authorize(&self.identity, action, resource, policy_set, &context))
     }
 
-    /// Decides on what everybody may do with what is theirs, unless it is denied.
+    /// Authorises an action on the caller's own account, which is allowed by default.
+    ///
+    /// # Errors
+    ///
+    /// `AccessDenied` if the caller is anonymous, a policy denies the action, or the credential's
+    /// inline policy does not allow it.
     pub fn authorize_self_service(&self, state: &State, action: Action) -> Result<Permit, S3Error> {
         let policy_set = self.policy_set(state, &Resource::Service)?;
         self.decide(|| authorize_self_service(&self.identity, action, &policy_set, &self.context))
@@ -245,7 +259,7 @@ impl RequestContext {
         }
     }
 
-    /// The same one, now that one more key is known.
+    /// Returns the same caller with one additional condition value.
     #[must_use]
     pub fn with_key(&self, key: &str, value: &str) -> Self {
         let mut context = self.context.clone();
@@ -282,7 +296,11 @@ impl RequestContext {
         }
     }
 
-    /// Refuses what a policy denies, whether or not any allows it.
+    /// Checks for an explicit Deny in the given policies, ignoring Allow statements.
+    ///
+    /// # Errors
+    ///
+    /// `AccessDenied` if a policy denies the action.
     pub fn check_not_denied_by(
         &self,
         policy_set: &PolicySet,
@@ -304,17 +322,22 @@ impl RequestContext {
         })
     }
 
-    /// Whether the policy of this name speaks of a bucket.
+    /// Returns whether a resource in the named policy can match the bucket or its objects.
     pub fn policy_mentions_bucket(&self, state: &State, policy: &str, bucket: &BucketName) -> bool {
         self.policies
             .by_name(state, policy)
             .is_some_and(|policy| policy.mentions_bucket(bucket))
     }
 
-    /// The policies that have a say on a resource.
+    /// Returns the policies that apply to this caller and resource.
+    ///
+    /// # Errors
+    ///
+    /// `AccessDenied` if a policy is missing or unparsable, or a condition value is too long.
     pub fn policy_set(&self, state: &State, resource: &Resource) -> Result<PolicySet, S3Error> {
         if self.is_overlong {
-            let reason = "A value that policies may ask for, such as the Referer, is too long.";
+            let reason =
+                "The value of a policy condition key, such as the Referer header, is too long.";
             return Err(S3Error::new(ErrorCode::AccessDenied, reason));
         }
         let caller = (&self.identity, self.key_owner.as_deref());
@@ -329,7 +352,7 @@ fn over_budget() -> S3Error {
     S3Error::new(ErrorCode::AccessDenied, reason)
 }
 
-/// Tells policies what a user or a guest is called.
+/// Sets the condition keys that hold the user's name.
 pub(crate) fn set_name(context: &mut ConditionValues, name: &str) {
     context.set("aws:username", name);
     context.set("aws:userid", name);
@@ -352,7 +375,8 @@ fn set_time(context: &mut ConditionValues, now: Timestamp) {
     }
 }
 
-/// What policies may ask of every request.
+/// Returns the condition values common to all requests: source IP, TLS, time, user agent and
+/// referrer.
 pub fn base_conditions(
     headers: &HeaderMap,
     caller: ClientConnection,

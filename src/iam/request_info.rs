@@ -1,4 +1,4 @@
-//! What doors tell of requests.
+//! Request details that API handlers report for metrics, traces and the audit log.
 
 use std::sync::{Arc, OnceLock};
 
@@ -11,7 +11,7 @@ use tracing::Instrument;
 
 use crate::request_context::RequestContext;
 
-/// Refusals of who somebody is, and not of what they want.
+/// Error codes that indicate failed authentication, as opposed to failed authorisation.
 const CREDENTIAL_ERRORS: [ErrorCode; 7] = [
     ErrorCode::ExpiredToken,
     ErrorCode::ExpiredTokenException,
@@ -22,30 +22,30 @@ const CREDENTIAL_ERRORS: [ErrorCode; 7] = [
     ErrorCode::SignatureDoesNotMatch,
 ];
 
-/// What a door found out about a request: an extension of its answer, for metrics, traces and audits.
+/// A response extension that describes the request, for metrics, traces and the audit log.
 #[derive(Clone, Default)]
 pub struct RequestInfo {
-    /// The operation of S3, such as `PutObject`.
+    /// The S3 operation, such as `PutObject`.
     pub operation: Option<&'static str>,
-    /// Whoever asked, once that was proven.
+    /// The caller, if authentication succeeded.
     pub ctx: Option<Arc<RequestContext>>,
-    /// The code of the error, if there was one.
+    /// The S3 error code, if the request failed.
     pub error_code: Option<&'static str>,
-    /// What its document named.
+    /// The objects listed in the request body.
     pub objects: Option<RequestObjects>,
-    /// Who somebody claimed to be whose credential was refused; empty if they gave no name.
+    /// The claimed name if authentication failed; empty if the client gave none.
     pub failed_login: Option<String>,
 }
 
 impl RequestInfo {
-    /// Records a failed sign-in under `name` if the error rejects a credential.
+    /// Records a failed login under `name` if the error rejects a credential.
     pub fn record_auth_failure(&mut self, error: &S3Error, name: &str) {
         if CREDENTIAL_ERRORS.contains(&error.code) {
             self.failed_login.get_or_insert_with(|| name.to_owned());
         }
     }
 
-    /// Notes why a request was refused, if it was.
+    /// Records the error of a failed request. Does nothing for `None`.
     pub fn record_error(&mut self, failure: Option<&S3Error>, head: &Parts) {
         let Some(error) = failure else { return };
         self.error_code = Some(error.code.as_str());
@@ -65,38 +65,46 @@ impl ExternalLogin {
         self.0.get_or_init(|| name.to_owned());
     }
 
-    /// Returns the claimed name, if a check has begun.
+    /// Returns the claimed name, if a check has started.
     pub fn name(&self) -> Option<String> {
         self.0.get().cloned()
     }
 }
 
-/// What a door knows of a request before it acts: an extension of those that somebody watches. A change may happen though its
-/// client hangs up, and then there is no answer to tell of it.
+/// An extension of audited or traced requests, which the handler fills in before it acts.
+///
+/// A change can take effect after the client has disconnected. There is then no response to carry
+/// the [`RequestInfo`].
 #[derive(Clone, Default)]
 pub struct RequestInfoSlot(Arc<Mutex<RequestInfo>>);
 
 impl RequestInfoSlot {
-    /// That of a request, if it is watched; it knows from now on what is served.
+    /// Stores `info` in the request's slot and returns the slot, if the request has one.
     pub fn publish(head: &Parts, info: &RequestInfo) -> Option<Self> {
         let slot: &Self = head.extensions.get()?;
         *slot.0.lock() = info.clone();
         Some(slot.clone())
     }
 
-    /// Notes what the request's document names.
+    /// Records the objects listed in the request body.
     pub fn set_objects(&self, objects: RequestObjects) {
         self.0.lock().objects = Some(objects);
     }
 
-    /// What it knows.
+    /// Takes the recorded information, leaving the slot empty.
     pub fn take(&self) -> RequestInfo {
         std::mem::take(&mut self.0.lock())
     }
 }
 
-/// Work of several steps that is not left half done when its client goes. Not for changes of objects or single ones of intent,
-/// which must not come behind what that client has sent since.
+/// Runs a multi-step operation in its own task, so that a client disconnect cannot interrupt it.
+///
+/// Do not use this for object writes or single cluster state commands: they must not take effect
+/// after requests that the client has sent since.
+///
+/// # Errors
+///
+/// The error of `work`, or `InternalError` if its task panics or is cancelled.
 pub async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = Result<T, S3Error>> + Send + 'static,
 ) -> Result<T, S3Error> {
@@ -104,7 +112,8 @@ pub async fn run_to_completion<T: Send + 'static>(
     result.map_err(|_| ErrorCode::InternalError)?
 }
 
-/// The access key that a request says it is signed with: up to the first slash of its credential. No secret is in that.
+/// Returns the unverified access key of a request: its credential up to the first delimiter. The
+/// result contains no secret and is safe to log.
 pub fn claimed_key<'a>(headers: &'a HeaderMap, uri: &'a Uri) -> &'a str {
     let signed = headers
         .get(AUTHORIZATION)
@@ -127,7 +136,7 @@ pub fn claimed_key<'a>(headers: &'a HeaderMap, uri: &'a Uri) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Objects that a request names in its document, each perhaps with a version.
+/// The object keys, with optional version IDs, listed in a request body.
 #[derive(Clone)]
 pub struct RequestObjects(pub Arc<[(String, Option<String>)]>);
 

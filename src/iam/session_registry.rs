@@ -1,4 +1,5 @@
-//! The sessions that this node gave out or saw in use, for operators' lists. No request is decided by it (decision 0016).
+//! Tracks the sessions that this node has issued or seen, for admin listings. Access decisions
+//! never depend on it (decision 0016).
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,17 +8,18 @@ use auth::{Owner, Session};
 use parking_lot::Mutex;
 use types::Timestamp;
 
-/// So many are kept. Beyond, the quarter goes that was not seen for the longest time.
+/// Capacity. When it is reached, a quarter is evicted: expired sessions first, then the least
+/// recently used.
 const SESSIONS_MAX: usize = 20_000;
-/// So many are told at once.
+/// Maximum number of sessions in a page.
 const PAGE_MAX: usize = 200;
 
-/// Sessions by their access keys, without their claims, and when each was seen last.
+/// Sessions by access key, with the time of their last use. Claims are not stored.
 #[derive(Default)]
 pub struct SessionRegistry(Mutex<BTreeMap<String, (Timestamp, Session)>>);
 
 impl SessionRegistry {
-    /// Notes a session that begins, or signed a request.
+    /// Records that a session was issued or has signed a request.
     pub fn record(&self, session: &Session, now: Timestamp) {
         let mut sessions = self.0.lock();
         if let Some((last_seen, _)) = sessions.get_mut(&session.access_key) {
@@ -38,7 +40,8 @@ impl SessionRegistry {
         sessions.insert(session.access_key.clone(), (now, session));
     }
 
-    /// The next ones after an access key that have not expired; none at the end. `only` names an access key, a user or a guest.
+    /// Returns the next page of unexpired sessions after the access key `after`; empty at the end.
+    /// `filter` selects an access key or the name of a local or federated user.
     pub fn page(&self, after: &str, filter: Option<&str>, now: Timestamp) -> Vec<Session> {
         let has_name = |session: &Session, name: &str| {
             session.access_key == name

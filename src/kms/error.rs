@@ -1,12 +1,12 @@
-//! Why there is no key.
+//! Errors of key sources.
 
-/// Why there is no key. No variant holds a secret.
+/// A failed key operation. No variant contains a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The server is down, slow or sealed, or its answer makes no sense.
+    /// The server is unreachable, timed out, is sealed (Vault), or sent an invalid response.
     #[error("the key server is unavailable: {0}")]
     Unavailable(String),
-    /// The server does not accept our credentials, or they do not allow this.
+    /// The server rejected the credentials, or they do not permit the operation.
     #[error("the key server denies access: {0}")]
     Denied(String),
     /// There is no master key of this name, or it is disabled or deleted.
@@ -18,7 +18,7 @@ pub enum Error {
     /// The master key of this name did not wrap this key, or not in this context.
     #[error("master key {0:?} does not decrypt this data key")]
     WrongKey(String),
-    /// The source of keys cannot do this.
+    /// The key source does not support the operation.
     #[error("not supported: {0}")]
     Unsupported(&'static str),
 }

@@ -1,4 +1,5 @@
-//! Bucket keys: made and opened by key sources, and kept for a while so that no request waits for one.
+//! Generates and unwraps bucket keys, and caches them so that requests rarely wait for a key
+//! server.
 
 mod cache;
 mod static_keys;
@@ -21,50 +22,56 @@ use crate::{Error, KeyServer};
 
 /// How long a process encrypts new objects of a bucket under the same bucket key.
 const BUCKET_KEY_TTL: Duration = Duration::from_secs(24 * 3600);
-/// How often the source of new keys is tried, if keys stay in memory for longer.
+/// Maximum interval between health probes of the active key source.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest name of a master key, in bytes.
 pub const NAME_LEN_MAX: usize = 255;
-/// What envelopes call the source that every deployment has.
+/// The name in envelopes of the built-in key source, which every deployment has.
 pub const BUILT_IN: &str = "built-in";
-/// Its default key.
+/// The default master key of the built-in source.
 pub const BUILT_IN_KEY: &str = "sarsen-default";
 
-/// The key sources of a node. Nothing here needs to be stored: each envelope carries its bucket key, wrapped.
+/// The key sources and key caches of a node. It has no persistent state, because every envelope
+/// carries its wrapped bucket key.
 pub struct Keyring {
     deployment: DeploymentId,
     active: Box<dyn KeyServer>,
     decrypt_only: Vec<Box<dyn KeyServer>>,
     cache_ttl: Duration,
-    /// For new objects, by bucket, master key (none for the default one) and era: where `opened` has each.
+    /// The bucket keys for new objects, by bucket, master key (`None` for the default) and key
+    /// generation. The values are keys of `unwrapped`.
     current: Cache<(BucketId, Option<String>, u64), (BucketId, WrappedKey)>,
     unwrapped: Cache<(BucketId, WrappedKey), KeyEncryptionKey>,
-    /// By source, and by the name that was given.
+    /// Canonical key names, by source and requested name.
     canonical_names: Cache<(String, String), String>,
     health: Mutex<KeySourceHealth>,
     used: watch::Sender<UsedMasterKeys>,
 }
 
-/// Master keys by `SOURCE/NAME`, static ones by [`StaticKeys::paths`], each with the last era in which it was used. The
-/// built-in ones are not among them: no node is without these.
+/// The last key generation in which each master key was used.
+///
+/// Keys are named `SOURCE/NAME`, and static ones as in [`StaticKeys::paths`]. Built-in keys are
+/// omitted, because every node has them.
 pub type UsedMasterKeys = BTreeMap<String, u64>;
 
-/// How key sources have answered since the start.
+/// Request statistics of the key sources since the process started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeySourceHealth {
     /// Requests that succeeded.
     pub succeeded: u64,
-    /// Requests that were refused.
+    /// Requests that the source rejected.
     pub rejected: u64,
-    /// Requests that got no usable answer.
+    /// Requests that got no valid response.
     pub failed: u64,
-    /// Why the default key did not work when it was last tried.
+    /// The error of the last probe of the default key, if it failed.
     pub last_error: Option<Error>,
 }
 
 impl Keyring {
-    /// New objects get keys of `active`; `others` only open what they made before. A source is asked again for a key after
-    /// `expiry`, so that is how long it takes until a revocation there counts here.
+    /// Creates a keyring. `active` generates the keys for new objects, and `decrypt_only` sources
+    /// unwrap the keys that they generated earlier.
+    ///
+    /// A key that is revoked at its source stays usable here for up to `cache_ttl`.
     pub fn new(
         deployment: DeploymentId,
         active: Box<dyn KeyServer>,
@@ -84,23 +91,29 @@ impl Keyring {
         }
     }
 
-    /// The source of the keys of new objects.
+    /// Returns the source of the keys for new objects.
     pub fn source(&self) -> &dyn KeyServer {
         &*self.active
     }
 
-    /// How sources have answered.
+    /// Returns the request statistics.
     pub fn health(&self) -> KeySourceHealth {
         self.health.lock().clone()
     }
 
-    /// The master keys under which it has made bucket keys.
+    /// Subscribes to the master keys under which this keyring has generated bucket keys.
     pub fn watch_used_keys(&self) -> watch::Receiver<UsedMasterKeys> {
         self.used.subscribe()
     }
 
-    /// The bucket key for new objects, under a master key or the default one; another one in each era. Its source has shown
-    /// that it opens it: nothing is written that cannot be read.
+    /// Returns the bucket key for new objects, under `master` or the default master key. Each key
+    /// generation gets its own bucket key.
+    ///
+    /// The source must unwrap the key before it is used, so that no unreadable object is written.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the source cannot generate or unwrap the key.
     pub async fn bucket_key(
         &self,
         bucket: BucketId,
@@ -126,7 +139,7 @@ impl Keyring {
             Ok((current.1, key))
         };
         match attempt().await {
-            // The version that wrapped it may be gone, and a newer one be there.
+            // The master key version that wrapped the cached key may have been replaced.
             Err(Error::WrongKey(_) | Error::NoSuchKey(_)) if self.current.remove(&cache_key) => {
                 attempt().await
             }
@@ -134,7 +147,11 @@ impl Keyring {
         }
     }
 
-    /// A bucket key, from the source that made it and from no other.
+    /// Unwraps a bucket key, using only the source that generated it.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchKey`] if that source is not configured, or the source's own error.
     pub async fn unwrap_key(
         &self,
         bucket: BucketId,
@@ -156,7 +173,7 @@ impl Keyring {
         self.unwrapped.get_or_load(cache_key, decrypt).await
     }
 
-    /// What policies call a master key of a source of this kind.
+    /// Returns the name by which policies refer to a master key of the source `kind`.
     pub async fn canonical_name(&self, kind: &str, master: &str) -> Result<String, Error> {
         let resolve = async { self.find_source(kind, master)?.canonical_name(master).await };
         self.canonical_names
@@ -170,7 +187,11 @@ impl Keyring {
         Ok(&**source.ok_or_else(|| Error::NoSuchKey(format!("{kind}/{master}")))?)
     }
 
-    /// Has the source make a key under this master key and open it again, past all caches.
+    /// Generates and unwraps a test key under `master`, bypassing the caches.
+    ///
+    /// # Errors
+    ///
+    /// The source's error, or [`Error::WrongKey`] if it returns a different key.
     pub async fn probe(&self, master: &str) -> Result<(), Error> {
         let round_trip = async {
             let context = self.deployment.to_bytes();
@@ -192,10 +213,10 @@ impl Keyring {
         result
     }
 
-    /// Wipes keys whose time is over, and tries the default key, for ever.
+    /// Periodically probes the default key and wipes expired keys. Never returns.
     pub async fn run_maintenance(self: Arc<Self>) {
         loop {
-            // What it finds is in the log and in `health`.
+            // The result is logged and recorded in `health`.
             let _ = self.probe(self.active.default_key()).await;
             sleep(self.cache_ttl.min(PROBE_INTERVAL)).await;
             self.current.evict_expired();
@@ -249,18 +270,22 @@ impl Keyring {
         let (source, key) = (self.active.kind(), self.active.default_key());
         match last_error {
             _ if before == last_error => {}
-            None => tracing::info!(source, key, "the default key works again"),
+            None => tracing::info!(source, key, "default master key is available again"),
             Some(Error::NoSuchKey(_)) => tracing::error!(
                 source,
                 key,
-                "the default key is missing; if it is new, make it with `sarsen admin kms key create`"
+                "default master key does not exist; if it is new, create it with `sarsen admin \
+                 kms key create`"
             ),
-            Some(error) => tracing::error!(source, key, %error, "the default key does not work"),
+            Some(error) => {
+                tracing::error!(source, key, %error, "failed to use the default master key")
+            }
         }
     }
 }
 
-/// What [`Used`] calls the newest version of a master key of a source with this [`setup`](KeyServer::setup).
+/// Returns the name in [`UsedMasterKeys`] of a master key's newest version, given the source's
+/// [`config_id`](KeyServer::config_id). Returns `None` for built-in and unknown static keys.
 pub fn newest_key_path(config_id: &str, master: &str) -> Option<String> {
     let (source, versions) = config_id.split_once('/')?;
     let has_name = |version: &&str| {

@@ -1,4 +1,4 @@
-//! Key servers: what all of them do.
+//! The interface that all key servers implement.
 
 mod aws;
 mod azure;
@@ -28,9 +28,9 @@ use name::KeyName;
 pub use session::Credential;
 pub use vault::{VaultConfig, VaultLogin};
 
-/// A fresh key, and the form in which it may be stored.
+/// A new key, in plaintext and wrapped for storage.
 pub struct GeneratedKey {
-    /// The key.
+    /// The plaintext key.
     pub key: KeyEncryptionKey,
     /// The key, encrypted by a master key.
     pub wrapped: Vec<u8>,
@@ -39,26 +39,27 @@ pub struct GeneratedKey {
 /// A server that keeps master keys by name. Every call has a deadline, and no key is cached.
 #[async_trait]
 pub trait KeyServer: Send + Sync {
-    /// Which kind of server it is. Envelopes store this word, so it never changes.
+    /// Returns the type of the server. Envelopes store this name, so it must never change.
     fn kind(&self) -> &'static str;
 
-    /// Its URLs.
+    /// Returns the server's URLs.
     fn endpoints(&self) -> Vec<String>;
 
-    /// The master key for requests that name none.
+    /// Returns the master key for requests that specify none.
     fn default_key(&self) -> &str;
 
-    /// What is the same on two nodes if they put new objects under the same keys. No secret.
+    /// Returns a non-secret string that is equal on nodes that use the same keys for new objects.
     fn config_id(&self) -> String {
         format!("{}/{}", self.kind(), self.default_key())
     }
 
-    /// The one name by which policies know a master key, if there are several ways to name it.
+    /// Resolves any name of a master key to the one that policies use.
     async fn canonical_name(&self, name: &str) -> Result<String, Error> {
         Ok(name.to_owned())
     }
 
-    /// Makes a key under the newest version of master key `name`, bound to `context`. Never creates the master key.
+    /// Generates a key under the newest version of master key `name`, bound to `context`. Never
+    /// creates the master key.
     async fn generate(&self, name: &str, context: &[u8]) -> Result<GeneratedKey, Error>;
 
     /// Unwraps a key that [`generate`](Self::generate) made with the same name and context.
@@ -75,11 +76,11 @@ pub trait KeyServer: Send + Sync {
     /// Adds a version to a master key. Older versions still decrypt.
     async fn rotate(&self, name: &str) -> Result<(), Error>;
 
-    /// The names of the master keys.
+    /// Lists the names of the master keys.
     async fn list(&self) -> Result<Vec<String>, Error>;
 }
 
-/// One vendor's API: a single attempt at each call of [`KeyServer`].
+/// One vendor's API. Each method makes a single attempt at the [`KeyServer`] method of its name.
 #[async_trait]
 trait VendorApi: Send + Sync {
     /// Whether the vendor allows this character inside of a key's name.

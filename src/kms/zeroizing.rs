@@ -1,4 +1,4 @@
-//! Work that leaves no key behind, on the stack or in memory that it gives back (decision 0022).
+//! Runs futures without leaving keys on the stack or in freed memory (decision 0022).
 
 use std::cell::Cell;
 use std::hint::black_box;
@@ -8,21 +8,24 @@ use std::task::{Context, Poll};
 use hyper::rt::Executor;
 use zeroize::zeroize_stack;
 
-/// More than a call uses of a stack.
+/// Bytes of stack to wipe, which is more than a key server call uses.
 const STACK_WIPE_LEN: usize = 64 << 10;
 
 thread_local! {
     static HANDLES_KEYS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread talks to a key server right now. An allocator that wipes asks it: nothing else reaches the buffers
-/// of libraries.
+/// Whether this thread is running a key server call. The global allocator then wipes freed memory,
+/// which is the only way to reach the internal buffers of libraries.
 pub fn is_handling_keys() -> bool {
     HANDLES_KEYS.get()
 }
 
-/// A future that is polled and dropped while [`handles_keys`] holds. As `dyn`, lest its work be done in the caller's own
-/// part of the stack.
+/// A future that is polled and dropped with [`is_handling_keys`] set, and wipes the stack
+/// afterwards.
+///
+/// The inner future is `dyn`, so that it is not inlined into the caller's stack frame, which is not
+/// wiped.
 pub(crate) struct ZeroizingFuture<'a, T>(Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>);
 
 impl<'a, T> ZeroizingFuture<'a, T> {
@@ -47,7 +50,7 @@ impl<T> Drop for ZeroizingFuture<'_, T> {
 }
 
 fn with_zeroizing<T>(work: impl FnOnce() -> T) -> T {
-    /// After a panic, too: the thread goes on with other work.
+    /// Restores the flag and wipes the stack, even after a panic.
     struct Restore(bool);
 
     impl Drop for Restore {
@@ -61,7 +64,7 @@ fn with_zeroizing<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Runs the connections of hyper so, which are tasks of their own.
+/// Wraps hyper's connection tasks in a [`ZeroizingFuture`].
 #[derive(Clone)]
 pub(crate) struct ZeroizingExecutor;
 

@@ -1,5 +1,7 @@
-//! The end of a bucket: the ledger closes it, all holders drain it, it is looked through, and then it is gone or back.
-//! And what else holders must know of one.
+//! Bucket deletion, and the bucket state that leaseholders depend on.
+//!
+//! A deletion marks the bucket as deleting in the cluster state, drains the writes of all
+//! leaseholders, and checks that the bucket is empty. It then removes the bucket or reopens it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,25 +14,31 @@ use store::{BucketStateSource, ListRequest, Store, Versioning, VersionsRequest};
 use tokio::time::sleep;
 use types::{BucketId, Epoch, Timestamp};
 
-/// A deletion that has kept its bucket closed for so long was given up, or died with its process.
+/// A deletion that takes longer than this is assumed to be abandoned, for example after a crash.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a bucket was not deleted, or is not known to be.
+/// A bucket deletion failed, or its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum DeleteBucketError {
-    /// It holds a version or a delete marker.
+    /// The bucket contains an object version or a delete marker.
     #[error("the bucket is not empty")]
     NotEmpty,
-    /// It could not be drained or looked through.
+    /// Draining writes or listing the bucket failed.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// The ledger refused, or did not answer.
+    /// The cluster state rejected the change or is unavailable.
     #[error(transparent)]
     ClusterState(#[from] ProposeError),
 }
 
-/// Deletes an empty bucket. Uploads that were never completed do not count, as in S3, and are given up once it is
-/// gone. Those that a failure or a crash leaves behind expire like any other.
+/// Deletes an empty bucket.
+///
+/// As in S3, incomplete multipart uploads do not prevent the deletion. They are aborted afterwards;
+/// any left by a failure or crash expire as usual.
+///
+/// # Errors
+///
+/// See [`DeleteBucketError`]. After a cluster state error, the bucket may still have been deleted.
 pub fn delete_bucket<'a>(
     cluster_state: &'a ClusterState,
     store: &'a Store,
@@ -39,7 +47,8 @@ pub fn delete_bucket<'a>(
     now: Timestamp,
 ) -> BoxFuture<'a, Result<(), DeleteBucketError>> {
     Box::pin(async move {
-        // Most that are asked to go are full: their writers need not be stopped to find that out.
+        // Check first, so that the common case of a non-empty bucket fails without blocking
+        // writers.
         check_empty(store, id).await?;
         let begin = Command::BeginDeleteBucket {
             name: name.to_owned(),
@@ -47,7 +56,8 @@ pub fn delete_bucket<'a>(
         };
         let since = cluster_state.propose(begin).await?.as_u64();
         let result = async {
-            // Requests that saw the bucket alive are still under way; what they write is found.
+            // Wait for requests that started before the bucket was closed, so that the check sees
+            // their writes.
             drain(store, id).await?;
             check_empty(store, id).await
         };
@@ -56,16 +66,22 @@ pub fn delete_bucket<'a>(
             .propose(end_deletion(name, id, result.is_ok(), since))
             .await?;
         result?;
-        // Not before: a bucket that is only closed may be opened again meanwhile, and take new ones.
+        // Abort uploads only now: until the bucket is removed, it can be reopened and accept new
+        // ones.
         if let Err(error) = store.abort_uploads(id, now).await {
-            tracing::warn!(bucket = name, %error, "uploads of a deleted bucket are left to expire");
+            tracing::warn!(bucket = name, %error, "failed to abort uploads of deleted bucket; they will expire");
         }
         Ok(())
     })
 }
 
-/// Returns once no holder can order a change by less than this node knows of the ledger. One that has not heard of a
-/// bucket's versioning would replace what it is to keep.
+/// Waits until no leaseholder can commit with an older cluster state than this node has.
+///
+/// A leaseholder that missed the enabling of versioning would overwrite versions that it must keep.
+///
+/// # Errors
+///
+/// [`store::Error::Unavailable`] if this cannot be confirmed for all leaseholders.
 pub fn sync_leaseholders<'a>(
     cluster_state: &'a ClusterState,
     store: &'a Store,
@@ -74,7 +90,8 @@ pub fn sync_leaseholders<'a>(
         if cluster_state.lagging_peers().await.is_empty() {
             return Ok(());
         }
-        // Each catches up and shuts out those before it. No bucket has this id, so no write is waited for.
+        // A drain makes each leaseholder catch up and fence its predecessors. No bucket has ID 0,
+        // so it waits for no writes.
         let drained = drain(store, BucketId::from_u64(0)).await;
         drained.map_err(|_| store::Error::Unavailable(store::Cause::ChangeNotConfirmed))
     })
@@ -103,7 +120,11 @@ async fn check_empty(store: &Store, bucket: BucketId) -> Result<(), DeleteBucket
     }
 }
 
-/// Whether a bucket holds neither a version nor a delete marker.
+/// Returns whether a bucket has neither object versions nor delete markers.
+///
+/// # Errors
+///
+/// Fails if the bucket cannot be listed.
 pub fn is_bucket_empty(
     store: &Store,
     bucket: BucketId,
@@ -124,7 +145,7 @@ pub fn is_bucket_empty(
     })
 }
 
-/// Opens the buckets again whose deletion nobody ends, whenever this node leads. Never ends.
+/// Reopens buckets whose deletion was abandoned, while this node is the Raft leader. Runs forever.
 pub fn cancel_stale_deletions(cluster_state: Arc<ClusterState>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut previously_closed = BTreeSet::new();
@@ -139,8 +160,8 @@ pub fn cancel_stale_deletions(cluster_state: Arc<ClusterState>) -> BoxFuture<'st
                         .await;
                     tracing::warn!(
                         bucket = name,
-                        opened = result.is_ok(),
-                        "a deletion was not ended"
+                        reopened = result.is_ok(),
+                        "cancelling abandoned bucket deletion"
                     );
                 }
             }
@@ -151,43 +172,50 @@ pub fn cancel_stale_deletions(cluster_state: Arc<ClusterState>) -> BoxFuture<'st
     })
 }
 
-/// Does an errand of another process, unless the end of a bucket speaks against it. An error says that nothing was done.
+/// Executes a request forwarded by another node, and returns the encoded response.
+///
+/// # Errors
+///
+/// Fails, without having executed anything, if the bucket is deleted or being deleted, or if the
+/// request is a drain and this node cannot catch up with the cluster state.
 pub fn handle_forwarded<'a>(
     buckets: &'a ClusterBucketState,
     store: &'a Store,
     request: Bytes,
 ) -> BoxFuture<'a, Result<Bytes, &'static str>> {
     Box::pin(async move {
-        // Its bucket is entered now, so that a deletion of that either is seen here or waits for this.
+        // This registers the request as a writer of its bucket, so a concurrent deletion is either
+        // seen below or waits for the request.
         let request = store.decode_forwarded(request);
         if let Some(bucket) = request.bucket()
             && !buckets.accepts_writes(bucket).await
         {
-            return Err("the bucket takes no objects");
+            return Err("the bucket does not accept writes");
         }
-        // A holder that lags would take the next write, or answer for slots that it has lost.
+        // With stale state, this node could accept further writes, or confirm the drain for slots
+        // that it has lost.
         if request.is_drain() && !store.catch_up().await {
-            return Err("this node may not know that the bucket is closed");
+            return Err("cannot drain writes: this node's cluster state is stale");
         }
         Ok(store.handle_forwarded(request).await)
     })
 }
 
-/// Buckets as this node's ledger has them.
+/// Provides the store with bucket state from this node's copy of the cluster state.
 pub struct ClusterBucketState {
     cluster_state: Arc<ClusterState>,
 }
 
 impl ClusterBucketState {
-    /// Those of this ledger.
+    /// Creates a view of the buckets in `cluster_state`.
     pub fn new(cluster_state: &Arc<ClusterState>) -> Self {
         Self {
             cluster_state: Arc::clone(cluster_state),
         }
     }
 
-    /// Whether a bucket lives and is not being deleted. One that is not known here may be newer than what
-    /// this node knows.
+    /// Returns whether a bucket exists and is not being deleted. An unknown bucket may just have
+    /// been created, so this catches up before rejecting it.
     async fn accepts_writes(&self, id: BucketId) -> bool {
         let is_open = || Some(!self.cluster_state.view().buckets.by_id(id)?.1.deleting);
         match is_open() {
@@ -202,8 +230,9 @@ impl BucketStateSource for ClusterBucketState {
         Some(self.cluster_state.view().buckets.by_id(id)?.0.clone())
     }
 
-    /// A deletion waits for the holders that there are by then, or fences them. One that was silent and gets its lease later
-    /// knows of all that was closed before.
+    /// A bucket that is being deleted stays writable under older leases, because the deletion
+    /// drains or fences them. A lease granted later may have missed the drain, but its holder has
+    /// seen the deletion start, so it is rejected here.
     fn versioning(&self, id: BucketId, lease: Epoch) -> Option<Versioning> {
         let state = self.cluster_state.view();
         let (_, bucket) = state.buckets.by_id(id)?;

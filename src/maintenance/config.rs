@@ -1,34 +1,36 @@
-//! How fast upkeep works.
+//! Schedules and rate limits of the maintenance tasks.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How much of the time goes into upkeep, and when its rounds begin. Work slows down with the
-/// drives: when clients keep them busy, each step takes longer, and so does the pause after it.
+/// Duty cycles and intervals of the maintenance tasks.
+///
+/// Duty cycles adapt to load: when clients keep the drives busy, each step takes longer, and so
+/// does the pause after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MaintenanceConfig {
-    /// Parts in a hundred of the time that heal and recount work, 1 to 100. Without clients a
-    /// recount takes all of it.
+    /// Percentage of time spent on healing and heal scans, from 1 to 100. A heal scan is not
+    /// throttled while there are no clients.
     pub heal_duty_percent: u32,
-    /// Parts in a hundred of the time that the scrub works, 1 to 100.
+    /// Percentage of time spent on scrubbing, from 1 to 100.
     pub scrub_duty_percent: u32,
-    /// From the end of a scrub to the begin of the next.
+    /// Time from the end of one scrub to the start of the next.
     pub scrub_interval: Duration,
-    /// An upload that began longer ago is given up.
+    /// Age at which an incomplete multipart upload is aborted.
     pub upload_max_age: Duration,
-    /// How often it looks for such uploads.
+    /// How often to check for expired uploads.
     pub expiry_interval: Duration,
-    /// How often it looks whether a drive came back or a recount is due.
+    /// How often to check whether a drive has returned or a heal scan is due.
     pub poll_interval: Duration,
-    /// The longest wait before what could not be healed is counted again.
+    /// Maximum backoff between heal scans that leave something unhealed.
     pub max_retry_delay: Duration,
 }
 
 impl Default for MaintenanceConfig {
-    /// Half of the time for what is known or feared to be lacking, a twentieth for the scrub,
-    /// which begins again a week after its end. A day for uploads.
+    /// Heals 50% of the time, scrubs 5% of the time with a week between scrubs, and expires uploads
+    /// after a day.
     fn default() -> Self {
         Self {
             heal_duty_percent: 50,
@@ -42,7 +44,7 @@ impl Default for MaintenanceConfig {
     }
 }
 
-/// The pace as it is at any moment: operators may change it.
+/// A handle to the current [`MaintenanceConfig`], which operators can change at run time.
 #[derive(Debug, Clone)]
 pub struct MaintenanceConfigWatch(watch::Receiver<MaintenanceConfig>);
 
@@ -53,26 +55,26 @@ impl From<watch::Receiver<MaintenanceConfig>> for MaintenanceConfigWatch {
 }
 
 impl From<MaintenanceConfig> for MaintenanceConfigWatch {
-    /// One that stays as it is.
+    /// Creates a handle whose configuration never changes.
     fn from(config: MaintenanceConfig) -> Self {
         Self(watch::channel(config).1)
     }
 }
 
 impl MaintenanceConfigWatch {
-    /// The pace now.
+    /// Returns the current configuration.
     pub fn current(&self) -> MaintenanceConfig {
         *self.0.borrow()
     }
 
-    /// Waits for as long as the pace says, also if it says something else meanwhile.
+    /// Sleeps for a configured duration, re-evaluating it whenever the configuration changes.
     pub(crate) async fn sleep_for(&mut self, duration: impl Fn(&MaintenanceConfig) -> Duration) {
         let started = Instant::now();
         loop {
             let remaining = duration(&self.0.borrow_and_update()).saturating_sub(started.elapsed());
             match timeout(remaining, self.0.changed()).await {
                 Ok(Ok(())) => {}
-                // Nobody is left to change it.
+                // The sender was dropped, so the configuration is final.
                 Ok(Err(_)) => return sleep(remaining).await,
                 Err(_) => return,
             }
@@ -80,7 +82,7 @@ impl MaintenanceConfigWatch {
     }
 }
 
-/// Pauses after some work, so that the work takes `duty` parts in a hundred of the time.
+/// Sleeps long enough that the work since `started` takes up `duty_percent` of the total time.
 pub(crate) async fn throttle(started: Instant, duty_percent: u32) {
     let duty_percent = duty_percent.clamp(1, 100);
     let delay = started.elapsed() * (100 - duty_percent) / duty_percent;
@@ -105,7 +107,7 @@ mod tests {
         MaintenanceConfigWatch::from(hours(3))
             .sleep_for(|config| config.scrub_interval)
             .await;
-        assert_eq!(started.elapsed().as_secs(), 3 * 3600, "it never changes");
+        assert_eq!(started.elapsed().as_secs(), 3 * 3600, "fixed configuration");
         for (new_hours, total_hours) in [(2, 2), (5, 5), (0, 1)] {
             let (tx, rx) = watch::channel(hours(3));
             let started = Instant::now();

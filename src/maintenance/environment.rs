@@ -1,17 +1,18 @@
-//! What upkeep goes by, and cannot learn from the store.
+//! Cluster conditions that maintenance depends on and the store does not provide.
 
 use types::Timestamp;
 
-/// How things are on this node and on the others.
+/// Reports clock agreement and client activity across the cluster.
 pub trait ClusterEnvironment: Send + Sync {
-    /// Whether most nodes have about this time, which this node's clock tells.
+    /// Returns whether most nodes' clocks roughly agree with the local time `now`.
     fn is_clock_in_sync(&self, now: Timestamp) -> bool;
 
-    /// Whether any node serves a client, or did a moment ago: all of them use the same drives.
+    /// Returns whether any node is serving a client or recently did. All nodes matter, because they
+    /// share the drives.
     fn has_active_clients(&self) -> bool;
 }
 
-/// Those of a store of which nothing more is known.
+/// Assumes that the clock is correct and that clients are always active.
 pub(crate) struct DefaultEnvironment;
 
 impl ClusterEnvironment for DefaultEnvironment {

@@ -1,4 +1,4 @@
-//! Giving up uploads that nobody ends.
+//! Expiry of abandoned multipart uploads.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,7 +9,7 @@ use types::Timestamp;
 use crate::config::MaintenanceConfigWatch;
 use crate::environment::ClusterEnvironment;
 
-/// Looks now and then for uploads that are too old.
+/// Periodically aborts uploads that exceed the maximum age.
 pub(crate) async fn run(
     store: Arc<Store>,
     mut config_rx: MaintenanceConfigWatch,
@@ -17,7 +17,8 @@ pub(crate) async fn run(
 ) {
     loop {
         let now = now();
-        // By a clock that is a day ahead, every upload of the cluster is too old.
+        // Do not act on a skewed clock: one that is a day ahead would expire every upload in the
+        // cluster.
         if !environment.is_clock_in_sync(now) {
             config_rx.sleep_for(|config| config.poll_interval).await;
             continue;
@@ -25,14 +26,14 @@ pub(crate) async fn run(
         let cutoff = expiry_cutoff(now, config_rx.current().upload_max_age);
         match store.expire_uploads(cutoff, now).await {
             Ok(0) => {}
-            Ok(aborted) => tracing::info!(aborted, "uploads that nobody ended were given up"),
-            Err(error) => tracing::warn!(%error, "old uploads could not be given up"),
+            Ok(aborted) => tracing::info!(aborted, "aborted expired multipart uploads"),
+            Err(error) => tracing::warn!(%error, "failed to abort expired multipart uploads"),
         }
         config_rx.sleep_for(|config| config.expiry_interval).await;
     }
 }
 
-/// Uploads that began before then are too old.
+/// Returns the time before which an upload must have started to be expired.
 fn expiry_cutoff(now: Timestamp, age_max: Duration) -> Timestamp {
     let age = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
     Timestamp::from_millis(now.as_millis().saturating_sub(age))
@@ -53,6 +54,10 @@ mod tests {
         let day = Duration::from_secs(24 * 3600);
         let at = Timestamp::from_millis;
         assert_eq!(expiry_cutoff(at(86_400_007), day), at(7));
-        assert_eq!(expiry_cutoff(at(5), day), at(0), "a clock that starts anew");
+        assert_eq!(
+            expiry_cutoff(at(5), day),
+            at(0),
+            "saturates if the clock was reset"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Healing what an operator names, now and as fast as the drives allow.
+//! Operator-requested healing, which runs immediately and without throttling.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use types::{BucketId, ObjectKey, RecordHeader};
 
 use crate::version_pages::VersionPages;
 
-/// Keys that are healed side by side: their commits share the drives' batches.
+/// Number of keys healed concurrently, so that their commits share the drives' group commits.
 const BATCH_SIZE: usize = 16;
 
-/// What became of a key: its newest version, and what heal found.
+/// A key, its newest version, and the result of healing it.
 pub type KeyHealResult = (ObjectKey, RecordHeader, Result<KeyHealReport, Error>);
 
-/// Heals all keys of a bucket that begin so. What is left of uploads is for the recount.
+/// Heals all keys under a prefix. Incomplete uploads are left to the heal scan.
 pub struct HealJob<'a> {
     store: &'a Store,
     bucket: BucketId,
@@ -27,7 +27,7 @@ pub struct HealJob<'a> {
 }
 
 impl<'a> HealJob<'a> {
-    /// Nothing is healed yet.
+    /// Creates a job. Call [`Self::heal_batch`] repeatedly to run it.
     pub fn new(store: &'a Store, bucket: BucketId, prefix: &str, depth: HealDepth) -> Self {
         Self {
             store,
@@ -40,13 +40,17 @@ impl<'a> HealJob<'a> {
         }
     }
 
-    /// Only tells what there is to heal, if it is a dry run.
+    /// Sets whether the job only reports damage instead of repairing it.
     #[must_use]
     pub fn with_dry_run(self, dry_run: bool) -> Self {
         Self { dry_run, ..self }
     }
 
-    /// Heals some more keys. `None` at the end.
+    /// Heals the next batch of keys, or returns `None` when finished.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the bucket cannot be listed. Errors for individual keys are part of the result.
     pub fn heal_batch(&mut self) -> BoxFuture<'_, Result<Option<Vec<KeyHealResult>>, Error>> {
         Box::pin(async move {
             while self.pending.is_empty() {

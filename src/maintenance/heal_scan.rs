@@ -1,5 +1,5 @@
-//! Counting everything again: at the start, when a drive comes back, when hints were lost, and
-//! until nothing is lacking.
+//! Schedules heal scans: at startup, when a drive returns, when hints were dropped, and repeatedly
+//! until everything is healed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,17 +13,17 @@ use crate::config::{MaintenanceConfigWatch, throttle};
 use crate::environment::ClusterEnvironment;
 use crate::stats::MaintenanceStats;
 
-/// The first wait before what could not be healed is counted again.
+/// Initial backoff after a scan that left something unhealed.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Why and when to count again.
+/// Decides when the next heal scan runs.
 #[derive(Debug)]
 struct ScanSchedule {
     due: bool,
     not_before: Instant,
     retry_delay: Duration,
     offline_drives: usize,
-    /// What the last recount said.
+    /// Whether the last scan found everything healthy.
     healed: bool,
 }
 
@@ -38,7 +38,7 @@ impl ScanSchedule {
         }
     }
 
-    /// Notes how things are. Says whether to count now.
+    /// Updates the schedule with the current conditions, and returns whether to scan now.
     fn should_scan(&mut self, now: Instant, offline_drives: usize, lost_hints: bool) -> bool {
         if offline_drives != self.offline_drives {
             self.healed = false;
@@ -52,7 +52,8 @@ impl ScanSchedule {
         self.due && now >= self.not_before
     }
 
-    /// Notes what a recount found, and whether every slot of this process is counted by now.
+    /// Schedules the next scan from the result of the last one. `all_slots_scanned` is true if
+    /// every slot of this process has now been scanned.
     fn on_scan_finished(
         &mut self,
         now: Instant,
@@ -77,7 +78,7 @@ impl ScanSchedule {
     }
 }
 
-/// Recounts whenever there is a reason to, and tells after each which drives have everything.
+/// Runs heal scans when they are due, and publishes the up-to-date drives after each.
 pub(crate) async fn run(
     store: Arc<Store>,
     config_rx: MaintenanceConfigWatch,
@@ -90,7 +91,8 @@ pub(crate) async fn run(
     join(scanning, persist_unhealed(&store, &config_rx, persisted)).await;
 }
 
-/// Has the drives keep which shards are bad, whenever that has changed. Not the recount's job: one may take hours.
+/// Persists the list of bad shards whenever it changes. This runs independently of the scan, which
+/// can take hours.
 async fn persist_unhealed(
     store: &Store,
     config_rx: &MaintenanceConfigWatch,
@@ -133,7 +135,7 @@ async fn scan_loop(
             if schedule.healed {
                 // Other nodes may still be healing their keys.
                 tracing::debug!(
-                    registers = scan_stats.keys,
+                    record_keys = scan_stats.keys,
                     "heal scan of this node's keys found nothing to repair"
                 );
             } else {
@@ -153,7 +155,7 @@ async fn scan_loop(
                     lost,
                     unhealed,
                     complete,
-                    "recounted: not all is whole, or it was just made so"
+                    "heal scan finished; another scan is needed"
                 );
             }
         }
@@ -187,7 +189,7 @@ async fn scan_once(
     }
 }
 
-/// Pauses after a step, if anybody gains by it.
+/// Throttles the scan after a step, but only if clients are active.
 async fn yield_to_clients(
     step_started: Instant,
     config_rx: &MaintenanceConfigWatch,
@@ -233,13 +235,13 @@ mod tests {
         assert!(!schedule.is_heal_complete(false) && schedule.should_scan(now, 0, false));
         schedule.on_scan_finished(now, &CLEAN_SCAN, true, MAX_DELAY);
         assert!(schedule.is_heal_complete(false) && !schedule.should_scan(now, 0, false));
-        assert!(!schedule.is_heal_complete(true), "a hint waits");
+        assert!(!schedule.is_heal_complete(true), "a hint is pending");
         assert!(schedule.should_scan(now, 0, true), "hints were lost");
         assert!(!schedule.is_heal_complete(false));
         schedule.on_scan_finished(now, &CLEAN_SCAN, false, MAX_DELAY);
         assert!(
             !schedule.is_heal_complete(false),
-            "it was granted another slot"
+            "a newly granted slot is not scanned yet"
         );
         assert!(schedule.should_scan(now + MIN_RETRY_DELAY, 0, false));
     }
@@ -267,7 +269,7 @@ mod tests {
         schedule.on_scan_finished(at, &CLEAN_SCAN, true, MAX_DELAY);
         assert!(schedule.is_heal_complete(false));
         schedule.should_scan(at, 1, false);
-        assert!(!schedule.is_heal_complete(false), "one went away");
+        assert!(!schedule.is_heal_complete(false), "a drive went offline");
     }
 
     struct Clients(bool);

@@ -1,5 +1,5 @@
-//! Who holds which slots: the ledger's leader grants those that nobody living holds, and spreads
-//! them evenly.
+//! The lease allocator. On the Raft leader, it grants slots that have no live leaseholder and
+//! balances slots across processes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +10,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use types::{NodeId, Slot, StartId};
 
-/// How often leases are looked at while nothing is heard.
+/// How often leases are checked in the absence of membership changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Slots that have a living holder move only once the same processes have lived for so long.
+/// How long the set of live processes must be stable before slots move only for balance.
 const REBALANCE_DELAY: Duration = Duration::from_secs(3);
 
-/// Grants slots, whenever this node leads the ledger, to the processes that are `serving`, which come sorted. Ends
-/// with the `changes` of these.
+/// Grants slots to the serving processes while this node is the Raft leader.
+///
+/// `serving` must return a sorted list. `changes` signals that it may have changed, and the
+/// function returns when that channel closes.
 pub async fn run_lease_allocator(
     cluster_state: Arc<ClusterState>,
     serving: impl Fn() -> Vec<LeaseholderId>,
@@ -47,13 +49,14 @@ pub async fn run_lease_allocator(
         }
         let slots: usize = grants.iter().map(|grant| grant.slots.len()).sum();
         match cluster_state.propose(Command::GrantLeases { grants }).await {
-            Ok(epoch) => tracing::info!(slots, ?epoch, nodes = live.len(), "slots were granted"),
-            Err(error) => tracing::warn!(%error, "slots could not be granted"),
+            Ok(epoch) => tracing::info!(slots, ?epoch, nodes = live.len(), "granted slot leases"),
+            Err(error) => tracing::warn!(%error, "failed to grant slot leases"),
         }
     }
 }
 
-/// What to grant now.
+/// Returns the grants to propose. Until membership is stable, there are none unless a slot lacks a
+/// live leaseholder.
 fn plan_grants(state: &State, live: &[LeaseholderId], is_stable: bool) -> Vec<LeaseGrant> {
     let owner = |slot: usize| {
         let lease = state.leases.get(slot).filter(|lease| lease.node > 0)?;

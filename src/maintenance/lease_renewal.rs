@@ -1,5 +1,8 @@
-//! A tombstone is collected only under a later lease than its own (commit rule 8). So that they do not pile up on a node
-//! that never restarts, it has its leases granted anew: the recount that follows collects them.
+//! Renews leases so that tombstones can be garbage-collected.
+//!
+//! A tombstone is collected only under a later lease than its own (commit rule 8), so tombstones
+//! would accumulate on a node that never restarts. The heal scan that follows a renewal collects
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,15 +17,17 @@ use types::Slot;
 use crate::stats::MaintenanceStats;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// Fewer tombstones slow no list down.
+/// Fewer tombstones than this do not slow listings noticeably.
 const TOMBSTONES_MIN: u64 = 10_000;
-/// A recount passes all registers: it is worth that for one tombstone in so many.
+/// A heal scan visits every record key, so it pays off only with at least one tombstone per this
+/// many keys.
 const KEYS_PER_TOMBSTONE_MAX: u64 = 10;
-/// It waits until nothing was deleted for so long, but no longer than the second.
+/// A renewal waits until nothing has been deleted for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(300);
+/// Time since the last renewal after which the quiet period is no longer required.
 const QUIET_WAIT_MAX: Duration = Duration::from_secs(6 * 3600);
 
-/// Renews this process's leases whenever enough was deleted under them. Never ends.
+/// Renews this process's leases whenever enough tombstones have accumulated. Runs forever.
 pub fn renew_leases(
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
@@ -40,19 +45,19 @@ pub fn renew_leases(
             match cluster_state.propose(Command::GrantLeases { grants }).await {
                 Ok(_) => {
                     let tombstones = written - backlog.count_at_renewal;
-                    tracing::info!(
-                        tombstones,
-                        "leases were renewed, to collect what was deleted"
-                    );
+                    tracing::info!(tombstones, "renewed leases to collect tombstones");
                     backlog = TombstoneBacklog::new(written, now);
                 }
-                Err(error) => tracing::warn!(%error, "what was deleted is not collected yet"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to renew leases for tombstone collection")
+                }
             }
         }
     })
 }
 
-/// The slots that the store holds, for whom the ledger has them.
+/// Returns grants that reassign each slot held by the store to its leaseholder in the cluster
+/// state.
 fn renewal_grants(state: &State, store: &Store) -> Vec<LeaseGrant> {
     let mut held: BTreeMap<(u64, u64), Vec<u16>> = BTreeMap::new();
     for (slot, lease) in (0..).zip(&state.leases) {
@@ -70,12 +75,12 @@ fn renewal_grants(state: &State, store: &Store) -> Vec<LeaseGrant> {
     held.into_iter().map(grant).collect()
 }
 
-/// The tombstones since the last renewal.
+/// Tracks the tombstones written since the last renewal.
 struct TombstoneBacklog {
-    /// How many had been written by then, and when that was.
+    /// The store's tombstone counter at the last renewal.
     count_at_renewal: u64,
     renewed_at: Instant,
-    /// How many there were at the last look, and since when.
+    /// The latest value of the counter, and when it was first observed.
     last_change: (u64, Instant),
 }
 
@@ -116,12 +121,12 @@ mod tests {
         );
         assert!(
             !backlog.is_due(10_005, 1_000_000, start + 2 * QUIET_PERIOD),
-            "of many"
+            "too few for the number of keys"
         );
         assert!(backlog.is_due(10_005, 100_000, start + 2 * QUIET_PERIOD));
         assert!(
             backlog.is_due(20_000, 0, start + QUIET_WAIT_MAX),
-            "it never rests"
+            "overdue despite ongoing deletions"
         );
     }
 }

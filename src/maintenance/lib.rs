@@ -1,9 +1,27 @@
-//! What keeps a node's data whole by itself: hints are healed at once, a recount finds what hints
-//! do not tell, a scrub reads every shard again and again. And what keeps store and ledger in step: leases,
-//! the homes of slots, the end of buckets.
+//! Background maintenance of a node's data.
 //!
-//! Every repair is the holder's own commit (commit rule 11); this room only says when, and how fast.
-//! It must not know drives, quorums or the wire.
+//! - **Healing.** Keys that reads and writes report as damaged (hints) are healed immediately. The
+//!   heal scan finds what hints miss, and the scrub periodically verifies every shard.
+//! - **Coordination** between the store and the cluster state: leases, pool migration, bucket
+//!   deletion and key re-wraps.
+//!
+//! This crate only schedules and throttles work. Every repair is a commit by the leaseholder
+//! (commit rule 11), so the crate must not deal with drives, quorums or RPC itself.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use maintenance::{Maintenance, MaintenanceConfig};
+//!
+//! async fn maintain(store: Arc<store::Store>, shutdown: impl Future<Output = ()>) {
+//!     let tasks = Maintenance::start(store, MaintenanceConfig::default());
+//!     shutdown.await;
+//!     println!("repaired {} copies", tasks.stats().repaired());
+//!     tasks.stop().await;
+//! }
+//! ```
 
 mod buckets;
 mod config;

@@ -1,10 +1,10 @@
-//! Keys follow their slots to other pools (decision 0010).
+//! Migrates keys after their slots are reassigned to another pool (decision 0010).
 
 use cluster_state::{ClusterState, Command, PoolChange, Pools, ProposeError};
 use futures_util::future::BoxFuture;
 use store::{SlotPool, Store};
 
-/// Where the keys of each slot are, in the store's words.
+/// Returns each slot's owning pool and, during a migration, its previous pool.
 pub fn slot_owners(pools: &Pools) -> Vec<SlotPool> {
     let owner = |(slot, pool): (u16, &u16)| SlotPool {
         pool: *pool,
@@ -13,8 +13,12 @@ pub fn slot_owners(pools: &Pools) -> Vec<SlotPool> {
     (0..).zip(&pools.slot_owners).map(owner).collect()
 }
 
-/// Moves the keys of the slots that this process holds, and ends the moves that are through. Says whether
-/// something was moved.
+/// Runs one migration pass over this process's slots, and records finished slots in the cluster
+/// state. Returns whether it made progress.
+///
+/// # Errors
+///
+/// Fails if the finished slots cannot be recorded.
 pub fn migrate_keys<'a>(
     cluster_state: &'a ClusterState,
     store: &'a Store,
@@ -26,8 +30,8 @@ pub fn migrate_keys<'a>(
         if moves.moved + moves.remaining > 0 {
             tracing::info!(
                 moved = moves.moved,
-                left = moves.remaining,
-                "keys move to other pools"
+                remaining = moves.remaining,
+                "migrating keys between pools"
             );
         }
         if moves.finished_slots.is_empty() {
@@ -41,7 +45,7 @@ pub fn migrate_keys<'a>(
         let count = slots.len();
         let change = PoolChange::FinishMigration { slots };
         cluster_state.propose(Command::Pools(change)).await?;
-        tracing::info!(slots = count, "slots have left their old pools");
+        tracing::info!(slots = count, "finished migrating slots");
         Ok(true)
     })
 }

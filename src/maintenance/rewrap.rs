@@ -1,12 +1,16 @@
-//! Re-wraps: envelopes get other bucket keys, and the bytes of their objects stay as they are.
+//! Re-wrap jobs, which re-encrypt envelopes under new bucket keys without rewriting object data.
 //!
-//! The ledger's leader works, and notes there how far it is. An envelope is replaced by one commit, and only if it is still the
-//! one that was read: it does no harm to stop anywhere, to repeat, or to work twice at once.
+//! The Raft leader runs the job and checkpoints its progress in the cluster state. Each envelope is
+//! replaced by a single compare-and-swap commit, so a job can safely be interrupted, repeated or
+//! run twice concurrently.
 //!
-//! No acknowledged write is missed. The walk begins when every node knows of the job, and writers look at the era after their
-//! commit (`s3/sealing`): one that sees the old era has committed before the walk, and one that sees the new era follows by itself.
-//! That takes the same keys on all nodes: each says which it has, before the walk and after it, and one that starts with others
-//! in between ends the job before it serves.
+//! No acknowledged write is missed. The scan starts once every node knows of the job, and the S3
+//! handler checks the key generation after each commit. A writer that sees the old generation
+//! committed before the scan, and one that sees the new generation re-wraps its own object.
+//!
+//! This requires the same key configuration on all nodes. The leader compares it before and after
+//! the scan, and a node that starts with a different one in between fails the job before it serves
+//! requests.
 
 mod target;
 
@@ -29,27 +33,28 @@ use self::target::{JobSpec, Target};
 use crate::config::{MaintenanceConfigWatch, throttle};
 use crate::version_pages::VersionPages;
 
-/// Versions that are re-wrapped side by side, so that drives sync once for several.
+/// Number of versions re-wrapped concurrently, so that their commits share drive syncs.
 const CONCURRENCY: usize = 16;
-/// How often it looks for a job, and tries one again that could not go on.
+/// How often to check for jobs and to retry a blocked one.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the ledger hears how far a job is, at most.
+/// Minimum time between progress updates in the cluster state.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 const UPLOADS_PER_PAGE: usize = 1_000;
 
-/// Does the jobs of the ledger while this node leads it.
+/// Runs re-wrap jobs while this node is the Raft leader.
 pub struct Rewrapper {
-    /// Where the jobs are.
+    /// Holds the jobs and their progress.
     pub cluster_state: Arc<ClusterState>,
-    /// Where the objects are.
+    /// The object store.
     pub store: Arc<Store>,
-    /// Old keys and new ones.
+    /// Provides the old and new bucket keys.
     pub keyring: Arc<Keyring>,
-    /// Asks another node for the [`setup`](kms::KeyServer::setup) of its source of keys.
+    /// Fetches the description of another node's key source, or `None` if the node does not
+    /// respond.
     pub fetch_key_setup: Box<dyn Fn(u64) -> BoxFuture<'static, Option<String>> + Send + Sync>,
-    /// How fast: as a recount.
+    /// The rate limit. Jobs use the heal duty cycle.
     pub config_rx: MaintenanceConfigWatch,
-    /// The time in milliseconds, for people.
+    /// Returns the wall-clock time in milliseconds, for display only.
     pub clock_ms: fn() -> u64,
 }
 
@@ -63,25 +68,27 @@ enum Error {
     Crypto(#[from] CryptoError),
     #[error(transparent)]
     ClusterState(#[from] ProposeError),
-    #[error("the system has no randomness")]
+    #[error("the system random number generator failed")]
     Random,
-    #[error("an upload that is still open cannot change its kind of encryption")]
+    #[error("cannot change the encryption mode of an incomplete multipart upload")]
     OpenUpload,
-    #[error("it waits for nodes that may not know of it, and write under old keys: {0}")]
+    #[error(
+        "waiting for nodes that may not know of the job and may still write with old keys: {0}"
+    )]
     Lagging(String),
 }
 
-/// What has an envelope.
+/// An object version or multipart upload that may have an envelope.
 #[derive(Clone, Copy)]
 enum RewrapItem {
     Version(VersionId),
     Upload(SequenceNumber),
 }
 
-/// What became of a version or an upload.
+/// The result of processing one item.
 #[derive(Default)]
 struct Outcome {
-    /// The key that it needs now.
+    /// The bucket key that the item now depends on.
     key: Option<WrappedKey>,
     is_rewrapped: bool,
     error: Option<Error>,
@@ -94,14 +101,14 @@ impl Outcome {
         }
         progress.rewrapped += u64::from(self.is_rewrapped);
         if let Some(error) = self.error {
-            tracing::warn!(bucket, key, %error, "an object keeps its old key");
+            tracing::warn!(bucket, key, %error, "failed to re-wrap object; it keeps its old key");
             progress.failed += 1;
             progress.error = Some(format!("{bucket}/{key}: {error}"));
         }
     }
 }
 
-/// Names a node that writes under other keys than the job was begun with.
+/// Returns an error message if a node's key configuration differs from the job's.
 fn find_key_mismatch(job: &RewrapJob, setups: &[(String, Option<String>)]) -> Option<String> {
     setups.iter().find_map(|(node, setup)| {
         let (expected, actual) = (
@@ -109,12 +116,12 @@ fn find_key_mismatch(job: &RewrapJob, setups: &[(String, Option<String>)]) -> Op
             setup.as_ref().filter(|it| **it != job.key_config)?,
         );
         Some(format!(
-            "it was begun with the keys {expected}, and {node} has {actual}"
+            "the job was started with the keys {expected}, but {node} has {actual}"
         ))
     })
 }
 
-/// Done, and failed if there is an error.
+/// Marks the job as done, counting `error` as a failure.
 fn finalize_progress(mut progress: RewrapProgress, error: Option<String>) -> RewrapProgress {
     progress.failed += u64::from(error.is_some());
     progress.error = error.or(progress.error);
@@ -122,8 +129,11 @@ fn finalize_progress(mut progress: RewrapProgress, error: Option<String>) -> Rew
     progress
 }
 
-/// Fails the running jobs that were begun with other keys than this node's, and waits for the ledger as long as that takes.
-/// For a node that starts, once its view is current: no later job begins without asking it.
+/// Fails the running jobs whose key configuration differs from this node's, retrying until the
+/// cluster state accepts the change.
+///
+/// Call this at startup, once the local cluster state is current. Later jobs check this node's
+/// configuration themselves.
 pub fn fail_mismatched_rewraps<'a>(
     cluster_state: &'a ClusterState,
     keyring: &'a Keyring,
@@ -141,7 +151,11 @@ pub fn fail_mismatched_rewraps<'a>(
             let Some((id, job, reason)) = mismatch else {
                 return;
             };
-            tracing::warn!(job = id, reason, "a re-wrap fails");
+            tracing::warn!(
+                job = id,
+                reason,
+                "failing re-wrap job: key configuration mismatch"
+            );
             let mut progress = finalize_progress(job.progress.clone(), Some(reason));
             progress.updated_ms = clock_ms();
             let change = Command::Keys(KeysChange::Advance(id, progress));
@@ -153,7 +167,7 @@ pub fn fail_mismatched_rewraps<'a>(
 }
 
 impl Rewrapper {
-    /// Never returns.
+    /// Runs jobs as they appear. Never returns.
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
@@ -163,7 +177,7 @@ impl Rewrapper {
                 if let Some((id, job)) = next.filter(|_| self.cluster_state.is_leader())
                     && let Err(error) = self.run_job(*id, job).await
                 {
-                    tracing::warn!(job = id, %error, "a re-wrap stops; unless it is over, it goes on later");
+                    tracing::warn!(job = id, %error, "re-wrap job interrupted; it will resume if still active");
                 }
             }
         })
@@ -197,7 +211,8 @@ impl Rewrapper {
             let mut pages = VersionPages::new(&self.store, bucket.id(), prefix);
             match *name == first_bucket {
                 true => pages.start_after(&last_key),
-                // Before the objects: an upload that is completed in between is met as one of both.
+                // Uploads come before objects, so that an upload completed in between is seen as
+                // one or the other.
                 false => {
                     self.rewrap_uploads(&spec, bucket_ref, prefix, &mut progress)
                         .await?
@@ -227,7 +242,8 @@ impl Rewrapper {
         self.finish_job(id, progress, mismatch).await
     }
 
-    /// Fails unless all other nodes know of the job, and say which keys they have. Names one that has the wrong ones.
+    /// Returns a message if another node has a different key configuration. Otherwise fails if a
+    /// node is unreachable or has not applied the job yet.
     async fn check_other_nodes(
         &self,
         id: u64,
@@ -244,7 +260,7 @@ impl Rewrapper {
             .map(|(address, _)| address)
             .chain(lagging)
             .collect();
-        // One that names an object says more.
+        // Keep an error that names an object, because it is more informative.
         let no_object_failed = progress.failed == 0;
         if mismatch.is_some() || lagging.is_empty() {
             progress.error.take_if(|_| no_object_failed);
@@ -271,17 +287,17 @@ impl Rewrapper {
             job = id,
             progress.rewrapped,
             progress.failed,
-            "a re-wrap is done"
+            "re-wrap job finished"
         );
         self.checkpoint(id, progress).await
     }
 
-    /// Whether a job is still to be done, and here.
+    /// Returns whether the job is still running and this node is still the leader.
     fn should_continue(&self, id: u64) -> bool {
         self.cluster_state.is_leader() && self.is_running(id)
     }
 
-    /// Once it is not, it never is again.
+    /// Returns whether the job is running. A stopped job never restarts.
     fn is_running(&self, id: u64) -> bool {
         let state = self.cluster_state.view();
         state.keys.jobs.get(&id).is_some_and(RewrapJob::is_running)
@@ -294,7 +310,8 @@ impl Rewrapper {
         Ok(())
     }
 
-    /// Returns the progress before the page's last key, of which the next page may have more versions.
+    /// Re-wraps one page. Returns the progress before its last key, which is a safe checkpoint: the
+    /// next page may have more versions of that key.
     async fn rewrap_page(
         &self,
         spec: &JobSpec<'_>,
@@ -332,7 +349,8 @@ impl Rewrapper {
         resume_point
     }
 
-    /// Waits for drives and key servers that do not answer, until the job is cancelled.
+    /// Re-wraps one item, retrying while drives or key servers are unavailable, until the job is
+    /// cancelled.
     async fn rewrap_with_retry(
         &self,
         spec: &JobSpec<'_>,
@@ -364,7 +382,7 @@ impl Rewrapper {
                     | Error::Keys(kms::Error::Unavailable(_))),
                 ) if self.should_continue(spec.id) => {
                     if !std::mem::replace(&mut has_waited, true) {
-                        tracing::warn!(job = spec.id, key, %error, "a re-wrap waits");
+                        tracing::warn!(job = spec.id, key, %error, "re-wrap blocked; retrying");
                     }
                     sleep(POLL_INTERVAL).await;
                 }
@@ -419,7 +437,7 @@ impl Rewrapper {
         let _guard = store.start_bucket_write(bucket);
         match item {
             RewrapItem::Version(version) => store.rewrap(bucket, &key, version, &old, &new).await?,
-            // The entity tags of its parts were made for the kind that it has.
+            // The ETags of its existing parts depend on the current encryption mode.
             RewrapItem::Upload(_)
                 if old.kind().context().is_some() != new.kind().context().is_some() =>
             {
@@ -432,7 +450,7 @@ impl Rewrapper {
         Ok(())
     }
 
-    /// An envelope that is to be replaced, and by which key.
+    /// Returns the old envelope with the new mode and key, or `None` if it needs no re-wrap.
     async fn plan(
         &self,
         spec: &JobSpec<'_>,
@@ -467,7 +485,7 @@ impl Rewrapper {
         )))
     }
 
-    /// Re-wraps open uploads.
+    /// Re-wraps a bucket's incomplete multipart uploads.
     async fn rewrap_uploads(
         &self,
         spec: &JobSpec<'_>,

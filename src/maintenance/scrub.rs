@@ -1,4 +1,4 @@
-//! Reading every shard again, slowly, for ever.
+//! The scrub, which periodically reads and verifies every shard at a low duty cycle.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,21 +10,22 @@ use types::Slot;
 use crate::config::{MaintenanceConfig, MaintenanceConfigWatch, throttle};
 use crate::stats::MaintenanceStats;
 
-/// Under which name the drives keep how far the scrub is.
+/// The metadata key under which the drives store the scrub's progress.
 const PROGRESS_KEY: &str = "upkeep/scrub";
-/// How often that is written.
+/// How often the progress is saved.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Between two scrubs at least.
+/// Minimum time between two scrubs.
 const SCRUB_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// How long it waits for a drive that is away, whose shards it would pass by, or for slots. Longer than a node takes to start again.
+/// How long to wait for leases, or for an offline drive whose shards would otherwise be skipped.
+/// Longer than a node restart.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// How far the scrub is: `seconds since 1970 of the last end (8, little endian) ‖ position`.
+/// The scrub's checkpoint: `end of the last scrub in Unix seconds (8, little endian) ‖ position`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Progress {
     finished_secs: u64,
-    /// Where to go on; empty between scrubs.
+    /// The position to resume from. Empty between scrubs.
     position: Vec<u8>,
 }
 
@@ -42,7 +43,7 @@ impl Progress {
     }
 }
 
-/// Scrubs, waits, and scrubs again. Goes on after a restart where it was.
+/// Runs scrubs forever, resuming from the last checkpoint after a restart.
 pub(crate) async fn run(
     store: Arc<Store>,
     mut config_rx: MaintenanceConfigWatch,
@@ -50,7 +51,7 @@ pub(crate) async fn run(
 ) {
     let saved = store.load_checkpoint(PROGRESS_KEY).await;
     let saved = saved.and_then(|saved| Progress::decode(&saved));
-    // A new deployment has nothing to scrub for a while.
+    // A new deployment waits one full interval before its first scrub.
     let mut progress = saved.unwrap_or_else(|| Progress {
         finished_secs: now(),
         position: Vec::new(),
@@ -99,14 +100,15 @@ async fn scrub(
         throttle(started, config_rx.current().scrub_duty_percent).await;
     }
     stats.record_scrub_end(&before);
-    tracing::info!(census = ?before, "scrubbed");
+    tracing::info!(stats = ?before, "scrub finished");
     *progress = Progress {
         finished_secs: now(),
         position: Vec::new(),
     };
 }
 
-/// A node that returns gets its slots back after some seconds, in which it would pass by all that is there.
+/// Waits until this process holds a lease. A restarted node has none for a few seconds, during
+/// which the scrub would skip every key.
 async fn wait_for_slots(store: &Store, config: MaintenanceConfig) {
     let deadline = Instant::now() + AVAILABILITY_TIMEOUT;
     let holds_any = || (0..Slot::COUNT).any(|slot| store.holds_lease(Slot::new(slot)));
@@ -115,8 +117,9 @@ async fn wait_for_slots(store: &Store, config: MaintenanceConfig) {
     }
 }
 
-/// Waits while more drives are away than were `missed` before, and says how many are then. It gives up in the end: what
-/// is left matters most while a drive is dead.
+/// Waits while more than `known_offline` drives are offline, and returns the resulting number.
+///
+/// The wait is bounded, because verifying the remaining shards matters most while a drive is dead.
 async fn wait_for_drives(store: &Store, config: MaintenanceConfig, known_offline: usize) -> usize {
     let deadline = Instant::now() + AVAILABILITY_TIMEOUT.min(config.scrub_interval);
     while store.offline_drive_count() > known_offline && Instant::now() < deadline {
@@ -125,7 +128,8 @@ async fn wait_for_drives(store: &Store, config: MaintenanceConfig, known_offline
     store.offline_drive_count()
 }
 
-/// How long to wait. A clock that was set back does not put the scrub off for longer than that.
+/// Returns the delay until the next scrub. It never exceeds `interval`, even if the clock was set
+/// back.
 fn time_until_next_scrub(finished_secs: u64, now: u64, interval: Duration) -> Duration {
     interval.saturating_sub(Duration::from_secs(now.saturating_sub(finished_secs)))
 }

@@ -1,11 +1,11 @@
-//! What upkeep did, for metrics and for people.
+//! Maintenance counters for metrics and status reports.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use store::ScanStats;
 
-/// Counters of a process's upkeep, since its start.
+/// Maintenance counters since the process started.
 #[derive(Debug, Default)]
 pub struct MaintenanceStats {
     hints: AtomicU64,
@@ -27,84 +27,87 @@ pub struct MaintenanceStats {
 }
 
 impl MaintenanceStats {
-    /// Registers healed because a read or write noted them.
+    /// Returns the number of record keys healed because a read or write reported them.
     pub fn hints(&self) -> u64 {
         self.hints.load(Ordering::Relaxed)
     }
 
-    /// Copies of rows or shards written again.
+    /// Returns the number of record or shard copies rewritten.
     pub fn repaired(&self) -> u64 {
         self.repaired.load(Ordering::Relaxed)
     }
 
-    /// Tombstones collected.
+    /// Returns the number of tombstones garbage-collected.
     pub fn collected(&self) -> u64 {
         self.collected.load(Ordering::Relaxed)
     }
 
-    /// Void and replaced rows taken away.
+    /// Returns the number of void and superseded records removed.
     pub fn discarded(&self) -> u64 {
         self.discarded.load(Ordering::Relaxed)
     }
 
-    /// Recounts that came to their end.
+    /// Returns the number of finished heal scans.
     pub fn heal_scans(&self) -> u64 {
         self.heal_scans.load(Ordering::Relaxed)
     }
 
-    /// Registers that recounts have seen.
+    /// Returns the total number of record keys checked by heal scans.
     pub fn scanned_keys(&self) -> u64 {
         self.scanned_keys.load(Ordering::Relaxed)
     }
 
-    /// Registers, of all slots, that the recount at hand came by, or the last one if none is under way.
+    /// Returns the number of record keys, in any slot, that the current or latest heal scan has
+    /// visited.
     pub fn scan_progress(&self) -> u64 {
         self.scan_progress.load(Ordering::Relaxed)
     }
 
-    /// Whether a recount is under way.
+    /// Returns whether a heal scan is running.
     pub fn is_scanning(&self) -> bool {
         self.is_scanning.load(Ordering::Relaxed)
     }
 
-    /// How long it took for them.
+    /// Returns the running time of the current or latest heal scan.
     pub fn scan_elapsed(&self) -> Duration {
         Duration::from_millis(self.scan_elapsed_ms.load(Ordering::Relaxed))
     }
 
-    /// Registers, of all slots, that the last recount came by which ended.
+    /// Returns the number of record keys, in any slot, that the last finished heal scan visited.
     pub fn last_scan_keys(&self) -> u64 {
         self.last_scan_keys.load(Ordering::Relaxed)
     }
 
-    /// Scrubs that came to their end.
+    /// Returns the number of finished scrubs.
     pub fn scrubs(&self) -> u64 {
         self.scrubs.load(Ordering::Relaxed)
     }
 
-    /// Registers that scrubs have read.
+    /// Returns the total number of record keys verified by scrubs.
     pub fn scrubbed_keys(&self) -> u64 {
         self.scrubbed_keys.load(Ordering::Relaxed)
     }
 
-    /// Versions with too few good shards, as the last walk that ended found. Nothing of them is
-    /// ever thrown away.
+    /// Returns the number of versions with too few valid shards in the last finished scan or scrub.
+    /// Their remaining shards are never discarded.
     pub fn lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// Interrupted writes that the last finished scan could not decide without offline drives.
+    /// Returns the number of interrupted writes that the last finished scan could not decide
+    /// without offline drives.
     pub fn undecidable(&self) -> u64 {
         self.undecidable.load(Ordering::Relaxed)
     }
 
-    /// Registers that the last walk that ended could not make whole, the lost ones among them.
+    /// Returns the number of record keys that the last finished scan or scrub could not heal,
+    /// including lost ones.
     pub fn unhealed(&self) -> u64 {
         self.unhealed.load(Ordering::Relaxed)
     }
 
-    /// Whether the last recount heard all drives and found nothing to repair, and nothing is
-    /// known to be amiss since.
+    /// Returns whether the last heal scan reached all drives and found nothing to repair, and no
+    /// damage has been reported since.
     pub fn is_heal_complete(&self) -> bool {
         self.heal_complete.load(Ordering::Relaxed)
     }
@@ -117,7 +120,7 @@ impl MaintenanceStats {
         self.heal_complete.store(healed, Ordering::Relaxed);
     }
 
-    /// What was done between two censuses of one walk.
+    /// Adds the work done between two snapshots of the same scan.
     pub(crate) fn record_repairs(&self, before: &ScanStats, after: &ScanStats) {
         let add = |counter: &AtomicU64, before: u64, after: u64| {
             counter.fetch_add(after.saturating_sub(before), Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Tells the store what the ledger says of leases and of seats, as soon as it says it.
+//! Applies leases, slot ownership and drive admissions from the cluster state to the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use types::{Epoch, NodeId, Slot, StartId};
 
 use crate::migration::slot_owners;
 
-/// How often leases are looked at that drives may have refused.
+/// How often to check for leases that drives have rejected.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the store may take to hear what the ledger knows.
+/// How long [`catch_up`] waits for the store.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the store was told last.
+/// Keeps a store in sync with the cluster state.
 pub struct StoreSync {
     local_node: NodeId,
     start: StartId,
@@ -26,7 +26,7 @@ pub struct StoreSync {
 }
 
 impl StoreSync {
-    /// For a process that the store knows nothing of yet.
+    /// Creates the state for a process whose store has no leases yet.
     pub fn new(local_node: NodeId, start: StartId) -> Self {
         Self {
             local_node,
@@ -36,12 +36,15 @@ impl StoreSync {
         }
     }
 
-    /// Tells what has changed. The leases come first: an admission raises the fence of whatever lease
-    /// the store takes for its own.
+    /// Applies the changes since the last call.
+    ///
+    /// Leases are applied before drive admissions, because an admission raises the fence of every
+    /// lease that the store considers its own.
     pub fn apply(&mut self, state: &State, store: &Store) {
-        // A lease is good for the homes that were told before it.
+        // Slot ownership comes first, because a lease uses the owning pool set before its grant.
         store.set_slot_pools(&slot_owners(&state.pools));
-        // A ledger that was begun anew knows of no lease, and so could not fence one.
+        // After a forced recovery, the cluster state has no record of the old leases and cannot
+        // fence them, so revoke them all.
         if std::mem::replace(&mut self.generation, state.generation) < state.generation {
             let generation_start = Epoch::new(state.generation, 0);
             (0..Slot::COUNT)
@@ -62,7 +65,7 @@ impl StoreSync {
         }
     }
 
-    /// Tells all that is to come. `told` says up to which entry the store knows.
+    /// Applies all future changes, and publishes the last applied Raft index to `synced_index`.
     pub fn run(
         mut self,
         cluster_state: Arc<ClusterState>,
@@ -84,8 +87,9 @@ impl StoreSync {
         })
     }
 
-    /// Asks for new leases on the slots that drives refused this process, though the ledger says that
-    /// they are its own: a lease that was given up once is never used again.
+    /// Requests new leases for slots that the cluster state assigns to this process but the store
+    /// no longer holds, for example because drives rejected the fence. A released lease is never
+    /// reused.
     async fn renew_lost_leases(&self, cluster_state: &ClusterState, store: &Store) {
         let lost = |(slot, lease): &(u16, &Lease)| {
             self.is_local(lease) && !store.holds_lease(Slot::new(*slot))
@@ -103,8 +107,8 @@ impl StoreSync {
         };
         let grants = vec![grant];
         match cluster_state.propose(Command::GrantLeases { grants }).await {
-            Ok(_) => tracing::info!(count, "leases were renewed that drives had refused"),
-            Err(error) => tracing::warn!(%error, "leases are not renewed yet"),
+            Ok(_) => tracing::info!(count, "renewed leases that drives had rejected"),
+            Err(error) => tracing::warn!(%error, "failed to renew leases; will retry"),
         }
     }
 
@@ -113,8 +117,9 @@ impl StoreSync {
     }
 }
 
-/// Waits, but not for long, until a [`Follower`] has `told` the store all that the ledger has committed.
-/// Says whether it has.
+/// Waits until a [`StoreSync`] has applied all committed Raft entries to the store.
+///
+/// Returns `false` on failure or after a few seconds.
 pub fn catch_up(
     cluster_state: Arc<ClusterState>,
     mut synced_index: watch::Receiver<u64>,
@@ -133,7 +138,7 @@ pub fn catch_up(
     })
 }
 
-/// The sets that have drives, each with its pool.
+/// Returns the `(pool, set)` of every erasure set that has drives assigned.
 fn sets(state: &State) -> Vec<(u16, u16)> {
     let sets = state.assignments.keys().map(|(pool, set, _)| (*pool, *set));
     let mut sets: Vec<(u16, u16)> = sets.collect();

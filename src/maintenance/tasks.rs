@@ -1,4 +1,4 @@
-//! The tasks of upkeep.
+//! Starts and stops the maintenance tasks.
 
 use std::sync::Arc;
 
@@ -13,8 +13,10 @@ use crate::environment::{ClusterEnvironment, DefaultEnvironment};
 use crate::stats::MaintenanceStats;
 use crate::{expiry, heal_scan, scrub};
 
-/// Upkeep of a store. It ends with [`Upkeep::stop`], or when this is dropped: at any instant,
-/// since all it does are commits that go on by themselves.
+/// A handle to the background maintenance tasks of a store.
+///
+/// The tasks end on [`Self::stop`] or drop. They can be cancelled at any point, because their
+/// commits run to completion independently.
 #[derive(Debug)]
 pub struct Maintenance {
     stats: Arc<MaintenanceStats>,
@@ -23,14 +25,14 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    /// Begins: a recount at once, hints as they come, the scrub when it is due,
-    /// and old uploads every few hours. Must be called
-    /// within a tokio runtime, once the store has its leases.
+    /// Starts hint healing, an immediate heal scan, the periodic scrub and upload expiry.
+    ///
+    /// Must be called within a Tokio runtime, once the store has its leases.
     pub fn start(store: Arc<Store>, config_rx: impl Into<MaintenanceConfigWatch>) -> Self {
         Self::start_with_environment(store, config_rx.into(), Arc::new(DefaultEnvironment))
     }
 
-    /// The same, with regard to what goes on around the store.
+    /// Like [`Self::start`], but takes clock skew and client activity from `environment`.
     pub fn start_with_environment(
         store: Arc<Store>,
         config_rx: MaintenanceConfigWatch,
@@ -65,18 +67,20 @@ impl Maintenance {
         }
     }
 
-    /// What it did so far.
+    /// Returns the maintenance counters.
     pub fn stats(&self) -> &Arc<MaintenanceStats> {
         &self.stats
     }
 
-    /// The drives on which the last recount found all that a read quorum knows. Changes after
-    /// each recount; closed at the end.
+    /// Subscribes to the drives on which the last heal scan found everything that a read quorum
+    /// has.
+    ///
+    /// The value is updated after each scan, and the channel closes when maintenance stops.
     pub fn up_to_date_drives(&self) -> watch::Receiver<Vec<VerifiedDrive>> {
         self.up_to_date_drives.clone()
     }
 
-    /// Ends it, and waits until nothing of it runs any more.
+    /// Cancels the tasks and waits for them to exit.
     pub fn stop(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.tasks.shutdown().await;
@@ -84,7 +88,7 @@ impl Maintenance {
     }
 }
 
-/// Heals what reads and writes note.
+/// Heals the keys that reads and writes report as damaged.
 async fn heal_hints(
     store: Arc<Store>,
     config_rx: MaintenanceConfigWatch,
@@ -104,7 +108,7 @@ async fn heal_hints(
                 };
                 stats.record_repairs(&ScanStats::default(), &delta);
             }
-            Some(Err(error)) => tracing::warn!(%error, "a key that was noted could not be healed"),
+            Some(Err(error)) => tracing::warn!(%error, "failed to heal key reported as damaged"),
             None => {}
         }
         throttle(started, config_rx.current().heal_duty_percent).await;
@@ -230,14 +234,17 @@ mod tests {
         sleep_secs(60).await;
         assert!(
             !maintenance.stats().is_heal_complete(),
-            "away is not healed"
+            "a drive is still offline"
         );
         assert_eq!(maintenance.stats().repaired(), 0);
         drives[2].clear_fault(Fault::Offline);
         sleep_secs(60).await;
         assert!(maintenance.stats().is_heal_complete());
         assert_eq!(maintenance.stats().repaired(), 50);
-        assert!(maintenance.stats().heal_scans() >= 2, "counted again");
+        assert!(
+            maintenance.stats().heal_scans() >= 2,
+            "a second scan confirms the repair"
+        );
         maintenance.stop().await;
         assert!(is_healthy(&store).await);
     }
@@ -259,7 +266,7 @@ mod tests {
             (maintenance.stats().repaired(), maintenance.stats().scrubs()),
             (0, 0)
         );
-        // The wall clock stands still in this test: the next scrub is an hour of waiting away.
+        // The wall clock does not advance in this test, so the next scrub is a full hour away.
         sleep_secs(3_700).await;
         assert_eq!(
             (maintenance.stats().repaired(), maintenance.stats().scrubs()),
@@ -275,7 +282,7 @@ mod tests {
         let mut bytes = Box::pin(found.stream(range));
         while bytes.next().await.is_some() {}
         sleep_secs(1).await;
-        // The second may be noted while the first is being seen to.
+        // The second bad shard may be reported while the first is being healed.
         assert!((1..=2).contains(&maintenance.stats().hints()));
         assert_eq!(maintenance.stats().repaired(), 4);
         maintenance.stop().await;
@@ -302,7 +309,7 @@ mod tests {
         assert_eq!(maintenance.stats().scrubs(), 2);
     }
 
-    /// Fails if a recount, which reads no shard by itself, overrules the scrub.
+    /// A heal scan, which does not read shards, must not override the scrub's finding.
     #[tokio::test(start_paused = true)]
     async fn lost_version_is_counted_and_prevents_heal_complete() {
         for size in [900, 500_000] {
@@ -327,7 +334,7 @@ mod tests {
             assert_eq!(
                 (stats.lost(), stats.is_heal_complete()),
                 (0, true),
-                "it is replaced"
+                "the lost version was overwritten"
             );
         }
     }
@@ -378,7 +385,7 @@ mod tests {
         assert!(job.heal_batch().await.unwrap().is_none());
     }
 
-    /// Fails if a drive that begins to join later on waits for the next start.
+    /// A rebuild that becomes necessary at run time must not wait for a restart.
     #[tokio::test(start_paused = true)]
     async fn rebuilding_drive_triggers_heal_scan() {
         let drives = memory_drives();
@@ -388,7 +395,11 @@ mod tests {
         sleep_secs(10).await;
         let before = maintenance.stats().heal_scans();
         sleep_secs(10).await;
-        assert_eq!(maintenance.stats().heal_scans(), before, "nothing is amiss");
+        assert_eq!(
+            maintenance.stats().heal_scans(),
+            before,
+            "no scan while healthy"
+        );
         drives[1].wipe();
         drives[1].inject_fault(Fault::Rebuilding);
         sleep_secs(10).await;
@@ -416,7 +427,7 @@ mod tests {
         sleep_secs(2).await;
         assert!(
             !maintenance.stats().is_heal_complete(),
-            "one drive was not heard yet"
+            "one drive has not responded yet"
         );
         drives[1].clear_fault(Fault::Stall);
         sleep_secs(10).await;

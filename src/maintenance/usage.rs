@@ -1,6 +1,7 @@
-//! Counting what buckets hold.
+//! Computes bucket usage.
 //!
-//! A recount sees every row, too, but only when something may be amiss, and of the slots of one process alone.
+//! The heal scan also visits every record, but is unsuitable for this: it runs only when damage is
+//! suspected, and covers only the slots of one process.
 
 use std::time::Duration;
 
@@ -12,12 +13,16 @@ use types::{BucketId, BucketUsage, ObjectKey};
 use crate::config::{MaintenanceConfig, throttle};
 use crate::version_pages::VersionPages;
 
-/// Uploads that are listed at a time.
+/// Page size for listing uploads.
 const UPLOADS_PER_PAGE: usize = 128;
 /// Uploads whose parts are read concurrently.
 const UPLOAD_CONCURRENCY: usize = 16;
 
-/// Counts what a bucket holds, as clients would see it listed, and as slowly as a scrub.
+/// Counts a bucket's usage from a version listing, throttled like the scrub.
+///
+/// # Errors
+///
+/// Fails if the bucket cannot be listed.
 pub fn count_bucket_usage(
     store: &Store,
     bucket: BucketId,

@@ -1,19 +1,19 @@
-//! All versions of a bucket, page by page.
+//! Paginated iteration over a bucket's versions.
 
 use store::{Error, ListRequest, ListedVersion, Store, VersionsRequest};
 use types::BucketId;
 
-/// Versions in a page.
+/// Maximum number of versions per page.
 const PAGE_SIZE: usize = 1_000;
 
-/// What is left of a bucket's versions.
+/// A cursor over the pages of a version listing.
 pub(crate) struct VersionPages<'a> {
     store: &'a Store,
     next_request: Option<VersionsRequest>,
 }
 
 impl<'a> VersionPages<'a> {
-    /// Those of all keys that begin so.
+    /// Lists the versions of all keys that start with `prefix`.
     pub(crate) fn new(store: &'a Store, bucket: BucketId, prefix: &str) -> Self {
         let keys = ListRequest {
             bucket,
@@ -32,14 +32,14 @@ impl<'a> VersionPages<'a> {
         }
     }
 
-    /// Begins behind this key.
+    /// Starts the listing after `key`.
     pub(crate) fn start_after(&mut self, key: &str) {
         if let Some(request) = &mut self.next_request {
             request.keys.after = Some(key.to_owned());
         }
     }
 
-    /// The next page. `None` at the end.
+    /// Returns the next page, or `None` after the last.
     pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<ListedVersion>>, Error> {
         let Some(mut request) = self.next_request.take() else {
             return Ok(None);

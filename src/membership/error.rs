@@ -1,14 +1,14 @@
-//! Why gossip did not start.
+//! Errors of the gossip service.
 
 use types::NodeId;
 
-/// Why gossip did not start.
+/// A failure to start gossip.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The node is not one of those it was given.
+    /// The local node is not in the node list.
     #[error("node {0} is not among the nodes of the cluster")]
     UnknownNode(NodeId),
-    /// The protocol's task did not start.
+    /// The chitchat task did not start.
     #[error("gossip: {0}")]
     Protocol(String),
 }

@@ -1,27 +1,27 @@
-//! Judges by heartbeats who is alive.
+//! A failure detector based on heartbeat timeouts.
 //!
-//! Time is counted in beats of this process, not read from a clock: while the process does not run,
-//! nobody is silent. So a stall here makes nobody look dead.
+//! Time is counted in ticks of this process instead of read from a clock, so a local stall does not
+//! make other nodes look dead.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{NodeId, StartId};
 
-/// A process is dead after so many beats without news of it.
+/// Number of ticks without a new heartbeat after which a process is considered dead.
 pub(crate) const MISSED_TICKS_MAX: u32 = 10;
 
 #[derive(Debug, Clone, Copy)]
 struct ProcessState {
     heartbeat: u64,
-    /// Beats since the heartbeat rose. `None` if it never did: then it may be one of a dead process
-    /// that others still tell of.
+    /// Ticks since the heartbeat last advanced. `None` if it never has: peers may still be
+    /// gossiping about a dead process.
     missed_ticks: Option<u32>,
-    /// Counts the processes in the order in which they were heard of.
+    /// Higher for processes that were discovered later.
     discovery_order: u64,
 }
 
-/// The processes that are told of, and since when they are silent.
+/// Tracks the heartbeats of all gossiped processes.
 #[derive(Debug, Default)]
 pub(crate) struct FailureDetector {
     states: BTreeMap<(NodeId, StartId), ProcessState>,
@@ -29,8 +29,7 @@ pub(crate) struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// One beat later, with all heartbeats as they are known now. Processes that are missing are
-    /// forgotten.
+    /// Advances by one tick. Processes that are missing from `heartbeats` are dropped.
     pub(crate) fn tick(&mut self, heartbeats: &BTreeMap<(NodeId, StartId), u64>) {
         self.states
             .retain(|process, _| heartbeats.contains_key(process));
@@ -53,8 +52,8 @@ impl FailureDetector {
         }
     }
 
-    /// The process that each node was last, and whether it is alive. When a node was started again,
-    /// that is the one with the latest news, and of two with news the one that was heard of later.
+    /// Returns each node's current process, and whether it is alive. After a restart, that is the
+    /// process with the most recent heartbeat; on a tie, the one discovered later.
     pub(crate) fn current_processes(&self) -> BTreeMap<NodeId, (StartId, bool)> {
         let nodes: BTreeSet<NodeId> = self.states.keys().map(|(node, _)| *node).collect();
         let last = |node: NodeId| {
@@ -85,7 +84,7 @@ fn is_alive(state: &ProcessState) -> bool {
 mod tests {
     use super::*;
 
-    /// One beat with the heartbeats of some starts of node 1, and what it says of the node.
+    /// Ticks with `(incarnation, heartbeat)` pairs of node 1, and returns its current process.
     fn tick(detector: &mut FailureDetector, incarnations: &[(u64, u64)]) -> Option<(u64, bool)> {
         let process = |incarnation| (NodeId::new(1), StartId::new(incarnation));
         let heartbeats = incarnations
@@ -102,7 +101,7 @@ mod tests {
         assert_eq!(
             tick(&mut detector, &[(5, 100)]),
             Some((5, false)),
-            "hearsay"
+            "one heartbeat may be stale"
         );
         assert_eq!(tick(&mut detector, &[(5, 101)]), Some((5, true)));
         for _ in 1..MISSED_TICKS_MAX {
@@ -122,7 +121,7 @@ mod tests {
         assert_eq!(
             tick(&mut detector, &[(2, 2), (9, 103)]),
             Some((2, true)),
-            "late news of the old"
+            "a delayed heartbeat of the old process must not win"
         );
         assert_eq!(tick(&mut detector, &[(2, 3), (9, 103)]), Some((2, true)));
         for _ in 0..MISSED_TICKS_MAX {

@@ -1,4 +1,4 @@
-//! The members of the cluster as this node sees them.
+//! The gossip service and this node's view of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,52 +22,58 @@ use crate::node_status::NodeStatus;
 use crate::transport::{self, GossipOutbox, Inbox};
 use crate::validator::{DEAD_PROCESS_TTL, GossipValidator};
 
-/// How often a node tells others what it knows, and looks at what it was told. Each node talks to
-/// three or four others a round, so news takes two rounds through a dozen of nodes. With
-/// [`crate::pulse::SILENT_BEATS_MAX`] a dead process is noticed after 1.0 to 1.3 seconds.
+/// Interval between gossip rounds and view updates.
+///
+/// A node contacts three or four peers per round, so an update reaches a dozen nodes in two rounds.
+/// With [`crate::failure_detector::MISSED_TICKS_MAX`], a dead process is detected after 1.0 to 1.3
+/// seconds.
 const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
 const _: () = assert!(
     GOSSIP_INTERVAL
         .saturating_mul(crate::failure_detector::MISSED_TICKS_MAX)
         .as_secs()
         >= 1,
-    "a node believes in its buckets for a second of silence (decision 0030)"
+    "a partitioned node trusts its bucket state for one second (decision 0030)"
 );
 /// No key is ever deleted, so this does not matter.
 const DELETED_KEY_TTL: Duration = Duration::from_secs(3600);
 
-/// A node as it was heard of last.
+/// The last known state of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// The last start of its process that is known.
+    /// The ID of its most recent known process.
     pub incarnation: StartId,
-    /// Whether that process gave signs of life within the last second.
+    /// Whether that process's heartbeat advanced within the last second.
     pub alive: bool,
-    /// What it said of itself; empty before it said anything.
+    /// Its published status, or the default if none has arrived.
     pub status: NodeStatus,
 }
 
-/// Gossip with the other nodes. It ends with [`Members::stop`], or when this is dropped.
+/// The gossip service of a node. It runs until [`Membership::stop`] is called or it is dropped.
 pub struct Membership {
     inbox: Inbox,
     status: watch::Sender<NodeStatus>,
     view: Arc<SharedView>,
     gossip: Mutex<Option<ChitchatHandle>>,
     updater: AbortHandle,
-    /// Ends with the protocol.
+    /// Finishes when the chitchat task does.
     watcher: AbortHandle,
 }
 
-/// What this node sees, and how often that has changed.
+/// The current members, and a counter of their changes.
 struct SharedView {
     members: Mutex<BTreeMap<NodeId, Member>>,
     changes: watch::Sender<u64>,
 }
 
 impl Membership {
-    /// Begins to gossip as the process `start` of node `me` with the other `nodes` of a cluster.
+    /// Starts gossiping with the other `nodes` of a cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `nodes` does not include `local_node`, or chitchat does not start.
     pub async fn start(
         local_node: NodeId,
         incarnation: StartId,
@@ -88,7 +94,7 @@ impl Membership {
         let ended = gossip.termination_watcher();
         let watcher = tokio::spawn(async move {
             if let Err(error) = ended.await {
-                error!(%error, "gossip ended: this node looks dead to the others");
+                error!(%error, "gossip stopped; other nodes will consider this node offline");
             }
         });
 
@@ -120,48 +126,51 @@ impl Membership {
         }))
     }
 
-    /// Takes what another node's [`Post`] sent. Never waits. What is malformed, longer than 64 KiB,
-    /// of a stranger, of another cluster, or tells of a process that cannot be, is refused and counted.
+    /// Delivers a message from another node's [`GossipOutbox`], without blocking.
+    ///
+    /// A message is rejected and counted if it is malformed, exceeds 64 KiB, comes from an unknown
+    /// node or another cluster, or describes an impossible process.
     pub fn receive(&self, from: NodeId, message: Bytes) {
         self.inbox.receive(from, &message);
     }
 
-    /// Tells the others about this node, in place of what was said before. They know in a moment.
+    /// Replaces this node's status. It is gossiped from the next round on.
     pub fn publish(&self, status: &NodeStatus) {
         self.status.send_replace(status.clone());
     }
 
-    /// All nodes that were ever heard of, in order, this one included.
+    /// Returns all nodes seen so far, including this one, sorted by ID.
     pub fn view(&self) -> Vec<Member> {
         self.view.members.lock().values().cloned().collect()
     }
 
-    /// Those of [`Members::view`] that live.
+    /// Returns the members that are alive.
     pub fn live_members(&self) -> impl Iterator<Item = Member> + use<> {
         self.view().into_iter().filter(|member| member.alive)
     }
 
-    /// Counts the changes of [`Members::view`].
+    /// Subscribes to a counter of the changes of [`Membership::view`].
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.view.changes.subscribe()
     }
 
-    /// Whether the protocol has ended. Then all others look dead here, and this node does there.
+    /// Whether gossip has stopped, so that this node and its peers no longer see each other's
+    /// heartbeats.
     pub fn has_stopped(&self) -> bool {
         self.watcher.is_finished() || self.updater.is_finished()
     }
 
-    /// How many messages were refused.
+    /// Returns the number of rejected messages.
     pub fn rejected_messages(&self) -> u64 {
         self.inbox.rejected()
     }
 
-    /// Ends the gossip. The view stays as it is; the others see this node die.
+    /// Stops gossiping. The local view is frozen, and peers will consider this node dead.
     pub async fn stop(&self) {
         self.updater.abort();
         let gossip = self.gossip.lock().take();
         if let Some(gossip) = gossip {
-            // How it ended was logged already, if it matters.
+            // The watcher task logs any error.
             let _ = gossip.shutdown().await;
         }
     }
@@ -196,29 +205,30 @@ fn config(
     }
 }
 
-/// The protocol's own detector, which only says whom to talk to first. It compares a silence with
-/// the mean time between two pieces of news; that is some milliseconds where many nodes talk, so
-/// any pause would look like a death. A window of one interval beside its prior, which weighs five,
-/// makes it a plain timeout of about a second.
+/// Configures chitchat's own failure detector, which is only used to choose gossip partners.
+///
+/// It compares the time since the last heartbeat with the mean interval. In a large cluster that is
+/// a few milliseconds, so any pause would look like a failure. A window of one sample, against a
+/// prior with a weight of five, turns it into a timeout of about a second.
 fn peer_selection_config() -> FailureDetectorConfig {
     let second = Duration::from_secs(1);
     FailureDetectorConfig::new(1.2, 1, second, second, DEAD_PROCESS_TTL)
 }
 
-/// Beats once a round: says what is new of this node and looks at what is new of others.
+/// Publishes the local status and updates the view, once per round.
 struct ViewUpdater {
     local_process: (NodeId, StartId),
-    /// Who may be heard of: others may know more nodes.
+    /// The configured nodes. Gossip about any other node is ignored.
     nodes: BTreeSet<NodeId>,
     gossip: Arc<tokio::sync::Mutex<Chitchat>>,
     status: watch::Receiver<NodeStatus>,
-    /// Into how many parts the drives were cut when they were published last.
+    /// The highest number of drive chunks published so far.
     drive_chunks: usize,
-    /// The version at which this process left its own state.
+    /// The version of the local gossip state after this process last wrote it.
     version: Version,
     validator: Arc<GossipValidator>,
     detector: FailureDetector,
-    /// What each process said, and the version of its state that said so.
+    /// The decoded status of each process, with the version it was decoded from.
     statuses: BTreeMap<(NodeId, StartId), ((Version, Version), NodeStatus)>,
     view: Arc<SharedView>,
 }
@@ -239,8 +249,10 @@ impl ViewUpdater {
         }
     }
 
-    /// Publishes what is new, and outbids what was made up about this process. No other can tell that from the truth, and
-    /// who believes too high a heartbeat takes the process for dead until it has counted so far.
+    /// Publishes status changes, and overrides false gossip about this process.
+    ///
+    /// Only this process can detect such gossip. A peer that accepted too high a heartbeat would
+    /// consider the process dead until its real heartbeat caught up.
     fn publish_local_state(&mut self, local: &mut NodeState) {
         let gossiped_heartbeat = self.validator.gossiped_heartbeat();
         if gossiped_heartbeat > local.heartbeat().into()
@@ -249,11 +261,11 @@ impl ViewUpdater {
         {
             warn!(
                 gossiped_heartbeat,
-                "gossip told of a heartbeat that this node never had"
+                "peers report a heartbeat that this node never sent; overriding it"
             );
             local.try_set_heartbeat(heartbeat);
         }
-        // The protocol lets others change even the state of this process.
+        // chitchat lets peers modify even the local state, so restore it if its version changed.
         if local.max_version() != self.version || self.status.has_changed().unwrap_or(false) {
             let status = self.status.borrow_and_update();
             for (key, value) in status.to_key_values(self.drive_chunks) {
@@ -264,7 +276,7 @@ impl ViewUpdater {
         }
     }
 
-    /// Takes in what processes said, and gives their heartbeats.
+    /// Decodes the statuses that changed, and returns the heartbeat of every process.
     fn read_node_states<'a>(
         &mut self,
         states: impl Iterator<Item = &'a NodeState>,
@@ -293,7 +305,7 @@ impl ViewUpdater {
         heartbeats
     }
 
-    /// Brings the view up to date. Who is forgotten by the protocol stays in it, dead.
+    /// Updates the view. A node that chitchat has dropped stays in it, marked as dead.
     fn update_view(&self) {
         let mut processes = self.detector.current_processes();
         processes.insert(self.local_process.0, (self.local_process.1, true));

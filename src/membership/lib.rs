@@ -1,10 +1,23 @@
-//! Who is alive, and what each node says of itself: gossip.
+//! Failure detection and node status, by gossip.
 //!
-//! The protocol is chitchat's. This room gives it a transport, so that it travels with all other
-//! node traffic, and judges liveness by the heartbeats that it spreads. What is known here is
-//! seconds old and never proof of anything: leases and votes are the ledger's.
+//! This crate runs the chitchat protocol over a [`GossipOutbox`], so that gossip shares the
+//! transport of all other node traffic. It derives liveness from the gossiped heartbeats.
 //!
-//! This room must not know connections, certificates, drives or objects.
+//! # Invariants
+//!
+//! The view is eventually consistent and may be seconds old. It is not proof of anything: leases
+//! and quorum membership come from the cluster state. This crate does not handle connections,
+//! certificates, drives or objects.
+//!
+//! # Examples
+//!
+//! ```
+//! use membership::Membership;
+//!
+//! fn count_ready_nodes(cluster: &Membership) -> usize {
+//!     cluster.live_members().filter(|member| member.status.ready).count()
+//! }
+//! ```
 
 mod error;
 mod failure_detector;

@@ -1,4 +1,4 @@
-//! What a node says of itself, and how that is cut into the small values that gossip carries.
+//! The status that each node publishes, and its encoding as gossip key-value pairs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,64 +7,64 @@ use tracing::warn;
 
 /// The key of everything but the drives.
 const NODE_KEY: &str = "node";
-/// Begins the key of each part of the drives.
+/// Prefix of the keys of the drive list's chunks.
 const DRIVES_KEY_PREFIX: &str = "drives.";
-/// Drives in one value: some kilobytes, of the 64 KiB that a message may have.
+/// Drives per chunk. A chunk takes a few KiB of the 64 KiB message limit.
 const DRIVES_PER_VALUE: usize = 32;
 /// The longest value that is published: a longer one might never fit into a message.
 const VALUE_LEN_MAX: usize = 32 << 10;
 
-/// What a node says of itself. Fields that another release does not know are ignored there, and
-/// those that it does not send are empty here.
+/// The status that a node publishes. For compatibility between releases, unknown fields are ignored
+/// and missing ones get their default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
     /// The release that it runs.
     pub version: String,
-    /// Where clients reach it.
+    /// The address for clients.
     pub address: String,
-    /// Whether it is ready to hold slots.
+    /// Whether it is ready to hold slot leases.
     #[serde(rename = "serves")]
     pub ready: bool,
     /// Whether it has too few writable drives to act as a Raft voter.
     pub lacks_drives: bool,
-    /// Whether no client has wanted anything of it for a moment.
+    /// Whether it has had no recent client requests.
     pub idle: bool,
-    /// For how many seconds it runs.
+    /// Its uptime in seconds.
     #[serde(rename = "up_s")]
     pub uptime_s: u64,
-    /// The nodes that it hears, itself among them.
+    /// The nodes that it considers alive, including itself.
     #[serde(rename = "hears")]
     pub live_nodes: BTreeSet<u64>,
-    /// The last entry of the ledger that it applied.
+    /// The index of the last Raft entry that it applied.
     #[serde(rename = "applied")]
     pub applied_index: u64,
-    /// For how many seconds it may have missed what follows.
+    /// Seconds since its cluster state was last known to be current.
     #[serde(rename = "unheard_s")]
     pub staleness_s: u64,
-    /// Its clock, in milliseconds since 1970, when it said this.
+    /// Its wall clock at publication, in Unix milliseconds.
     pub clock_ms: u64,
-    /// By number the pools that it was started with, each with a mark of its drives.
+    /// Its configured pools by number, each with a fingerprint of the pool's drives.
     pub pools: BTreeMap<u16, String>,
     /// Its drives.
     pub drives: Vec<NodeDriveStatus>,
-    /// When its public certificate ends, in seconds since 1970.
+    /// The expiry of its public TLS certificate, in Unix seconds.
     #[serde(rename = "certificate_ends")]
     pub certificate_expiry: Option<u64>,
     /// The version of the node CA that it has applied.
     pub node_ca: u64,
-    /// How the objects of its slots are.
+    /// The health of the objects in its slots.
     pub heal: NodeHealStatus,
 }
 
-/// What a node says of the objects that it counts.
+/// The result of a node's heal scans.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeHealStatus {
-    /// Whether it has not found all of them whole, or knows of something amiss since.
+    /// Whether the objects are not yet verified as healthy, or a problem has appeared since.
     #[serde(rename = "amiss")]
     pub degraded: bool,
-    /// How many its last walk could not make whole.
+    /// The number of objects that the last scan could not heal.
     pub unhealed: u64,
     /// How many versions of those have too few good shards.
     pub lost: u64,
@@ -72,22 +72,22 @@ pub struct NodeHealStatus {
     pub undecidable: u64,
 }
 
-/// What a node says of one of its drives.
+/// The published status of one drive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeDriveStatus {
-    /// The pool of its seat.
+    /// The drive's pool.
     pub pool: u16,
-    /// The set of its seat.
+    /// The erasure set within the pool.
     pub set: u16,
-    /// The place of its seat.
+    /// The index within the set.
     #[serde(rename = "place")]
     pub index: u8,
     /// The drive's id.
     pub drive: String,
-    /// How it does, in a word.
+    /// The name of its state.
     pub state: String,
-    /// Why it is offline, if it is.
+    /// The reason why it is offline, or empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[serde(rename = "why")]
     pub offline_reason: String,
@@ -95,16 +95,18 @@ pub struct NodeDriveStatus {
     pub total: u64,
     /// How many bytes are free.
     pub free: u64,
-    /// Whether anything was ever stored there.
+    /// Whether it has ever stored data.
     pub used: bool,
     /// How many entries its index has.
     pub entries: u64,
 }
 
 impl NodeStatus {
-    /// The keys and values that say this. What changes often is apart from the drives, which may be
-    /// many. `parts_before` is how many parts the drives had when they were published last: those
-    /// that are not needed any more are emptied.
+    /// Encodes the status. The possibly long drive list is kept apart from the fields that change
+    /// often.
+    ///
+    /// `previous_chunks` is the number of drive chunks published before. Those no longer needed are
+    /// overwritten with empty lists.
     pub(crate) fn to_key_values(&self, previous_chunks: usize) -> Vec<(String, String)> {
         let node = Self {
             drives: Vec::new(),
@@ -119,12 +121,12 @@ impl NodeStatus {
         all.filter(|(key, value)| fits(key, value)).collect()
     }
 
-    /// How many parts the drives are cut into.
+    /// Returns the number of chunks of the drive list.
     pub(crate) fn drive_chunk_count(&self) -> usize {
         self.drives.len().div_ceil(DRIVES_PER_VALUE)
     }
 
-    /// The inverse of [`Self::values`], with keys in order. What cannot be read counts as not said.
+    /// Decodes a status from pairs sorted by key. Invalid values are treated as absent.
     pub(crate) fn from_key_values<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         let (mut status, mut drives) = (Self::default(), Vec::new());
         for (key, value) in values {
@@ -140,13 +142,17 @@ impl NodeStatus {
 }
 
 fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
-    serde_json::to_string(value).expect("numbers, texts and lists are always JSON")
+    serde_json::to_string(value).expect("node status serialises to JSON")
 }
 
 fn fits(key: &str, value: &str) -> bool {
     let fits = value.len() <= VALUE_LEN_MAX;
     if !fits {
-        warn!(key, len = value.len(), "too long to tell the other nodes");
+        warn!(
+            key,
+            len = value.len(),
+            "node status value is too large to gossip"
+        );
     }
     fits
 }

@@ -1,6 +1,7 @@
-//! Gossip's transport: messages leave by a [`Post`] and come in through an [`Inbox`].
+//! chitchat's transport, on top of a [`GossipOutbox`] and an [`Inbox`].
 //!
-//! The protocol thinks in socket addresses. Each node has a made-up one, which only names it.
+//! chitchat identifies nodes by socket address, so each node has a synthetic address that encodes
+//! its ID.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -18,27 +19,28 @@ use types::NodeId;
 
 use crate::validator::GossipValidator;
 
-/// The longest message that is taken.
+/// Maximum size of an incoming message, in bytes.
 const MESSAGE_LEN_MAX: usize = 64 << 10;
-/// Messages that wait for the protocol; more are dropped, as a network would.
+/// Maximum number of queued messages. Further ones are dropped, like UDP datagrams.
 const INBOX_MESSAGES_MAX: usize = 256;
-/// The upper half of all made-up addresses: `fd00::/64`.
+/// The prefix of all synthetic addresses: `fd00::/64`.
 const ADDRESS_PREFIX: u128 = 0xfd00 << 112;
 const PORT: u16 = 1;
 
-/// Takes messages to other nodes, best effort. It never waits, and what it cannot send it drops.
+/// Best-effort delivery of gossip messages. It must drop a message instead of blocking.
 pub trait GossipOutbox: Send + Sync + 'static {
-    /// Sends a message, which the other node gives to [`Members::receive`](crate::Members::receive).
+    /// Sends a message, which the other node passes to
+    /// [`Membership::receive`](crate::Membership::receive).
     fn send(&self, to: NodeId, message: Bytes);
 }
 
-/// The address that stands for a node.
+/// Returns the synthetic address of a node.
 pub(crate) fn node_address(node: NodeId) -> SocketAddr {
     let bits = ADDRESS_PREFIX | u128::from(node.as_u64());
     SocketAddr::new(Ipv6Addr::from_bits(bits).into(), PORT)
 }
 
-/// The node that an address stands for.
+/// Returns the node that a synthetic address encodes.
 pub(crate) fn node_from_address(address: SocketAddr) -> Option<NodeId> {
     let IpAddr::V6(ip) = address.ip() else {
         return None;
@@ -47,7 +49,7 @@ pub(crate) fn node_from_address(address: SocketAddr) -> Option<NodeId> {
     (address.port() == PORT).then_some(NodeId::new(node))
 }
 
-/// Where messages of other nodes come in. What is not fit for the protocol stops here.
+/// Validates incoming messages and queues them for chitchat.
 pub(crate) struct Inbox {
     cluster: String,
     nodes: BTreeSet<NodeId>,
@@ -57,7 +59,7 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// An inbox, and the transport that empties it and sends by `post`.
+    /// Creates an inbox, and the transport that reads from it and writes to `sender`.
     pub(crate) fn new(
         cluster: String,
         nodes: BTreeSet<NodeId>,
@@ -80,40 +82,43 @@ impl Inbox {
         (inbox, GossipTransport(Mutex::new(Some(socket))))
     }
 
-    /// Takes a message, or refuses and counts it.
+    /// Queues a message, or counts it as rejected.
     pub(crate) fn receive(&self, from: NodeId, message: &[u8]) {
         if let Err(reason) = self.try_receive(from, message) {
             self.rejected.fetch_add(1, Ordering::Relaxed);
-            debug!(%from, len = message.len(), reason, "gossip refused");
+            debug!(%from, len = message.len(), reason, "rejected gossip message");
         }
     }
 
-    /// How many messages were refused, whole or in part.
+    /// Returns the number of messages that were rejected in whole or in part.
     pub(crate) fn rejected(&self) -> u64 {
         self.rejected.load(Ordering::Relaxed)
     }
 
     fn try_receive(&self, from: NodeId, message: &[u8]) -> Result<(), &'static str> {
         if !self.nodes.contains(&from) {
-            return Err("from a stranger");
+            return Err("unknown sender");
         }
         if message.len() > MESSAGE_LEN_MAX {
             return Err("too long");
         }
-        let sanitized = self.validator.sanitize(message).ok_or("poisoned")?;
+        let sanitized = self
+            .validator
+            .sanitize(message)
+            .ok_or("failed validation")?;
         let mut rest = sanitized.as_slice();
-        let decoded = ChitchatMessage::deserialize(&mut rest).map_err(|_| "not gossip")?;
+        let decoded = ChitchatMessage::deserialize(&mut rest).map_err(|_| "malformed message")?;
         if !rest.is_empty() {
-            return Err("more than a message");
+            return Err("trailing bytes");
         }
         if matches!(&decoded, ChitchatMessage::Syn { cluster_id, .. } if *cluster_id != self.cluster)
         {
-            return Err("of another cluster");
+            return Err("wrong cluster ID");
         }
-        // A full inbox loses messages; gossip says it all again.
+        // Dropping a message is harmless, because later rounds repeat its content.
         let _ = self.messages.try_send((node_address(from), decoded));
         match sanitized.len() < message.len() {
-            true => Err("of too many processes"),
+            true => Err("too many processes"),
             false => Ok(()),
         }
     }
@@ -131,7 +136,7 @@ impl Transport for GossipTransport {
     }
 }
 
-/// The protocol's end of the wire.
+/// The socket through which chitchat sends and receives.
 struct GossipSocket {
     nodes: BTreeSet<NodeId>,
     sender: Arc<dyn GossipOutbox>,
@@ -141,7 +146,8 @@ struct GossipSocket {
 #[async_trait]
 impl Socket for GossipSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        // A third of all messages, as long as no facts change: heartbeats go with the other two.
+        // Skip empty ACKs, which are a third of all messages while no status changes. SYN and
+        // SYN-ACK carry the heartbeats.
         if matches!(&message, ChitchatMessage::Ack { delta } if *delta == Default::default()) {
             return Ok(());
         }
@@ -155,7 +161,7 @@ impl Socket for GossipSocket {
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         let message = self.incoming.recv().await;
-        message.ok_or_else(|| anyhow::anyhow!("the inbox is gone"))
+        message.ok_or_else(|| anyhow::anyhow!("the gossip inbox is closed"))
     }
 }
 

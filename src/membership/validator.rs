@@ -1,5 +1,8 @@
-//! What the protocol would believe and must not. It checks nothing that it is told, and does not show what is in a message, so
-//! the bytes are read here first: a head, in some kinds a digest of heartbeats, in some a compressed delta of what processes said.
+//! Validates gossip messages before chitchat processes them.
+//!
+//! chitchat trusts its input and does not expose the contents of a message, so the bytes are parsed
+//! here. A message has a header and, depending on its kind, a digest of heartbeats and a compressed
+//! delta of key-value pairs.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,28 +15,30 @@ use types::{NodeId, StartId};
 
 use crate::transport::node_from_address;
 
-/// What is known of a dead process is forgotten after this time, and spread for half of it: a
-/// process that is started over and over must not fill the messages.
+/// How long the state of a dead process is kept. It is gossiped for half of this time, so that a
+/// crash loop cannot fill the messages.
 pub(crate) const DEAD_PROCESS_TTL: Duration = Duration::from_secs(60);
-/// Magic number, version and kind, with which each message begins.
+/// Length of the message header: magic number, version and kind.
 const HEADER_LEN: usize = 4;
-/// No process lives to count so far, in heartbeats or in versions. The protocol would overflow at last.
+/// Limit on heartbeats and versions. No real process reaches it, and higher values could overflow
+/// in chitchat.
 const COUNTER_MAX: u64 = 1 << 48;
-/// A digest of so many processes just fits a message; with more the protocol panics. Each takes up to 58 bytes.
+/// The most processes whose digest fits in a message, at up to 58 bytes each. chitchat panics with
+/// more.
 const PROCESSES_MAX: usize = 1100;
 const NODE_ID_MAX: u64 = 99_999;
-/// The longest delta once it is unpacked, and the longest of its blocks.
+/// Maximum decompressed size of a delta, and of one of its blocks.
 const DELTA_LEN_MAX: usize = 4 << 20;
 const BLOCK_LEN_MAX: usize = 64 << 10;
 
 type Process = (NodeId, StartId);
 
-/// Reads messages before the protocol does.
+/// Rejects invalid messages, and limits the number of processes that chitchat tracks.
 pub(crate) struct GossipValidator {
     local_process: Process,
-    /// The highest heartbeat that others believe of this process.
+    /// The highest heartbeat that peers have reported for this process.
     gossiped_heartbeat: AtomicU64,
-    /// The other processes that the protocol may know, and when they were last told of.
+    /// The other processes passed on to chitchat, and when each was last mentioned.
     known: Mutex<HashMap<Process, Instant>>,
 }
 
@@ -46,13 +51,15 @@ impl GossipValidator {
         }
     }
 
-    /// The highest heartbeat of this process that another told of.
+    /// Returns the highest heartbeat that peers have reported for this process.
     pub(crate) fn gossiped_heartbeat(&self) -> u64 {
         self.gossiped_heartbeat.load(Ordering::Relaxed)
     }
 
-    /// The message without the processes for which there is no room, or `None` if it tells of what cannot be. A crowd is
-    /// not refused whole, since honest nodes repeat the part of it that they took.
+    /// Returns the message without the processes that exceed the limit, or `None` if it is invalid.
+    ///
+    /// Excess processes do not invalidate a message, because correct nodes repeat the ones that
+    /// they accepted.
     pub(crate) fn sanitize(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (header, mut rest) = message.split_first_chunk::<HEADER_LEN>()?;
         let [.., kind] = *header;
@@ -91,7 +98,7 @@ impl GossipValidator {
     }
 }
 
-/// What a digest says of one process.
+/// The digest entry of one process.
 struct DigestEntry<'a> {
     process: Process,
     heartbeat: u64,
@@ -103,7 +110,7 @@ fn parse_digest<'a>(rest: &mut &'a [u8]) -> Option<Vec<DigestEntry<'a>>> {
     let entry = |_| {
         let before = *rest;
         let (process, heartbeat) = (parse_process(rest)?, parse_counter(rest)?);
-        // Two versions follow, by which the protocol only chooses what to answer.
+        // Skip two versions, which chitchat only uses to select its response.
         rest.split_off(..16)?;
         let bytes = before.get(..before.len() - rest.len())?;
         Some(DigestEntry {
@@ -127,7 +134,7 @@ fn parse_counter(rest: &mut &[u8]) -> Option<u64> {
     (count < COUNTER_MAX).then_some(count)
 }
 
-/// The bytes of a delta: blocks, each behind a tag and its length.
+/// Decompresses a delta, which is a sequence of blocks with a tag and a length each.
 fn decompress_delta(mut rest: &[u8]) -> Option<Vec<u8>> {
     let mut delta = Vec::new();
     while let tag @ 1.. = *rest.split_off_first()? {
@@ -142,13 +149,15 @@ fn decompress_delta(mut rest: &[u8]) -> Option<Vec<u8>> {
     Some(delta)
 }
 
-/// Passes a delta whose versions rise and can be, and in which no key is deleted: none ever is.
+/// Checks that a delta's versions are in range and never decrease, and that it deletes no key,
+/// which Sarsen never does.
 fn check_delta(mut rest: &[u8]) -> Option<()> {
     let rest = &mut rest;
     let mut last = 0;
     while let Some(tag) = rest.split_off_first() {
         let (version, deleted) = match tag {
-            // Another process, up to which version its keys were deleted, and behind which one the delta begins.
+            // The next process, the version up to which its keys were deleted, and the version
+            // after which the delta starts.
             0 => {
                 let (_, deleted, _) = (
                     parse_process(rest)?,

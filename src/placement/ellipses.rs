@@ -1,11 +1,15 @@
-//! `{first...last}`: the short form of many drives.
+//! Expansion of `{first...last}` patterns in drive arguments.
 
 use crate::error::Error;
 
-/// The most drives that one command line may name: bounds what a slip of the finger allocates.
+/// Maximum number of drives in one pattern. Bounds the memory that a typo can allocate.
 pub(crate) const DRIVES_MAX: usize = 65_536;
 
-/// All that an argument stands for: itself, if it has no ellipsis.
+/// Expands the ellipses in an argument. An argument without any expands to itself.
+///
+/// # Errors
+///
+/// Fails if an ellipsis is malformed or reversed, or if there are more than 65,536 results.
 pub fn expand(argument: &str) -> Result<Vec<String>, Error> {
     match Pattern::is_pattern(argument) {
         true => Ok(Pattern::parse(argument)?.expand()),
@@ -13,25 +17,27 @@ pub fn expand(argument: &str) -> Result<Vec<String>, Error> {
     }
 }
 
-/// An argument taken apart: literal text and ranges in turn.
+/// A parsed argument: alternating literal text and ranges.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     /// The text before each range.
     prefixes: Vec<String>,
-    /// What each range stands for, in order; as many as `heads`.
+    /// The values of each range. Has the same length as `prefixes`.
     ranges: Vec<Vec<String>>,
     /// The text after the last range.
     suffix: String,
 }
 
 impl Pattern {
-    /// Whether an argument is to be read as a pattern at all. A stray brace counts, so that a
-    /// mistyped ellipsis is refused and never becomes a directory of that name.
+    /// Returns whether an argument must be parsed as a pattern.
+    ///
+    /// A stray brace counts, so that a mistyped ellipsis is rejected rather than used as a
+    /// directory name.
     pub(crate) fn is_pattern(argument: &str) -> bool {
         argument.contains(['{', '}']) || argument.contains("...")
     }
 
-    /// Takes an argument apart; every brace must belong to an ellipsis.
+    /// Parses a pattern. Every brace must belong to an ellipsis.
     pub(crate) fn parse(argument: &str) -> Result<Self, Error> {
         let invalid = || Error::Ellipsis {
             argument: argument.to_owned(),
@@ -62,18 +68,21 @@ impl Pattern {
         })
     }
 
-    /// How many drives the pattern names.
+    /// Returns the number of drives that the pattern expands to.
     pub(crate) fn drive_count(&self) -> usize {
         self.ranges.iter().map(Vec::len).product()
     }
 
-    /// How many values the left-most range has: what set sizes must be symmetric to.
+    /// Returns the length of the leftmost range, usually the host count, which constrains the set
+    /// size.
     pub(crate) fn leftmost_len(&self) -> usize {
         self.ranges.first().map_or(1, Vec::len)
     }
 
-    /// All drives, the left-most range varying fastest: with `host{1...2}/d{1...2}` neighbours
-    /// lie on different hosts. The order decides who shares a set.
+    /// Returns all drives, with the leftmost range varying fastest.
+    ///
+    /// This order determines which drives share a set. With `host{1...2}/d{1...2}`, adjacent drives
+    /// are on different hosts.
     pub(crate) fn expand(&self) -> Vec<String> {
         (0..self.drive_count())
             .map(|number| self.nth_drive(number))
@@ -99,9 +108,11 @@ fn too_many_drives(argument: &str) -> Error {
     }
 }
 
-/// `1...4` to its values. Both bounds are read as hexadecimal if one of them is no decimal
-/// number. Padded to the width of `last` if `last`, or a `first` of several digits, starts with
-/// zero: `{0...15}` names the pods of a stateful set, which are not padded.
+/// Expands a range such as `1...4`.
+///
+/// Both bounds are hexadecimal if either is not a decimal number. Values are zero-padded to the
+/// width of `last` if `last`, or a multi-digit `first`, starts with zero. `{0...15}` is thus not
+/// padded, and matches the pod names of a Kubernetes stateful set.
 fn expand_range(argument: &str, body: &str) -> Result<Vec<String>, Error> {
     let invalid = || Error::Ellipsis {
         argument: argument.to_owned(),
@@ -134,8 +145,8 @@ fn expand_range(argument: &str, body: &str) -> Result<Vec<String>, Error> {
     Ok((from..=to).map(value).collect())
 }
 
-/// A bound: digits only (`+1` would pass the parser of the standard library), lower-case
-/// hexadecimal as it is written out again.
+/// Parses a range bound. Unlike `from_str_radix`, it rejects `+1`, and upper-case digits because
+/// values are formatted in lower case.
 fn parse_bound(text: &str, radix: u32) -> Option<u64> {
     let is_digit = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'a'..=b'f');
     if text.bytes().all(is_digit) {

@@ -1,21 +1,21 @@
-//! What can be wrong with a description of drives. Every message is one line for an operator.
+//! Errors in the drive layout. Each message is a single line for the operator.
 
-/// A command line or setting that describes no legal set of drives.
+/// The command line or settings describe an invalid drive layout.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No drives were named.
+    /// No drives were specified.
     #[error("no drives: name at least one directory")]
     NoDrives,
     /// An argument is empty.
-    #[error("an empty drive argument")]
+    #[error("drive argument is empty")]
     EmptyArgument,
-    /// Braces or dots that form no `{first...last}`.
+    /// An argument has braces or dots that do not form `{first...last}`.
     #[error("invalid ellipsis in {argument:?}: write {{first...last}}, decimal or hexadecimal")]
     Ellipsis {
         /// The argument as given.
         argument: String,
     },
-    /// `{4...1}`.
+    /// A range is reversed, as in `{4...1}`.
     #[error("invalid ellipsis in {argument:?}: {first} is after {last}")]
     EllipsisBackwards {
         /// The argument as given.
@@ -25,12 +25,12 @@ pub enum Error {
         /// The upper bound as given.
         last: String,
     },
-    /// More drives than any pool may have.
-    #[error("{argument:?} names more than {max} drives")]
+    /// A pattern expands to too many drives.
+    #[error("{argument:?} expands to more than {max} drives")]
     TooManyDrives {
         /// The argument as given.
         argument: String,
-        /// The bound.
+        /// The maximum number of drives.
         max: usize,
     },
     /// A plain path follows a pattern.
@@ -38,7 +38,7 @@ pub enum Error {
         "plain drive paths form the first pool: list them before all patterns, and add a pool as a pattern"
     )]
     MixedArguments,
-    /// One drive was named twice.
+    /// A drive appears more than once.
     #[error("drive {drive:?} is named twice")]
     Duplicate {
         /// The drive as expanded.
@@ -51,17 +51,17 @@ pub enum Error {
     NoSetSize {
         /// The argument, or the list of arguments.
         argument: String,
-        /// How many drives it names.
+        /// The number of drives that it expands to.
         drives: usize,
     },
-    /// The set size asked for does not fit.
+    /// The requested set size is out of range or does not divide the number of drives.
     #[error("{drives} drives of {argument:?} cannot form sets of {set_drives} drives")]
     SetSize {
         /// The argument, or the list of arguments.
         argument: String,
-        /// How many drives it names.
+        /// The number of drives that it expands to.
         drives: usize,
-        /// The size asked for.
+        /// The requested set size.
         set_drives: usize,
     },
     /// A storage class that is not `EC:n`.
@@ -73,11 +73,11 @@ pub enum Error {
     /// More parity than half of the set.
     #[error("storage class EC:{parity}: a set of {set_drives} drives takes at most EC:{max}")]
     TooMuchParity {
-        /// The parity asked for.
+        /// The requested parity.
         parity: u8,
-        /// The drives of one set.
+        /// The number of drives per set.
         set_drives: usize,
-        /// The most that they take.
+        /// The maximum parity for that set size.
         max: u8,
     },
     /// The reduced class has more parity than the standard one.
@@ -88,10 +88,10 @@ pub enum Error {
         /// Parity of `REDUCED_REDUNDANCY`.
         reduced: u8,
     },
-    /// A set of no drives, or of more than 16.
+    /// The set size is not between 1 and 16.
     #[error("a set has 1 to 16 drives, not {set_drives}")]
     SetDrives {
-        /// The number asked about.
+        /// The invalid set size.
         set_drives: usize,
     },
 }

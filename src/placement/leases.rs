@@ -1,19 +1,20 @@
-//! Which process gets which slots.
+//! Balances slot leases across live server processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{NodeId, Slot, StartId};
 
-/// A process that may hold slots: a node, and which start of it.
+/// Identifies a process that can hold leases, by its node and start ID.
 pub type LeaseholderId = (NodeId, StartId);
 
-/// What to grant so that every slot has a living holder, and the numbers of slots that the living
-/// hold differ by one at most. As few slots as possible change hands, because each that does is
-/// read anew from the drives at its first touch.
+/// Returns the grants that give every slot a live leaseholder, with slot counts that differ by at
+/// most one.
 ///
-/// `held` says by slot number who holds it now; what it does not reach, nobody holds. Each holder
-/// and each slot is named at most once, both in order. Nothing to grant gives an empty answer, and
-/// so does a cluster without any living process.
+/// As few slots as possible move, because the keys of a moved slot need new recovery reads.
+///
+/// `current` lists the leaseholders by slot number; slots beyond its end are unassigned. The result
+/// is sorted and contains each process and slot at most once. It is empty if nothing needs to
+/// change or no process is live.
 pub fn balance_leases(
     current: &[Option<LeaseholderId>],
     live: &[LeaseholderId],
@@ -48,7 +49,8 @@ pub fn balance_leases(
         .collect()
 }
 
-/// How many slots each is to have. What does not divide evenly stays with those that hold most.
+/// Returns how many slots each process should hold. The remainder goes to those that already hold
+/// the most.
 fn target_counts(slots: &BTreeMap<LeaseholderId, Vec<Slot>>) -> BTreeMap<LeaseholderId, usize> {
     let (all, process_count) = (usize::from(Slot::COUNT), slots.len());
     let mut by_count: Vec<_> = slots
@@ -79,7 +81,7 @@ mod tests {
         (1..=count).map(process).collect()
     }
 
-    /// Who holds what once the grants are done.
+    /// Returns each slot's leaseholder after rebalancing.
     fn apply_grants(
         current: &[Option<LeaseholderId>],
         live: &[LeaseholderId],
@@ -88,7 +90,11 @@ mod tests {
         after.resize(usize::from(Slot::COUNT), None);
         for (owner, slots) in balance_leases(current, live) {
             for slot in slots {
-                assert_ne!(after[slot.index()], Some(owner), "it has that slot already");
+                assert_ne!(
+                    after[slot.index()],
+                    Some(owner),
+                    "slot granted to its current leaseholder"
+                );
                 after[slot.index()] = Some(owner);
             }
         }
@@ -152,7 +158,8 @@ mod tests {
         assert_eq!(counts(&after, &processes(4)), [256; 4]);
     }
 
-    /// The most slots that can stay where they are, by trying all ways to say who gets one more.
+    /// Returns the maximum number of slots that need not move, by trying every distribution of the
+    /// remainder.
     fn max_unmoved(counts: &[usize]) -> usize {
         let (all, live) = (usize::from(Slot::COUNT), counts.len());
         let choices = (0u32..1 << live).filter(|more| more.count_ones() as usize == all % live);
@@ -164,7 +171,10 @@ mod tests {
                 .map(|(at, count)| share(at).min(*count));
             kept.sum::<usize>()
         };
-        choices.map(stay).max().expect("there is always a way")
+        choices
+            .map(stay)
+            .max()
+            .expect("at least one distribution exists")
     }
 
     proptest! {
@@ -174,7 +184,7 @@ mod tests {
             picks in proptest::collection::vec(any::<u16>(), 0..=usize::from(Slot::COUNT)),
             alive in 1u32..256,
         ) {
-            // Holders by weight, so that some have far more than others; weight 0 is nobody.
+            // Weights make the initial assignment uneven. Weight 0 stands for unassigned slots.
             let pool: Vec<Option<LeaseholderId>> = (1..).zip(&weights).flat_map(|(node, weight)| {
                 let owner = (*weight > 0).then(|| process(node));
                 std::iter::repeat_n(owner, usize::from(*weight).max(1))
@@ -189,7 +199,7 @@ mod tests {
             let stayed = after.iter().zip(&current).filter(|(after, current)| after == current).count();
             prop_assert_eq!(stayed, max_unmoved(&counts(&current, &live)));
 
-            prop_assert!(balance_leases(&after, &live).is_empty(), "what is even stays as it is");
+            prop_assert!(balance_leases(&after, &live).is_empty(), "already balanced");
             let reordered: Vec<_> = live.iter().rev().chain(&live).copied().collect();
             prop_assert_eq!(balance_leases(&current, &reordered), balance_leases(&current, &live));
         }

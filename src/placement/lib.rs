@@ -1,9 +1,21 @@
-//! Where things live: which drives form a set, how much parity a class has, which slot, set and
-//! rotation a key falls into, which pool is a slot's home, and how slots are spread over the processes
-//! that are alive.
+//! Data placement: groups drives into pools and erasure sets, chooses parity, hashes keys to slots
+//! and sets, and distributes slots over pools and leaseholders.
 //!
-//! Pure: the same arguments give the same answer on every node, in every release. This room
-//! must not know drives, files or clocks; who holds a slot and who is alive, it is told.
+//! All functions are pure. The same arguments must give the same result on every node and in every
+//! release, or stored objects could not be found. The caller supplies leases and liveness.
+//!
+//! # Examples
+//!
+//! ```
+//! use placement::{StorageClasses, parse_pools};
+//!
+//! let pools = parse_pools(&["/data{1...32}".to_owned()], None)?;
+//! assert_eq!((pools[0].sets.len(), pools[0].set_drives()), (2, 16));
+//!
+//! let classes = StorageClasses::new(16, None, None)?;
+//! assert_eq!(classes.standard.parity(), 4);
+//! # Ok::<(), placement::Error>(())
+//! ```
 
 mod ellipses;
 mod error;

@@ -1,33 +1,36 @@
-//! From a key to its slot, its set and the order of its shards.
+//! Hashes an object key to its slot, erasure set and shard rotation.
 //!
-//! Of all this only the slot is of the deployment: in which pool it is at home, others know.
+//! Slots are deployment-wide. The cluster state maps each slot to a pool, and the set is chosen
+//! within that pool.
 
 use types::{BucketId, DeploymentId, ObjectKey, Slot};
 
-/// The second half of the hash key: says what the hash is for.
+/// The second half of the hash key, for domain separation.
 const HASH_DOMAIN: &[u8; 16] = b"sarsen placement";
 
-/// Where a key lives. Fixed for the life of a deployment.
+/// The placement of a key. Constant for the lifetime of a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Location {
-    /// Whose holder orders the key's changes.
+    /// The slot whose leaseholder orders the key's changes.
     pub slot: Slot,
-    /// By how much the shards are turned against the drives: see [`shard_on`].
+    /// The offset between drive indices and shard indices; see [`shard_on`].
     pub rotation: u16,
-    /// What draws the set.
+    /// The hash bits that select the erasure set.
     set_hash: u64,
 }
 
 impl Location {
-    /// The number of the key's set within a pool of so many (at least one).
+    /// Returns the index of the key's erasure set in a pool that has `sets` sets.
     pub fn set(&self, sets: usize) -> usize {
-        usize::try_from(self.set_hash % (sets.max(1) as u64)).expect("less than a usize")
+        usize::try_from(self.set_hash % (sets.max(1) as u64))
+            .expect("the remainder is less than `sets`")
     }
 }
 
-/// Locates a key: one blake3 hash of bucket and key, keyed with the deployment, so that no client can
-/// aim many keys at one drive without knowing it. Slot, set and rotation come from separate bytes of it
-/// and so are independent.
+/// Computes a key's placement from one BLAKE3 hash of bucket and key.
+///
+/// The hash is keyed with the deployment ID, so a client that does not know the ID cannot direct
+/// many keys to one drive. Slot, set and rotation use separate bytes and are therefore independent.
 pub fn locate(deployment: DeploymentId, bucket: BucketId, key: &ObjectKey) -> Location {
     let mut hash_key = [0; 32];
     let (identity, domain) = hash_key.split_at_mut(16);
@@ -45,13 +48,14 @@ pub fn locate(deployment: DeploymentId, bucket: BucketId, key: &ObjectKey) -> Lo
     }
 }
 
-/// The shard that the drive at place `drive` of a set of `drives` holds, so that parity, which
-/// costs nothing to read, is spread evenly over the drives.
+/// Returns the index of the shard stored on drive `drive` in a set of size `drives`.
+///
+/// The rotation spreads parity shards, which normal reads skip, evenly over the drives.
 pub fn shard_on(rotation: u16, drive: usize, drives: usize) -> usize {
     (drive + usize::from(rotation)) % drives
 }
 
-/// The inverse of [`shard_on`]: the place of the drive that holds `shard`.
+/// Returns the index of the drive that stores `shard`. The inverse of [`shard_on`].
 pub fn drive_of(rotation: u16, shard: usize, drives: usize) -> usize {
     (shard + drives - usize::from(rotation) % drives) % drives
 }
@@ -69,7 +73,7 @@ mod tests {
 
     #[test]
     fn placement_hash_is_stable() {
-        // A change of these values would lose every object of every deployment.
+        // Changing these values would make every object of every deployment unreachable.
         let table = [
             (0, 0, "a", 1, (453, 0, 46855)),
             (0, 0, "a", 7, (453, 1, 46855)),

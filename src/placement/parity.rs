@@ -1,4 +1,4 @@
-//! Storage classes: how many drives of a set may be lost.
+//! The parity of the storage classes, which is the number of drives that a set may lose.
 
 use std::str::FromStr;
 
@@ -6,14 +6,14 @@ use types::Geometry;
 
 use crate::error::Error;
 
-/// The parity of a storage class as people write it: `EC:n`.
+/// A configured parity, written `EC:n`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Parity(u8);
 
 impl FromStr for Parity {
     type Err = Error;
 
-    /// Reads `EC:n`; whether a set can have it is for [`Classes::new`] to say.
+    /// Parses `EC:n`. [`StorageClasses::new`] validates it against the set size.
     fn from_str(text: &str) -> Result<Self, Error> {
         let digits = text
             .strip_prefix("EC:")
@@ -25,7 +25,7 @@ impl FromStr for Parity {
     }
 }
 
-/// The geometries of the two storage classes that S3 clients may name.
+/// The erasure geometries of the two supported storage classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StorageClasses {
     /// `STANDARD`.
@@ -35,8 +35,14 @@ pub struct StorageClasses {
 }
 
 impl StorageClasses {
-    /// Like [`Classes::new`], for sets in which one node has up to `node_drives` drives. The
-    /// default parity is raised to cover that node if the other nodes have a majority of the set.
+    /// Like [`Self::new`], for sets in which one node has up to `node_drives` drives.
+    ///
+    /// The default parity is raised to cover that node if the other nodes have a majority of the
+    /// set.
+    ///
+    /// # Errors
+    ///
+    /// See [`Self::new`].
     pub fn for_node_layout(
         set_drives: usize,
         node_drives: usize,
@@ -49,9 +55,15 @@ impl StorageClasses {
         Self::new(set_drives, standard.or(raised.map(Parity)), reduced)
     }
 
-    /// The classes of sets of `set_drives` drives. Without a wish, `STANDARD` has the default
-    /// parity of that size (1: 0, 2–3: 1, 4–5: 2, 6–7: 3, 8–16: 4) and `REDUCED_REDUNDANCY` one
-    /// drive, or none where `STANDARD` has none. Parity is at most half of the set.
+    /// Returns the geometries for sets of `set_drives` drives.
+    ///
+    /// The default parity of `STANDARD` is half of the set, rounded down, and at most 4. That of
+    /// `REDUCED_REDUNDANCY` is 1, or 0 if `STANDARD` has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the set size is not 1 to 16, a parity exceeds half of the set, or `reduced` exceeds
+    /// `standard`.
     pub fn new(
         set_drives: usize,
         standard: Option<Parity>,

@@ -1,4 +1,4 @@
-//! From the arguments of the command line to pools, sets and drives.
+//! Parses command-line drive arguments into pools and erasure sets.
 
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
@@ -9,24 +9,31 @@ use crate::error::Error;
 /// The set sizes to choose from.
 const SET_DRIVES: RangeInclusive<usize> = 2..=16;
 
-/// Drives that were added together, in sets of one size.
+/// Drives that were added together, divided into erasure sets of equal size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
-    /// The arguments that name it.
+    /// The command-line arguments that define the pool, separated by spaces.
     pub arguments: String,
-    /// The sets in order; each names its drives in order. Never empty, all of one size.
+    /// The drives of each set, in order. Never empty, and all sets have the same size.
     pub sets: Vec<Vec<String>>,
 }
 
 impl Pool {
-    /// The drives of each set: 1 to 16.
+    /// Returns the number of drives per set, from 1 to 16.
     pub fn set_drives(&self) -> usize {
         self.sets.first().map_or(0, Vec::len)
     }
 }
 
-/// Reads drive arguments. Each argument with ellipses is one pool; arguments without are
-/// together the first pool. `set_drives` overrides the choice of the set size.
+/// Parses drive arguments into pools.
+///
+/// Each argument with ellipses is one pool. Plain paths together form the first pool. `set_drives`
+/// overrides the automatic set size.
+///
+/// # Errors
+///
+/// Fails if an argument is empty or malformed, a plain path follows a pattern, a drive appears
+/// twice, or the drives cannot be divided into sets.
 pub fn parse_pools(arguments: &[String], set_drives: Option<usize>) -> Result<Vec<Pool>, Error> {
     if arguments.is_empty() {
         return Err(Error::NoDrives);
@@ -43,7 +50,8 @@ pub fn parse_pools(arguments: &[String], set_drives: Option<usize>) -> Result<Ve
     let mut pools = Vec::new();
     if !plain.is_empty() {
         let joined = plain.join(" ");
-        // When a single directory grows, a chosen set size is meant for the new pools.
+        // When a single-drive deployment is expanded, the requested set size applies only to the
+        // new pools.
         let requested = set_drives.filter(|_| plain.len() > 1 || patterns.is_empty());
         let size = choose_set_size(&joined, plain.len(), None, requested)?;
         pools.push(split_into_sets(joined, plain, size));
@@ -84,8 +92,10 @@ fn split_into_sets(arguments: String, drives: &[String], set_drives: usize) -> P
     }
 }
 
-/// The largest size that divides the drives and is symmetric to the left-most range, so that
-/// every host gives the same number of drives to a set. One drive is a set by itself.
+/// Validates the `requested` set size, or chooses the largest one that divides `drives`.
+///
+/// A chosen size is also a multiple or divisor of the leftmost range's length, so that all hosts of
+/// a set contribute equally many drives. A single drive forms a set of one.
 fn choose_set_size(
     argument: &str,
     drives: usize,
@@ -203,7 +213,7 @@ mod tests {
 
     #[test]
     fn automatic_set_sizes_are_stable() {
-        // (arguments, sets, drives of each)
+        // (arguments, sets, drives per set)
         let table = [
             ("/d{1...27}", 3, 9),
             ("/d{1...24}", 2, 12),
@@ -238,7 +248,7 @@ mod tests {
         assert_eq!(
             shape("h{1...3}/d{1...4}", Some(2)),
             [(6, 2)],
-            "symmetry is not asked for"
+            "an explicit size need not match the host count"
         );
         assert_eq!(shape("/d", Some(1)), [(1, 1)]);
     }

@@ -1,19 +1,19 @@
-//! Which pool is the home of which slot (decision 0010).
+//! Assigns slots to pools in proportion to their capacity (decision 0010).
 
 use types::Slot;
 
-/// Pools count as equally full of other things unless they differ by one part of their size in so many: what is stored is
-/// known only roughly.
+/// Foreign data is ignored unless the pools' usable fractions differ by more than one over this
+/// value, because the size of the stored objects is only an estimate.
 const TOLERANCE_DIVISOR: u64 = 10;
 
-/// The bytes of a pool, without parity.
+/// The capacity and usage of a pool in bytes, excluding parity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PoolCapacity {
-    /// Its size.
+    /// Total capacity.
     pub total: u64,
-    /// What is free.
+    /// Free space.
     pub free: u64,
-    /// About what its objects take. The rest is taken by other things.
+    /// Estimated size of the stored objects. All other used space is foreign data.
     pub stored: u64,
 }
 
@@ -23,8 +23,10 @@ impl PoolCapacity {
     }
 }
 
-/// What each pool has for objects: what is free there, and what they take already. With slots in this proportion all
-/// pools are full at the same time.
+/// Returns each pool's weight: the bytes that it can devote to objects, free or already used.
+///
+/// If slots are assigned in this proportion, all pools fill up at the same time. Total capacities
+/// are used instead if all pools have a similar fraction of foreign data.
 pub fn pool_weights(pools: &[PoolCapacity]) -> Vec<u64> {
     let usable_permille = |capacity: &PoolCapacity| {
         (u128::from(capacity.usable()) * 1000).checked_div(capacity.total.into())
@@ -37,11 +39,13 @@ pub fn pool_weights(pools: &[PoolCapacity]) -> Vec<u64> {
     }
 }
 
-/// The home of each slot, a pool by its number: as many slots for each as its part of the `space` of all
-/// pools. A pool's slots lie scattered, so that every holder has some of each pool.
+/// Returns the owning pool of each slot, with slot counts proportional to `weights`.
+///
+/// The pools are interleaved (smooth weighted round-robin), so every leaseholder has slots in each
+/// pool.
 pub fn assign_pools(weights: &[u64]) -> Vec<u16> {
     let total: i128 = weights.iter().copied().map(i128::from).sum();
-    // Of pools that are nothing, none is better than the others.
+    // If all weights are zero, treat the pools as equal.
     let shares: Vec<i128> = match total {
         0 => vec![1; weights.len()],
         _ => weights.iter().copied().map(i128::from).collect(),
@@ -63,8 +67,9 @@ pub fn assign_pools(weights: &[u64]) -> Vec<u16> {
     (0..Slot::COUNT).map(next).collect()
 }
 
-/// The slots that get a new home, and which, so that each pool has its part by `space` again: as few as
-/// possible. Those that are `on_the_move` stay as they are.
+/// Returns the fewest `(slot, new pool)` moves that make slot counts proportional to `weights`.
+///
+/// `owners` is the current pool of each slot. Slots in `migrating` are not moved.
 pub fn plan_slot_moves(owners: &[u16], migrating: &[Slot], weights: &[u64]) -> Vec<(Slot, u16)> {
     let owner = |slot: &Slot| owners.get(slot.index()).copied().unwrap_or(0);
     let slots = || (0..Slot::COUNT).map(Slot::new);

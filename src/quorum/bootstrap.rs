@@ -1,52 +1,54 @@
-//! Founding: how the nodes of a new deployment agree, once and for ever, on one value (what the
-//! deployment is called and what its secret is), before there is a ledger that could decide it.
+//! Single-decree Paxos, with which the nodes of a new deployment agree on its ID and cluster secret
+//! before a Raft group exists.
 //!
-//! Paxos for a single decree. Every node is an [`Acceptor`]; any node may run a [`Proposer`], also
-//! to learn what was chosen long ago. Three things are the caller's part:
-//! - An acceptor's state is durable before anything that followed from it leaves the node: the
-//!   answers of [`Acceptor::answer`], and the request of [`Proposer::begin`].
-//! - Requests go to all nodes, this one included; they may be lost, repeated and reordered.
-//! - A node that lost its state is no acceptor any more. It must not start with an empty one.
+//! Every node is an [`Acceptor`]. Any node may run a [`Proposer`], which is also how it learns a
+//! value that was chosen earlier. The caller must ensure the following:
+//!
+//! - Acceptor state is durable before the node sends a message that depends on it: a response from
+//!   [`Acceptor::handle`] or the request from [`Proposer::start_round`].
+//! - Requests go to all nodes, including the local one. They may be lost, duplicated or reordered.
+//! - A node that lost its acceptor state no longer takes part. It must not restart with an empty
+//!   state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::NodeId;
 
-/// One try of one node to have a value chosen. Later ones are greater; no two nodes share one.
+/// A Paxos proposal number. Totally ordered and unique across nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId {
-    /// Counts from 1. A node never uses the same one twice.
+    /// The round, starting at 1. A node never reuses a round.
     pub round: u64,
-    /// Who tries.
+    /// The proposing node.
     pub node: NodeId,
 }
 
 impl ProposalId {
-    /// Acceptors promise nothing above this, so that a mad peer cannot use up the rounds.
+    /// The highest round that acceptors promise, so that a faulty peer cannot overflow the counter.
     pub const ROUND_MAX: u64 = 1 << 62;
 }
 
-/// What a proposer asks of every acceptor.
+/// A request from a proposer to all acceptors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PaxosRequest<V> {
-    /// To take nothing of earlier attempts any more, and to say what it has taken.
+    /// Phase 1: promise to reject lower proposals, and report the last accepted value.
     Prepare(ProposalId),
-    /// To take this value.
+    /// Phase 2: accept this value.
     Accept(ProposalId, V),
 }
 
-/// What an acceptor says. Each answer names the attempt that it answers.
+/// An acceptor's response. The first field is the proposal that it responds to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PaxosResponse<V> {
-    /// It takes nothing of earlier attempts any more; this is the last that it took.
+    /// The acceptor will reject lower proposals. Includes the last value it accepted.
     Promised(ProposalId, Option<(ProposalId, V)>),
-    /// It took the value.
+    /// The acceptor accepted the value.
     Accepted(ProposalId),
-    /// It did nothing, because it promised a later attempt, which is named second.
+    /// The acceptor rejected the request. Includes the highest proposal it has promised.
     Rejected(ProposalId, Option<ProposalId>),
 }
 
-/// What a node promised and took.
+/// A node's durable Paxos state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acceptor<V> {
     promised: Option<ProposalId>,
@@ -60,23 +62,23 @@ impl<V: Clone + Eq> Default for Acceptor<V> {
 }
 
 impl<V: Clone + Eq> Acceptor<V> {
-    /// An acceptor as it was stored: what [`Self::promised`] and [`Self::accepted`] gave. Both are
-    /// `None` for a node that never took part.
+    /// Restores an acceptor from the stored results of [`Self::promised`] and [`Self::accepted`].
+    /// Both are `None` for a node that never took part.
     pub fn restore(promised: Option<ProposalId>, accepted: Option<(ProposalId, V)>) -> Self {
         Self { promised, accepted }
     }
 
-    /// The latest attempt that it promised.
+    /// Returns the highest proposal promised.
     pub fn promised(&self) -> Option<ProposalId> {
         self.promised
     }
 
-    /// The last value that it took, and whose. Not necessarily chosen.
+    /// Returns the last accepted proposal and its value, which is not necessarily chosen.
     pub fn accepted(&self) -> Option<&(ProposalId, V)> {
         self.accepted.as_ref()
     }
 
-    /// Answers a request. The state must be durable before the answer leaves the node.
+    /// Handles a request. The caller must persist the state before it sends the response.
     pub fn handle(&mut self, request: &PaxosRequest<V>) -> PaxosResponse<V> {
         let (PaxosRequest::Prepare(proposal) | PaxosRequest::Accept(proposal, _)) = request;
         let proposal = *proposal;
@@ -99,24 +101,25 @@ impl<V: Clone + Eq> Acceptor<V> {
         }
     }
 
-    /// Whether the attempt already brought another value: two processes take themselves for one
-    /// node.
+    /// Returns whether a different value was accepted for the same proposal, which means that two
+    /// processes use the same node ID.
     fn conflicts_with_accepted(&self, proposal: ProposalId, value: &V) -> bool {
         let accepted = self.accepted.as_ref();
         accepted.is_some_and(|(accepted, other)| *accepted == proposal && other != value)
     }
 }
 
-/// What to do after an answer.
+/// What the caller must do after passing a response to the proposer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProposerAction<V> {
-    /// Nothing: more answers are to come. If none does, begin again.
+    /// Wait for more responses. If none arrive, start a new round.
     Wait,
-    /// Send this to all nodes.
+    /// Send this request to all nodes.
     Broadcast(PaxosRequest<V>),
-    /// Others were faster: begin again after a random pause, which lets one of them finish.
+    /// A higher proposal exists. Start a new round after a random backoff, so that one proposer can
+    /// finish.
     Preempted,
-    /// This is the value, for ever and for every node.
+    /// This value is chosen, permanently and for all nodes.
     Chosen(V),
 }
 
@@ -128,7 +131,7 @@ enum Phase<V> {
     Chosen(V),
 }
 
-/// Tries to have a value chosen. What is chosen may be another's.
+/// Runs Paxos rounds until a value is chosen, which may be another proposer's value.
 #[derive(Debug, Clone)]
 pub struct Proposer<V> {
     local_node: NodeId,
@@ -137,13 +140,15 @@ pub struct Proposer<V> {
     proposal: Option<ProposalId>,
     phase: Phase<V>,
     rejected_by: BTreeSet<NodeId>,
-    /// The latest round that a refusal named.
+    /// The highest round reported in a rejection.
     highest_round_seen: u64,
 }
 
 impl<V: Clone + Eq> Proposer<V> {
-    /// A proposer on node `me` that wishes for a value. `nodes` are all nodes of the deployment,
-    /// this one among them; every proposer must be given the same.
+    /// Creates a proposer that proposes `initial_value` unless it finds an accepted value.
+    ///
+    /// `nodes` lists all acceptors, including `local_node`, and must be the same for every
+    /// proposer.
     pub fn new(local_node: NodeId, nodes: BTreeSet<NodeId>, initial_value: V) -> Self {
         Self {
             local_node,
@@ -156,10 +161,10 @@ impl<V: Clone + Eq> Proposer<V> {
         }
     }
 
-    /// Begins a new attempt, greater than all that are known here; answers to the one before no
-    /// longer count. `own` is this node's acceptor, which promises it at once: when it is durable,
-    /// and only then, may the request be sent. That is what keeps a proposer that was started again
-    /// from using an attempt twice.
+    /// Starts a round higher than any seen so far. Responses to earlier rounds are then ignored.
+    ///
+    /// The local `acceptor` promises the proposal immediately. The caller must persist it before
+    /// sending the returned request, so that a restarted proposer never reuses a proposal ID.
     pub fn start_round(&mut self, acceptor: &mut Acceptor<V>) -> PaxosRequest<V> {
         let promised = acceptor.promised.map_or(0, |proposal| proposal.round);
         let proposal = ProposalId {
@@ -173,8 +178,7 @@ impl<V: Clone + Eq> Proposer<V> {
         PaxosRequest::Prepare(proposal)
     }
 
-    /// Takes the answer of a node. Answers to earlier attempts and those of strangers change
-    /// nothing.
+    /// Handles a response. Responses to earlier rounds or from unknown nodes are ignored.
     pub fn handle_response(
         &mut self,
         from: NodeId,
@@ -212,8 +216,8 @@ impl<V: Clone + Eq> Proposer<V> {
         if promises.len() < majority {
             return ProposerAction::Wait;
         }
-        // What may have been chosen was taken by one of any majority, and no later attempt than
-        // that has brought another value.
+        // If a value was chosen, a member of every majority has accepted it, and all later
+        // proposals carry the same value. The highest accepted proposal is therefore safe to adopt.
         let accepted = promises.values().flatten();
         let last = accepted.max_by_key(|(proposal, _)| *proposal);
         let value = last.map_or_else(|| self.initial_value.clone(), |(_, value)| value.clone());
@@ -318,13 +322,17 @@ mod tests {
         assert_eq!(
             promise(9, None),
             ProposerAction::Wait,
-            "a stranger does not count"
+            "unknown nodes do not count"
         );
         assert_eq!(
             promise(4, Some((proposal_id(4, 2), "earlier"))),
             ProposerAction::Broadcast(PaxosRequest::Accept(proposal_id(7, 1), "last"))
         );
-        assert_eq!(promise(5, None), ProposerAction::Wait, "it is asked once");
+        assert_eq!(
+            promise(5, None),
+            ProposerAction::Wait,
+            "Accept is sent only once"
+        );
     }
 
     #[test]
@@ -368,7 +376,11 @@ mod tests {
         proposer.start_round(&mut acceptor);
         let rejected = |promised| PaxosResponse::Rejected(proposal_id(1, 1), Some(promised));
         let first = proposer.handle_response(NodeId::new(2), rejected(proposal_id(5, 2)));
-        assert_eq!(first, ProposerAction::Wait, "the two others may still do");
+        assert_eq!(
+            first,
+            ProposerAction::Wait,
+            "the other two can still form a majority"
+        );
         let second = proposer.handle_response(NodeId::new(3), rejected(proposal_id(4, 2)));
         assert_eq!(second, ProposerAction::Preempted);
         assert_eq!(

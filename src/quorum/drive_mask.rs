@@ -1,18 +1,18 @@
-//! A handful of drives, by their place in the set.
+//! A bit set of drive indices.
 
 use std::fmt;
 
 use types::Geometry;
 
-/// Some of a set's drives, by place (from 0, below [`Geometry::DRIVES_MAX`]).
+/// A subset of an erasure set's drives, by zero-based index below [`Geometry::DRIVES_MAX`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct DriveMask(u16);
 
 impl DriveMask {
-    /// No drive.
+    /// The empty mask.
     pub const NONE: DriveMask = DriveMask(0);
 
-    /// The first `drives` places: a whole set.
+    /// Returns the mask of all drives in a set of size `drives`.
     pub fn all(drives: usize) -> Self {
         (0..drives).collect()
     }
@@ -27,54 +27,54 @@ impl DriveMask {
         self.0
     }
 
-    /// Adds a place. One that no set has is ignored.
+    /// Adds a drive. An out-of-range index is ignored.
     pub fn insert(&mut self, index: usize) {
         if index < Geometry::DRIVES_MAX {
             self.0 |= 1 << index;
         }
     }
 
-    /// Takes a place out.
+    /// Removes a drive.
     pub fn remove(&mut self, index: usize) {
         *self = self.without(Self::from_iter([index]));
     }
 
-    /// Whether the place is among them.
+    /// Returns whether the mask contains the drive.
     pub fn contains(self, index: usize) -> bool {
         index < Geometry::DRIVES_MAX && self.0 & (1 << index) != 0
     }
 
-    /// How many there are.
+    /// Returns the number of drives in the mask.
     pub fn len(self) -> usize {
         usize::try_from(self.0.count_ones()).unwrap_or(Geometry::DRIVES_MAX)
     }
 
-    /// Whether there is none.
+    /// Returns whether the mask contains no drives.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// The places in both.
+    /// Returns the drives that are in both masks.
     pub fn intersection(self, other: DriveMask) -> DriveMask {
         DriveMask(self.0 & other.0)
     }
 
-    /// The places in either.
+    /// Returns the drives that are in either mask.
     pub fn union(self, other: DriveMask) -> DriveMask {
         DriveMask(self.0 | other.0)
     }
 
-    /// The places here that are not in `other`.
+    /// Returns the drives that are in `self` but not in `other`.
     pub fn without(self, other: DriveMask) -> DriveMask {
         DriveMask(self.0 & !other.0)
     }
 
-    /// The places, rising.
+    /// Iterates over the drive indices in ascending order.
     pub fn iter(self) -> impl Iterator<Item = usize> {
         (0..Geometry::DRIVES_MAX).filter(move |index| self.contains(*index))
     }
 
-    /// The lowest place.
+    /// Returns the lowest drive index.
     pub fn first(self) -> Option<usize> {
         self.iter().next()
     }

@@ -1,5 +1,5 @@
-//! What may be taken away for good: collected tombstones (rule 8), rows that were never
-//! committed, and rows that a settled newer one of their version replaced (rule 6).
+//! Decides which records may be garbage-collected: tombstones (rule 8), records that never
+//! committed, and records superseded by a committed record of their version (rule 6).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,19 +10,23 @@ use crate::mutants::{ProtocolRule, is_rule_disabled};
 use crate::recovery::{RecoveryDecision, decide_recovery};
 use crate::responses::{QuorumResponses, ReplicaRecord, VersionSelector};
 
-/// Rows that one drive may discard, by birth and order.
+/// The records that one drive may discard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiscardableRecords {
-    /// The drive.
+    /// The drive's index in the set.
     pub drive_index: usize,
-    /// The rows, as it answered them.
+    /// The `(created_seq, seq)` of each record, in response order.
     pub records: Vec<(SequenceNumber, SequenceNumber)>,
 }
 
-/// Rule 8. `ballot` holds answers to [`Want::All`], raised to the epoch `now` of the holder's lease. For each tombstone among
-/// `versions` whose time has come, the rows to discard on every drive, in one entry each: the tombstone, and void rows, which
-/// nothing but its birth may keep from coming back. Older rows of its version go
-/// first: on a drive that misses the collection, a later version voids the tombstone, and not them.
+/// Returns one batch of records for each tombstone in `versions` that may be collected (rule 8).
+///
+/// `responses` must come from a read of [`VersionSelector::All`], fenced at `lease_epoch`. Every
+/// drive must discard a batch in a single log entry. It contains the tombstone and the void
+/// records, since the deleted version may be the only evidence that they are void.
+///
+/// Older records of the version must have been removed first: on a drive that misses the
+/// collection, a later version voids the tombstone but not those records.
 pub fn collectable_tombstones(
     responses: &QuorumResponses,
     versions: &[DecidedRecord],
@@ -55,11 +59,14 @@ pub fn collectable_tombstones(
     due.into_iter().map(with_void).collect()
 }
 
-/// What a first touch proved to be of no use, by drive: rows older than a committed one of their
-/// version that the same drive holds (one that lacks the newer row keeps the older until heal has
-/// brought it, way 3), and void rows, once all drives voted. Before that a later touch may find
-/// more shards of a void row and finish it, and a late discard would take one away again.
-/// Leftovers of a drive that joins go at once: it must not vote with them (way 16).
+/// Returns, per drive, the records that a recovery read has proven obsolete.
+///
+/// - A superseded record, if the same drive has the newer committed one. Otherwise the drive keeps
+///   it until it is healed (counterexample 3).
+/// - A void record, once all drives have voted. Until then, a later recovery read could find more
+///   shards and recommit it, and a delayed discard would remove one of them.
+/// - A stale record on a rebuilding drive, immediately, because the drive must not vote with it
+///   (counterexample 16).
 pub fn discardable_records(
     responses: &QuorumResponses,
     history: &History,
@@ -141,7 +148,7 @@ mod tests {
         assert_eq!(
             may_collect(&responses, &tombstone, deletion.seq.epoch),
             None,
-            "way 8: its own epoch"
+            "counterexample 8: same epoch as the tombstone"
         );
 
         let mut with_failure = responses.clone();
@@ -149,7 +156,7 @@ mod tests {
         assert_eq!(
             may_collect(&with_failure, &tombstone, later_epoch()),
             None,
-            "one drive may have more"
+            "the failed drive may have other records"
         );
         let mut rebuilding = responses.clone();
         rebuilding.add_rebuilding(2, records.to_vec());
@@ -169,7 +176,7 @@ mod tests {
         assert_eq!(
             may_collect(&lagging, &tombstone, later_epoch()),
             None,
-            "one drive has what it took away"
+            "one drive still has the deleted record"
         );
         let mut ahead = responses.clone();
         ahead.add_vote(2, vec![unmarked(null(1, 2).at(3)), marked(deletion)]);
@@ -240,13 +247,13 @@ mod tests {
         assert_eq!(
             discardable_records(&responses, &history),
             expected,
-            "place 2 lacks the newer row"
+            "drive 2 lacks the newer record"
         );
     }
 
     #[cfg(feature = "mutants")]
     #[test]
-    #[should_panic(expected = "the silent one may have a second shard")]
+    #[should_panic(expected = "the failed drive may have a second shard")]
     fn detects_mutant_that_discards_before_all_votes() {
         crate::disable_rule(ProtocolRule::DiscardNeedsAllVotes);
         keeps_void_record_until_all_drives_vote();
@@ -273,13 +280,13 @@ mod tests {
         assert_eq!(
             discardable_records(&responses, &history),
             [],
-            "the silent one may have a second shard"
+            "the failed drive may have a second shard"
         );
         responses.add_failure(2);
         assert_eq!(
             decide_recovery(&responses, VersionSelector::All),
             RecoveryDecision::Wait,
-            "the silent two may have it"
+            "the two failed drives may have the record"
         );
     }
 }

@@ -1,5 +1,7 @@
-//! What heal does about one decided row (rule 11). Heal is the holder's commit of the same order;
-//! nothing here deletes, and what cannot be repaired is set aside, never removed.
+//! Plans the repair of a decided record (rule 11).
+//!
+//! The leaseholder heals a record by committing it again under its existing sequence number. Heal
+//! never deletes: unrecoverable data is reported and kept.
 
 use types::Geometry;
 
@@ -7,46 +9,48 @@ use crate::drive_mask::DriveMask;
 use crate::history::DecidedRecord;
 use crate::responses::QuorumResponses;
 
-/// What is known of one drive's shard of one data id.
+/// The state of one drive's shard for one data ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShardHealth {
-    /// Read and verified, whole.
+    /// Read in full and verified.
     Good,
-    /// Missing, short, long, foreign or flipped: positively not there.
+    /// Definitely unusable: missing, of the wrong length, corrupt, or belonging to other data.
     Bad,
-    /// Not read: the drive did not answer, or nobody asked.
+    /// Not checked, because the drive did not respond or was not queried.
     Unknown,
 }
 
-/// What to do about one row.
+/// The action needed to heal one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealPlan {
-    /// All drives of the set have the row and a good shard: a recount that may be called healed.
+    /// All drives have the record and a valid shard. Only this outcome counts as healed.
     Healthy,
-    /// Rebuild from the sources, then commit the same row again under the holder's fence on
-    /// those that lack it or its shard. Each success counts for itself.
+    /// Reconstruct the data from `sources` and commit the same record to `targets` under the
+    /// leaseholder's fence. Each target succeeds or fails independently.
     Repair {
-        /// Good shards (or rows, where there are no shards), at least k; of a tombstone, maybe none.
+        /// At least k drives with valid shards, or the drives with the record if it has no shards.
+        /// May be empty for a tombstone.
         sources: DriveMask,
-        /// Who gets it again.
+        /// The drives that lack the record or its shard.
         targets: DriveMask,
     },
-    /// Nothing can be done before these are heard: they are not whole, and not lost either.
+    /// The record is neither known to be healthy nor known to be lost until more drives respond.
     Wait {
-        /// Who did not say.
+        /// The drives whose state is unknown.
         unknown: DriveMask,
     },
-    /// More than m drives positively lack it: quarantine, tell somebody, and
-    /// keep every byte.
+    /// More than m drives definitely lack the data. Quarantine and report it, and keep all
+    /// remaining shards.
     Unrecoverable {
-        /// Who lacks it.
+        /// The drives that lack the record or its shard.
         missing: DriveMask,
     },
 }
 
-/// Plans the repair of a decided row from answers of a set's drives and the state of its shards
-/// by place. An empty `shards` is for rows without bytes of their own: markers, tombstones,
-/// uploads, and rows made of parts, each of which [`heal_part`] plans.
+/// Plans the repair of a record from the drives' responses and the state of each drive's shard.
+///
+/// Pass empty `shards` for records without data of their own: delete markers, tombstones, uploads
+/// and multipart objects. Use [`plan_part_heal`] for each part of the latter.
 pub fn plan_heal(
     responses: &QuorumResponses,
     record: &DecidedRecord,
@@ -56,7 +60,7 @@ pub fn plan_heal(
     let present = responses.drives_with(&record.header);
     let missing = responses.responded().without(present);
     if shards.is_empty() {
-        // A tombstone has no more than its head, which is decided: it is written again from that.
+        // A tombstone consists only of its header, which is already known, so it needs no source.
         let copies = usize::from(!record.is_tombstone());
         return plan(all, copies, present, missing);
     }
@@ -64,8 +68,9 @@ pub fn plan_heal(
     plan(all, record.header.geometry.data(), good, missing.union(bad))
 }
 
-/// Plans the repair of the shards of one part of a row that is made of parts, by place. The row
-/// itself is planned by [`heal`], without shards.
+/// Plans the repair of one part of a multipart object. `shards` is indexed by drive.
+///
+/// The object's record is planned separately, by [`plan_heal`] without shards.
 pub fn plan_part_heal(
     responses: &QuorumResponses,
     geometry: Geometry,
@@ -80,7 +85,7 @@ pub fn plan_part_heal(
     )
 }
 
-/// Who has a good shard, and who positively has none.
+/// Returns the drives with a valid shard and the drives that definitely have none.
 fn partition_shards(responses: &QuorumResponses, shards: &[ShardHealth]) -> (DriveMask, DriveMask) {
     let in_state = |state: ShardHealth| -> DriveMask {
         let indices = shards.iter().enumerate();
@@ -172,7 +177,7 @@ mod tests {
             HealPlan::Wait {
                 unknown: mask(&[4])
             },
-            "offline is not healed"
+            "an offline drive does not count as healed"
         );
     }
 

@@ -1,4 +1,4 @@
-//! A register's history: what was decided of it, and how its rows are weighed against each other.
+//! The version history of a record key, and the classification of records as committed or void.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,25 +9,26 @@ use crate::responses::MergedRecord;
 use crate::undecidable::predecessor;
 use crate::write_policy::is_write_quorum;
 
-/// A row that is proven to be committed: the newest of its version.
+/// The newest record of a version, proven to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DecidedRecord {
-    /// The row.
+    /// The record's header.
     pub header: RecordHeader,
-    /// Whether some drive knows it to be settled.
+    /// Whether any drive has marked the record as committed.
     pub marked_committed: bool,
-    /// Who has it, of those that answered.
+    /// The responding drives that have the record.
     pub drives: DriveMask,
 }
 
 impl DecidedRecord {
-    /// Whether the version is gone.
+    /// Returns whether the version is deleted.
     pub fn is_tombstone(&self) -> bool {
         self.header.kind == RecordKind::Tombstone
     }
 
-    /// Whether the answers alone show it on W drives, so that a settle of it is true.
+    /// Returns whether the responses show the record on W drives, so that it may be marked as
+    /// committed.
     pub fn on_write_quorum(&self) -> bool {
         is_write_quorum(&self.header, self.drives)
     }
@@ -43,15 +44,16 @@ impl From<&MergedRecord> for DecidedRecord {
     }
 }
 
-/// What the first touch of a register decided (rule 3). True until its holder commits the next
-/// row, as long as its fence stands.
+/// The result of a recovery read (rule 3).
+///
+/// It stays valid until the leaseholder commits the key's next record or its fence is superseded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct History {
-    /// The newest row of each version, newest born first, tombstones too. When only what is
-    /// current was wanted: down to that one.
+    /// The newest record of each version, newest version first, including tombstones. If only the
+    /// current version was requested, the list ends with it.
     pub versions: Vec<DecidedRecord>,
-    /// Rows that were never committed and are not replaced by a newer one of their version.
+    /// Records that never committed and are not superseded by a newer record of their version.
     pub void: Vec<RecordHeader>,
     /// Records among `versions` that are only presumed to be committed (decision 0033).
     pub presumed: Vec<RecordHeader>,
@@ -59,20 +61,22 @@ pub struct History {
 }
 
 impl History {
-    /// The current version: the newest born one that is no tombstone. A delete marker counts.
+    /// Returns the newest version that is not a tombstone. It may be a delete marker.
     pub fn current(&self) -> Option<&DecidedRecord> {
         self.versions.iter().find(|version| !version.is_tombstone())
     }
 
-    /// What the first row of a new version names as its `prev`: the newest decided birth, or
-    /// [`Order::ZERO`] if there is none. `None` if only one version was asked for, whose history
-    /// does not tell. A later row of an existing version copies that version's `prev` instead.
+    /// Returns the `prev` for the first record of a new version: the newest decided `created_seq`,
+    /// or [`SequenceNumber::ZERO`] if there is none.
+    ///
+    /// Returns `None` if only one version was read, which does not determine the predecessor. Later
+    /// records of an existing version copy that version's `prev` instead.
     pub fn prev(&self) -> Option<SequenceNumber> {
         self.prev
     }
 }
 
-/// What is known of one row, regardless of newer rows of its version.
+/// Whether a record committed, regardless of newer records of its version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommitState {
     /// Committed.
@@ -83,9 +87,11 @@ pub(crate) enum CommitState {
     Undecided,
 }
 
-/// What rows prove of themselves and of each other, fence or not. Committed are those that are
-/// settled, on W drives, or named as predecessor by a committed one; void are those that exclude
-/// a committed one, and leftovers of drives that join.
+/// Returns the commit state of each record, using only evidence that is valid without a fence.
+///
+/// A record is committed if it is marked, is on W drives, or is the predecessor of a committed
+/// record. It is void if a committed record excludes it, or if it is a stale record on rebuilding
+/// drives.
 pub(crate) fn classify(records: &[MergedRecord]) -> Vec<CommitState> {
     let mut newest_first: Vec<usize> = (0..records.len()).collect();
     let seq_of = |index: &usize| records.get(*index).map(|record| record.header.seq);
@@ -97,7 +103,8 @@ pub(crate) fn classify(records: &[MergedRecord]) -> Vec<CommitState> {
         let (Some(record), Some(state)) = (records.get(index), states.get_mut(index)) else {
             continue;
         };
-        // A name is a birth. A later row may have the order of one in another set, from which its key has moved.
+        // `prev` refers only to the record that created a version. If the key has migrated from
+        // another set, an unrelated later record can have the same sequence number.
         let is_predecessor = record.header.created_seq == record.header.seq
             && predecessors.contains(&record.header.seq);
         if record.stale {
@@ -111,7 +118,9 @@ pub(crate) fn classify(records: &[MergedRecord]) -> Vec<CommitState> {
         }
     }
     for (record, state) in records.iter().zip(&mut states) {
-        // What was committed before a row was ordered, its holder saw, unless it was collected: then this is a leftover.
+        // Only a later record can void this one. The leaseholder saw everything that committed
+        // earlier, unless it was garbage-collected, so an earlier conflicting record is a remnant
+        // of a collection.
         let is_later = |other: &RecordHeader| {
             other.created_seq > record.header.created_seq || other.seq > record.header.seq
         };
@@ -124,15 +133,16 @@ pub(crate) fn classify(records: &[MergedRecord]) -> Vec<CommitState> {
     states
 }
 
-/// A null version that names nothing was written without a look (rule 3, shortcut): it replaces
-/// older null versions and tells nothing of others.
+/// Returns whether the record is a null version written without a recovery read (rule 3, shortcut).
+/// It replaces older null versions and proves nothing about other versions.
 fn is_blind_put(header: &RecordHeader) -> bool {
     header.version == VersionId::Null && header.prev == SequenceNumber::ZERO
 }
 
-/// Whether only one of two versions can be committed: the holder that ordered the later one had
-/// proven that nothing was committed since the predecessor that it names, and the other one was
-/// born there.
+/// Returns whether at most one of the two versions can be committed.
+///
+/// That is the case if the older one was created between the newer one and its predecessor: the
+/// leaseholder of the newer one had proven that nothing in this interval was committed.
 pub(crate) fn mutually_exclusive(a: &RecordHeader, b: &RecordHeader) -> bool {
     let (older, newer) = if a.created_seq < b.created_seq {
         (a, b)
@@ -145,17 +155,17 @@ pub(crate) fn mutually_exclusive(a: &RecordHeader, b: &RecordHeader) -> bool {
         && older.created_seq < newer.created_seq
 }
 
-/// One version's rows that are not void, newest order first, down to the first decided one.
+/// A summary of one version's non-void records, from the newest to the first committed one.
 #[derive(Debug, Clone)]
 pub(crate) struct Candidate {
-    /// The newest row that is not void; what the version is, if that row is decided.
+    /// Index of the newest non-void record, which defines the version if it is committed.
     pub(crate) newest: usize,
     pub(crate) state: CommitState,
-    /// The latest birth that the version may turn out to have.
+    /// The highest creation sequence number that the version may turn out to have.
     pub(crate) created_seq: SequenceNumber,
 }
 
-/// The versions among `rows`, latest birth first. A version all of whose rows are void is none.
+/// Groups `records` by version, newest first. Versions with only void records are omitted.
 pub(crate) fn candidates(records: &[MergedRecord], states: &[CommitState]) -> Vec<Candidate> {
     let mut versions: BTreeMap<VersionId, Vec<(SequenceNumber, usize)>> = BTreeMap::new();
     for (index, record) in records.iter().enumerate() {
@@ -233,7 +243,7 @@ mod tests {
             assert_eq!(
                 classify(&[committed, change])[1],
                 CommitState::Undecided,
-                "of an older version"
+                "an update of an older version is not excluded"
             );
         }
     }
@@ -265,7 +275,7 @@ mod tests {
         assert_eq!(
             classify(&[first, older])[1],
             CommitState::Void,
-            "it had no predecessor"
+            "the committed version has no predecessor"
         );
     }
 
@@ -288,7 +298,7 @@ mod tests {
         assert_eq!(
             (found[0].newest, found[0].created_seq),
             (2, seq_at(8)),
-            "it may still be the one of 8"
+            "the record created at 8 may still be current"
         );
         let found = candidates(
             &records,

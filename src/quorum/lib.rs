@@ -1,18 +1,37 @@
-//! The commit rules as pure decisions: what a set of answers proves about one register (one key's
-//! history), when a write counts, what may be shown, repaired, collected or thrown away.
+//! The decisions of the commit protocol, as pure functions.
 //!
-//! Rule numbers refer to `docs/internals/commit-protocol.md`.
-//! The store, the simulation and the model in `tests/` all run these very functions.
+//! Given the responses of an erasure set's drives for one record key, these functions decide
+//! whether a write is committed, what a read or listing returns, and what may be healed or
+//! garbage-collected. The store, the simulation and the model checker in `tests/` all run this
+//! code. "Rule 3" and "counterexample 14" refer to `docs/internals/commit-protocol.md`.
 //!
-//! This room must not know what a drive, a node, a message or a clock is: it counts answers by
-//! their place in the set. Whoever calls it fences, sends, waits and retries.
+//! [`bootstrap`] is independent of the rest: it lets the nodes of a new deployment agree on its ID
+//! and cluster secret.
 //!
-//! [`founding`] is apart from these rules: it is how the nodes of a new deployment agree once on
-//! what it is.
+//! # Invariants
 //!
-//! How the histories of versioned buckets chain: `prev` of a version's first row is what
-//! [`History::prev`] gave, and later rows of the version copy it. Of two versions, one of which
-//! was born strictly between `prev` and `born` of the other, at most one is ever committed.
+//! - The crate has no I/O and no clock, and knows drives only by their index in the set. The caller
+//!   fences, sends, waits and retries.
+//! - Versions form a chain. The first record of a version takes its `prev` from [`History::prev`],
+//!   and later records copy it. If version A was created strictly between B's `prev` and B's
+//!   `created_seq`, at most one of them ever commits.
+//!
+//! # Examples
+//!
+//! A key is reported as absent only once a read quorum lacks it:
+//!
+//! ```
+//! use quorum::{QuorumResponses, ReadDecision, VersionSelector, decide_read};
+//!
+//! let selector = VersionSelector::Current;
+//! let mut responses = QuorumResponses::new(4);
+//! responses.add_vote(0, Vec::new());
+//! responses.add_failure(1);
+//! assert_eq!(decide_read(&responses, selector), ReadDecision::Wait);
+//!
+//! responses.add_vote(2, Vec::new());
+//! assert_eq!(decide_read(&responses, selector), ReadDecision::Return(None));
+//! ```
 
 pub mod bootstrap;
 mod drive_mask;

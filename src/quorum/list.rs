@@ -1,4 +1,4 @@
-//! Rule 7 for one key of a list.
+//! Applies the read rule (rule 7) to each key of a listing.
 
 use types::{RecordHeader, RecordKind, VersionId};
 
@@ -7,21 +7,22 @@ use crate::read::{ReadDecision, VersionsDecision, decide_read, decide_versions};
 use crate::responses::{QuorumResponses, ReplicaRecord, VersionSelector};
 use crate::write_policy::is_write_quorum;
 
-/// What a list does with one key.
+/// How a listing treats one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListDecision<T> {
-    /// Shows this of it.
+    /// List the key with this content.
     Include(T),
-    /// There is nothing to show.
+    /// The key has nothing to list.
     Omit,
-    /// The scans do not tell: read the key, or ask its holder.
+    /// The scans are inconclusive. Read the key, or forward the read to its leaseholder.
     Undecided,
 }
 
-/// Decides one key from the scans of a set's drives: `answers` by place, each the rows of that
-/// one key in index order with whether they are settled, as answered to [`Want::Current`]; `None`
-/// for a drive that was not scanned or does not vote. Shows the current version unless that is a
-/// delete marker. Where the drives agree, which settle marks make the rule, nothing is allocated.
+/// Decides how to list one key: its current version is included unless that is a delete marker.
+///
+/// `scans` has one entry per drive: the key's records for [`VersionSelector::Current`] in index
+/// order, each with its commit mark, or `None` if the drive was not scanned or does not vote.
+/// Nothing is allocated if the drives agree, which commit watermarks make the common case.
 pub fn decide_listing<'a, I>(drives: usize, scans: &[Option<I>]) -> ListDecision<RecordHeader>
 where
     I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
@@ -37,8 +38,8 @@ where
     }
 }
 
-/// The same for a list of versions, from answers to [`Want::All`]: every version and delete
-/// marker, newest born first.
+/// Like [`decide_listing`], but includes all versions and delete markers, newest first. `scans`
+/// must hold responses to [`VersionSelector::All`].
 pub fn decide_version_listing<'a, I>(
     drives: usize,
     scans: &[Option<I>],
@@ -96,7 +97,7 @@ fn include_if_object(header: Option<&RecordHeader>) -> ListDecision<RecordHeader
     }
 }
 
-/// The common case: all drives begin with the same living row, which is settled or on W drives.
+/// Fast path: all scans start with the same live record, which is marked or on W drives.
 fn unanimous_current<'a, I>(
     drives: usize,
     scans: &[Option<I>],
@@ -126,8 +127,7 @@ where
         .then(|| include_if_object(Some(header)))
 }
 
-/// The common case of a list of versions: all drives hold the same rows, one of each version, and
-/// all of them are committed.
+/// Fast path: all drives have the same records, one per version, and all are committed.
 fn unanimous_versions<'a, I>(drives: usize, scans: &[Option<I>]) -> Option<Vec<RecordHeader>>
 where
     I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,

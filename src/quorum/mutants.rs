@@ -1,44 +1,46 @@
-//! Rules that a test leaves out, to see that the loss shows. A released binary holds no such switch: only
-//! the manifests' `dev-dependencies` ask for the feature that makes them.
+//! Switches that disable one protocol rule at a time, to verify that the tests detect the resulting
+//! bug.
+//!
+//! Only `dev-dependencies` enable the `mutants` feature, so release binaries do not contain them.
 
-/// A rule as this room and those above keep it, by what its absence was in some store.
+/// A rule of this crate or a higher layer that a mutation test can disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProtocolRule {
-    /// Fewer than k shards are no proof that a row was never committed (way 2).
+    /// Seeing fewer than k shards does not prove that a record never committed (counterexample 2).
     RollbackNeedsProof,
-    /// The newest row is looked at first, on however few drives it is (way 4).
+    /// The newest record is examined first, however few drives have it (counterexample 4).
     NewestFirst,
-    /// A tombstone outlives its epoch (way 8).
+    /// A tombstone is collected only in an epoch after its own (counterexample 8).
     CollectInLaterEpoch,
-    /// What drives show differently is asked for once more (way 9).
+    /// If responses differ, a reader queries one drive again (counterexample 9).
     RereadOnMismatch,
-    /// A commit in flight is never given up (way 11).
+    /// A commit in flight is never abandoned (counterexample 11).
     NeverAbandonCommit,
-    /// What is void is thrown away once all drives were heard (way 13).
+    /// Void records are discarded only after all drives have voted (counterexample 13).
     DiscardNeedsAllVotes,
-    /// What a drive that joins has left, and nobody else, is void (way 16).
+    /// A record found only on rebuilding drives is void (counterexample 16).
     StaleRecordsAreVoid,
-    /// What is finished gets a new order (way 14).
+    /// A recommitted record gets a new sequence number (counterexample 14).
     RecommitWithNewSeq,
-    /// A change is ordered by the lease that decided it (way 15).
+    /// A change commits under the lease that made its recovery read (counterexample 15).
     DecideAndCommitInOneLease,
-    /// A history is shown only if R drives that vote have each of its rows (way 17).
+    /// Versions are listed only if R voting drives have each record (counterexample 17).
     NoGapInHistory,
-    /// The write quorum is k plus the drives of one node, not k + 1 (way 18).
+    /// The write quorum is k plus the drives of one node, not k + 1 (counterexample 18).
     QuorumCoversNode,
-    /// A drive that failed does not count.
+    /// A failed write does not count toward the write quorum.
     CountOnlySuccesses,
-    /// Who does not answer has not said "absent".
+    /// A drive that does not respond is not a vote for "absent".
     FailureIsNotAbsence,
-    /// A list is whole, or fails.
+    /// A listing is either complete or fails.
     NoPartialListing,
-    /// A list asks a read quorum.
+    /// A listing scans a read quorum of drives.
     ListByQuorum,
-    /// What heal could not look at is not whole.
+    /// Heal does not report a shard that it could not check as healthy.
     UncheckedIsNotHealthy,
-    /// Heal waits for its turn as every change does.
+    /// Heal takes the key's lock, like every other change.
     HealTakesKeyLock,
-    /// Damage is not silence: it is repaired.
+    /// Corruption is repaired rather than treated like a missing response.
     RepairCorruption,
 }
 
@@ -47,19 +49,19 @@ thread_local! {
     static DISABLED_RULE: std::cell::Cell<Option<ProtocolRule>> = const { std::cell::Cell::new(None) };
 }
 
-/// Has this thread leave out a rule from now on.
+/// Disables `rule` on the current thread, replacing any previously disabled rule.
 #[cfg(feature = "mutants")]
 pub fn disable_rule(rule: ProtocolRule) {
     DISABLED_RULE.set(Some(rule));
 }
 
-/// Whether a test leaves out the rule.
+/// Returns whether a test has disabled `rule` on the current thread.
 #[cfg(feature = "mutants")]
 pub fn is_rule_disabled(rule: ProtocolRule) -> bool {
     DISABLED_RULE.get() == Some(rule)
 }
 
-/// Whether a test leaves out the rule: never here.
+/// Returns `false`: rules cannot be disabled without the `mutants` feature.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
 pub const fn is_rule_disabled(_: ProtocolRule) -> bool {

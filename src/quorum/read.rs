@@ -1,4 +1,4 @@
-//! Rule 7: what any node may show, without a fence.
+//! Unfenced reads, which any node may serve (rule 7).
 
 use types::{RecordHeader, SequenceNumber};
 
@@ -8,38 +8,42 @@ use crate::mutants::{ProtocolRule, is_rule_disabled};
 use crate::responses::{MergedRecord, QuorumResponses, ReplicaRecord, VersionSelector};
 use crate::write_policy::is_write_quorum;
 
-/// What a reader does with the answers so far.
+/// A reader's next step, given the responses so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadDecision {
-    /// This is it; `None` is NotFound. A delete marker is returned as what it is.
+    /// Return this version, which may be a delete marker. `None` means not found.
     Return(Option<DecidedRecord>),
-    /// Ask this drive once more, now, and give its answer to [`reasked`]: what it showed may
-    /// have been deleted and collected while the others were asked (way 9).
+    /// Query this drive again and pass its response to [`decide_reread`]. The record it returned
+    /// may have been deleted and collected while the other drives were queried (counterexample 9).
     Reread {
-        /// The drive.
+        /// The drive to query.
         drive_index: usize,
     },
-    /// The holder must finish or void something first, or two rows carry one order.
+    /// Forward the read to the leaseholder, which must first recommit or void a record. Also
+    /// returned if two records share a sequence number.
     Forward,
-    /// Answers of drives not yet heard of may decide. If none are to come: 503.
+    /// Wait for pending responses. If there are none, return 503.
     Wait,
-    /// Drives stopped at a version that turned out to be deleted: ask again for [`Want::All`].
+    /// Repeat the read with [`VersionSelector::All`], because some drives stopped at a version that
+    /// turned out to be deleted.
     ReadAllVersions,
 }
 
-/// What a reader of a whole history, or of a version listing, does with the answers so far.
+/// The next step in reading all versions of a key, given the responses so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionsDecision {
-    /// These, newest born first, without tombstones.
+    /// Return these versions, newest first. Tombstones are omitted.
     Return(Vec<DecidedRecord>),
-    /// As in [`ReadDecision::AskHolder`].
+    /// See [`ReadDecision::Forward`].
     Forward,
-    /// As in [`ReadDecision::Wait`].
+    /// See [`ReadDecision::Wait`].
     Wait,
 }
 
-/// Decides a read of one version, with `want` as it was asked of the drives: the current one,
-/// one by its birth, or the null version. With [`Want::All`] the current one.
+/// Decides a read of one version.
+///
+/// `selector` must be the one sent to the drives. With [`VersionSelector::All`], the result is the
+/// current version.
 pub fn decide_read(responses: &QuorumResponses, selector: VersionSelector) -> ReadDecision {
     let view = match ReadView::new(responses, selector) {
         Ok(view) => view,
@@ -68,7 +72,7 @@ pub fn decide_read(responses: &QuorumResponses, selector: VersionSelector) -> Re
     view.return_if_covered(None)
 }
 
-/// Decides a read of every version, from answers to [`Want::All`].
+/// Decides a read of all versions from responses to [`VersionSelector::All`].
 pub fn decide_versions(responses: &QuorumResponses) -> VersionsDecision {
     let view = match ReadView::new(responses, VersionSelector::All) {
         Ok(view) => view,
@@ -92,8 +96,10 @@ pub fn decide_versions(responses: &QuorumResponses) -> VersionsDecision {
     VersionsDecision::Return(versions)
 }
 
-/// Decides after a [`ReadDecision::Reask`]: `rows` is what that drive answered to the same
-/// question, asked after the last answer in `ballot`.
+/// Decides a read after [`ReadDecision::Reread`].
+///
+/// `records` is that drive's response to the same request, sent after the last of `responses`
+/// arrived.
 pub fn decide_reread(
     responses: &QuorumResponses,
     selector: VersionSelector,
@@ -119,15 +125,15 @@ pub fn decide_reread(
     }
 }
 
-/// Why a ballot shows a reader nothing.
+/// The reason why the responses cannot be evaluated.
 enum ViewError {
-    /// Too few voted.
+    /// Fewer than R drives voted.
     NoQuorum,
-    /// Two rows carry one order.
+    /// Two records share a sequence number.
     Conflict,
 }
 
-/// What a ballot shows a reader.
+/// The merged and classified records of a read quorum.
 struct ReadView<'a> {
     responses: &'a QuorumResponses,
     selector: VersionSelector,
@@ -151,14 +157,14 @@ impl<'a> ReadView<'a> {
         })
     }
 
-    /// Whether the newest row of a version may be shown: it is on W drives, or it is known to be
-    /// committed and all answers agree.
+    /// Returns whether a version's newest record may be served: it is on W drives, or it is known
+    /// to be committed and all responses agree.
     fn is_visible(&self, candidate: &Candidate, record: &MergedRecord) -> bool {
         candidate.state == CommitState::Committed
             && (record.on_write_quorum() || self.is_unanimous(record))
     }
 
-    /// Whether every vote that would show a newer row of the version shows this as its newest.
+    /// Returns whether every voter that covers the version has this record as its newest.
     fn is_unanimous(&self, record: &MergedRecord) -> bool {
         self.responses
             .voters_covering(self.selector, record.header.created_seq)
@@ -166,14 +172,16 @@ impl<'a> ReadView<'a> {
             .is_empty()
     }
 
-    /// Whether a read quorum voted after the row was ordered, so that the ballot has all that was committed
-    /// before it. Copies on drives that join make W without that (way 17).
+    /// Returns whether a read quorum voted after the record was written, so that the responses
+    /// include everything committed before it.
+    ///
+    /// W copies do not imply this if some are on rebuilding drives (counterexample 17).
     fn covers_older_versions(&self, record: &MergedRecord) -> bool {
         record.drives.intersection(self.responses.voters()).len() >= self.responses.read_quorum()
             || is_rule_disabled(ProtocolRule::NoGapInHistory)
     }
 
-    /// The drives on which the row is the newest of its version.
+    /// Returns the drives on which the record is the newest of its version.
     fn newest_on(&self, header: &RecordHeader) -> DriveMask {
         let newest = |drive_index: &usize| {
             let records = self.responses.version_records(*drive_index, header.version);
@@ -182,6 +190,7 @@ impl<'a> ReadView<'a> {
         self.responses.responded().iter().filter(newest).collect()
     }
 
+    /// Chooses the next step for a record that cannot be served yet.
     fn resolve_unconfirmed(
         &self,
         candidate: &Candidate,
@@ -210,9 +219,11 @@ impl<'a> ReadView<'a> {
         }
     }
 
-    /// Whether one drive that still has the row as its newest proves that it is current. Not
-    /// for a change of an older version: that drive may have missed a version born in between;
-    /// and not for a tombstone if there are other versions, which one drive cannot answer for.
+    /// Returns whether a single drive that still has the record as its newest proves it current.
+    ///
+    /// It does not for an update of an existing version, because the drive may have missed a
+    /// version created in between. Nor does it for a tombstone if other versions exist, because one
+    /// drive cannot decide those.
     fn can_reread(&self, record: &MergedRecord) -> bool {
         let newest = self
             .records
@@ -229,7 +240,7 @@ impl<'a> ReadView<'a> {
         )
     }
 
-    /// The answer, if enough votes reach down to it.
+    /// Returns `version` as the result if a read quorum of responses reaches back to it.
     fn return_if_covered(&self, version: Option<DecidedRecord>) -> ReadDecision {
         let oldest = version.map_or(SequenceNumber::ZERO, |version| version.header.created_seq);
         if self.responses.voters_covering(self.selector, oldest).len()
@@ -275,7 +286,7 @@ mod tests {
 
     #[test]
     fn counterexample_5_empty_drive_does_not_vote_absent() {
-        // P on d0 and d1; d0 is replaced, and joins.
+        // The write is on d0 and d1. d0 is then replaced and is rebuilding.
         let mut responses = votes(&[None, None, Some(&[])]);
         responses.add_rebuilding(0, Vec::new());
         assert_eq!(
@@ -310,7 +321,7 @@ mod tests {
         assert_eq!(
             read_current(&[Some(&f), Some(&f), None, None]),
             ReadDecision::Wait,
-            "one more makes W"
+            "one more copy would reach W"
         );
         let mut with_failures = votes(&[Some(&f), Some(&f), None, None]);
         with_failures.add_failure(2);
@@ -342,13 +353,13 @@ mod tests {
         assert_eq!(
             decide_read(&responses, VersionSelector::Current),
             ReadDecision::Forward,
-            "the holder voids it"
+            "only the leaseholder can void the record"
         );
     }
 
     #[cfg(feature = "mutants")]
     #[test]
-    #[should_panic(expected = "right: Reask")]
+    #[should_panic(expected = "right: Reread")]
     fn detects_mutant_that_skips_reread() {
         crate::disable_rule(ProtocolRule::RereadOnMismatch);
         counterexample_9_rereads_marked_record_if_responses_differ();
@@ -415,7 +426,7 @@ mod tests {
         assert_eq!(
             decision,
             ReadDecision::Wait,
-            "a third may have the tombstone"
+            "a third drive may have the tombstone"
         );
         let mut responses = votes(&[Some(&records), Some(&lagging), None]);
         responses.add_failure(2);
@@ -427,7 +438,7 @@ mod tests {
         assert_eq!(
             returned(decide_read(&responses, VersionSelector::Current)),
             Some(first),
-            "two deny newer ones"
+            "two voters have no newer version"
         );
         responses.add_vote(0, vec![tombstone]);
         responses.add_vote(2, lagging.to_vec());
@@ -468,7 +479,8 @@ mod tests {
 
     #[test]
     fn no_reread_if_drive_may_have_missed_a_version() {
-        // A version born at 6 may be committed on the two others: only the holder knows.
+        // A version created at 6 may be committed on the other two drives. Only the leaseholder can
+        // decide that.
         let first = versioned(1, 2).at(3);
         let records = [marked(updated(first, 8)), unmarked(first)];
         let mut responses = votes(&[Some(&[marked(first)]), None, Some(&records)]);
@@ -513,7 +525,7 @@ mod tests {
 
     #[test]
     fn counterexample_17_rebuilding_drive_does_not_cover_older_versions() {
-        // Drive 2 answered before both were written, and drive 0 has missed the first.
+        // Drive 2 responded before either version was written, and drive 0 missed the first.
         let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(2, 1));
         for rebuilding in [vec![unmarked(last), unmarked(first)], vec![unmarked(last)]] {
             let mut responses = votes(&[Some(&[unmarked(last)]), None, Some(&[])]);

@@ -1,4 +1,5 @@
-//! Rule 3: what the first touch of a register in an epoch decides.
+//! The recovery read, with which a leaseholder resolves interrupted writes on its first access to a
+//! key in an epoch (rule 3).
 
 use types::{RecordHeader, SequenceNumber};
 
@@ -10,41 +11,46 @@ use crate::mutants::{ProtocolRule, is_rule_disabled};
 use crate::responses::{MergedRecord, QuorumResponses, VersionSelector};
 use crate::write_policy::is_write_quorum;
 
-/// What to do after a raise-and-read.
+/// The leaseholder's next step after a fenced read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecoveryDecision {
-    /// All that was asked is decided.
+    /// All requested versions are decided.
     Decided(History),
-    /// Rule 3b. Commit this row again **with the next order of the holder's own lease** (unless
-    /// its order is of that lease already), all else the same (birth, `prev`, data), under the new
-    /// fence, until W drives have it; then ask and decide again. Under its old order it would stay
-    /// older than what a holder in between ordered after it had proven the row void, and both
-    /// could be shown (way 14). The client that wrote it may have heard of no success.
+    /// Commit this record again to W drives under the new fence, then repeat the read (rule 3b).
+    ///
+    /// The record must get **the next sequence number of the current lease**, unless it already has
+    /// one from this lease. Its `created_seq`, `prev` and data stay the same. With its old number
+    /// it would sort before a record that an intermediate leaseholder wrote after finding it void,
+    /// and both could become visible (counterexample 14). The client that wrote it may not have
+    /// received a success response.
     Recommit {
-        /// The row, with the order it has.
+        /// The record, with its existing sequence number.
         header: RecordHeader,
-        /// Who has it: at least its finish quorum.
+        /// The drives that have the record: at least its recommit quorum.
         sources: DriveMask,
     },
-    /// More answers are needed. If none are to come: 503.
+    /// Wait for pending responses. If there are none, return 503.
     Wait,
-    /// Ask again for [`Want::All`]: drives stopped at a version that turned out to be deleted, or
-    /// a version is open that others may exclude.
+    /// Repeat the read with [`VersionSelector::All`]. Either drives stopped at a version that
+    /// turned out to be deleted, or other versions may exclude an undecided one.
     ReadAllVersions,
-    /// Two rows carry this order: an alarm, and 503 (rule 6).
+    /// Two records share this sequence number. Report the error and return 503 (rule 6).
     Conflict(SequenceNumber),
 }
 
-/// Decides a register from the answers to one raise-and-read under the holder's fence, with
-/// `want` as it was asked of the drives. No commit of this holder on the register may be in
-/// flight (rule 4): its late messages would make a void row whole (ways 10 and 11).
+/// Decides a key's history from the responses to one fenced read.
+///
+/// `selector` must be the one sent to the drives. The leaseholder must have no commit in flight for
+/// the key (rule 4), because its delayed messages could complete a record that was found void
+/// (counterexamples 10 and 11).
 pub fn decide_recovery(responses: &QuorumResponses, selector: VersionSelector) -> RecoveryDecision {
     decide_recovery_excluding(responses, selector, &[])
 }
 
-/// The same, where rows of these orders cannot be finished: as many shards were seen as that takes, and
-/// too few of them are good. It is as if they had not been seen: one that was never committed is void, and
-/// until that is proven more answers are needed.
+/// Like [`decide_recovery`], but never recommits the records in `unreadable`.
+///
+/// Those records have enough copies, but too few valid shards. Such a record is void if it provably
+/// never committed; until that is proven, more responses are needed.
 pub fn decide_recovery_excluding(
     responses: &QuorumResponses,
     selector: VersionSelector,
@@ -57,7 +63,7 @@ pub fn decide_recovery_excluding(
     decide(responses, selector, &can_recommit)
 }
 
-/// Returns the record for which [`first_touch_without`] waits, given responses to [`Want::All`].
+/// Returns the record for which [`decide_recovery_excluding`] waits, given responses to [`VersionSelector::All`].
 pub(crate) fn blocking_record(
     responses: &QuorumResponses,
     unreadable: &[SequenceNumber],
@@ -150,8 +156,8 @@ fn decide(
     })
 }
 
-/// Rule 3c: even with every drive that did not deny it, there are fewer than W copies. Where
-/// the shards seen do to finish the row, it is finished instead (rule 3b).
+/// Returns whether the record has fewer than W copies even if every drive that may have it does
+/// (rule 3c). A record with enough shards is recommitted instead (rule 3b).
 fn never_committed(
     responses: &QuorumResponses,
     selector: VersionSelector,
@@ -164,7 +170,8 @@ fn never_committed(
     !is_write_quorum(&record.header, possible) || is_rule_disabled(ProtocolRule::RollbackNeedsProof)
 }
 
-/// The newest of the open rows that exclude this one, or itself: newer orders are decided first.
+/// Returns the newest among `record` and the undecided records that exclude it. Higher sequence
+/// numbers must be decided first.
 fn newest_conflicting<'a>(
     records: &'a [MergedRecord],
     states: &[CommitState],
@@ -183,7 +190,7 @@ fn newest_conflicting<'a>(
         .unwrap_or(record)
 }
 
-/// What to do about a row that is neither committed nor void.
+/// Chooses the next step for a record that is neither committed nor void.
 fn resolve_undecided(
     responses: &QuorumResponses,
     selector: VersionSelector,
@@ -196,7 +203,9 @@ fn resolve_undecided(
         record.header.created_seq.min(candidate.created_seq),
     );
     let truncated = responses.voters().without(covering).without(record.drives);
-    // Alone, a version cannot show what excludes it. An older row of it proves nothing: it may be of another birth, or collected.
+    // Responses for a single version do not show the versions that exclude it. An older record of
+    // the same version proves nothing either: it may have another `created_seq`, or be the remnant
+    // of a collection.
     let single_version = matches!(
         selector,
         VersionSelector::CreatedAt(_) | VersionSelector::Null
@@ -254,7 +263,7 @@ mod tests {
         assert_eq!(
             decide_recovery(&responses, VersionSelector::Current),
             RecoveryDecision::Wait,
-            "way 5: an empty drive"
+            "counterexample 5: an empty drive does not vote"
         );
         let absent = history(recover(&[Some(&[]), Some(&[]), None, None]));
         assert_eq!(
@@ -268,7 +277,7 @@ mod tests {
         let (old, new) = (null(2, 2).at(1), null(2, 2).at(2));
         let (o, n, no) = ([marked(old)], [unmarked(new)], [unmarked(new), marked(old)]);
         let s = [marked(new)];
-        // Rule 3a: settled anywhere, or on W = 3.
+        // Rule 3a: marked on any drive, or present on W = 3.
         for per_drive in [
             [Some(s.as_slice()), Some(&o), None, None],
             [Some(&n), Some(&no), Some(&n), None],
@@ -287,7 +296,7 @@ mod tests {
             recover(&[Some(&n), Some(&o), Some(&o), Some(&n)]),
             recommit(new, &[0, 3])
         );
-        // Rule 3c: one copy, and two drives deny it.
+        // Rule 3c: one copy, and two voters lack it.
         let skipped = history(recover(&[Some(&no), Some(&o), Some(&o), None]));
         assert_eq!(skipped.current().unwrap().header, old);
         assert_eq!((skipped.void, skipped.prev), (vec![new], Some(seq_at(1))));
@@ -346,7 +355,8 @@ mod tests {
 
     #[test]
     fn counterexample_16_rebuilding_drive_does_not_resurrect_version() {
-        // Deleted and collected; one drive has lost that, and knows the version that followed.
+        // The version was deleted and collected. One drive lost both changes but has the next
+        // version.
         let removed = versioned(1, 2).after(3, 1);
         let next = versioned(1, 2).after(5, 3);
         let voters = [marked(next)];
@@ -356,9 +366,9 @@ mod tests {
             let found = history(decide_recovery(&responses, VersionSelector::All));
             assert_eq!((found.versions.len(), &found.void), (1, &vec![removed]));
             let stale = crate::discardable_records(&responses, &found);
-            assert_eq!(stale.len(), 1, "before it votes");
+            assert_eq!(stale.len(), 1, "must be discarded before the drive votes");
             assert_eq!(stale[0].records, [(removed.created_seq, removed.seq)]);
-            // One vote is not enough to deny it.
+            // One vote does not prove the record absent.
             let mut responses = votes(&[Some(&[]), None, None]);
             responses.add_rebuilding(2, vec![record]);
             assert_eq!(
@@ -396,13 +406,14 @@ mod tests {
         assert_eq!(
             recover_unreadable(&with_failure),
             RecoveryDecision::Wait,
-            "the fourth may have it, and its client an answer"
+            "the fourth drive may have it, so it may have been acknowledged"
         );
     }
 
     #[test]
     fn counterexample_1_fences_and_reads_same_drives() {
-        // A's P reaches d1 before B raises it. B reads where it raised, d0 and d1, so it sees P.
+        // Leaseholder A's write reaches d1 before B fences d1. B reads the drives that it fenced,
+        // d0 and d1, so it sees the write.
         let write = null(1, 2).at(1);
         assert_eq!(
             recover(&[Some(&[]), Some(&[unmarked(write)]), None]),
@@ -419,7 +430,7 @@ mod tests {
         let full = recover(&[Some(&has), Some(&has), Some(&has), Some(&[]), Some(&[])]);
         assert_eq!(history(full).current().unwrap().header, write);
         let void = recover(&[Some(&has), None, Some(&[]), Some(&[]), Some(&[])]);
-        assert_eq!(history(void).void, [write], "three deny it");
+        assert_eq!(history(void).void, [write], "three voters lack it");
     }
 
     #[test]
@@ -477,7 +488,7 @@ mod tests {
         let void = versioned(1, 2).after(5, 1);
         let last = versioned(1, 2).after(9, 1);
         let all = [marked(last), marked(first)];
-        // The drive that has the voided one was away when it was voided.
+        // The drive with the void version was offline when that version was skipped.
         let found = decide_recovery(
             &votes(&[Some(&[unmarked(void)]), Some(&all), None]),
             VersionSelector::All,
@@ -489,14 +500,14 @@ mod tests {
             .map(|version| version.header)
             .collect();
         assert_eq!((versions, found.void), (vec![last, first], vec![void]));
-        // Also after the version that left it out was deleted.
+        // It stays void after the version that skipped it is deleted.
         let removed = [marked(deleted(last, 11)), marked(first)];
         let found = decide_recovery(
             &votes(&[Some(&[unmarked(void)]), Some(&removed), None]),
             VersionSelector::All,
         );
         assert_eq!(history(found).void, [void]);
-        // Without proof it is somebody's write, and finished.
+        // Without that evidence it may be an acknowledged write, so it is recommitted.
         let found = recover(&[
             Some(&[unmarked(void), marked(first)]),
             Some(&[marked(first)]),
@@ -507,7 +518,8 @@ mod tests {
 
     #[test]
     fn counterexample_14_decides_newer_conflicting_record_first() {
-        // One was finished in epoch 3; the other was ordered in epoch 2, without it.
+        // One version was recommitted in epoch 3. The other was written in epoch 2, which had
+        // missed the first.
         let (older, later) = (versioned(1, 2).after(5, 1), versioned(1, 2).after(7, 1));
         let recommitted = updated(older, 9);
         let per_drive = [Some([unmarked(later)]), Some([unmarked(recommitted)]), None];
@@ -575,7 +587,11 @@ mod tests {
             VersionSelector::All,
         ));
         assert_eq!(found.current().unwrap().header, last);
-        assert_eq!(found.prev(), Some(seq_at(5)), "births chain to births");
+        assert_eq!(
+            found.prev(),
+            Some(seq_at(5)),
+            "prev refers to a created_seq"
+        );
         let one = decide_recovery(
             &votes(&[Some(&records[1..]), Some(&records[1..]), None]),
             VersionSelector::CreatedAt(seq_at(1)),
@@ -584,7 +600,7 @@ mod tests {
         assert_eq!(
             (one.versions.len(), one.prev()),
             (1, None),
-            "one version does not tell"
+            "a single version does not determine prev"
         );
     }
 
@@ -597,7 +613,7 @@ mod tests {
         assert_eq!(
             wide,
             RecoveryDecision::ReadAllVersions,
-            "one vote is no quorum for older versions"
+            "only one vote covers the older versions"
         );
         let geometry = versioned(2, 2).at(1);
         let found = recover(&[
@@ -609,7 +625,7 @@ mod tests {
         assert_eq!(
             found,
             RecoveryDecision::ReadAllVersions,
-            "not 503: nobody denied it"
+            "a full read can still decide the record"
         );
     }
 

@@ -1,4 +1,4 @@
-//! Answers of a set's drives about one register, and what they show together.
+//! Collects and merges the responses of an erasure set's drives for one record key.
 
 use std::cmp::Reverse;
 
@@ -8,31 +8,31 @@ use crate::drive_mask::DriveMask;
 use crate::mutants::{ProtocolRule, is_rule_disabled};
 use crate::write_policy::is_write_quorum;
 
-/// One row as one drive answered it.
+/// One drive's copy of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaRecord {
-    /// The row's head.
+    /// The record's header.
     pub header: RecordHeader,
-    /// Whether it is known to be on W drives.
+    /// Whether the drive has marked the record as committed (rule 6).
     pub committed: bool,
 }
 
-/// What was asked of the drives; every answer of a ballot is an answer to the same question.
+/// The versions that a read requests. All responses in a [`QuorumResponses`] use the same selector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionSelector {
-    /// What is current. Each drive answers from the newest born version on, up to and including
-    /// the first that is settled and no tombstone.
+    /// The current version. Each drive returns versions from the newest up to and including the
+    /// first that is marked as committed and is not a tombstone.
     Current,
-    /// The version born then, all rows.
+    /// All records of the version created at this sequence number.
     CreatedAt(SequenceNumber),
-    /// The null version, all rows.
+    /// All records of the null version.
     Null,
-    /// The whole history.
+    /// All records of all versions.
     All,
 }
 
 impl VersionSelector {
-    /// Whether a row belongs to what was asked.
+    /// Returns whether the record belongs to a selected version.
     fn matches(self, header: &RecordHeader) -> bool {
         match self {
             Self::Current | Self::All => true,
@@ -50,17 +50,20 @@ enum DriveResponse {
     Voted(Vec<ReplicaRecord>),
 }
 
-/// The answers so far, one a place; a later answer of a place replaces its earlier one.
+/// The responses received so far for one read, one per drive.
+///
+/// A later response from a drive replaces its earlier one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumResponses {
     responses: Vec<DriveResponse>,
 }
 
 impl QuorumResponses {
-    /// A ballot of a set of `drives` drives, none of which has answered.
+    /// Creates the state for a set of size `drives`, with all responses pending.
     ///
     /// # Panics
-    /// If no set has so many drives.
+    ///
+    /// If `drives` is not between 1 and 16.
     pub fn new(drives: usize) -> Self {
         let capped = DriveMask::all(drives).len();
         assert!(
@@ -72,8 +75,11 @@ impl QuorumResponses {
         }
     }
 
-    /// A voting drive answered; no rows mean "absent". A drive votes unless it is empty, joining,
-    /// or refused as foreign or rolled back. An unreadable index block is no vote.
+    /// Adds a response that counts toward the read quorum. Empty `records` mean that the key is
+    /// absent.
+    ///
+    /// A drive votes unless it is empty, rebuilding, or rejected as foreign or rolled back. An
+    /// unreadable index block must be reported as a failure instead.
     pub fn add_vote(&mut self, drive_index: usize, records: Vec<ReplicaRecord>) {
         self.set_response(
             drive_index,
@@ -81,8 +87,8 @@ impl QuorumResponses {
         );
     }
 
-    /// A drive that is not rebuilt yet answered: its copies count, what it lacks proves nothing
-    /// (rule 10).
+    /// Adds the response of a rebuilding drive. Its copies count, but a record that it lacks may
+    /// still exist (rule 10).
     pub fn add_rebuilding(&mut self, drive_index: usize, records: Vec<ReplicaRecord>) {
         self.set_response(
             drive_index,
@@ -90,32 +96,32 @@ impl QuorumResponses {
         );
     }
 
-    /// No answer is to come of this place. Never "absent".
+    /// Records that a drive will not respond. A failure never counts as "absent".
     pub fn add_failure(&mut self, drive_index: usize) {
         self.set_response(drive_index, DriveResponse::Failed);
     }
 
-    /// How many drives the set has.
+    /// Returns the number of drives in the set.
     pub fn drives(&self) -> usize {
         self.responses.len()
     }
 
-    /// `R = N − Wmin + 1`: how many votes every decision needs.
+    /// Returns `R = N − Wmin + 1`, the number of votes that every decision needs.
     pub fn read_quorum(&self) -> usize {
         self.drives() - self.drives() / 2
     }
 
-    /// The places that voted.
+    /// Returns the drives whose responses count toward the read quorum.
     pub fn voters(&self) -> DriveMask {
         self.drives_where(|response| matches!(response, DriveResponse::Voted(_)))
     }
 
-    /// The places that have not been heard of.
+    /// Returns the drives that have neither responded nor failed.
     pub fn pending(&self) -> DriveMask {
         self.drives_where(|response| matches!(response, DriveResponse::Pending))
     }
 
-    /// The places that answered, voting or not.
+    /// Returns the drives that have responded, including rebuilding ones.
     pub fn responded(&self) -> DriveMask {
         self.drives_where(|response| {
             matches!(
@@ -125,7 +131,8 @@ impl QuorumResponses {
         })
     }
 
-    /// The rows that a place answered, newest born first, then newest order first; none if it did not.
+    /// Returns a drive's records in descending `(created_seq, seq)` order, or none if it has not
+    /// responded.
     pub fn records_of(&self, drive_index: usize) -> &[ReplicaRecord] {
         match self.responses.get(drive_index) {
             Some(DriveResponse::Voted(records) | DriveResponse::Rebuilding(records)) => records,
@@ -133,7 +140,7 @@ impl QuorumResponses {
         }
     }
 
-    /// The places that answered with this row.
+    /// Returns the drives whose responses contain this record.
     pub fn drives_with(&self, header: &RecordHeader) -> DriveMask {
         let holds = |drive_index: &usize| {
             let records = records_created_at(self.records_of(*drive_index), header.created_seq);
@@ -142,8 +149,10 @@ impl QuorumResponses {
         (0..self.drives()).filter(holds).collect()
     }
 
-    /// The rows of one version that a place answered. A history may be long: only the null version, which has several births, is
-    /// looked for in all of it.
+    /// Returns a drive's records of one version.
+    ///
+    /// Histories can be long, so this uses binary search. Only the null version needs a full scan,
+    /// because it can be created more than once.
     pub(crate) fn version_records(
         &self,
         drive_index: usize,
@@ -159,13 +168,14 @@ impl QuorumResponses {
         headers.filter(move |header| header.version == version)
     }
 
-    /// Whether enough drives voted for any decision at all.
+    /// Returns whether a read quorum has voted.
     pub(crate) fn has_quorum(&self) -> bool {
         self.voters().len() >= self.read_quorum()
     }
 
-    /// The voters whose answer would have shown a row born then. One that stopped at a settled
-    /// living version says nothing about what is older than that.
+    /// Returns the voters whose response would include a version created at `created_seq`.
+    ///
+    /// A drive that stopped at a committed live version provides no evidence about older ones.
     pub(crate) fn voters_covering(
         &self,
         selector: VersionSelector,
@@ -179,11 +189,12 @@ impl QuorumResponses {
         self.voters().iter().filter(covers).collect()
     }
 
-    /// Everything seen, newest born first, then newest order first.
+    /// Merges the responses into distinct records, in descending `(created_seq, seq)` order.
     ///
     /// # Errors
-    /// The order that two different rows carry: two holders shared an epoch (rule 6). Nothing
-    /// can be decided, and somebody must look.
+    ///
+    /// Returns a sequence number that two different records share. This means that two leaseholders
+    /// used the same epoch (rule 6): the key is undecidable and an operator must investigate.
     pub(crate) fn merge(
         &self,
         selector: VersionSelector,
@@ -212,9 +223,11 @@ impl QuorumResponses {
         find_duplicate_seq(&merged).map_or(Ok(merged), Err)
     }
 
-    /// Whether only drives that join have the row, while a read quorum lacks it. A drive that lost its
-    /// newest writes holds again what was taken away since (way 16): whatever speaks for it, a
-    /// committed row would be on one of those that vote.
+    /// Returns whether only rebuilding drives have the record while a read quorum lacks it.
+    ///
+    /// A drive that lost its latest writes can hold records that have since been removed
+    /// (counterexample 16). This overrides all other evidence, because a committed record would be
+    /// on at least one of the voters.
     fn is_stale(&self, selector: VersionSelector, record: &MergedRecord) -> bool {
         let voters = self.voters();
         record.drives.intersection(voters).is_empty()
@@ -241,28 +254,28 @@ impl QuorumResponses {
     }
 }
 
-/// As drives answer them, which nothing here takes on trust.
+/// Sorts records in the order that drives should already use, rather than relying on it.
 fn sort_newest_first(mut records: Vec<ReplicaRecord>) -> Vec<ReplicaRecord> {
     records.sort_by_key(|record| Reverse((record.header.created_seq, record.header.seq)));
     records
 }
 
-/// Those of rows in order that were born then.
+/// Returns the records with the given `created_seq`. The input must be sorted newest first.
 fn records_created_at(records: &[ReplicaRecord], created_seq: SequenceNumber) -> &[ReplicaRecord] {
     let from = records.partition_point(|record| record.header.created_seq > created_seq);
     let to = records.partition_point(|record| record.header.created_seq >= created_seq);
     records.get(from..to).unwrap_or_default()
 }
 
-/// Where an answer to [`Want::Current`] may have stopped: the birth of its oldest version, if
-/// that is settled and no tombstone.
+/// Returns where a response to [`VersionSelector::Current`] may have stopped: the `created_seq` of
+/// its oldest version, if that is marked as committed and is not a tombstone.
 fn response_cutoff(records: &[ReplicaRecord]) -> Option<SequenceNumber> {
     let created_seq = records.last()?.header.created_seq;
     let newest = records_created_at(records, created_seq).first()?;
     (newest.committed && newest.header.kind != RecordKind::Tombstone).then_some(created_seq)
 }
 
-/// An order that more than one row carries.
+/// Returns a sequence number that more than one record uses, if any.
 fn find_duplicate_seq(merged: &[MergedRecord]) -> Option<SequenceNumber> {
     if merged.len() < 2 {
         return None;
@@ -275,13 +288,13 @@ fn find_duplicate_seq(merged: &[MergedRecord]) -> Option<SequenceNumber> {
     })
 }
 
-/// One row, and who has it.
+/// A distinct record and the drives that returned it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MergedRecord {
     pub(crate) header: RecordHeader,
     pub(crate) drives: DriveMask,
     pub(crate) marked_committed: bool,
-    /// Whether it is a leftover on drives that join.
+    /// Whether the record survives only on rebuilding drives, and is therefore void.
     pub(crate) stale: bool,
 }
 
@@ -300,12 +313,12 @@ impl MergedRecord {
         self.marked_committed |= committed;
     }
 
-    /// Whether the copies seen are a write quorum.
+    /// Returns whether the observed copies form a write quorum.
     pub(crate) fn on_write_quorum(&self) -> bool {
         is_write_quorum(&self.header, self.drives)
     }
 
-    /// Whether the row created its version.
+    /// Returns whether this is the first record of its version.
     pub(crate) fn creates_version(&self) -> bool {
         self.header.seq == self.header.created_seq
     }
@@ -368,7 +381,7 @@ mod tests {
             (responses.voters().len(), responses.responded().len()),
             (1, 2)
         );
-        assert!(!responses.has_quorum(), "a joining drive does not vote");
+        assert!(!responses.has_quorum(), "a rebuilding drive does not vote");
         assert!(responses.pending().is_empty());
     }
 

@@ -1,22 +1,26 @@
-//! The orders of one lease, and the two marks that say how far they are settled (rules 1 and 6).
+//! Sequence number allocation and commit watermarks for one lease (rules 1 and 6).
 
 use std::collections::BTreeMap;
 
 use types::{Epoch, SequenceNumber};
 
-/// Issues the orders of one slot lease and follows what becomes of them. A process that starts
-/// again needs a new lease, and so a new sequencer: orders must never repeat (way 10). When its
-/// holder is deposed it is dropped; what it has marked stays true.
+/// Issues the sequence numbers of one slot lease and tracks how far their records are replicated.
+///
+/// A restarted process needs a new lease and a new sequencer, because sequence numbers must never
+/// repeat (counterexample 10). The sequencer is dropped when the lease is lost; the watermarks it
+/// reported remain valid.
 #[derive(Debug, Clone)]
 pub struct Sequencer {
     epoch: Epoch,
     last: u64,
+    /// Issued, but not yet on a write quorum.
     uncommitted: RangeSet,
+    /// Issued, but not yet on all drives.
     incomplete: RangeSet,
 }
 
 impl Sequencer {
-    /// The orders of the lease that was granted with this epoch.
+    /// Creates the sequencer for the lease granted at `epoch`.
     pub fn new(epoch: Epoch) -> Self {
         Self {
             epoch,
@@ -26,7 +30,7 @@ impl Sequencer {
         }
     }
 
-    /// The next order. It holds back both marks until it is settled and complete.
+    /// Issues the next sequence number. The watermarks stay below it until it is marked.
     pub fn issue(&mut self) -> SequenceNumber {
         self.last += 1;
         self.uncommitted.push(self.last);
@@ -34,26 +38,26 @@ impl Sequencer {
         SequenceNumber::new(self.epoch, self.last)
     }
 
-    /// The last order that was issued, or skipped.
+    /// Returns the highest sequence number issued or skipped.
     pub fn last(&self) -> SequenceNumber {
         SequenceNumber::new(self.epoch, self.last)
     }
 
-    /// Issues nothing up to this order any more. One of another lease changes nothing.
+    /// Skips all sequence numbers up to and including `seq`. Ignores those of other leases.
     pub fn skip_to(&mut self, seq: SequenceNumber) {
         if seq.epoch == self.epoch {
             self.last = self.last.max(seq.sequence);
         }
     }
 
-    /// The order is on W drives. An order of another lease changes nothing.
+    /// Records that `seq` is on a write quorum. Ignores sequence numbers of other leases.
     pub fn mark_committed(&mut self, seq: SequenceNumber) {
         if seq.epoch == self.epoch {
             self.uncommitted.remove(seq.sequence);
         }
     }
 
-    /// The order is on all drives of its set, and so settled.
+    /// Records that `seq` is on all drives of its set, which implies that it is committed.
     pub fn mark_complete(&mut self, seq: SequenceNumber) {
         if seq.epoch == self.epoch {
             self.uncommitted.remove(seq.sequence);
@@ -61,40 +65,45 @@ impl Sequencer {
         }
     }
 
-    /// The order was given up before it was sent to any drive: as if it had never been issued.
-    /// One that may have reached a drive holds back the marks until the lease ends.
+    /// Releases a sequence number that was never sent to a drive, as if it had not been issued.
+    ///
+    /// Do not call this if the record may have reached a drive: it must then hold back the
+    /// watermarks until the lease ends.
     pub fn withdraw(&mut self, seq: SequenceNumber) {
         self.mark_complete(seq);
     }
 
-    /// A recount found everything up to this sequence on all drives.
+    /// Records that a heal scan found everything up to and including `sequence` on all drives.
     pub fn mark_complete_through(&mut self, sequence: u64) {
         self.uncommitted.remove_through(sequence);
         self.incomplete.remove_through(sequence);
     }
 
-    /// Whether this order is of this lease and on W drives.
+    /// Returns whether `seq` belongs to this lease and is on a write quorum.
     pub fn is_committed(&self, seq: SequenceNumber) -> bool {
         seq.epoch == self.epoch
             && (1..=self.last).contains(&seq.sequence)
             && !self.uncommitted.contains(seq.sequence)
     }
 
-    /// Two sequences: up to the first everything is on W drives or was never issued, up to the
-    /// second everything is on all drives or was never issued. They never fall.
+    /// Returns the `(committed, complete)` watermarks, which never decrease.
+    ///
+    /// Every issued sequence number up to the first is on a write quorum, and every one up to the
+    /// second is on all drives.
     pub fn watermarks(&self) -> (u64, u64) {
         let watermark = |ranges: &RangeSet| ranges.first().map_or(self.last, |first| first - 1);
         (watermark(&self.uncommitted), watermark(&self.incomplete))
     }
 }
 
-/// Sequences as disjoint ranges, first to last: a drive that is away for a day leaves one range,
-/// not a million numbers.
+/// A set of integers, stored as disjoint inclusive ranges that map first to last.
+///
+/// A drive that is offline for a day therefore costs one entry rather than one per write.
 #[derive(Debug, Clone, Default)]
 struct RangeSet(BTreeMap<u64, u64>);
 
 impl RangeSet {
-    /// Adds a number above all others.
+    /// Adds a number, which must be greater than all others in the set.
     fn push(&mut self, number: u64) {
         if let Some(mut range) = self.0.last_entry()
             && *range.get() + 1 == number

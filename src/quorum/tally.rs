@@ -1,36 +1,40 @@
-//! Rule 4: when a commit counts.
+//! Counts a commit's acknowledgements toward its write quorum (rule 4).
 
 use types::RecordHeader;
 
 use crate::drive_mask::DriveMask;
 use crate::write_policy::members;
 
-/// How a commit stands.
+/// The status of a commit in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TallyStatus {
-    /// Too few drives have answered.
+    /// Too few drives have responded so far.
     Pending,
-    /// On W drives: it is committed, for ever.
+    /// The record is on a write quorum. This is final.
     Committed,
-    /// W cannot be reached without sending it again. Not a proof that it is void: the outcome is
-    /// unknown until a first touch (rule 3), and clients hear 503.
+    /// The write quorum cannot be reached without resending the record.
+    ///
+    /// This does not prove the record void. Its outcome is unknown until a recovery read (rule 3),
+    /// and the client receives 503.
     NeedsRetry,
 }
 
-/// The acknowledgements of one row under one fence. Under a new fence a new tally begins: what a
-/// drive acknowledged before it was replaced does not count (rule 10, way 7).
+/// The acknowledgements of one record under one fence.
+///
+/// A new fence needs a new tally, because acknowledgements from a drive that has since been
+/// replaced must not count (rule 10, counterexample 7).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitTally {
     quorum: usize,
     all: DriveMask,
-    /// The drives that count toward `need`.
+    /// The drives that count toward `quorum`.
     members: DriveMask,
     acked: DriveMask,
     failed: DriveMask,
 }
 
 impl CommitTally {
-    /// Counts for this row in a set of `drives` drives.
+    /// Creates an empty tally for a record in a set of size `drives`.
     pub fn new(header: &RecordHeader, drives: usize) -> Self {
         Self {
             quorum: header.write_quorum(),
@@ -41,17 +45,17 @@ impl CommitTally {
         }
     }
 
-    /// The drive has the row, durably. True for good: a failure reported later changes nothing.
+    /// Records that a drive has stored the record durably. A later failure does not undo this.
     pub fn add_ack(&mut self, drive_index: usize) {
         self.acked.insert(drive_index);
     }
 
-    /// The drive did not take it this time, or did not say.
+    /// Records that a drive rejected this attempt or did not respond.
     pub fn add_failure(&mut self, drive_index: usize) {
         self.failed.insert(drive_index);
     }
 
-    /// How the commit stands.
+    /// Returns the status of the commit.
     pub fn status(&self) -> TallyStatus {
         let acked = self.acked.intersection(self.members);
         let failed = self.failed.intersection(self.members).without(acked);
@@ -64,7 +68,7 @@ impl CommitTally {
         }
     }
 
-    /// The same count with all failures forgiven: the row is about to be sent again.
+    /// Returns a copy with the failures cleared, for resending the record.
     #[must_use]
     pub fn for_retry(&self) -> Self {
         Self {
@@ -73,25 +77,27 @@ impl CommitTally {
         }
     }
 
-    /// How many more must acknowledge.
+    /// Returns how many more acknowledgements the write quorum needs.
     pub fn missing_acks(&self) -> usize {
         self.quorum
             .saturating_sub(self.acked.intersection(self.members).len())
     }
 
-    /// Who has it.
+    /// Returns the drives that have acknowledged the record.
     pub fn acknowledged(&self) -> DriveMask {
         self.acked.intersection(self.all)
     }
 
-    /// Whether all drives of the set have it.
+    /// Returns whether all drives of the set have acknowledged the record.
     pub fn is_complete(&self) -> bool {
         self.acknowledged() == self.all
     }
 }
 
-/// Rule 4: whether a commit may begin while so many drives of the set look healthy. One on fewer
-/// than W would hide a settled version behind 503.
+/// Returns whether a commit may start while `healthy` drives appear usable (rule 4).
+///
+/// A record that reached fewer than W drives would make reads of the committed version fail with
+/// 503.
 pub fn can_start_commit(healthy: usize, header: &RecordHeader) -> bool {
     healthy >= header.write_quorum()
 }

@@ -1,4 +1,4 @@
-//! Rows and ballots for the tests of this room.
+//! Builders of records and drive responses for unit tests.
 
 use types::{
     DataId, DataLocation, Epoch, Etag, Geometry, RecordHeader, RecordKind, SequenceNumber,
@@ -7,12 +7,12 @@ use types::{
 
 use crate::responses::{QuorumResponses, ReplicaRecord};
 
-/// The order with this number in epoch 1.
+/// Returns the given sequence number in epoch 1.
 pub(crate) fn seq_at(sequence: u64) -> SequenceNumber {
     SequenceNumber::new(Epoch::new(0, 1), sequence)
 }
 
-/// An object of the null version, coded k + m.
+/// Returns a builder for null versions with the given geometry.
 pub(crate) fn null(data: u8, parity: u8) -> HeaderBuilder {
     HeaderBuilder {
         versioned: false,
@@ -20,7 +20,7 @@ pub(crate) fn null(data: u8, parity: u8) -> HeaderBuilder {
     }
 }
 
-/// An object of a version of its own, coded k + m.
+/// Returns a builder for non-null versions with the given geometry.
 pub(crate) fn versioned(data: u8, parity: u8) -> HeaderBuilder {
     HeaderBuilder {
         versioned: true,
@@ -28,7 +28,7 @@ pub(crate) fn versioned(data: u8, parity: u8) -> HeaderBuilder {
     }
 }
 
-/// Makes heads of one kind of version.
+/// Builds object record headers.
 #[derive(Clone, Copy)]
 pub(crate) struct HeaderBuilder {
     versioned: bool,
@@ -36,12 +36,12 @@ pub(crate) struct HeaderBuilder {
 }
 
 impl HeaderBuilder {
-    /// The row that creates a version at this order, and looked at nothing.
+    /// Returns a record that creates a version at `sequence`, without a predecessor.
     pub(crate) fn at(self, sequence: u64) -> RecordHeader {
         self.after(sequence, 0)
     }
 
-    /// The row that creates a version at this order, after the one at `prev`.
+    /// Returns a record that creates a version at `sequence`, with the predecessor `prev`.
     pub(crate) fn after(self, sequence: u64, prev: u64) -> RecordHeader {
         let seq = seq_at(sequence);
         RecordHeader {
@@ -71,7 +71,7 @@ impl HeaderBuilder {
     }
 }
 
-/// The same version changed at a later order.
+/// Returns a later record of the same version.
 pub(crate) fn updated(header: RecordHeader, sequence: u64) -> RecordHeader {
     RecordHeader {
         seq: seq_at(sequence),
@@ -79,7 +79,7 @@ pub(crate) fn updated(header: RecordHeader, sequence: u64) -> RecordHeader {
     }
 }
 
-/// The version deleted at a later order.
+/// Returns a tombstone for the version.
 pub(crate) fn deleted(header: RecordHeader, sequence: u64) -> RecordHeader {
     RecordHeader {
         kind: RecordKind::Tombstone,
@@ -88,7 +88,7 @@ pub(crate) fn deleted(header: RecordHeader, sequence: u64) -> RecordHeader {
     }
 }
 
-/// A delete marker in the place of this version.
+/// Turns the record into a delete marker.
 pub(crate) fn marker(header: RecordHeader) -> RecordHeader {
     RecordHeader {
         kind: RecordKind::DeleteMarker,
@@ -97,7 +97,7 @@ pub(crate) fn marker(header: RecordHeader) -> RecordHeader {
     }
 }
 
-/// A row not known to be settled.
+/// Returns a replica that is not marked as committed.
 pub(crate) fn unmarked(header: RecordHeader) -> ReplicaRecord {
     ReplicaRecord {
         header,
@@ -105,7 +105,7 @@ pub(crate) fn unmarked(header: RecordHeader) -> ReplicaRecord {
     }
 }
 
-/// A row known to be settled.
+/// Returns a replica that is marked as committed.
 pub(crate) fn marked(header: RecordHeader) -> ReplicaRecord {
     ReplicaRecord {
         header,
@@ -113,7 +113,7 @@ pub(crate) fn marked(header: RecordHeader) -> ReplicaRecord {
     }
 }
 
-/// A ballot from what each place says; `None` has not answered.
+/// Builds responses from each drive's records. `None` leaves the drive pending.
 pub(crate) fn votes(per_drive: &[Option<&[ReplicaRecord]>]) -> QuorumResponses {
     let mut responses = QuorumResponses::new(per_drive.len());
     for (drive_index, records) in per_drive.iter().enumerate() {

@@ -1,8 +1,8 @@
 //! Histories that contain records which rule 3 can neither complete nor skip (decision 0033).
 //!
 //! Such a record may have been acknowledged, so it is *presumed* committed. That suffices to list
-//! the key, supersede the record and repair the other versions. It does not suffice to serve a
-//! read or to evaluate a precondition. All ballots here hold responses to [`Want::All`].
+//! the key, supersede the record and repair the other versions. It does not suffice to serve a read
+//! or to evaluate a precondition. All functions here take responses to [`VersionSelector::All`].
 
 use std::borrow::Cow;
 
@@ -24,7 +24,7 @@ pub(crate) fn predecessor(header: &RecordHeader) -> SequenceNumber {
 /// Applies rule 3, and presumes the records for which it would wait.
 ///
 /// Call this only when no response is pending. `unreadable` names records that have enough copies
-/// to be completed, but too few readable shards. Returns [`Touch::Wait`] without a read quorum.
+/// to be completed, but too few readable shards. Returns [`RecoveryDecision::Wait`] without a read quorum.
 pub fn decide_recovery_presuming(
     responses: &QuorumResponses,
     unreadable: &[SequenceNumber],
@@ -55,7 +55,7 @@ pub fn presumed_listing(responses: &QuorumResponses) -> Option<History> {
     }
 }
 
-/// Returns the history without `head` and the later records of its version.
+/// Returns the history without `header` and the later records of its version.
 pub fn history_before(responses: &QuorumResponses, header: &RecordHeader) -> Option<History> {
     let remains =
         |record: &RecordHeader| record.version != header.version || record.seq < header.seq;

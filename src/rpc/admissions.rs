@@ -1,9 +1,9 @@
-//! Which drive the ledger has admitted to each seat, as far as this node knows.
+//! This node's copy of the drive admissions in the cluster state.
 //!
-//! A drive that was replaced may still be alive: its machine was paused, or cut off. It says that it votes, and lacks all that
-//! its successor acknowledged. So a node believes no drive but the admitted one, and refuses a vote to one who asks by an
-//! older membership index, and may count on such a drive
-//! (`docs/internals/commit-protocol.md`, rule 10).
+//! A replaced drive may still be running, on a node that was paused or partitioned. It reports
+//! itself online, but lacks everything that its replacement acknowledged. Clients therefore accept
+//! only the admitted drive. Servers reject quorum requests with an outdated membership epoch, whose
+//! caller might count such a drive (`docs/internals/commit-protocol.md`, rule 10).
 
 use std::collections::BTreeMap;
 
@@ -12,28 +12,29 @@ use types::{DriveId, Epoch};
 
 use crate::server::DrivePosition;
 
-/// What the ledger says of a seat.
+/// The admission for one drive position.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Admission {
-    /// The drive that may sit there; any, if the ledger names none.
+    /// The admitted drive. `None` allows any drive.
     pub drive: Option<DriveId>,
-    /// The membership index of its set.
+    /// The membership epoch of the erasure set.
     pub membership_epoch: Epoch,
 }
 
 impl Admission {
-    /// Whether that drive is not the one.
+    /// Whether a drive other than `drive` is admitted.
     pub fn excludes(&self, drive: DriveId) -> bool {
         self.drive.is_some_and(|admitted| admitted != drive)
     }
 }
 
-/// The admissions of all seats.
+/// The admissions of all drive positions.
 #[derive(Default)]
 pub struct AdmittedDrives(RwLock<BTreeMap<DrivePosition, Admission>>);
 
 impl AdmittedDrives {
-    /// Replaces all at once: an index never goes with a drive that it has ruled out.
+    /// Replaces all admissions atomically, so that a new epoch is never used with a drive that it
+    /// excludes.
     pub fn set(&self, admissions: BTreeMap<(u16, u16, u8), Admission>) {
         *self.0.write() = admissions;
     }

@@ -1,5 +1,7 @@
-//! Streams of shard bytes. On the wire they are gRPC as the rest, but their bytes go to the connection and
-//! come from it without the copies that tonic's codec makes: these cost more than the cipher.
+//! gRPC streams of shard data, without copying the payload.
+//!
+//! The wire format is ordinary gRPC. The framing is written by hand, because the copies in tonic's
+//! codec cost more CPU than TLS does.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
@@ -22,19 +24,19 @@ use crate::proto;
 use crate::proto::mux_response::Outcome;
 use crate::proto::stage_request::Step;
 
-/// Where frames are asked for, and where they are brought.
+/// The paths of the methods of the `Shards` service.
 pub(crate) const FRAMES_PATH: &str = "/sarsen.node.Shards/Frames";
 pub(crate) const STAGE_PATH: &str = "/sarsen.node.Shards/Stage";
 
-/// What precedes a message: whether it is compressed, and its length in four bytes.
+/// Length of the gRPC message header: a compression flag and a four-byte length.
 const HEADER_LEN: usize = 5;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// A message that may hold bytes of shards.
+/// A message that may carry shard data.
 pub(crate) trait BulkMessage: Message + Default + 'static {
-    /// The field that has them.
+    /// The protobuf field number of the payload.
     const PAYLOAD_FIELD: u32 = 0;
-    /// Takes them out.
+    /// Removes and returns the payload, if there is one.
     fn take_payload(&mut self) -> Option<Bytes> {
         None
     }
@@ -71,12 +73,12 @@ impl BulkMessage for proto::StageRequest {
     }
 }
 
-/// A message as it is sent: its load, which is not copied, comes last.
+/// Encodes a message. The payload is not copied, and follows the other fields as its own chunk.
 fn encode_chunks<M: BulkMessage>(mut message: M) -> impl Iterator<Item = Bytes> {
     let payload = message.take_payload();
     let mut header = BytesMut::with_capacity(HEADER_LEN + message.encoded_len() + 16);
     header.put_bytes(0, HEADER_LEN);
-    // A message without a limit to its length takes all.
+    // Encoding into a growable buffer cannot fail.
     let _ = message.encode(&mut header);
     if let Some(payload) = &payload {
         encode_key(M::PAYLOAD_FIELD, WireType::LengthDelimited, &mut header);
@@ -101,7 +103,7 @@ fn body<M: BulkMessage>(
     Body::new(StreamBody::new(data.chain(trailers).map(Ok::<_, Status>)))
 }
 
-/// Sends messages, and returns what is answered.
+/// Calls a streaming method and returns its response stream.
 pub(crate) async fn call<M: BulkMessage, A: Message + Default>(
     mut connection: Connection,
     path: &'static str,
@@ -119,7 +121,7 @@ pub(crate) async fn call<M: BulkMessage, A: Message + Default>(
     }
 }
 
-/// An answer of several messages.
+/// Builds a successful response from a stream of messages.
 pub(crate) fn streaming_response<M: BulkMessage>(
     messages: impl Stream<Item = M> + Send + 'static,
 ) -> Response<Body> {
@@ -130,7 +132,7 @@ pub(crate) fn streaming_response<M: BulkMessage>(
     response
 }
 
-/// Messages as they come.
+/// Decodes gRPC messages from an HTTP body.
 pub(crate) struct MessageReader<M> {
     body: Incoming,
     buffer: ChunkBuffer,
@@ -146,7 +148,7 @@ impl<M: Message + Default> MessageReader<M> {
         }
     }
 
-    /// The next one, or `None` after the last.
+    /// Returns the next message, or `None` at the end of the stream.
     pub(crate) async fn next(&mut self) -> Result<Option<M>, Status> {
         loop {
             if let Some(message) = self.buffer.next_message()? {
@@ -156,7 +158,7 @@ impl<M: Message + Default> MessageReader<M> {
                 Some(Ok(frame)) => frame,
                 Some(Err(error)) => return Err(Status::from_error(error.into())),
                 None if self.buffer.has_remaining() => {
-                    return Err(Status::internal("half a message"));
+                    return Err(Status::internal("truncated gRPC message"));
                 }
                 None => return Ok(None),
             };
@@ -175,7 +177,7 @@ impl<M: Message + Default> MessageReader<M> {
     }
 }
 
-/// Bytes in the pieces in which they came.
+/// A byte queue that keeps received chunks without copying them.
 #[derive(Default)]
 pub(crate) struct ChunkBuffer {
     chunks: VecDeque<Bytes>,
@@ -190,7 +192,7 @@ impl ChunkBuffer {
         }
     }
 
-    /// Takes a message from the front, if it is there whole.
+    /// Decodes and removes the first message, if it is complete.
     pub(crate) fn next_message<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         let mut header = self.chunks.iter().flat_map(|chunk| chunk.iter().copied());
         let mut next = || header.next();
@@ -201,7 +203,9 @@ impl ChunkBuffer {
         };
         let len = u32::from_be_bytes([a, b, c, d]) as usize;
         if compressed != 0 || len > MESSAGE_LEN_MAX {
-            return Err(Status::out_of_range(format!("a message of {len} bytes")));
+            return Err(Status::out_of_range(format!(
+                "message of {len} bytes is too large or compressed"
+            )));
         }
         if self.len < HEADER_LEN + len {
             return Ok(None);
@@ -234,7 +238,7 @@ impl Buf for ChunkBuffer {
         }
     }
 
-    /// Without a copy where they came in one piece.
+    /// Avoids the copy if the bytes lie within one chunk.
     fn copy_to_bytes(&mut self, count: usize) -> Bytes {
         if let Some(chunk) = self.chunks.front().filter(|chunk| count <= chunk.len()) {
             let bytes = chunk.slice(..count);

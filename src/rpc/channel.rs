@@ -1,4 +1,4 @@
-//! A connection to another node that is made anew whenever it breaks.
+//! An HTTP/2 connection to another node that reconnects automatically.
 
 use std::error::Error as StdError;
 use std::future::Future;
@@ -28,26 +28,28 @@ use crate::proto::node_client::NodeClient;
 use crate::protocol;
 use crate::socket::{buffered_socket, enlarge_write_buffer};
 
-/// How long a connection may take to come about.
+/// Timeout of a connection attempt, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The first pause after a connection failed; each is twice as long as the one before.
+/// Initial delay after a failed attempt. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// Another node is asked this often whether it still lives, and has that long to answer.
+/// Interval between HTTP/2 keep-alive pings.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The largest message: a frame of shard bytes, or a row with all it has.
+/// Maximum message size. It must fit a shard frame or a complete version record.
 pub(crate) const MESSAGE_LEN_MAX: usize = 4 << 20;
-/// One HTTP/2 frame. What comes in one is not copied, so that a frame of shard bytes should fit.
+/// Maximum HTTP/2 frame size. A shard frame should fit, because a payload that arrives in one
+/// HTTP/2 frame is not copied.
 pub(crate) const FRAME_LEN_MAX: u32 = (1 << 20) + 64;
-/// What may be on its way unread, of a stream and of a connection.
+/// HTTP/2 flow control windows, in bytes.
 pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
 pub(crate) const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// What a line is for: bytes of shards may fill one, and must not hold up what others wait for.
+/// The traffic on a channel. Shard data can saturate a connection, so it is kept apart from
+/// latency-sensitive requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TrafficClass {
-    /// The ledger and gossip, by which nodes know that the others live.
+    /// Raft and gossip, on which failure detection depends.
     Control,
     /// Small requests.
     Calls,
@@ -56,7 +58,7 @@ pub(crate) enum TrafficClass {
 }
 
 impl TrafficClass {
-    /// How long the other end has to answer a ping, which waits behind what is being sent.
+    /// Returns the keep-alive timeout. A ping queues behind data, so shard channels get longer.
     pub(crate) fn ping_timeout(self) -> Duration {
         match self {
             Self::Control | Self::Calls => Duration::from_secs(2),
@@ -65,13 +67,13 @@ impl TrafficClass {
     }
 }
 
-/// Where a line leads.
+/// The node that a channel connects to.
 pub(crate) struct Endpoint {
     /// Host and port.
     pub(crate) address: String,
     /// The name that its certificate must have.
     pub(crate) name: ServerName<'static>,
-    /// How to speak to it.
+    /// This node's TLS credentials.
     pub(crate) tls: Credentials,
 }
 
@@ -82,12 +84,12 @@ enum State {
     Down(Arc<str>),
 }
 
-/// The request surely did not reach the other node.
+/// The error of a request that certainly did not reach the other node.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct NotSent(pub(crate) Arc<str>);
 
-/// A connection that a task keeps up as long as this lives.
+/// A connection that a background task re-establishes until the channel is dropped.
 pub(crate) struct Channel {
     state: watch::Receiver<State>,
     task: AbortHandle,
@@ -100,7 +102,7 @@ impl Drop for Channel {
 }
 
 impl Channel {
-    /// Begins to connect.
+    /// Starts connecting in the background.
     pub(crate) fn new(endpoint: Endpoint, class: TrafficClass) -> Self {
         let (sender, state) = watch::channel(State::Connecting);
         let task = tokio::spawn(reconnect_loop(endpoint, class, sender)).abort_handle();
@@ -112,17 +114,18 @@ impl Channel {
         matches!(&*self.state.borrow(), State::Up(sender) if !sender.is_closed())
     }
 
-    /// Returns when the connection has come or gone since `self` was last asked for it.
+    /// Returns a future that completes at the next change of the connection state.
     pub(crate) fn state_changed(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut state = self.state.clone();
         state.mark_unchanged();
         async move {
-            // An error means that the line is being dropped.
+            // An error means that the channel is being dropped.
             let _ = state.changed().await;
         }
     }
 
-    /// A client for requests. Waits for a connection that is being made, and for no other.
+    /// Returns a gRPC client. Waits for an initial attempt or the first reconnect, but fails at
+    /// once if the last attempt failed.
     pub(crate) fn client(&self) -> impl Future<Output = Result<Client, NotSent>> + Send + use<> {
         let connection = self.connection();
         async move {
@@ -133,7 +136,7 @@ impl Channel {
         }
     }
 
-    /// The same, for streams of shard bytes.
+    /// Like [`Self::client`], but returns the raw connection, for shard streams.
     pub(crate) fn connection(
         &self,
     ) -> impl Future<Output = Result<Connection, NotSent>> + Send + use<> {
@@ -143,13 +146,13 @@ impl Channel {
             match resolved.await.as_deref() {
                 Ok(State::Up(sender)) => Ok(Connection(sender.clone())),
                 Ok(State::Down(reason)) => Err(NotSent(Arc::clone(reason))),
-                Ok(State::Connecting) | Err(_) => Err(NotSent("the line is closed".into())),
+                Ok(State::Connecting) | Err(_) => Err(NotSent("the channel is closed".into())),
             }
         }
     }
 }
 
-/// Whether an answer says that the request surely did not reach the other node.
+/// Returns the cause if `status` shows that the request was never sent.
 pub(crate) fn as_not_sent(status: &Status) -> Option<&NotSent> {
     let mut source = StdError::source(status);
     while let Some(error) = source {
@@ -164,7 +167,8 @@ pub(crate) fn as_not_sent(status: &Status) -> Option<&NotSent> {
 async fn reconnect_loop(endpoint: Endpoint, class: TrafficClass, state: watch::Sender<State>) {
     let mut backoff = BACKOFF_MIN;
     let mismatches = MismatchLogger::default();
-    // It outlasts an attempt: with a name server that is down, each answer comes late.
+    // The DNS lookup outlives a timed-out attempt. If one name server is down, every lookup may
+    // take longer than the timeout.
     let mut lookup = None;
     loop {
         let attempt = async {
@@ -182,12 +186,12 @@ async fn reconnect_loop(endpoint: Endpoint, class: TrafficClass, state: watch::S
                 let ended = connection.await;
                 tracing::debug!(address = endpoint.address, ?class, ?ended, "disconnected");
                 state.send_replace(State::Connecting);
-                // The other end may close each connection as soon as it is made.
+                // Avoid a busy loop if the peer closes every connection immediately.
                 sleep_until(connected_at + BACKOFF_MIN).await;
                 continue;
             }
             Ok(Err(error)) => {
-                // One of the lines to a node speaks for all.
+                // Log the mismatch for only one of the channels to a node.
                 if let (TrafficClass::Calls, Some(error)) =
                     (class, error.downcast_ref::<std::io::Error>())
                 {
@@ -195,9 +199,14 @@ async fn reconnect_loop(endpoint: Endpoint, class: TrafficClass, state: watch::S
                 }
                 error.to_string()
             }
-            Err(_) => "no connection in time".to_owned(),
+            Err(_) => "connection attempt timed out".to_owned(),
         };
-        tracing::debug!(address = endpoint.address, ?class, reason, "not connected");
+        tracing::debug!(
+            address = endpoint.address,
+            ?class,
+            reason,
+            "failed to connect"
+        );
         state.send_replace(State::Down(reason.into()));
         sleep(backoff).await;
         backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -250,10 +259,10 @@ async fn connect(
     Ok((sender, ended))
 }
 
-/// What asks on a line.
+/// The generated gRPC client over one connection.
 pub(crate) type Client = NodeClient<Connection>;
 
-/// One connection, as the generated client wants it.
+/// Adapts an HTTP/2 connection to the `tower` service that the generated client needs.
 #[derive(Clone)]
 pub(crate) struct Connection(SendRequest<Body>);
 
@@ -263,7 +272,7 @@ impl tower::Service<Request<Body>> for Connection {
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        // A connection that is closed says so when it is used, and gives the request back.
+        // A closed connection is detected in `call`, which gets the unsent request back.
         Poll::Ready(Ok(()))
     }
 
@@ -294,7 +303,6 @@ mod tests {
     use crate::credentials::{CertificateAuthority, server_name};
     use crate::tests::{ONE, SEED, TWO};
 
-    /// Fails if a line connects as fast as it can to a node that hangs up.
     #[tokio::test]
     async fn reconnect_backs_off_when_peer_closes_immediately() {
         const RECONNECTS: u32 = 10;
@@ -311,7 +319,7 @@ mod tests {
         for _ in 0..=RECONNECTS {
             let (stream, _) = listener.accept().await.unwrap();
             stream.set_nodelay(true).unwrap();
-            // With its first byte the line takes the connection for made.
+            // The channel counts as connected once it has sent its first byte.
             let mut stream = acceptor.accept(stream).await.unwrap();
             stream.read_u8().await.unwrap();
         }

@@ -1,6 +1,7 @@
-//! What drives are asked and what they answer, to and from the messages of the wire.
+//! Conversions between the types of the `drive` crate and protobuf messages.
 //!
-//! What comes in was made by another node, perhaps of another release: `None` is what does not read.
+//! Input comes from another node, possibly of another release. Decoders return `None` if it is
+//! invalid.
 
 use std::sync::Arc;
 
@@ -211,7 +212,7 @@ pub(crate) fn decode_header(header: &proto::RecordHeader) -> Option<RecordHeader
     })
 }
 
-/// A row without its head.
+/// Encodes a record without its header.
 fn encode_record_body(record: &Record) -> proto::Record {
     proto::Record {
         header: None,
@@ -272,7 +273,7 @@ impl From<&ScanRecord> for proto::ScanRecord {
     }
 }
 
-/// `names_len` is that of the page's names, which the row must lie in.
+/// Decodes a scan record, whose key must lie within the `names_len` bytes of the page's names.
 pub(crate) fn decode_scan_record(
     record: &proto::ScanRecord,
     names_len: usize,
@@ -386,7 +387,7 @@ pub(crate) fn decode_watermarks(watermarks: &proto::Watermarks) -> Option<Waterm
     })
 }
 
-/// A drive's status, and why it is offline.
+/// Encodes a drive's status, with the reason if it is offline.
 pub(crate) fn encode_status(status: Status) -> (proto::Status, String) {
     let status = match status {
         Status::Online => proto::Status::Online,

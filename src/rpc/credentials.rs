@@ -1,4 +1,4 @@
-//! Certificates: the deployment's authority, and what a node shows of itself.
+//! The node CA, and the certificates for mutual TLS between nodes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,28 +29,28 @@ use zeroize::Zeroizing;
 
 use crate::mismatch::is_other_ca;
 
-/// What a connection between nodes of one deployment is called in the TLS handshake.
+/// ALPN protocol of connections between the nodes of a deployment.
 pub const NODE_ALPN: &[u8] = b"sarsen-node/1";
-/// What a connection of a node is called that has yet to join.
+/// ALPN protocol of a node that has not joined yet.
 pub const JOIN_ALPN: &[u8] = b"sarsen-join/1";
-/// What a connection of an operator's command is called.
+/// ALPN protocol of operator commands.
 pub const OPERATOR_ALPN: &[u8] = b"sarsen-operator/1";
 
 const KEY_CONTEXT: &str = "sarsen cluster authority ed25519 v1";
-/// What precedes the 32 bytes of an ed25519 key in PKCS #8 (RFC 8410, section 7).
+/// The bytes before the 32-byte Ed25519 key in PKCS #8 (RFC 8410, section 7).
 const PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
-/// The name of a node in its certificate, before its number.
+/// A node's certificate name is this prefix followed by its ID.
 const NODE_NAME_PREFIX: &str = "node-";
 
-/// Why there are no credentials.
+/// A failure to create TLS credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A certificate cannot be made.
-    #[error("cannot make a certificate: {0}")]
+    /// A key or certificate could not be generated.
+    #[error("failed to generate a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// TLS does not take what was made.
+    /// rustls rejected the configuration.
     #[error("cannot set up TLS between nodes: {0}")]
     Tls(String),
 }
@@ -61,15 +61,17 @@ impl From<rustls::Error> for Error {
     }
 }
 
-/// The deployment's own authority. Every node that knows the seed makes the same one, so that it
-/// is kept nowhere. Its certificates are valid for ever: a clock that is wrong parts no cluster.
+/// The CA that signs node certificates.
+///
+/// Every node derives the same CA from a seed, so its key is never stored. Certificates do not
+/// expire, so that a wrong clock cannot partition the cluster.
 pub struct CertificateAuthority {
     params: CertificateParams,
     key: KeyPair,
 }
 
 impl CertificateAuthority {
-    /// The authority of a seed.
+    /// Derives the CA from a seed.
     pub fn new(seed: &[u8; 32]) -> Result<Self, Error> {
         let secret = Zeroizing::new(blake3::derive_key(KEY_CONTEXT, seed));
         let pkcs8 = Zeroizing::new([&PKCS8_PREFIX[..], &secret[..]].concat());
@@ -82,7 +84,7 @@ impl CertificateAuthority {
         Ok(Self { params, key })
     }
 
-    /// Returns credentials for `me` that use and trust only this CA.
+    /// Returns credentials for `local_node` that use and trust only this CA.
     pub fn credentials(&self, local_node: NodeId) -> Result<Credentials, Error> {
         Credentials::new(local_node, self, std::slice::from_ref(self))
     }
@@ -207,7 +209,7 @@ impl Shared {
 }
 
 impl Credentials {
-    /// Generates a key for `me` and has `issuer` sign it. `trusted` lists the newest CA first.
+    /// Generates a key for `local_node`, signed by `issuer`. `trusted` lists the newest CA first.
     pub fn new(
         local_node: NodeId,
         issuer: &CertificateAuthority,
@@ -234,12 +236,12 @@ impl Credentials {
         Ok(())
     }
 
-    /// For connections that came with [`NODE_ALPN`].
+    /// Returns the TLS configuration for incoming connections with [`NODE_ALPN`].
     pub fn server(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.0.tls.borrow().server)
     }
 
-    /// For connections to other nodes.
+    /// Returns the TLS configuration for outgoing connections.
     pub fn client(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.0.tls.borrow().client)
     }
@@ -312,12 +314,12 @@ fn node_dns_name(node: NodeId) -> String {
     format!("{NODE_NAME_PREFIX}{node}")
 }
 
-/// The name that a node's certificate must have.
+/// Returns the name that a node's certificate must have.
 pub(crate) fn server_name(node: NodeId) -> ServerName<'static> {
-    ServerName::try_from(node_dns_name(node)).expect("letters, a dash and digits are a name")
+    ServerName::try_from(node_dns_name(node)).expect("a node name is a valid DNS name")
 }
 
-/// The node whose certificate it is. The certificate was verified in the handshake.
+/// Extracts the node ID from a certificate that the handshake has verified.
 pub(crate) fn certificate_node_id(certificate: &CertificateDer<'_>) -> Option<NodeId> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     let mut names = certificate.valid_dns_names();

@@ -1,4 +1,4 @@
-//! A drive's errors on their way to another node, where they are the same again.
+//! Converts drive errors to and from gRPC statuses.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -14,7 +14,7 @@ use crate::channel::as_not_sent;
 use crate::proto;
 use crate::proto::drive_error::Kind;
 
-/// Kinds of errors of the operating system. The place in this table is on the wire: add at the end.
+/// The I/O error kinds that can be sent. The index is on the wire, so only append.
 const IO_ERROR_KINDS: [ErrorKind; 27] = [
     ErrorKind::Other,
     ErrorKind::NotFound,
@@ -45,12 +45,14 @@ const IO_ERROR_KINDS: [ErrorKind; 27] = [
     ErrorKind::HostUnreachable,
 ];
 
-/// Different words for damage that are kept, and the longest of them.
+/// Limits on the number and length of interned messages.
 const INTERNED_MAX: usize = 256;
 const INTERNED_LEN_MAX: usize = 256;
 
-/// What other nodes said of damage. [`Error::Corrupt`] holds words that live for ever, so each is
-/// kept once and never let go; there are as many as places in the code that find damage.
+/// Interns corruption messages from other nodes.
+///
+/// [`Error::Corrupt`] holds a `&'static str`, so each distinct message is leaked once. There is
+/// only one per place in the code that detects corruption.
 #[derive(Default)]
 pub(crate) struct Interner(Mutex<BTreeSet<&'static str>>);
 
@@ -61,7 +63,7 @@ impl Interner {
             return known;
         }
         if messages.len() >= INTERNED_MAX || message.len() > INTERNED_LEN_MAX {
-            return "damaged, as another node found";
+            return "corruption reported by another node";
         }
         let leaked: &'static str = message.leak();
         messages.insert(leaked);
@@ -69,7 +71,7 @@ impl Interner {
     }
 }
 
-/// For the wire.
+/// Converts a drive error to its protobuf message.
 pub(crate) fn encode_error(error: &Error) -> proto::DriveError {
     let encoded = match error {
         Error::Fenced { stored } => Kind::Fenced(stored.as_u64()),
@@ -91,13 +93,13 @@ pub(crate) fn encode_error(error: &Error) -> proto::DriveError {
     }
 }
 
-/// The refusal of a whole request.
+/// Converts a drive error to the status of a failed request.
 pub(crate) fn error_to_status(error: &Error) -> Status {
     let details = Bytes::from(encode_error(error).encode_to_vec());
     Status::with_details(Code::Aborted, error.to_string(), details)
 }
 
-/// From the wire.
+/// Converts a protobuf message to a drive error.
 pub(crate) fn decode_error(encoded: proto::DriveError, interner: &Interner) -> Error {
     match encoded.kind {
         Some(Kind::Fenced(stored)) => Error::Fenced {
@@ -117,12 +119,12 @@ pub(crate) fn decode_error(encoded: proto::DriveError, interner: &Interner) -> E
                 .and_then(|index| IO_ERROR_KINDS.get(index));
             Error::Io(kind.copied().unwrap_or(ErrorKind::Other))
         }
-        // Of a newer release.
+        // An error that only a newer release knows.
         None => Error::Io(ErrorKind::Unsupported),
     }
 }
 
-/// What a request ended with that has no answer.
+/// Converts the status of a failed request to a drive error.
 pub(crate) fn status_to_error(status: &Status, interner: &Interner) -> Error {
     if let Some(unsent) = as_not_sent(status) {
         return Error::Offline(unsent.to_string().into());
@@ -134,8 +136,8 @@ pub(crate) fn status_to_error(status: &Status, interner: &Interner) -> Error {
     match details.ok().filter(|encoded| encoded.kind.is_some()) {
         Some(encoded) => decode_error(encoded, interner),
         None => {
-            tracing::debug!(%status, "a request to a drive broke off");
-            // It may still happen.
+            tracing::debug!(%status, "request to remote drive was interrupted");
+            // As after a timeout, the request may still take effect.
             Error::Timeout
         }
     }

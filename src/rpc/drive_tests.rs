@@ -1,4 +1,4 @@
-//! A drive of another node keeps the contract of drives, and goes offline with its node.
+//! Tests that a remote drive conforms to the `Drive` contract and follows its node's status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,8 @@ fn records_request() -> RecordsRequest {
     }
 }
 
-/// A drive behind the wire. Its small store, which the wire does not offer, is the twin's own.
+/// A remote drive whose metadata KV calls, which RPC does not offer, go directly to the backing
+/// drive.
 struct RemoteTestDrive {
     remote: Arc<RemoteDrive>,
     memory_drive: MemoryDrive,
@@ -87,7 +88,7 @@ impl Drive for RemoteTestDrive {
     }
 }
 
-/// Each drive has a seat of its own on one node.
+/// Creates drives at distinct positions on one node.
 struct RemoteDriveFactory {
     node: TestNode,
     peers: Arc<Peers>,
@@ -154,7 +155,7 @@ async fn drive_goes_offline_and_returns_with_its_node() {
     let drive = peers.drive(TWO, identity(0));
     assert!(
         matches!(drive.status(), Status::Offline(_)),
-        "not heard yet"
+        "drive must be offline before the first poll"
     );
     assert_eq!(drive.identity(), identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
@@ -199,10 +200,10 @@ async fn replacement_drive_rejects_requests_for_its_predecessor() {
     wait_for_status(&drive, |status| *status == Status::Online).await;
     node.server
         .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(3), 0)));
-    // The caller believes the first is there until it is told otherwise.
+    // The caller addresses the first drive until its next poll.
     if drive.identity() == identity(2) {
         let result = drive.read_records(records_request()).await;
-        let reason = "another drive has its seat".into();
+        let reason = "another drive is at this position".into();
         assert_eq!(result, Err(Error::Offline(reason)));
     }
     while drive.identity() != identity(3) {

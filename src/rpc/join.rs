@@ -29,36 +29,37 @@ use crate::credentials::{Error, provider};
 use crate::socket::Socket;
 
 const REQUEST_LEN_MAX: usize = 64 * 1024;
-/// An answer may be a backup of the cluster state, whose limit is about half of this.
+/// A response may be a backup of the cluster state, whose limit is about half of this.
 const RESPONSE_LEN_MAX: usize = 1 << 30;
-/// How long a caller may take to prove itself and to ask.
+/// Time allowed for a caller to authenticate and send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPORTER: &[u8] = b"EXPORTER-sarsen-join";
 const SALT_CONTEXT: &str = "sarsen join key salt v1";
 const SECRET_CONTEXT: &str = "sarsen join key of cluster secret v1";
 const SERVER_NAME: &str = "sarsen-join";
 
-/// Why there was no conversation.
+/// The reason why an exchange failed.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// Nobody was reached, or the connection broke.
-    #[error("no conversation: {0}")]
+    /// The connection could not be established, or broke.
+    #[error("connection failed: {0}")]
     Io(#[from] io::Error),
-    /// The other side does not know the key: it has another root credential.
-    #[error("the other side has another root credential")]
+    /// Authentication failed, usually because the root credentials differ.
+    #[error("the peer has a different root credential")]
     WrongKey,
-    /// The host has another key, and may learn a newer one. Nothing proves who said so.
-    #[error("the other side does not know yet which root credential counts")]
+    /// The host has another key, but may still receive a newer one. This response is not
+    /// authenticated.
+    #[error("the peer has not determined the current root credential yet")]
     NotReady,
-    /// A message is longer than either side takes.
+    /// A message exceeds the size limit.
     #[error("a message of {0} bytes is too long")]
     TooLong(usize),
     /// The connection was established, but the exchange timed out.
-    #[error("no answer in time")]
+    #[error("timed out waiting for a response")]
     Timeout,
 }
 
-/// What all nodes that know the root credential can derive.
+/// The shared key of the join protocol, derived from the root credential or the cluster secret.
 #[derive(Clone)]
 pub struct JoinKey {
     bytes: Zeroizing<[u8; 32]>,
@@ -66,15 +67,15 @@ pub struct JoinKey {
 }
 
 impl JoinKey {
-    /// Of a root credential: argon2id over 64 MiB, so a matter of some tenths of a second, in which the
-    /// thread does nothing else.
+    /// Derives the key from a root credential with Argon2id over 64 MiB. Blocks the thread for a
+    /// few hundred milliseconds.
     pub fn derive(access_key: &str, secret_key: &str) -> Self {
         let salt = blake3::derive_key(SALT_CONTEXT, access_key.as_bytes());
-        let params = Params::new(64 * 1024, 3, 1, Some(32)).expect("the parameters are legal");
+        let params = Params::new(64 * 1024, 3, 1, Some(32)).expect("Argon2 parameters are valid");
         let mut key = Zeroizing::new([0; 32]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
             .hash_password_into(secret_key.as_bytes(), &salt, &mut key[..])
-            .expect("the lengths are legal, and there are 64 MiB");
+            .expect("Argon2 input lengths are valid and 64 MiB are available");
         Self {
             bytes: key,
             is_cluster_secret: false,
@@ -95,7 +96,7 @@ impl JoinKey {
         self.is_cluster_secret
     }
 
-    /// The key of those who know this secret, too.
+    /// Returns a key that additionally requires `secret`.
     #[must_use]
     pub fn bound_to(&self, secret: &[u8; 32]) -> Self {
         Self {
@@ -111,7 +112,7 @@ impl JoinKey {
     }
 }
 
-/// TLS for connections of this protocol (ALPN), under a certificate made for this process.
+/// Returns a TLS configuration for an ALPN protocol, with a new self-signed certificate.
 pub fn join_server_config(protocol: &[u8]) -> Result<Arc<ServerConfig>, Error> {
     let key = KeyPair::generate_for(&PKCS_ED25519)?;
     let certificate = CertificateParams::new([SERVER_NAME.to_owned()])?.self_signed(&key)?;
@@ -127,7 +128,13 @@ pub fn join_server_config(protocol: &[u8]) -> Result<Arc<ServerConfig>, Error> {
     Ok(Arc::new(config))
 }
 
-/// Asks the node at that address one thing, by a protocol that it serves. Tries the keys in order.
+/// Sends one request to `address` with an ALPN protocol, trying the keys in order. The time limit
+/// applies separately to each connection attempt and exchange.
+///
+/// # Errors
+///
+/// [`JoinError::WrongKey`] or [`JoinError::NotReady`] if no key is accepted. Other errors end the
+/// attempts at once.
 pub async fn call(
     protocol: &[u8],
     address: &str,
@@ -155,7 +162,7 @@ async fn call_with_key(
     request: &[u8],
 ) -> Result<Vec<u8>, JoinError> {
     stream.set_nodelay(true)?;
-    let name = ServerName::try_from(SERVER_NAME).expect("letters and a dash are a name");
+    let name = ServerName::try_from(SERVER_NAME).expect("the server name is a valid DNS name");
     let connector = TlsConnector::from(client_config(protocol).map_err(io::Error::other)?);
     let mut stream = connector.connect(name, stream).await?;
     let binding = stream
@@ -168,20 +175,21 @@ async fn call_with_key(
     receive(&mut stream, RESPONSE_LEN_MAX).await
 }
 
-/// From where a caller comes, for the log.
+/// Returns the caller's IP address, for logging.
 pub fn caller_ip(stream: &server::TlsStream<Socket>) -> String {
     let address = stream.get_ref().0.get_ref().peer_addr();
     address.map_or_else(|_| "no address".to_owned(), |addr| addr.ip().to_string())
 }
 
-/// Answers the one question of a caller that knows one of the keys. The handshake was done under
-/// [`join_server_config`]. A stranger learns that it is one when the stream is dropped, unless it is [`put_off`].
+/// Authenticates a caller with one of `keys` and serves its single request. The stream must have
+/// been accepted with [`join_server_config`].
 ///
-/// `answer` receives the request and the caller's key.
+/// `handler` receives the request and the caller's key. A caller with a wrong key sees the failure
+/// only when the stream is dropped or passed to [`reject_not_ready`].
 ///
 /// # Errors
 ///
-/// [`JoinError::Stranger`] for every failed authentication, even if the caller disconnects.
+/// [`JoinError::WrongKey`] for every failed authentication, even if the caller disconnects.
 pub async fn serve_request<A: Future<Output = Vec<u8>>>(
     stream: &mut server::TlsStream<Socket>,
     keys: &[JoinKey],
@@ -194,13 +202,13 @@ pub async fn serve_request<A: Future<Output = Vec<u8>>>(
     Ok(())
 }
 
-/// Has a stranger get [`JoinError::NotYet`].
+/// Makes a caller that failed to authenticate receive [`JoinError::NotReady`].
 pub async fn reject_not_ready(mut stream: server::TlsStream<Socket>) {
     let notify = async {
         stream.write_all(&NOT_READY).await?;
         stream.shutdown().await
     };
-    // One that does not listen needs no answer.
+    // Best effort: the caller may have disconnected.
     let _ = timeout(REQUEST_TIMEOUT, notify).await;
 }
 
@@ -259,7 +267,8 @@ fn client_config(protocol: &[u8]) -> Result<Arc<ClientConfig>, rustls::Error> {
     Ok(Arc::new(config))
 }
 
-/// Takes any certificate: the key is proven afterwards, over the connection's own secrets.
+/// Skips certificate verification. The key exchange that follows authenticates the peer, and is
+/// bound to the TLS connection.
 #[derive(Debug)]
 struct AcceptAnyCertificate;
 
@@ -308,7 +317,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(20);
 
-    /// The codes do not depend on how a key is derived, which takes its time.
+    /// Avoids the slow Argon2 derivation, which the handshake does not depend on.
     fn key(byte: u8) -> JoinKey {
         JoinKey::from_cluster_secret(&[byte; 32])
     }

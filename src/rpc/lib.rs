@@ -1,9 +1,28 @@
-//! Between two nodes: who they are to each other, and what one asks of the other.
+//! RPC between the nodes of a deployment: gRPC over mutual TLS (`proto/node.proto`).
 //!
-//! [`Host`] serves, [`Peers`] calls; in between is mutual TLS under the deployment's own
-//! [`Authority`]. A node's drives are [`RemoteDrive`]s to the others. A node that has no part of the
-//! cluster's secret yet talks through [`join`], and so do operators' commands. This room must not know what the bytes of a call
-//! mean, who holds a slot, or what an object is.
+//! [`RpcServer`] serves a node's services and drives. [`Peers`] calls other nodes, and exposes
+//! their drives as [`RemoteDrive`]s. Nodes that do not have the cluster secret yet, and operator
+//! commands, use the password-authenticated [`join`] protocol instead.
+//!
+//! # Invariants
+//!
+//! A peer is identified by its certificate from the deployment's [`CertificateAuthority`], never by
+//! its address. Every call has a timeout, and its [`CallError`] tells whether it may have been
+//! executed. Payloads are opaque: this crate does not interpret leases or objects.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use bytes::Bytes;
+//! use rpc::{CallError, Peers, Service};
+//! use types::NodeId;
+//!
+//! async fn call_node_two(peers: &Peers, request: Bytes) -> Result<Bytes, CallError> {
+//!     peers.call(NodeId::new(2), Service::Node, request, Duration::from_secs(2)).await
+//! }
+//! ```
 
 mod admissions;
 mod bulk;

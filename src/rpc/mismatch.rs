@@ -1,4 +1,4 @@
-//! Handshakes between nodes that fail because somebody was set up wrongly: no waiting mends those.
+//! Logs handshake failures that are caused by misconfiguration, which retries cannot fix.
 
 use std::fmt::Arguments;
 use std::io;
@@ -11,30 +11,31 @@ use tokio::time::Instant;
 
 use crate::join::JoinError;
 
-/// Nodes try again every second; the log says it this often.
+/// Minimum interval between warnings. Nodes retry every second.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Tells the log of certificates or credentials that do not go together, now and then.
+/// A rate-limited logger for mismatched certificates and credentials.
 #[derive(Default)]
 pub struct MismatchLogger {
     last_logged: Mutex<Option<Instant>>,
 }
 
 impl MismatchLogger {
-    /// A handshake with the node at `address` failed, whichever side began it.
+    /// Logs a failed incoming or outgoing TLS handshake, if it indicates a misconfiguration.
     pub fn log_tls_failure(&self, address: &str, error: &io::Error) {
         if let Some(reason) = describe_mismatch(error) {
             self.warn_throttled(format_args!("the node at {address} {reason}"));
         }
     }
 
-    /// A caller who had to prove that he knows `what` was not answered. Anybody may connect and hang up, as often as he likes.
+    /// Logs a failed exchange of the join protocol. Only a wrong credential is a warning, because
+    /// any unauthenticated client can cause the other errors at will.
     pub fn log_join_failure(&self, address: &str, credential_name: &str, error: &JoinError) {
         match error {
             JoinError::WrongKey => self.warn_throttled(format_args!(
-                "a caller at {address} was turned away: he has another {credential_name}"
+                "rejected caller at {address}: wrong {credential_name}"
             )),
-            _ => tracing::debug!(address, %error, "a caller got no answer"),
+            _ => tracing::debug!(address, %error, "failed to serve join protocol request"),
         }
     }
 
@@ -60,19 +61,24 @@ pub(crate) fn is_other_ca(error: &io::Error) -> bool {
     )
 }
 
-/// What is wrong, in words that go behind the name of the other side. The authorities of all clusters have one name,
-/// so their signatures tell them apart. An unknown issuer means nothing: a node that starts shows what clients see.
+/// Returns a description that continues "the node at ADDRESS".
+///
+/// The CAs of all clusters have the same name, so another cluster shows up as a bad signature. An
+/// unknown issuer is ignored, because a starting node presents its public S3 certificate.
 fn describe_mismatch(error: &io::Error) -> Option<&'static str> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         InvalidCertificate(CertificateError::BadSignature) => Some(
-            "has a certificate of another cluster: its drives or its cluster secret do not go with this node's, or one of the two missed a rotation of the node CA",
+            "has a certificate of another cluster: its drives or cluster secret do not match \
+             this node's, or one of the nodes missed a rotation of the node CA",
         ),
         AlertReceived(AlertDescription::DecryptError) => Some(
-            "takes this node's for a certificate of another cluster: its drives or its cluster secret do not go with this node's, or one of the two missed a rotation of the node CA",
+            "rejected this node's certificate as a certificate of another cluster: its drives or \
+             cluster secret do not match this node's, or one of the nodes missed a rotation of \
+             the node CA",
         ),
-        InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => Some(
-            "is another node of this cluster than the arguments say: all must name the nodes alike",
-        ),
+        InvalidCertificate(CertificateError::NotValidForNameContext { .. }) => {
+            Some("has a different node ID than configured; start all nodes with the same node list")
+        }
         _ => None,
     }
 }

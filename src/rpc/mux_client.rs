@@ -1,5 +1,7 @@
-//! Small requests to one node. They travel together: a message takes along what waits by
-//! the time that it is sent, so that a request costs little when there are many.
+//! Multiplexes small requests to one node over a single gRPC stream.
+//!
+//! Each message carries all requests that are queued when it is sent, so the cost per request falls
+//! as the load rises.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -20,29 +22,28 @@ use crate::proto;
 use crate::proto::mux_request::Op;
 use crate::proto::mux_response::Outcome;
 
-/// What travels together is no longer than that, unless it is one by itself.
+/// Maximum size of a batch in bytes, unless it holds a single item.
 const BATCH_LEN_MAX: usize = 1 << 20;
-/// Requests at once, those included that nobody waits for any more.
+/// Maximum number of outstanding requests, including cancelled ones.
 const PENDING_MAX: usize = 16 << 10;
 
-/// What a request is answered with, in one piece or several.
+/// The parts of a response, or an error.
 type MuxResult = Result<Vec<Outcome>, Status>;
 
-/// The conversation with a node, begun anew when it broke off.
+/// Holds the session with a node, and replaces it after it ends.
 #[derive(Default)]
 pub(crate) struct MuxClient(Mutex<Option<Arc<MuxSession>>>);
 
 impl Drop for MuxClient {
     fn drop(&mut self) {
         if let Some(session) = self.0.get_mut().take() {
-            session.close(&Status::cancelled("the node is forgotten"));
+            session.close(&Status::cancelled("the RPC client was dropped"));
         }
     }
 }
 
 impl MuxClient {
-    /// The conversation that goes on, or a new one. That waits for connections that are being made, and
-    /// for no others.
+    /// Returns the current session or starts a new one, which fails at once if a channel is down.
     pub(crate) fn session(&self, calls: &Channel, reads: &Channel) -> Arc<MuxSession> {
         let mut current = self.0.lock();
         if let Some(current) = current.as_ref().filter(|current| !current.has_ended()) {
@@ -58,7 +59,7 @@ impl MuxClient {
         new
     }
 
-    /// Sends what waits for something to travel with.
+    /// Sends queued unpins without waiting for another request.
     pub(crate) fn flush(&self) {
         if let Some(current) = &*self.0.lock() {
             current.send_waker.wake();
@@ -70,11 +71,11 @@ pub(crate) fn not_sent_status(unsent: NotSent) -> Status {
     Status::from_error(Box::new(unsent))
 }
 
-/// Questions and who waits for their answers.
+/// The queued and outstanding requests of one stream.
 #[derive(Default)]
 pub(crate) struct MuxSession {
     state: Mutex<SessionState>,
-    /// The message that is to be sent next.
+    /// Wakes the request stream to send the next batch.
     send_waker: AtomicWaker,
 }
 
@@ -96,17 +97,17 @@ impl MuxSession {
         self.state.lock().ended
     }
 
-    /// Asks one thing.
+    /// Sends a request and waits for its complete response.
     pub(crate) async fn call(&self, op: Op) -> MuxResult {
         let (sender, receiver) = oneshot::channel();
         let parts = Vec::new();
         self.enqueue(op, Some(PendingRequest { sender, parts }))?;
-        // Who ends the conversation tells everybody first.
-        let closed = |_| Err(Status::cancelled("the conversation ended"));
+        // Not expected: `close` completes every pending request.
+        let closed = |_| Err(Status::cancelled("the RPC session ended"));
         receiver.await.unwrap_or_else(closed)
     }
 
-    /// Tells one thing that is not answered; returns its number.
+    /// Sends a request that has no response, and returns its ID.
     pub(crate) fn send_one_way(&self, op: Op) -> Result<u64, Status> {
         self.enqueue(op, None)
     }
@@ -114,9 +115,12 @@ impl MuxSession {
     fn enqueue(&self, op: Op, waiter: Option<PendingRequest>) -> Result<u64, Status> {
         let mut state = self.state.lock();
         if state.ended || state.pending.len() >= PENDING_MAX {
-            return Err(not_sent_status(NotSent("the node is not heard now".into())));
+            return Err(not_sent_status(NotSent(
+                "the RPC session is closed or overloaded".into(),
+            )));
         }
-        // None has 0, which releases carry: one that was not sent must not speak for a question that was.
+        // IDs start at 1, because unpins use 0. Otherwise a queued unpin could make `close` report
+        // a sent request as not sent.
         state.last_id += 1;
         let id = state.last_id;
         state.pending.extend(waiter.map(|waiter| (id, waiter)));
@@ -127,7 +131,7 @@ impl MuxSession {
         Ok(id)
     }
 
-    /// Releases what was held by that number. There is no hurry: it travels with what is asked next.
+    /// Queues the release of a pin. It is not urgent, so it is sent with the next batch.
     pub(crate) fn unpin(&self, pin_id: u64) {
         let mut state = self.state.lock();
         if !state.ended {
@@ -152,7 +156,9 @@ impl MuxSession {
                     }
                     None
                 }
-                None => Some(Status::failed_precondition("an answer of another release")),
+                None => Some(Status::failed_precondition(
+                    "malformed response, possibly from an incompatible release",
+                )),
             };
             let waiter = state.pending.remove(&id);
             done.extend(waiter.map(|waiter| (waiter, failure)));
@@ -160,12 +166,13 @@ impl MuxSession {
         drop(state);
         for (waiter, failure) in done {
             let response = failure.map_or(Ok(waiter.parts), Err);
-            // Who gave up wants no answer.
+            // The caller may have cancelled.
             let _ = waiter.sender.send(response);
         }
     }
 
-    /// Tells all who wait, and most of all those whose question was never sent.
+    /// Fails all pending requests. Those still queued are reported as not sent, so that they can be
+    /// retried safely.
     fn close(&self, reason: &Status) {
         let mut state = self.state.lock();
         state.ended = true;
@@ -204,7 +211,8 @@ async fn run_session(
         };
         let mut calls = calls.await.map_err(not_sent_status)?;
         let mut responses = calls.ask(requests).await?.into_inner();
-        // Side by side: frames take a while to read. The end of one is the end of both.
+        // Read the streams in separate tasks, so that frames do not delay small responses. The
+        // session ends when either stream does.
         let mut receivers = JoinSet::new();
         let receiver = Arc::clone(&session);
         receivers.spawn(async move {
@@ -221,14 +229,14 @@ async fn run_session(
             Ok(())
         });
         let ended = receivers.join_next().await.and_then(Result::ok);
-        ended.unwrap_or_else(|| Err(Status::cancelled("nobody hears the answers")))
+        ended.unwrap_or_else(|| Err(Status::cancelled("the response reader task stopped")))
     };
     let ended: Result<(), Status> = exchange.await;
-    let closed_by_peer = || Status::cancelled("the node ended the conversation");
+    let closed_by_peer = || Status::cancelled("the peer closed the RPC session");
     session.close(&ended.err().unwrap_or_else(closed_by_peer));
 }
 
-/// Takes as many from the front as one message may carry.
+/// Removes and returns the leading items that fit in one message.
 pub(crate) fn take_batch<M: Message>(queue: &mut Vec<M>) -> Vec<M> {
     let mut len = 0;
     let fits = queue.iter().take_while(|message| {
@@ -240,10 +248,10 @@ pub(crate) fn take_batch<M: Message>(queue: &mut Vec<M>) -> Vec<M> {
     std::mem::replace(queue, rest)
 }
 
-/// What is asked, as messages.
+/// The outgoing request batches of a session.
 struct RequestStream {
     session: Arc<MuxSession>,
-    /// The stream by which frames come, until it was named.
+    /// The ID of the session's frame stream. Zero once it has been sent.
     frame_stream_id: u64,
 }
 
@@ -296,7 +304,7 @@ mod tests {
     use super::*;
     use crate::channel::as_not_sent;
 
-    /// An errand that surely was not sent is sent again (rule 9).
+    /// A forwarded request that is reported as not sent is retried (rule 9), and would run twice.
     #[test]
     fn sent_request_is_never_reported_as_not_sent() {
         let session = MuxSession::default();

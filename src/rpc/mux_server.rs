@@ -1,4 +1,5 @@
-//! The small requests of another node, answered as each is done.
+//! The server side of a multiplexed session: runs a peer's requests concurrently and batches the
+//! responses.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,9 +24,9 @@ use crate::server::RpcServer;
 use crate::service::NodeService;
 use crate::shard_pins::ShardPins;
 
-/// Requests of one node that are under way at once; more wait in the connection.
+/// Number of concurrent requests per session at which the server stops reading more.
 const IN_FLIGHT_MAX: usize = 4096;
-/// How long an answer may wait for others.
+/// How long a commit response may wait to be batched with others.
 const BATCH_DELAY: Duration = Duration::from_millis(1);
 
 /// The drive that a request is for.
@@ -44,17 +45,18 @@ impl TargetDrive {
             |to: proto::DriveTarget| Some((codec::decode_position(to.position?)?, to.drive?, to));
         let (pos, id, to) = to.and_then(read).ok_or_else(malformed_request)?;
         let for_quorum = to.for_quorum;
-        // An older release names none.
+        // Epoch 0 skips the check; older releases do not send one.
         if for_quorum
             && (1..server.admissions().get(pos).membership_epoch.as_u64())
                 .contains(&to.membership_epoch)
         {
-            let reason = "its set has admitted a drive of which this node has not heard";
+            let reason = "the caller's membership epoch for the erasure set is outdated";
             return Err(error_to_status(&Error::Offline(reason.into())));
         }
         let drive = server.drive(pos).ok_or_else(|| {
             let (pool, set, drive_index) = pos;
-            let reason = format!("no drive at pool {pool}, set {set}, place {drive_index} yet");
+            let reason =
+                format!("no drive is attached at pool {pool}, set {set}, index {drive_index}");
             error_to_status(&Error::Offline(reason.into()))
         })?;
         let id = id.into();
@@ -67,24 +69,25 @@ impl TargetDrive {
         Ok(target)
     }
 
-    /// Refuses if another drive sits there, or one whose answer is no vote and would be taken for
-    /// one. To be asked again once there is an answer: the drive may have left its seat before it
-    /// was asked.
+    /// Fails if another drive is at the position, or if a rebuilding drive would be counted toward
+    /// a quorum.
+    ///
+    /// Call this again after the operation, because the drive may have been replaced in between.
     pub(crate) fn check(&self) -> Result<(), GrpcStatus> {
         let offline = |reason: &str| Err(error_to_status(&Error::Offline(reason.into())));
         if self.drive.identity().drive != self.id {
-            return offline("another drive has its seat");
+            return offline("another drive is at this position");
         }
         if self.for_quorum && self.drive.status() == Status::Rebuilding {
-            return offline("it joins, and does not vote");
+            return offline("drive is rebuilding and does not count toward quorum");
         }
         Ok(())
     }
 }
 
-/// A message that this release cannot read. Nothing is done.
+/// Returns the status for a request that cannot be decoded and was not executed.
 pub(crate) fn malformed_request() -> GrpcStatus {
-    GrpcStatus::failed_precondition("a message of another release")
+    GrpcStatus::failed_precondition("malformed request, possibly from an incompatible release")
 }
 
 pub(crate) fn parse_record_key(bytes: &bytes::Bytes) -> Result<Arc<RecordKey>, GrpcStatus> {
@@ -93,15 +96,15 @@ pub(crate) fn parse_record_key(bytes: &bytes::Bytes) -> Result<Arc<RecordKey>, G
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Vec<proto::MuxResponse>> + Send>>;
 
-/// The answers to what a node asks, as many in a message as there are by then.
+/// The responses of a session. Each message carries all that are ready.
 pub(crate) struct ResponseStream {
     session: NodeService,
     requests: Streaming<proto::RequestBatch>,
-    /// Whether nothing more is asked.
+    /// Whether the request stream has ended.
     ended: bool,
     in_flight: FuturesUnordered<ResponseFuture>,
     pins: ShardPins,
-    /// Answers that are not sent yet, and for how long more others may join them.
+    /// Responses that have not been sent yet.
     ready: Vec<proto::MuxResponse>,
     batch_timer: Option<Pin<Box<Sleep>>>,
 }
@@ -119,7 +122,7 @@ impl ResponseStream {
         }
     }
 
-    /// Begins with what was asked meanwhile. Ready if there was something, or nothing will follow.
+    /// Starts the next batch of requests. Ready if there was one, or the stream has just ended.
     fn poll_requests(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.ended || self.in_flight.len() >= IN_FLIGHT_MAX {
             return Poll::Pending;
@@ -135,13 +138,14 @@ impl ResponseStream {
                     self.start_request(request);
                 }
             }
-            // Who asked is gone, and hears no answer.
+            // The caller has disconnected.
             Some(Err(_)) | None => self.ended = true,
         }
         Poll::Ready(())
     }
 
-    /// Files are held at once: what is asked next may take them away.
+    /// Starts a request. Pins take effect synchronously, because the next request may delete the
+    /// files.
     fn start_request(&mut self, request: proto::MuxRequest) {
         let id = request.id;
         match request.op {
@@ -162,8 +166,8 @@ impl ResponseStream {
         }
     }
 
-    /// Whether to wait for others: the drives of a node are done with a commit soon after each other, and
-    /// whoever asked needs most of them.
+    /// Whether to wait for more commit responses. A node's drives finish a commit at about the same
+    /// time, and the caller needs most of them anyway.
     fn should_delay_batch(&mut self, context: &mut Context<'_>) -> bool {
         let is_commit =
             |response: &proto::MuxResponse| matches!(response.outcome, Some(Outcome::Commit(_)));
@@ -269,7 +273,7 @@ async fn commit(server: &RpcServer, request: Box<proto::CommitRequest>) -> OpRes
 
 async fn read_records(server: &RpcServer, request: proto::RecordsRequest) -> OpResult {
     let raise = request.raise_fence.map(codec::decode_fence);
-    // A holder hears of an admission from the drive's fence, and then goes on.
+    // A leaseholder learns of an admission from the drive's fence, so it skips the epoch check.
     let skip_epoch_check = |to| proto::DriveTarget {
         membership_epoch: 0,
         ..to

@@ -1,4 +1,4 @@
-//! Another node: the lines to it, and how its drives fare.
+//! The channels to one peer, and the polling of its drive status.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,41 +20,41 @@ use crate::proto::mux_request::Op;
 use crate::proto::mux_response::Outcome;
 use crate::remote_drive::{CONTROL_TIMEOUT, DriveClient};
 
-/// How often a node is asked for its drives, and how long it has to answer.
+/// Interval and timeout of drive status polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// So many times without an answer, and its drives are offline.
+/// Number of consecutive failed polls after which the peer's drives are marked offline.
 const FAILED_POLLS_MAX: u32 = 2;
-/// Messages that wait to be told; more are dropped.
+/// Maximum number of queued one-way messages. Further ones are dropped.
 const ONE_WAY_QUEUE_LEN: usize = 16;
 
-/// The lines to one other node.
+/// The client for one peer.
 pub(crate) struct PeerClient {
     pub(crate) id: NodeId,
     pub(crate) address: String,
-    /// How long it took to say how its drives fare, unless it did not.
+    /// The duration of the last status poll, or `None` if it failed.
     pub(crate) round_trip: Mutex<Option<Duration>>,
-    /// Why it would not say so, if it speaks another protocol.
+    /// The peer's error message if the protocol versions are incompatible.
     protocol_error: Mutex<Option<String>>,
-    /// For the ledger and gossip.
+    /// For Raft and gossip.
     pub(crate) control: Channel,
     /// For small requests.
     pub(crate) calls: Channel,
-    /// Messages of gossip, which need no answer.
+    /// The queue of one-way (gossip) messages.
     one_way: Mutex<Option<mpsc::Sender<proto::CallRequest>>>,
-    /// Small requests to its drives.
+    /// Multiplexes small requests over `calls`.
     mux: MuxClient,
-    /// For shards that are read.
+    /// For shard reads.
     pub(crate) reads: Channel,
-    /// For shards that are written.
+    /// For shard writes.
     pub(crate) writes: Channel,
     drives: Mutex<Vec<Weak<DriveClient>>>,
-    /// Somebody new wants to know how a drive fares.
+    /// Triggers an immediate poll when a drive is added.
     poll_now: Arc<Notify>,
 }
 
 impl PeerClient {
-    /// Begins to connect.
+    /// Starts connecting and polling in the background.
     pub(crate) fn new(id: NodeId, address: &str, tls: &Credentials) -> Arc<Self> {
         let channel = |class| {
             let target = Endpoint {
@@ -82,7 +82,7 @@ impl PeerClient {
         node
     }
 
-    /// Sends a message by a stream that lasts: a call for each costs several times as much.
+    /// Sends a message on a long-lived stream, which is several times cheaper than one call each.
     pub(crate) fn send_one_way(&self, message: proto::CallRequest) {
         let open_stream = || {
             let ((sender, messages), client) =
@@ -98,17 +98,17 @@ impl PeerClient {
         let _ = sender.get_or_insert_with(open_stream).try_send(message);
     }
 
-    /// Asks one of its drives something small.
+    /// Sends a request in the multiplexed session, and returns the parts of its response.
     pub(crate) async fn call(&self, op: Op) -> Result<Vec<Outcome>, Status> {
         self.session().call(op).await
     }
 
-    /// What is asked in it arrives in order.
+    /// Returns the current session. Its requests arrive in order.
     pub(crate) fn session(&self) -> Arc<MuxSession> {
         self.mux.session(&self.calls, &self.reads)
     }
 
-    /// Keeps a drive's status up to date as long as the drive lives.
+    /// Keeps a drive's status up to date until the drive is dropped.
     pub(crate) fn monitor_drive(&self, drive: &Arc<DriveClient>) {
         let mut drives = self.drives.lock();
         drives.retain(|drive| drive.strong_count() > 0);
@@ -126,29 +126,30 @@ impl PeerClient {
 
     fn mark_drives_offline(&self) {
         let reason = match &*self.protocol_error.lock() {
-            Some(error) => format!("node {} refuses this one: {error}", self.id),
-            None => format!("node {} does not answer", self.id),
+            Some(error) => format!("node {} rejects requests from this node: {error}", self.id),
+            None => format!("node {} is unreachable", self.id),
         };
         self.monitored_drives()
             .iter()
             .for_each(|drive| drive.mark_offline(&reason));
     }
 
-    /// Says once that it speaks another protocol.
+    /// Records the error of a poll, if any. A protocol mismatch is logged only when it first
+    /// appears.
     fn record_poll_error(&self, error: Option<&Status>) {
         let rejection = error.filter(|error| error.code() == tonic::Code::FailedPrecondition);
         let reason = rejection.map(|rejection| rejection.message().to_owned());
         let before = std::mem::replace(&mut *self.protocol_error.lock(), reason.clone());
         if let Some(reason) = reason {
             if before.is_none() {
-                tracing::error!(node = %self.id, reason, "another node refuses this one");
+                tracing::error!(node = %self.id, reason, "peer rejects requests from this node");
             }
         } else if let Some(error) = error {
-            tracing::debug!(node = %self.id, %error, "drives not told");
+            tracing::debug!(node = %self.id, %error, "failed to poll drive status");
         }
     }
 
-    /// Asks how the drives fare. `false` without an answer.
+    /// Fetches the status of the peer's drives. Returns whether the peer responded.
     async fn poll_drives(&self) -> bool {
         let drives = self.monitored_drives();
         drives.iter().for_each(|drive| drive.on_poll_start());
@@ -164,7 +165,8 @@ impl PeerClient {
         let Some(response) = response else {
             return false;
         };
-        // Requests need these lines, too, and each has its own pause between two attempts.
+        // An offline drive stays offline until the shard channels, which reconnect independently,
+        // are up too.
         let is_usable = self.reads.is_up() && self.writes.is_up();
         for drive in &drives {
             let is_same_position = |state: &&proto::DriveState| {
@@ -173,27 +175,27 @@ impl PeerClient {
             match response.drives.iter().find(is_same_position) {
                 Some(_) if !is_usable && drive.target().is_err() => {}
                 Some(state) => drive.update_state(state),
-                None => drive.mark_offline("its node has no drive there yet"),
+                None => drive.mark_offline("the node reports no drive at this position"),
             }
         }
         true
     }
 
-    /// Tells the drives what nothing took along.
+    /// Sends the unpins and watermarks that no other request has carried.
     fn flush(&self) {
         self.mux.flush();
         let drives = self.monitored_drives().into_iter();
         for drive in drives.filter(|drive| !drive.watermarks.is_empty()) {
             tokio::spawn(async move {
                 if let Ok(Err(error)) = timeout(CONTROL_TIMEOUT, drive.flush_watermarks()).await {
-                    tracing::debug!(%error, "settled rows not told");
+                    tracing::debug!(%error, "failed to send commit watermarks");
                 }
             });
         }
     }
 }
 
-/// Looks after the drives of a node as long as anybody uses it.
+/// Polls a peer's drives until its client is dropped.
 async fn poll_loop(node: Weak<PeerClient>) {
     let mut failures = 0;
     loop {
@@ -237,7 +239,7 @@ mod tests {
     type ChannelSelector = fn(&mut PeerClient) -> &mut Channel;
     const SHARD_CHANNELS: [ChannelSelector; 2] = [|node| &mut node.reads, |node| &mut node.writes];
 
-    /// A drive of a node to which all lines are up but one.
+    /// A remote drive whose node is connected on all channels but one.
     struct StalledChannel {
         drive: Arc<DriveClient>,
         stalled: tokio::sync::watch::Sender<bool>,
@@ -254,7 +256,7 @@ mod tests {
     }
 
     impl StalledChannel {
-        /// Returns when the node has just said how the drive fares, and the next look is not due.
+        /// Returns right after a poll, so that the next one is a full interval away.
         async fn new(pick: ChannelSelector) -> Self {
             let server = start_node(&SEED).await;
             let memory_drive = MemoryDrive::new(identity(2), 0);
@@ -280,7 +282,7 @@ mod tests {
             );
             node.monitor_drive(&drive);
             wait_until(|| node.calls.is_up() && (node.reads.is_up() || node.writes.is_up())).await;
-            // The looks that all this caused pass.
+            // Let the polls that the setup triggered finish.
             sleep(POLL_INTERVAL).await;
             *node.round_trip.lock() = None;
             wait_until(|| node.round_trip.lock().is_some()).await;
@@ -291,24 +293,28 @@ mod tests {
             }
         }
 
-        /// Lets the line come up, and waits until the drive is online.
+        /// Lets the channel connect, and waits until the drive is online.
         async fn resume(&self) {
             self.stalled.send_replace(false);
             wait_until(|| self.drive.target().is_ok()).await;
         }
     }
 
-    /// Fails if the line for calls is enough: a drive would count while its shards cannot be read or written.
+    /// Otherwise a drive would be counted while its shards cannot be read or written.
     #[tokio::test]
     async fn drive_is_offline_until_all_channels_are_up() {
         for pick in SHARD_CHANNELS {
             let fixture = StalledChannel::new(pick).await;
-            assert!(fixture.drive.target().is_err(), "online without a line");
+            assert!(
+                fixture.drive.target().is_err(),
+                "drive is online although a channel is down"
+            );
             fixture.resume().await;
         }
     }
 
-    /// Fails if that waits for the next look that is due. A busy machine has several tries.
+    /// The status must not wait for the next periodic poll. The test retries to tolerate a busy
+    /// machine.
     #[tokio::test]
     async fn drive_is_online_as_soon_as_last_channel_is_up() {
         for pick in SHARD_CHANNELS {

@@ -1,4 +1,4 @@
-//! Answers of many rows, in messages that are none of them large.
+//! Splits large responses into messages of bounded size, and reassembles them.
 
 use drive::{DriveRecords, Error, ScanPage};
 use prost::Message;
@@ -6,9 +6,9 @@ use prost::Message;
 use crate::codec;
 use crate::proto;
 
-/// A message is closed once it holds that many bytes.
+/// Size in bytes at which a new message is started.
 const PAGE_LEN: usize = 1 << 20;
-/// Rows of a scan in one message: heads only, so that they stay far below the largest one.
+/// Scan records per message. They hold only headers, so this stays far below the size limit.
 const SCAN_RECORDS_MAX: usize = 4096;
 
 pub(crate) fn split_records(records: DriveRecords) -> Vec<proto::RecordsResponse> {
@@ -28,7 +28,7 @@ pub(crate) fn split_records(records: DriveRecords) -> Vec<proto::RecordsResponse
     pages
 }
 
-/// Adds what a message holds.
+/// Decodes a message and appends its records.
 pub(crate) fn append_records(
     records: &mut DriveRecords,
     page: proto::RecordsResponse,
@@ -64,7 +64,7 @@ pub(crate) fn split_scan(page: ScanPage) -> Vec<proto::ScanResponse> {
     pages
 }
 
-/// Adds what a message holds. Names come before the rows that lie in them.
+/// Appends a message to a scan page. Keys arrive before the records that refer to them.
 pub(crate) fn append_scan(merged: &mut ScanPage, page: proto::ScanResponse) -> Result<(), Error> {
     if merged.key_bytes.is_empty() {
         merged.key_bytes = page.names.into();
@@ -80,7 +80,8 @@ pub(crate) fn append_scan(merged: &mut ScanPage, page: proto::ScanResponse) -> R
     Ok(())
 }
 
-/// An answer that this release cannot read. It says nothing of what is stored.
+/// The error for a response that cannot be decoded. It does not imply that stored data is corrupt
+/// or missing.
 pub(crate) const MALFORMED_RESPONSE: Error = Error::Io(std::io::ErrorKind::InvalidData);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The calling side: the other nodes, and what may be asked of them.
+//! The RPC client for all other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,17 +22,17 @@ use crate::proto::mux_response::Outcome;
 use crate::remote_drive::{DriveClient, RemoteDrive};
 use crate::server::Service;
 
-/// What became of a call without an answer.
+/// The reason why a call failed, which tells whether it may have been executed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The other node surely did not hear it.
-    #[error("not reached: {0}")]
+    /// The request was certainly not delivered.
+    #[error("node unreachable: {0}")]
     Unreachable(String),
-    /// It was heard, and surely not done.
-    #[error("refused: {0}")]
+    /// The request was delivered, and certainly not executed.
+    #[error("request rejected: {0}")]
     Rejected(String),
-    /// It may have been done.
-    #[error("no answer: {0}")]
+    /// The request may have been executed.
+    #[error("no response: {0}")]
     NoResponse(String),
 }
 
@@ -42,14 +42,14 @@ impl CallError {
             return Self::Unreachable(unsent.to_string());
         }
         match status.code() {
-            // Only a host says this, of a call that it does not begin.
+            // The server uses this code only for calls that it did not execute.
             Code::FailedPrecondition => Self::Rejected(status.message().to_owned()),
             _ => Self::NoResponse(status.message().to_owned()),
         }
     }
 }
 
-/// The other nodes. Connections to them are kept up as long as this lives.
+/// A client for the other nodes, which maintains the connections to them.
 pub struct Peers {
     nodes: BTreeMap<NodeId, Arc<PeerClient>>,
     tls: Credentials,
@@ -58,11 +58,12 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// The longest request, and the longest answer.
+    /// Maximum size of a request or response body, in bytes.
     pub const CALL_LEN_MAX: usize = MESSAGE_LEN_MAX - 64;
 
-    /// Begins to connect to all nodes but `me`. An address is a host and a port. To be called within a
-    /// runtime, which then carries the connections.
+    /// Starts connecting to all nodes except `local_node`. Addresses have the form `host:port`.
+    ///
+    /// Must be called within a Tokio runtime, which then drives the connections.
     pub fn new(
         local_node: NodeId,
         tls: Credentials,
@@ -78,8 +79,12 @@ impl Peers {
         })
     }
 
-    /// Asks a service of another node, and waits that long for the answer. Neither may be longer than
+    /// Calls a service of another node. Request and response are limited to
     /// [`Peers::CALL_LEN_MAX`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node is unreachable, rejects the call or does not respond within `time_limit`.
     pub async fn call(
         &self,
         to: NodeId,
@@ -91,7 +96,8 @@ impl Peers {
             .await
     }
 
-    /// The same for the request of a client, which the other node is told ([`Answers::span`](crate::Answers::span)).
+    /// Like [`Peers::call`], and passes on the ID of the client request for the other node's logs
+    /// (see [`RpcHandler::span`](crate::RpcHandler::span)).
     pub async fn call_with_request_id(
         &self,
         request_id: Option<RequestId>,
@@ -101,7 +107,8 @@ impl Peers {
         time_limit: Duration,
     ) -> Result<Bytes, CallError> {
         let node = self.nodes.get(&to);
-        let node = node.ok_or_else(|| CallError::Unreachable(format!("{to} is no other node")))?;
+        let node =
+            node.ok_or_else(|| CallError::Unreachable(format!("node {to} is not a known peer")))?;
         if request.len() > Self::CALL_LEN_MAX {
             let reason = format!("a request of {} bytes is too long", request.len());
             return Err(CallError::Unreachable(reason));
@@ -113,12 +120,12 @@ impl Peers {
         };
         let mut connected = false;
         let call = async {
-            // There are many of these, and none is urgent as the ledger's heartbeats are.
+            // These calls are frequent and less urgent than Raft heartbeats, so they are batched.
             if matches!(service, Service::Store | Service::Relay) {
                 connected = true;
                 return match node.call(Op::Call(request)).await?.pop() {
                     Some(Outcome::Call(response)) => Ok(response),
-                    _ => Err(Status::unknown("an answer to another question")),
+                    _ => Err(Status::unknown("unexpected response type")),
                 };
             }
             let channel = match service {
@@ -133,7 +140,10 @@ impl Peers {
             Ok(Ok(response)) => Ok(response.body),
             Ok(Err(status)) => Err(CallError::new(&status)),
             Err(_) => {
-                let reason = format!("nothing from node {to} in {} ms", time_limit.as_millis());
+                let reason = format!(
+                    "call to node {to} timed out after {} ms",
+                    time_limit.as_millis()
+                );
                 Err(match connected {
                     true => CallError::NoResponse(reason),
                     false => CallError::Unreachable(reason),
@@ -142,7 +152,7 @@ impl Peers {
         }
     }
 
-    /// Tells a service of another node something, and never waits: what cannot be sent now is lost.
+    /// Sends a message without waiting. It is dropped if it cannot be queued now.
     pub fn send_one_way(&self, to: NodeId, service: Service, body: Bytes) {
         if let Some(node) = self.nodes.get(&to) {
             let service = service.number();
@@ -154,13 +164,13 @@ impl Peers {
         }
     }
 
-    /// Whether there is a connection to another node, and it answered when it was asked last.
+    /// Whether a node is connected and responded to the last status poll.
     pub fn is_reachable(&self, node: NodeId) -> bool {
         let node = self.nodes.get(&node);
         node.is_some_and(|node| node.calls.is_up() && node.round_trip.lock().is_some())
     }
 
-    /// How long each took to answer last, by its address; `None` if it did not.
+    /// Returns the duration of each node's last status poll by address, or `None` if it failed.
     pub fn round_trip_times(&self) -> BTreeMap<String, Option<Duration>> {
         self.nodes
             .values()
@@ -168,16 +178,18 @@ impl Peers {
             .collect()
     }
 
-    /// By what it knows which drives to believe.
+    /// Returns the table of admitted drives. Any other remote drive is treated as offline.
     pub fn admissions(&self) -> &AdmittedDrives {
         &self.admissions
     }
 
-    /// A drive of another node, by its seat. Its identity is `expected` until the node was heard; a
-    /// drive id of zeros expects none. To be called within a runtime.
+    /// Returns the drive of `node` at the position in `expected`.
+    ///
+    /// The drive reports `expected` as its identity until the node first responds; pass a zero
+    /// drive ID if it is unknown. Must be called within a Tokio runtime.
     pub fn drive(&self, node: NodeId, expected: Identity) -> Arc<RemoteDrive> {
         let known = self.nodes.get(&node).cloned();
-        // A node without an address is never reached, and says so.
+        // An unknown node gets an empty address, so its drives stay offline.
         let node = known.unwrap_or_else(|| PeerClient::new(node, "", &self.tls));
         let (interner, admissions) = (Arc::clone(&self.interner), Arc::clone(&self.admissions));
         let inner = DriveClient::new(Arc::clone(&node), expected, interner, admissions);

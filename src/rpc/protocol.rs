@@ -1,22 +1,23 @@
-//! The versions of the protocol that a node speaks. Two nodes talk if they have one in common.
+//! Protocol version checks. Two nodes are compatible if their version ranges overlap.
 
 use http::{HeaderMap, HeaderValue};
 use tonic::Status;
 
 const NEWEST_HEADER: &str = "x-sarsen-protocol";
 const OLDEST_HEADER: &str = "x-sarsen-protocol-oldest";
-/// The newest version that this node knows.
+/// The newest supported version.
 const NEWEST_VERSION: u32 = 5;
-/// The oldest one. Whatever it asks unbidden, a node of that version understands.
+/// The oldest supported version. A node of this version must understand every request that is sent
+/// without negotiation.
 const OLDEST_VERSION: u32 = 5;
 
-/// Notes the versions in a request.
+/// Adds this node's version range to a request.
 pub(crate) fn add_version_headers(headers: &mut HeaderMap) {
     headers.insert(NEWEST_HEADER, HeaderValue::from(NEWEST_VERSION));
     headers.insert(OLDEST_HEADER, HeaderValue::from(OLDEST_VERSION));
 }
 
-/// Refuses a request of a node that has no version in common with this one.
+/// Rejects a request whose version range does not overlap this node's.
 pub(crate) fn check(headers: &HeaderMap) -> Result<(), Status> {
     let number = |name| headers.get(name)?.to_str().ok()?.parse::<u32>().ok();
     let newest = number(NEWEST_HEADER).unwrap_or(0);
@@ -25,7 +26,8 @@ pub(crate) fn check(headers: &HeaderMap) -> Result<(), Status> {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
-        "it speaks protocols {OLDEST_VERSION} to {NEWEST_VERSION}, and not {oldest} to {newest}"
+        "incompatible protocols: server supports {OLDEST_VERSION} to {NEWEST_VERSION}, caller \
+         {oldest} to {newest}"
     )))
 }
 
@@ -46,7 +48,7 @@ mod tests {
         };
         assert_eq!((check_range(4, 5), check_range(5, 6)), (Ok(()), Ok(())));
         assert!(check_range(4, 4).is_err());
-        let error = "it speaks protocols 5 to 5, and not 6 to 7";
+        let error = "incompatible protocols: server supports 4 to 4, caller 5 to 6";
         assert_eq!(check_range(6, 7), Err(error.to_owned()));
     }
 }

@@ -1,4 +1,4 @@
-//! Shard files that are read on another node.
+//! Reads shard files from another node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,15 @@ use crate::proto::mux_request::Op;
 use crate::proto::mux_response::Outcome;
 use crate::remote_drive::DriveClient;
 
-/// How long a read may take.
+/// Timeout of a read, including all of its chunks.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer reads are made in pieces.
+/// Maximum number of bytes per request. Longer reads are split.
 pub(crate) const READ_LEN_MAX: usize = 2 << 20;
 
-/// Shard files that stay on the other node as long as this lives. A long read outlives restarts of that node: then they are
-/// held anew, if they are still there.
+/// Reads shard files, and keeps them pinned on their node until it is dropped.
+///
+/// If that node restarts during a long read, the files are pinned again, provided that they still
+/// exist.
 pub(crate) struct RemoteReader {
     drive: Arc<DriveClient>,
     files: Arc<[DataId]>,
@@ -33,7 +35,7 @@ pub(crate) struct RemoteReader {
 struct RemotePin {
     drive: Arc<DriveClient>,
     session: Arc<MuxSession>,
-    /// What the files are held by.
+    /// The ID of the pin request.
     id: u64,
 }
 
@@ -44,7 +46,7 @@ impl Drop for RemotePin {
 }
 
 impl RemoteReader {
-    /// Begins at once, and waits for nothing. What is asked of the node afterwards finds the files held.
+    /// Queues the pin request without waiting. Later requests of the session see the files pinned.
     pub(crate) fn new(drive: &Arc<DriveClient>, files: Arc<[DataId]>) -> Self {
         Self {
             pin: Mutex::new(RemotePin::acquire(drive, &files).ok()),

@@ -1,4 +1,4 @@
-//! A drive of another node.
+//! [`RemoteDrive`], which implements [`Drive`] by RPC.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -28,21 +28,23 @@ use crate::server::DrivePosition;
 use crate::stage::RemoteStage;
 use crate::watermarks::PendingWatermarks;
 
-/// How long a drive may take for what needs its disk.
+/// Timeout of requests that need disk I/O.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it may take for the rest.
+/// Timeout of all other requests.
 pub(crate) const CONTROL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A drive of another node. Its status and positions are those last heard, a fraction of a second
-/// ago; it is offline while its node does not answer.
+/// A drive of another node.
 ///
-/// A request is made when its future is first polled. One that is given up may still happen. The small
-/// store of a drive is its own node's alone: both requests for it fail.
+/// Its status and log positions are cached from a poll that runs several times a second. It is
+/// offline while its node does not respond.
+///
+/// A request is sent when its future is first polled, and may still take effect after it is
+/// cancelled. The metadata KV store is private to the drive's own node, so requests for it fail.
 pub struct RemoteDrive {
     pub(crate) inner: Arc<DriveClient>,
 }
 
-/// What all requests to a remote drive share.
+/// The state that all requests to one remote drive share.
 pub(crate) struct DriveClient {
     pub(crate) node: Arc<PeerClient>,
     pub(crate) position: DrivePosition,
@@ -52,23 +54,23 @@ pub(crate) struct DriveClient {
     pub(crate) watermarks: PendingWatermarks,
 }
 
-/// What was last heard of the drive.
+/// The last reported state of the drive.
 struct CachedState {
     identity: Identity,
     status: Status,
     log_position: u64,
     peers: Vec<(u8, u64)>,
-    /// It acknowledged something since it was last asked how it fares.
+    /// Whether the drive acknowledged a commit since the last poll started.
     committed_since_poll: bool,
 }
 
 impl CachedState {
-    /// How it fares, if it is the drive that the ledger has there.
+    /// Returns the reported status, or offline if another drive is admitted at this position.
     fn status(&self, admission: Admission) -> Status {
         match &self.status {
             Status::Offline(reason) => Status::Offline(Arc::clone(reason)),
             _ if admission.excludes(self.identity.drive) => {
-                Status::Offline("it is not the drive that was admitted to its seat".into())
+                Status::Offline("the cluster state assigns another drive to this position".into())
             }
             status => status.clone(),
         }
@@ -82,7 +84,7 @@ impl DriveClient {
         interner: Arc<Interner>,
         admissions: Arc<AdmittedDrives>,
     ) -> Arc<Self> {
-        let reason = format!("node {} was not heard yet", node.id);
+        let reason = format!("node {} has not responded yet", node.id);
         Arc::new(Self {
             node,
             position: (expected.pool, expected.set, expected.drive_index),
@@ -99,20 +101,21 @@ impl DriveClient {
         })
     }
 
-    /// Its node is asked how it fares: what it acknowledges from now on may be newer than the answer.
+    /// Marks the start of a poll. Log positions acknowledged from now on may be newer than its
+    /// result.
     pub(crate) fn on_poll_start(&self) {
         self.cached.lock().committed_since_poll = false;
     }
 
-    /// The drive cannot be reached.
+    /// Marks the drive as offline.
     pub(crate) fn mark_offline(&self, reason: &str) {
         self.cached.lock().status = Status::Offline(reason.into());
     }
 
-    /// Takes over what its node says of it.
+    /// Updates the cache from a poll response.
     pub(crate) fn update_state(&self, state: &proto::DriveState) {
         let (Some(drive), Some(deployment)) = (state.drive, state.deployment) else {
-            return self.mark_offline("its node says nothing that this release can read");
+            return self.mark_offline("the node sent a malformed drive status");
         };
         let peers = codec::decode_peers(&state.peers);
         let mut cached = self.cached.lock();
@@ -129,7 +132,7 @@ impl DriveClient {
         }
     }
 
-    /// Takes over what a commit was answered with.
+    /// Updates the cached log positions from a commit response.
     fn record_commit(&self, response: &proto::CommitResponse) {
         let mut cached = self.cached.lock();
         cached.committed_since_poll = true;
@@ -146,8 +149,10 @@ impl DriveClient {
         }
     }
 
-    /// Whom a request is for, by what its caller can know now: it takes the answer of a drive that is
-    /// no more than joining for no vote.
+    /// Returns the target for a request, or an error if the drive is offline.
+    ///
+    /// It reflects the status that the caller sees now: the response counts toward quorum unless
+    /// the drive is known to be rebuilding.
     pub(crate) fn target(&self) -> Result<proto::DriveTarget, Error> {
         let admission = self.admissions.get(self.position);
         let cached = self.cached.lock();
@@ -171,7 +176,7 @@ impl DriveClient {
         responses.map_err(|status| self.map_status(&status))
     }
 
-    /// A client on one of the lines to the node.
+    /// Returns a gRPC client on one of the node's channels.
     pub(crate) async fn client(&self, channel: &Channel) -> Result<Client, Error> {
         let client = channel.client().await;
         client.map_err(|unsent| Error::Offline(unsent.to_string().into()))
@@ -184,7 +189,7 @@ impl DriveClient {
             .as_ref()
             .and_then(|in_flight| in_flight.watermarks());
         let responses = self.call(Op::Commit(Box::new(proto::CommitRequest {
-            // A drive that joins takes commits as others do.
+            // A rebuilding drive accepts commits like any other.
             target: Some(proto::DriveTarget {
                 for_quorum: false,
                 ..target
@@ -246,7 +251,7 @@ impl DriveClient {
                 page.map_err(|status| self.map_status(&status))?,
             )?;
         }
-        // Who reads on would ask for ever.
+        // A continuation key that does not advance would make the caller loop forever.
         match merged.next.as_ref().is_some_and(|next| *next <= scan.start) {
             true => Err(MALFORMED_RESPONSE),
             false => Ok(merged),
@@ -269,7 +274,7 @@ impl DriveClient {
         done.await.map(|_| ())
     }
 
-    /// Tells what waits to be told, if no commit takes it along.
+    /// Sends the pending watermarks that no commit has carried.
     pub(crate) async fn flush_watermarks(&self) -> Result<(), Error> {
         if self.watermarks.is_empty() {
             return Ok(());
@@ -290,7 +295,7 @@ impl DriveClient {
 }
 
 impl RemoteDrive {
-    /// Asks, and does not wait for longer than that.
+    /// Runs a request with a timeout.
     fn with_timeout<T: Send + 'static, F>(
         &self,
         time_limit: Duration,
@@ -299,7 +304,7 @@ impl RemoteDrive {
     where
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        // The future is made in its box, which would else have room for it twice.
+        // Create the future inside the box. Moving it in would double the size of the allocation.
         let inner = Arc::clone(&self.inner);
         Box::pin(async move {
             let response = timeout(time_limit, request(inner)).await;
@@ -347,7 +352,8 @@ impl Drive for RemoteDrive {
     }
 
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        // That of a node which retires would take it, and be counted on.
+        // A node that is about to stop would accept the shard, and the write would then depend on
+        // it.
         if self.status() == Status::ReadOnly {
             return Box::pin(async { Err(Error::ReadOnly) });
         }
@@ -375,5 +381,5 @@ impl Drive for RemoteDrive {
     }
 }
 
-/// The small store of a drive is its node's own.
+/// The error for metadata KV requests, which only the drive's own node may make.
 const METADATA_UNSUPPORTED: Error = Error::Io(std::io::ErrorKind::Unsupported);

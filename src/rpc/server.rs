@@ -1,4 +1,4 @@
-//! The serving side: what this node does for others.
+//! The RPC server, which exposes this node's services and drives.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -30,23 +30,23 @@ use crate::service::NodeService;
 use crate::shard_pins::FrameStreams;
 use crate::socket::{Socket, enlarge_write_buffer};
 
-/// Requests at once on one connection; more wait at the caller.
+/// Maximum number of concurrent streams per connection. Further requests wait at the caller.
 const STREAMS_MAX: u32 = 4096;
-/// Requests that were given up before they were begun.
+/// Maximum number of streams that were reset before the server accepted them.
 const PENDING_RESETS_MAX: usize = STREAMS_MAX as usize;
 
-/// What a call is for. The number is on the wire.
+/// The service that a call is addressed to. The discriminant is on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Service {
-    /// The ledger's.
+    /// Raft and cluster state requests.
     ClusterState = 1,
-    /// The object store's.
+    /// Requests forwarded to a leaseholder.
     Store = 2,
     /// Gossip.
     Membership = 3,
-    /// Of the node itself.
+    /// Node administration.
     Node = 4,
-    /// For the object store of a third node, which the caller does not reach.
+    /// Store requests to pass on to a third node, which the caller cannot reach.
     Relay = 5,
 }
 
@@ -67,44 +67,44 @@ impl Service {
     }
 }
 
-/// A request was heard and surely not done.
+/// The error of a handler that certainly did not execute the request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct RpcRejection(pub String);
 
-/// An answer in the making.
+/// The pending result of an [`RpcHandler`].
 pub type RpcFuture = Pin<Box<dyn Future<Output = Result<Bytes, RpcRejection>> + Send>>;
 
-/// What answers the calls of one service.
+/// Handles the calls of one [`Service`].
 pub trait RpcHandler: Send + Sync + 'static {
-    /// Answers one call. It is carried through even if the caller gives up.
+    /// Handles one call. The future runs to completion even if the caller cancels.
     fn handle_call(&self, from: NodeId, request: Bytes) -> RpcFuture;
 
-    /// The span in which it answers what is asked for the request of a client.
+    /// Returns the tracing span for a call made on behalf of a client request.
     fn span(&self, _request_id: RequestId) -> Span {
         Span::none()
     }
 }
 
-/// A pool, a set of it, and a place in that.
+/// A drive's pool, erasure set and index within the set.
 pub(crate) type DrivePosition = (u16, u16, u8);
 
-/// The serving side. Services and drives are added as they come up; before, calls for them are
-/// refused.
+/// Serves RPCs from other nodes. Services and drives are registered as they start; calls to them
+/// are rejected until then.
 pub struct RpcServer {
     local_node: NodeId,
     services: RwLock<BTreeMap<Service, Arc<dyn RpcHandler>>>,
     drives: RwLock<BTreeMap<DrivePosition, Arc<dyn Drive>>>,
     admissions: AdmittedDrives,
     pub(crate) frame_streams: FrameStreams,
-    /// Each shard file that another node writes here has a receiver.
+    /// Has one receiver for each shard file that another node is staging here.
     pub(crate) staging: watch::Sender<()>,
     reports_read_only: AtomicBool,
     hides_drives: AtomicBool,
 }
 
 impl RpcServer {
-    /// A node that offers nothing yet.
+    /// Creates a server without services or drives.
     pub fn new(local_node: NodeId) -> Arc<Self> {
         Arc::new(Self {
             local_node,
@@ -118,34 +118,34 @@ impl RpcServer {
         })
     }
 
-    /// Answers calls for a service from now on.
+    /// Registers the handler of a service.
     pub fn register_service(&self, service: Service, handler: Arc<dyn RpcHandler>) {
         self.services.write().insert(service, handler);
     }
 
-    /// Lets others use a local drive from now on.
+    /// Exposes a local drive at a position: its pool, set and index.
     pub fn attach_drive(&self, pos: (u16, u16, u8), drive: Arc<dyn Drive>) {
         self.drives.write().insert(pos, drive);
     }
 
-    /// By what it knows who asks with an old membership index.
+    /// Returns the table against which the callers' membership epochs are checked.
     pub fn admissions(&self) -> &AdmittedDrives {
         &self.admissions
     }
 
-    /// This node is to stop soon: others hear that its drives are read-only, and code what is new for the rest. What they
-    /// write all the same is taken.
+    /// Reports online drives as read-only in preparation for a shutdown, so that peers encode new
+    /// objects for the remaining drives. Writes that still arrive are accepted.
     pub fn advertise_read_only(&self) {
         self.reports_read_only.store(true, Ordering::Relaxed);
     }
 
-    /// This node is about to stop: others hear that it has no drives, and begin nothing new with them.
-    /// What they began goes on.
+    /// Stops reporting drives just before a shutdown, so that peers start no new operations on
+    /// them. Running operations continue.
     pub fn withdraw_drives(&self) {
         self.hides_drives.store(true, Ordering::Relaxed);
     }
 
-    /// Returns when no other node writes a shard file here.
+    /// Waits until no other node is staging a shard file here.
     pub async fn wait_staging_finished(&self) {
         self.staging.closed().await;
     }
@@ -158,7 +158,7 @@ impl RpcServer {
         self.drives.read().get(&pos).cloned()
     }
 
-    /// The drives that others may begin something with.
+    /// Returns the drives that are reported to peers.
     pub(crate) fn advertised_drives(&self) -> Vec<(DrivePosition, Arc<dyn Drive>)> {
         if self.hides_drives.load(Ordering::Relaxed) {
             return Vec::new();
@@ -168,7 +168,7 @@ impl RpcServer {
         drives.iter().map(entry).collect()
     }
 
-    /// How others are told that a drive fares.
+    /// Returns a drive's status as it is reported to peers.
     pub(crate) fn advertised_status(&self, drive: &dyn Drive) -> Status {
         match drive.status() {
             Status::Online if self.reports_read_only.load(Ordering::Relaxed) => Status::ReadOnly,
@@ -176,8 +176,8 @@ impl RpcServer {
         }
     }
 
-    /// Serves one connection whose handshake is done under [`crate::Credentials::server`], until it
-    /// closes or this is dropped.
+    /// Serves a connection that was accepted with [`crate::Credentials::server`], until it closes
+    /// or the future is dropped.
     pub fn serve(self: Arc<Self>, stream: TlsStream<Socket>) -> BoxFuture<'static, ()> {
         // Boxed so that the HTTP/2 server is compiled in this crate, at its optimisation level.
         Box::pin(self.serve_connection(stream))
@@ -187,7 +187,7 @@ impl RpcServer {
         enlarge_write_buffer(stream.get_mut().1);
         let certificates = stream.get_ref().1.peer_certificates();
         let Some(from) = certificates.and_then(|chain| certificate_node_id(chain.first()?)) else {
-            tracing::warn!(node = %self.local_node, "a connection whose certificate names no node");
+            tracing::warn!(node = %self.local_node, "rejected connection: certificate has no node ID");
             return;
         };
         let session = NodeService { server: self, from };
@@ -213,7 +213,8 @@ impl RpcServer {
             .max_frame_size(FRAME_LEN_MAX)
             .max_send_buf_size(MESSAGE_LEN_MAX)
             .max_concurrent_streams(STREAMS_MAX)
-            // Callers that give up are no attack here, however many a long life brings.
+            // Peers are authenticated, so cancelled requests are not an attack, however many
+            // accumulate.
             .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
             .max_local_error_reset_streams(None)
             .keep_alive_interval(PING_INTERVAL)
@@ -221,7 +222,7 @@ impl RpcServer {
             .serve_connection(TokioIo::new(stream), service)
             .await;
         if let Err(error) = result {
-            tracing::debug!(%from, %error, "a connection broke");
+            tracing::debug!(%from, %error, "RPC connection failed");
         }
     }
 }

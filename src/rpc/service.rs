@@ -1,4 +1,4 @@
-//! One other node's requests.
+//! The server implementation of the gRPC services.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use crate::proto::node_server::Node;
 use crate::proto::stage_request::Step;
 use crate::server::{DrivePosition, RpcServer, Service};
 
-/// An answer, or the request that is for others.
+/// The response to a `Shards` request, or the unchanged request if it is for another service.
 type BulkResult = Result<http::Response<Body>, http::Request<Incoming>>;
 type GrpcResult<T> = Result<Response<T>, GrpcStatus>;
 type GrpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, GrpcStatus>> + Send>>;
 
-/// What one connection may ask of the host.
+/// Serves the requests of one authenticated connection.
 #[derive(Clone)]
 pub(crate) struct NodeService {
     pub(crate) server: Arc<RpcServer>,
@@ -34,7 +34,7 @@ pub(crate) struct NodeService {
 }
 
 impl NodeService {
-    /// Has a service of the node answer.
+    /// Passes a call to the handler of its service.
     pub(crate) async fn dispatch_call(
         &self,
         call: proto::CallRequest,
@@ -51,15 +51,15 @@ impl NodeService {
         let span = request_id.map_or_else(Span::none, |request_id| {
             handler.span(RequestId::new(request_id))
         });
-        // In a task of its own: a caller that gives up resets the stream, and what was begun must not
-        // end half-way.
+        // Run the handler in its own task. A cancelled call resets the stream, which must not
+        // interrupt an operation halfway.
         let response = tokio::spawn(handler.handle_call(self.from, body).instrument(span)).await;
         let response = response.map_err(|error| GrpcStatus::internal(error.to_string()))?;
         let body = response.map_err(|rejection| GrpcStatus::failed_precondition(rejection.0))?;
         Ok(proto::CallResponse { body })
     }
 
-    /// Answers what concerns the bytes of shards. Gives back the rest.
+    /// Handles a request for the `Shards` service, and returns any other request.
     pub(crate) async fn try_bulk(&self, request: http::Request<Incoming>) -> BulkResult {
         match request.uri().path() {
             bulk::FRAMES_PATH => Ok(bulk::streaming_response(
@@ -107,7 +107,7 @@ impl NodeService {
                 Some(Step::Begin(_)) | None => return Err(malformed_request()),
             }
         }
-        Err(GrpcStatus::cancelled("given up"))
+        Err(GrpcStatus::cancelled("staging was aborted"))
     }
 }
 
@@ -130,7 +130,7 @@ impl Node for NodeService {
     ) -> GrpcResult<proto::CallResponse> {
         let mut messages = request.into_inner();
         while let Some(message) = messages.message().await? {
-            // Nobody listens for a refusal either.
+            // One-way messages get no response, even on errors.
             let _ = self.dispatch_call(message).await;
         }
         Ok(Response::new(proto::CallResponse::default()))
@@ -138,7 +138,8 @@ impl Node for NodeService {
 
     async fn drives(&self, _: Request<proto::DrivesRequest>) -> GrpcResult<proto::DrivesResponse> {
         let state = |(pos, drive): (DrivePosition, Arc<dyn Drive>)| {
-            // The status last: a drive that took the seat in between is no voter by what is told.
+            // Read the status last, so that a drive attached in between is not reported with its
+            // predecessor's online status.
             let (log_position, peers) = drive.log_positions();
             let identity = drive.identity();
             let (status, reason) = codec::encode_status(self.server.advertised_status(&*drive));

@@ -1,4 +1,4 @@
-//! Shard files that another node reads, and the frames that it is sent of them.
+//! Serves shard reads to another node, and pins the files while it reads them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::proto::mux_response::Outcome;
 use crate::reader::READ_LEN_MAX;
 use crate::server::RpcServer;
 
-/// Reads of one node that the drives have at once, and that wait for their turn.
+/// Limit on the running reads of a session, and separately on its queued ones.
 const READS_MAX: usize = 1024;
 
-/// A read that is to be answered under that number.
+/// A shard read with the ID of its request.
 struct QueuedRead {
     id: u64,
     reader: Arc<dyn ShardReader>,
@@ -43,7 +43,7 @@ impl QueuedRead {
     }
 }
 
-/// Streams of frames whose conversations have not begun yet.
+/// Frame streams that no session has claimed yet.
 #[derive(Default)]
 pub(crate) struct FrameStreams(Mutex<UnclaimedStreams>);
 
@@ -54,7 +54,7 @@ struct UnclaimedStreams {
 }
 
 impl FrameStreams {
-    /// Begins one for that node.
+    /// Opens a stream for node `from`. Its first message carries the stream's ID.
     pub(crate) fn open(
         &self,
         from: NodeId,
@@ -80,7 +80,7 @@ impl FrameStreams {
     }
 }
 
-/// What a node holds in one conversation, by the numbers that it gave.
+/// The shard files pinned in one session, by the ID of the pin request.
 #[derive(Default)]
 pub(crate) struct ShardPins {
     readers: HashMap<u64, Result<Arc<dyn ShardReader>, GrpcStatus>>,
@@ -88,12 +88,12 @@ pub(crate) struct ShardPins {
 }
 
 impl ShardPins {
-    /// Answers reads by that stream from now on.
+    /// Selects the stream on which read responses are sent.
     pub(crate) fn attach_stream(&mut self, server: &RpcServer, from: NodeId, stream_id: u64) {
         self.reads = server.frame_streams.claim(from, stream_id);
     }
 
-    /// Keeps files from now on. Why it does not is told to who reads.
+    /// Pins shard files. A failure is stored and returned by later reads.
     pub(crate) fn pin(&mut self, server: &RpcServer, id: u64, request: proto::PinRequest) {
         let open = || {
             let target = TargetDrive::find(server, request.target)?;
@@ -109,7 +109,7 @@ impl ShardPins {
         self.readers.remove(&id);
     }
 
-    /// Begins to read.
+    /// Queues a read of a pinned file.
     pub(crate) fn read(&self, id: u64, read: proto::ReadRequest) -> Result<(), GrpcStatus> {
         let reader = self
             .readers
@@ -129,7 +129,7 @@ impl ShardPins {
             },
         };
         let reads = self.reads.as_ref().ok_or_else(malformed_request)?;
-        let busy = |_| error_to_status(&Error::Offline("it has too much to read".into()));
+        let busy = |_| error_to_status(&Error::Offline("too many queued shard reads".into()));
         reads.try_send(read).map_err(busy)
     }
 }

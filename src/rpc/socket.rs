@@ -1,24 +1,24 @@
-//! What lies below TLS between two nodes.
+//! Socket buffering for TLS between nodes.
 //!
-//! By itself rustls reads a record of 16 KiB with each system call, and the kernel acknowledges each such read.
-//! It also writes no more than 64 KiB at once, which cuts most frames of shards in two.
+//! By default, rustls reads one 16 KiB record per system call, and the kernel sends an ACK for each
+//! read. It also writes at most 64 KiB at once, which splits most shard frames.
 
 use rustls::ConnectionCommon;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 
-/// Bytes that are read or written by one system call, at most. Memory that they never filled is not resident.
+/// Maximum number of bytes per read or write system call. Unused buffer pages are not resident.
 const IO_BUFFER_LEN: usize = 256 << 10;
 
-/// A connection that is read in bursts.
+/// A TCP stream with a large read buffer.
 pub type Socket = BufReader<TcpStream>;
 
-/// Makes it one.
+/// Wraps a TCP stream in a read buffer.
 pub fn buffered_socket(stream: TcpStream) -> Socket {
     BufReader::with_capacity(IO_BUFFER_LEN, stream)
 }
 
-/// Has the TLS above one write in bursts too.
+/// Raises the write buffer limit of a TLS connection to the size of the read buffer.
 pub fn enlarge_write_buffer<Side>(tls: &mut ConnectionCommon<Side>) {
     tls.set_buffer_limit(Some(IO_BUFFER_LEN));
 }

@@ -1,4 +1,4 @@
-//! A shard file that is written on another node.
+//! Writes a shard file to another node.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -21,15 +21,15 @@ use crate::proto;
 use crate::proto::stage_request::Step;
 use crate::remote_drive::DriveClient;
 
-/// How long the drive may be behind.
+/// How long to wait for queue space, or for the final response.
 const STAGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Steps that wait for the connection.
+/// Maximum number of messages queued for the connection.
 const QUEUE_LEN: usize = 2;
-/// Longer frames travel in pieces.
+/// Maximum number of shard bytes per message. Longer appends are split.
 const CHUNK_LEN_MAX: usize = 2 << 20;
 
-/// A shard file being written on another node. What the drive says against it comes with the next
-/// append, or at the end.
+/// A shard file being written on another node. A drive error is reported by a later append or by
+/// `finish`.
 pub(crate) struct RemoteStage {
     steps: mpsc::Sender<proto::StageRequest>,
     task: JoinHandle<Result<StagedShard, Error>>,
@@ -71,7 +71,7 @@ impl RemoteStage {
         Ok(stage)
     }
 
-    /// Hands a step over, or says why the other end wants no more.
+    /// Queues a message, or returns the error with which the server ended the stream.
     async fn send(&mut self, step: Step) -> Result<(), Error> {
         let step = proto::StageRequest { step: Some(step) };
         match timeout(STAGE_TIMEOUT, self.steps.send(step)).await {
@@ -84,7 +84,7 @@ impl RemoteStage {
     async fn wait_result(&mut self) -> Result<StagedShard, Error> {
         match timeout(STAGE_TIMEOUT, &mut self.task).await {
             Ok(Ok(result)) => result,
-            // It is not known what became of the file.
+            // The file may or may not have been staged.
             Ok(Err(_)) | Err(_) => Err(Error::Timeout),
         }
     }

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const ONE: NodeId = NodeId::new(1);
 pub(crate) const TWO: NodeId = NodeId::new(2);
 
-/// A node that serves.
+/// A node with a running RPC server.
 pub(crate) struct TestNode {
     pub(crate) server: Arc<RpcServer>,
     pub(crate) address: String,
@@ -44,7 +44,7 @@ impl Drop for TestNode {
     }
 }
 
-/// Serves as node two of the deployment with that seed.
+/// Starts node 2 with the CA derived from `seed`.
 pub(crate) async fn start_node(seed: &[u8; 32]) -> TestNode {
     start_node_at(seed, "127.0.0.1:0").await
 }
@@ -67,7 +67,7 @@ pub(crate) async fn start_node_at(seed: &[u8; 32], address: &str) -> TestNode {
 }
 
 async fn accept(listener: TcpListener, acceptor: TlsAcceptor, server: Arc<RpcServer>) {
-    // Its connections end with it.
+    // Dropping the set closes the connections.
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         stream.set_nodelay(true).unwrap();
@@ -80,7 +80,8 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, server: Arc<RpcSer
     }
 }
 
-/// A way to that address that can be made silent: then nothing gets through, and nothing closes.
+/// Starts a TCP proxy to `to`. While the flag is set, it forwards nothing but keeps connections
+/// open.
 pub(crate) async fn stallable_proxy(to: &str) -> (String, watch::Sender<bool>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -113,7 +114,7 @@ async fn forward(
     }
 }
 
-/// Node one, which knows node two by that address.
+/// Creates the client of node 1, with node 2 at `address`.
 pub(crate) fn connect_peers(seed: &[u8; 32], address: &str) -> Arc<Peers> {
     let credentials = CertificateAuthority::new(seed)
         .unwrap()
@@ -184,10 +185,10 @@ async fn retiring_a_ca_closes_outgoing_connections_with_calls_in_flight() {
     assert_eq!(probe, crate::Probe::OtherCa);
 }
 
-/// Says who asked, and what.
+/// Responds with the caller's node ID followed by the request.
 #[derive(Default)]
 struct Echo {
-    /// Lets those go who asked to be answered late.
+    /// Completes a waiting `late` request.
     release: Arc<Notify>,
 }
 
@@ -240,7 +241,7 @@ async fn call_succeeds_is_rejected_or_times_out() {
     assert!(matches!(elsewhere, Err(CallError::Unreachable(_))));
 }
 
-/// Rings at every message.
+/// Signals every message that it receives.
 struct Notifier(Notify);
 
 impl RpcHandler for Notifier {
@@ -266,7 +267,7 @@ async fn one_way_messages_resume_after_node_restart() {
         };
         tokio::select! {
             () = notifier.0.notified() => {}
-            _ = tokio::time::timeout(TIMEOUT, send) => panic!("nothing was heard"),
+            _ = tokio::time::timeout(TIMEOUT, send) => panic!("no message was received"),
         }
         node.serving.abort();
         assert!((&mut node.serving).await.is_err());
@@ -290,7 +291,7 @@ async fn node_with_another_ca_cannot_connect() {
 #[tokio::test]
 async fn incompatible_protocol_version_is_reported() {
     let node = start_node(&SEED).await;
-    // By hand: a line would name the versions of this build.
+    // Build the request by hand, because a channel would send this build's versions.
     let credentials = CertificateAuthority::new(&SEED)
         .unwrap()
         .credentials(ONE)
@@ -310,7 +311,7 @@ async fn incompatible_protocol_version_is_reported() {
     let response = sender.send_request(request).await.unwrap();
     let error = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(error.code(), Code::FailedPrecondition);
-    let reason = "it speaks protocols 4 to 4, and not 5 to 6";
+    let reason = "incompatible protocols: server supports 4 to 4, caller 5 to 6";
     assert_eq!(error.message(), reason);
 }
 
@@ -374,7 +375,7 @@ async fn call_size_limit_is_enforced() {
     node.server
         .register_service(Service::Store, Arc::new(Echo::default()));
     let peers = connect_peers(&SEED, &node.address);
-    // The answer is longer by the number of who asks.
+    // The response is one byte longer, because it includes the caller's ID.
     let longest = Bytes::from(vec![b'x'; Peers::CALL_LEN_MAX - 1]);
     let response = peers.call(TWO, Service::Store, longest, TIMEOUT).await;
     assert_eq!(response.unwrap().len(), Peers::CALL_LEN_MAX);

@@ -1,4 +1,4 @@
-//! What a remote drive was told of settled rows, until it has heard it.
+//! Buffers commit watermarks for a remote drive until it acknowledges them.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,12 @@ use drive::{CommitWatermark, WatermarkUpdate};
 use parking_lot::Mutex;
 use types::{Epoch, Slot};
 
-/// Marks that wait at once. There is one for a slot and epoch, so that more means a drive that has
-/// been away for many leases; it is counted anew when it returns.
+/// Maximum number of pending watermarks. There is one per slot and epoch, so only a drive that was
+/// offline for many leases exceeds this. A heal scan covers it when it returns.
 const MARKS_MAX: usize = 16 * Slot::COUNT as usize;
 
-/// Marks only grow, so that of two the higher one is enough, and to tell one twice does no harm.
+/// Watermarks that a drive has not acknowledged. They only increase, so they are merged by maximum
+/// and are safe to resend.
 #[derive(Default)]
 pub(crate) struct PendingWatermarks(Mutex<Pending>);
 
@@ -19,7 +20,7 @@ struct Pending {
     marks: BTreeMap<(Slot, Epoch), (u64, u64)>,
     floors: BTreeMap<Slot, Epoch>,
     peers: BTreeMap<u8, u64>,
-    /// Counts what is added and taken.
+    /// Incremented by every modification.
     version: u64,
 }
 
@@ -86,7 +87,8 @@ impl PendingWatermarks {
         self.0.lock().is_empty()
     }
 
-    /// All that waits, to travel with a commit. It waits again unless it is [`Carried::heard`].
+    /// Takes all watermarks to piggyback on a commit. They are requeued unless
+    /// [`InFlightWatermarks::acknowledge`] is called.
     pub(crate) fn take(&self) -> Option<InFlightWatermarks<'_>> {
         let mut pending = self.0.lock();
         if pending.is_empty() {
@@ -100,14 +102,14 @@ impl PendingWatermarks {
         })
     }
 
-    /// All that waits, and goes on waiting: a commit that is asked for meanwhile may arrive first. To
-    /// be told to [`Settling::heard`].
+    /// Returns all watermarks, and the version to pass to [`Self::acknowledge`]. They stay queued,
+    /// because a later commit may reach the drive first and must carry them too.
     pub(crate) fn snapshot(&self) -> (WatermarkUpdate, u64) {
         let pending = self.0.lock();
         (pending.to_watermarks(), pending.version)
     }
 
-    /// What was copied then is known to the drive.
+    /// Clears the watermarks, unless they changed after the snapshot at `version`.
     pub(crate) fn acknowledge(&self, version: u64) {
         let mut pending = self.0.lock();
         if pending.version == version {
@@ -115,13 +117,13 @@ impl PendingWatermarks {
         }
     }
 
-    /// The drive is another one, of which all that is not true.
+    /// Drops all watermarks, because they do not apply to a replacement drive.
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }
 }
 
-/// Settles on their way.
+/// Watermarks that are being sent. Dropping this requeues them unless they were acknowledged.
 pub(crate) struct InFlightWatermarks<'a> {
     pending: &'a PendingWatermarks,
     watermarks: Option<WatermarkUpdate>,
@@ -179,7 +181,11 @@ mod tests {
         let (_, version) = pending.snapshot();
         pending.add(mark(6));
         pending.acknowledge(version);
-        assert_eq!(pending_mark(&pending), Some(6), "it was told less");
+        assert_eq!(
+            pending_mark(&pending),
+            Some(6),
+            "a newer watermark must stay queued"
+        );
         pending.take().unwrap().acknowledge();
         assert!(pending.is_empty());
     }

@@ -1,4 +1,4 @@
-//! What is told of objects besides their bytes: attributes and ACLs.
+//! `GetObjectAttributes` and the ACL operations.
 
 use http::StatusCode;
 use http::header::LAST_MODIFIED;
@@ -59,7 +59,7 @@ pub(crate) async fn get(
     Ok(with_version(response, versioned, header.version))
 }
 
-/// The ACL of an object: its owner's, and nobody else's.
+/// Handles `GetObjectAcl`, which always reports full control for the owner only.
 pub(crate) async fn get_acl(
     handler: &S3Handler,
     op: &ObjectTarget,
@@ -72,7 +72,7 @@ pub(crate) async fn get_acl(
     Ok(with_version(response, versioned, found.header.version))
 }
 
-/// Takes the ACL that the object has anyway; every other one is refused.
+/// Handles `PutObjectAcl`. Accepts only the existing private ACL, and changes nothing.
 pub(crate) async fn put_acl(
     handler: &S3Handler,
     op: ObjectTarget,
@@ -86,7 +86,7 @@ pub(crate) async fn put_acl(
     Ok(with_version(response, versioned, found.header.version))
 }
 
-/// The same for a bucket.
+/// Handles `PutBucketAcl`. Accepts only the existing private ACL, and changes nothing.
 pub(crate) async fn put_bucket_acl(
     handler: &S3Handler,
     op: BucketTarget,

@@ -21,8 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::slow_client::SlowClientDetector;
 
-/// Documents in request bodies are no longer than this; `DeleteObjects` with a thousand keys of
-/// a kilobyte fits.
+/// Maximum size of an XML or JSON body. Enough for `DeleteObjects` with 1,000 keys of 1 KiB.
 const DOCUMENT_MAX: usize = 4 << 20;
 
 /// The longest time that a whole document, or the fields of a form, may take to arrive.
@@ -31,17 +30,17 @@ const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Memory charged per byte of a document: for itself, its parsed form and an escaped echo.
 const DOCUMENT_MEMORY_FACTOR: usize = 8;
 
-/// How much of a form is looked through at a time.
+/// Maximum number of form bytes scanned for the delimiter at a time.
 const FILE_PIECE_MAX: usize = 64 << 10;
 
-/// So many bytes must come before patience with a client begins anew: a byte now and then does
-/// not hold a request open for ever.
+/// Bytes that must arrive to reset the idle timeout, so that a trickle cannot keep a request open
+/// indefinitely.
 const PROGRESS_BYTES_MIN: usize = 16 * 1024;
 
-/// How often to look whether others wait for a client that sends nothing.
+/// How often to check whether an idle client is blocking other requests.
 const CONTENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How a request's body arrives; shared by the request and the answer to it.
+/// Completion flag and limits of a request's body, shared by its reader and the handler.
 #[derive(Clone)]
 pub(crate) struct BodyState {
     complete: Arc<AtomicBool>,
@@ -62,12 +61,12 @@ impl BodyState {
         }
     }
 
-    /// What [`Self::is_complete`] looks at.
+    /// Returns the flag behind [`Self::is_complete`].
     pub(crate) fn complete_flag(&self) -> &AtomicBool {
         &self.complete
     }
 
-    /// Whether all of the body was read.
+    /// Returns whether the entire body has been read.
     pub(crate) fn is_complete(&self) -> bool {
         self.complete.load(Ordering::Relaxed)
     }
@@ -75,16 +74,16 @@ impl BodyState {
 
 type FrameResult = Result<Frame<Bytes>, hyper::Error>;
 
-/// How a body is framed and what proves it.
+/// Decoding and verification state, by the body's framing.
 enum BodyDecoder {
-    /// As it is, perhaps with a hash of the whole.
+    /// No framing. Holds the expected SHA-256 and its hasher, if one was declared.
     Plain { sha256: Option<([u8; 32], Sha256)> },
-    /// The file of a form, of which something was read ahead.
+    /// The file of a POST form, with input that is already buffered.
     File {
         file: Box<FormFile>,
         buffered: Bytes,
     },
-    /// In chunks of `aws-chunked`, perhaps each with a signature.
+    /// `aws-chunked`, optionally with chunk signatures.
     Chunked {
         decoder: Box<ChunkedDecoder>,
         input: Bytes,
@@ -92,27 +91,28 @@ enum BodyDecoder {
     },
 }
 
-/// The chunk under way.
+/// Verification state of the current signed chunk.
 struct SignedChunk {
     signer: ChunkSigner,
     sha256: Sha256,
     signature: [u8; 32],
 }
 
-/// What proves a body.
+/// How a body is authenticated: its payload hash, and the verifier for signed chunks.
 pub(crate) struct PayloadAuth {
     payload: PayloadHash,
     signer: Option<ChunkSigner>,
 }
 
 impl PayloadAuth {
-    /// Of a form, whose fields tell.
+    /// No payload authentication, for POST forms.
     pub(crate) const NONE: Self = Self {
         payload: PayloadHash::Absent,
         signer: None,
     };
 
-    /// What a signature covers. Who has none frames and hashes a body all the same.
+    /// Takes the payload settings from a verified signature. Anonymous requests can also use
+    /// `aws-chunked` and payload hashes, so theirs are read from the headers.
     pub(crate) fn new(
         verified: Option<&mut Verified>,
         headers: &HeaderMap,
@@ -130,10 +130,10 @@ impl PayloadAuth {
 pub(crate) struct RequestBody {
     incoming: Incoming,
     body_state: BodyState,
-    /// When patience with the client ends, and how many bytes move that on.
+    /// The idle deadline, which is reset once `bytes_until_reset` more bytes have arrived.
     deadline: Instant,
     bytes_until_reset: usize,
-    /// When a document must be complete, at whatever pace it arrives.
+    /// The deadline for an entire document, regardless of progress.
     document_deadline: Instant,
     slow_client: SlowClientDetector,
     decoder: BodyDecoder,
@@ -141,7 +141,7 @@ pub(crate) struct RequestBody {
     declared: Option<BodyChecksum>,
     checksummer: Option<Checksummer>,
     trailers: Trailers,
-    /// What the version keeps; handed over when everything was verified.
+    /// The new version's metadata, passed to the store once the body is verified.
     pub(crate) metadata: ObjectMetadata,
     size: u64,
     is_size_declared: bool,
@@ -149,7 +149,7 @@ pub(crate) struct RequestBody {
 }
 
 impl RequestBody {
-    /// The body of a request whose head was verified.
+    /// Wraps the body of a request whose headers have been authenticated.
     pub(crate) fn new(
         incoming: Incoming,
         headers: &BodyHeaders,
@@ -158,7 +158,7 @@ impl RequestBody {
         metadata: ObjectMetadata,
     ) -> Result<Self, S3Error> {
         let missing = || S3Error::from(ErrorCode::MissingContentLength);
-        // Without a length and without a body there is nothing to wait for.
+        // A request with neither a length nor a body has size 0.
         let zero_if_empty = || incoming.is_end_stream().then_some(0);
         let framing = match payload {
             PayloadHash::StreamingSigned => Some(Framing::Signed),
@@ -224,7 +224,7 @@ impl RequestBody {
         })
     }
 
-    /// Goes on as the file of a form, whose fields promise its checksum.
+    /// Continues as the file of a form, with the digests that the form's fields declare.
     pub(crate) fn switch_to_form_file(
         &mut self,
         file: FormFile,
@@ -239,18 +239,19 @@ impl RequestBody {
         self.decoder = BodyDecoder::File { file, buffered };
     }
 
-    /// Has a checksum made and kept, if none was announced.
+    /// Computes and stores a checksum with `algorithm`, unless the client declared one.
     pub(crate) fn ensure_checksum(&mut self, algorithm: ChecksumAlgorithm) {
         self.checksummer
             .get_or_insert_with(|| Checksummer::new(algorithm));
     }
 
-    /// The bytes that will come, decoded.
+    /// Returns the decoded size in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
-    /// Fails if its size was not said. To HTTP there is no body then, and an object would be emptied.
+    /// Fails with `MissingContentLength` if no size was declared. HTTP treats such a body as empty,
+    /// so the write would replace the object with an empty one.
     pub(crate) fn require_declared_size(&self) -> Result<(), S3Error> {
         match self.is_size_declared {
             true => Ok(()),
@@ -258,14 +259,15 @@ impl RequestBody {
         }
     }
 
-    /// Whether the client said what its MD5 is.
+    /// Returns whether the client sent `Content-MD5`.
     pub(crate) fn has_md5(&self) -> bool {
         self.md5.is_some()
     }
 
-    /// Whether a client is better off if it hears of a refusal before it has sent all of this: it
-    /// waits to be asked for it, or it is long. Otherwise the bytes are on their way already, and
-    /// to refuse them unread costs the connection.
+    /// Returns whether preconditions are worth checking before the body is read: the client is
+    /// waiting for `100 Continue`, or the body is large.
+    ///
+    /// Otherwise the data is already in flight, and rejecting it unread would close the connection.
     pub(crate) fn should_reject_early(&self) -> bool {
         self.expects_continue || self.size > INLINE_MAX
     }
@@ -280,7 +282,7 @@ impl RequestBody {
         piece.map_err(|_| ErrorCode::RequestTimeout)?
     }
 
-    /// All of a small document.
+    /// Reads and verifies an entire XML or JSON body.
     pub(crate) async fn read_document(mut self) -> Result<Bytes, S3Error> {
         let mut document = Vec::new();
         while let Some(piece) = self.next_document_piece().await? {
@@ -298,7 +300,7 @@ impl RequestBody {
         Ok(document.into())
     }
 
-    /// What comes next, unless the client is too slow.
+    /// Returns the next HTTP frame, or `RequestTimeout` if the client is too slow.
     async fn next_frame(&mut self) -> Result<Option<FrameResult>, S3Error> {
         let started = Instant::now();
         loop {
@@ -342,7 +344,7 @@ impl RequestBody {
         }
     }
 
-    /// Bytes came; enough of them renew patience.
+    /// Counts received bytes, and resets the idle deadline after enough of them.
     fn record_progress(&mut self, bytes: usize) {
         self.bytes_until_reset = self.bytes_until_reset.saturating_sub(bytes);
         if self.bytes_until_reset == 0 {
@@ -413,8 +415,10 @@ impl RequestBody {
         }
     }
 
-    /// What an event of the decoder means. Data is handed on before its signature is checked,
-    /// but nothing is committed before the end.
+    /// Processes a decoder event, and returns its data, if any.
+    ///
+    /// Data is passed on before its signature is verified. That is safe because nothing is
+    /// committed until the body ends.
     fn handle_chunk_event(&mut self, event: ChunkEvent) -> Result<Option<Bytes>, S3Error> {
         let BodyDecoder::Chunked { chunk, .. } = &mut self.decoder else {
             return Ok(None);
@@ -492,7 +496,7 @@ impl store::Body for RequestBody {
     }
 }
 
-/// An object's checksum as the store keeps it.
+/// Converts a checksum to the store's representation.
 pub(crate) fn to_stored_checksum(checksum: &ObjectChecksum) -> store::Checksum {
     store::Checksum {
         kind: to_stored_kind(checksum.checksum.algorithm()),
@@ -504,7 +508,7 @@ pub(crate) fn to_stored_checksum(checksum: &ObjectChecksum) -> store::Checksum {
     }
 }
 
-/// A checksum algorithm as the store names it.
+/// Converts a checksum algorithm to the store's representation.
 pub(crate) fn to_stored_kind(algorithm: ChecksumAlgorithm) -> store::ChecksumKind {
     use store::ChecksumKind;
     match algorithm {
@@ -516,7 +520,7 @@ pub(crate) fn to_stored_kind(algorithm: ChecksumAlgorithm) -> store::ChecksumKin
     }
 }
 
-/// The algorithm of a checksum that the store keeps.
+/// Converts the store's checksum kind to an S3 algorithm.
 pub(crate) fn from_stored_kind(kind: store::ChecksumKind) -> ChecksumAlgorithm {
     use store::ChecksumKind;
     match kind {

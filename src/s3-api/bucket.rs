@@ -1,4 +1,4 @@
-//! Buckets: intent, kept by the ledger.
+//! Bucket operations. Buckets and their configuration are part of the cluster state.
 
 use auth::{Action, Resource};
 use cluster_state::{Command, Versioning};
@@ -102,7 +102,8 @@ pub(crate) fn head(
         .with_header(CONTENT_LENGTH, "0"))
 }
 
-/// Deletes a bucket: no new object begins, then it is looked through, then it is gone or back.
+/// Handles `DeleteBucket`: blocks new writes, checks that the bucket is empty, and then removes it
+/// or unblocks it.
 pub(crate) async fn delete(
     handler: &S3Handler,
     op: &BucketTarget,
@@ -232,7 +233,7 @@ pub(crate) async fn configure(
     propose(handler, req, command).await.map(drop)
 }
 
-/// How new objects are encrypted whose clients say nothing.
+/// Handles `GetBucketEncryption`, falling back to the server-wide default.
 pub(crate) fn get_encryption(
     handler: &S3Handler,
     op: &BucketTarget,
@@ -292,7 +293,7 @@ pub(crate) fn get_acl(
     ))
 }
 
-/// There is no website to take away.
+/// Handles `DeleteBucketWebsite` as a no-op, since no bucket has a website.
 pub(crate) fn delete_website(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     Ok(S3Response::empty(StatusCode::NO_CONTENT))

@@ -1,4 +1,4 @@
-//! What a client says of an upload's parts when it completes it, against what is there: pure.
+//! Validates a `CompleteMultipartUpload` request against the stored parts. Does no I/O.
 
 use s3_types::{
     Checksum, ChecksumType, CompleteMultipartUpload, CompletedPart, ErrorCode, ObjectChecksum,
@@ -9,21 +9,21 @@ use types::Etag;
 
 use crate::multipart::{checksum_spec, part_checksum};
 
-/// The least size of a part that is not the last one (S3 User Guide, "Multipart upload limits").
+/// Minimum size of every part but the last (S3 User Guide, "Multipart upload limits").
 const PART_MIN: u64 = 5 << 20;
 
-/// What the object is to be.
+/// The object that a valid completion creates.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ValidatedCompletion {
     /// Its parts, in order.
     pub(crate) parts: Vec<Part>,
-    /// Its entity tag.
+    /// Its ETag.
     pub(crate) etag: Etag,
     /// Its checksum.
     pub(crate) checksum: Option<ObjectChecksum>,
 }
 
-/// Checks a completion against the parts that were found, which are in order.
+/// Validates the requested parts against the stored ones, which must be sorted by number.
 pub(crate) fn validate_completion(
     op: &CompleteMultipartUpload,
     requested: &[CompletedPart],
@@ -67,7 +67,7 @@ pub(crate) fn validate_completion(
     })
 }
 
-/// The entity tag of the object that these parts make, if they are named by MD5.
+/// Returns the ETag of an object made of these parts; `None` if a part's ETag is not an MD5.
 pub(crate) fn expected_etag(requested: &[CompletedPart]) -> Option<Etag> {
     let md5 = |part: &CompletedPart| match Etag::parse(&part.etag)? {
         Etag::Md5(md5) => Some(md5),
@@ -83,7 +83,7 @@ fn invalid_part(part: &CompletedPart) -> S3Error {
         .with_detail("ETag", part.etag.clone())
 }
 
-/// Whether a part is the one that the client means.
+/// Checks that a stored part has the ETag and checksum that the request gives.
 fn check_part(upload: &Upload, requested: &CompletedPart, stored: &Part) -> Result<(), S3Error> {
     if !requested
         .etag
@@ -106,7 +106,7 @@ fn check_part(upload: &Upload, requested: &CompletedPart, stored: &Part) -> Resu
     }
 }
 
-/// The object's checksum, checked against what the client says of it.
+/// Computes the object's checksum, and compares it with the request's, if given.
 fn object_checksum(
     op: &CompleteMultipartUpload,
     upload: &Upload,

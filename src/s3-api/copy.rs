@@ -1,4 +1,4 @@
-//! Copies: read and written again as one object or as one part of an upload, in a stream.
+//! `CopyObject` and `UploadPartCopy`, which stream the source into a new object or part.
 
 use auth::Action;
 use bytes::Bytes;
@@ -26,24 +26,24 @@ use crate::policy::authorize_copied_tags;
 use crate::response::S3Response;
 use crate::sse::{self, EncryptingBody, SseMode};
 
-/// The largest object that one copy makes (S3 API Reference, `CopyObject`).
+/// Maximum size of a source that is copied in one request (S3 API Reference, `CopyObject`).
 const COPY_MAX: u64 = 5 << 30;
 
 const SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-copy-source-version-id");
 
-/// A copy's source, of which the first bytes are read.
+/// An opened copy source, whose first bytes have been read.
 struct SourceReader {
     metadata: ObjectMetadata,
-    /// Its version, if its bucket ever kept any.
+    /// Its version ID, if its bucket has ever been versioned.
     version: Option<VersionId>,
-    /// What is read of it.
+    /// The range being read.
     range: ByteRange,
     bytes: ObjectBytes,
 }
 
 impl SourceReader {
-    /// Finds a copy's source, which whoever asks must be allowed to read, checks the conditions on
-    /// it, and begins to read what `cut` says.
+    /// Authorises and looks up the source, checks its preconditions, and starts reading the range
+    /// that `select_range` returns.
     async fn open(
         handler: &S3Handler,
         req: &S3Request,
@@ -106,11 +106,11 @@ fn map_source_error(error: &store::Error, source: &CopySource) -> S3Error {
     }
 }
 
-/// The source's bytes on their way into the copy.
+/// Adapts the source's data stream to the body of a write.
 struct CopyBody {
     bytes: ObjectBytes,
     checksummer: Option<Checksummer>,
-    /// What the copy keeps.
+    /// The metadata of the copy.
     metadata: ObjectMetadata,
 }
 
@@ -137,7 +137,8 @@ impl store::Body for CopyBody {
     }
 }
 
-/// What the copy keeps of its source and of the request, and what of it is summed anew.
+/// Builds the copy's body, applying the metadata and tagging directives and deciding whether to
+/// recompute the checksum.
 fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> CopyBody {
     let requested = new_metadata(op.new.clone());
     let (headers, user) = match op.metadata {
@@ -148,7 +149,7 @@ fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> Cop
         Directive::Copy => source.tags,
         Directive::Replace => requested.tags,
     };
-    // The copy has no parts, so a checksum over parts becomes one over the whole.
+    // The copy has no parts, so a composite checksum is recomputed as a full-object one.
     let composite = source.checksums.iter().find(|sum| sum.composite.is_some());
     let recompute = op.checksum.map(|spec| spec.algorithm);
     let recompute = recompute.or_else(|| composite.map(|sum| from_stored_kind(sum.kind)));
@@ -169,7 +170,7 @@ fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> Cop
     }
 }
 
-/// Fails if a source is too large to be copied whole.
+/// Fails if a source is too large to copy in one request.
 fn check_size(size: u64) -> Result<(), S3Error> {
     if size <= COPY_MAX {
         return Ok(());
@@ -180,7 +181,7 @@ fn check_size(size: u64) -> Result<(), S3Error> {
     )))
 }
 
-/// Of a copy, both sides are the store's.
+/// Converts a write error. A body error is a failure to read the source.
 fn map_write_error(error: WriteError<S3Error>) -> S3Error {
     match error {
         WriteError::Store(error) => map_store_error(&error),
@@ -188,8 +189,10 @@ fn map_write_error(error: WriteError<S3Error>) -> S3Error {
     }
 }
 
-/// All of a source, unless it is too large, or would be copied to itself for nothing. A version
-/// that is named may become the current one that way.
+/// Returns the range of the entire source.
+///
+/// Rejects an oversized source, and a copy onto itself that changes nothing. Copying an explicit
+/// version onto its key is allowed, since that makes it current.
 fn full_copy_range(
     op: &CopyObject,
     source: &RecordHeader,
@@ -272,7 +275,7 @@ pub(crate) async fn object(
     Ok(with_version(response, versioned, written.version))
 }
 
-/// The bytes of a source that become a part.
+/// Returns the source range that becomes the part.
 fn part_range(op: &UploadPartCopy, size: u64) -> Result<ByteRange, S3Error> {
     let Some(range) = op.range else {
         check_size(size)?;
@@ -339,7 +342,7 @@ pub(crate) async fn part(
     ))
 }
 
-/// Names the source's version, if it has one.
+/// Builds the response, with the source's version ID if it has one.
 fn copy_response(document: String, version: Option<VersionId>) -> S3Response {
     let response = S3Response::xml(StatusCode::OK, document);
     match version {

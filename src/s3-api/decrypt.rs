@@ -1,5 +1,8 @@
-//! Reading an encrypted object. The tags of its packages prove more than the hashes of frames do, so these are looked at only
-//! from the first piece on that does not open: they tell which drive lies (decision 0017).
+//! Reads and decrypts an encrypted object.
+//!
+//! The AEAD tags of its packages are stronger than frame checksums, so those are skipped at first.
+//! If decryption fails, the read resumes with frame checksums, which identify the corrupt shard
+//! (decision 0017).
 
 use std::sync::Arc;
 
@@ -11,18 +14,18 @@ use types::ByteRange;
 
 use crate::object::ObjectBytes;
 
-/// A range on its way.
+/// The state of a streaming read.
 struct DecryptingReader {
     runs: Vec<EncryptedPart>,
-    /// What is still to come.
+    /// The plaintext range not yet returned.
     remaining: ByteRange,
     ciphertext: ObjectBytes,
     decryptor: StreamDecryptor,
-    /// For a second try, as long as frames are not looked at.
+    /// What a retry with frame checksums needs; `None` once that retry has started.
     retry: Option<(Arc<StoredVersion>, DataKey)>,
 }
 
-/// The bytes of a range, decrypted.
+/// Returns the plaintext of a range as a stream.
 pub(crate) fn decrypt_range(found: StoredVersion, range: ByteRange, key: &DataKey) -> ObjectBytes {
     let runs: Vec<EncryptedPart> = found
         .metadata
@@ -47,7 +50,8 @@ pub(crate) fn decrypt_range(found: StoredVersion, range: ByteRange, key: &DataKe
     stream::try_unfold(Box::new(reader), DecryptingReader::next).boxed()
 }
 
-/// The range of a small object whose shards came with its rows, if all of it opens.
+/// Fast path for an inline object, whose shards arrived with its records. Returns `None` if the
+/// data is not in memory or fails to decrypt.
 fn decrypt_inline(
     found: &StoredVersion,
     runs: &[EncryptedPart],

@@ -1,8 +1,8 @@
-//! The one table from the store's and the ledger's errors to S3's.
+//! Maps store and cluster state errors to S3 errors.
 
 use s3_types::{ErrorCode, S3Error};
 
-/// What a store error is in S3's words.
+/// Converts a store error to an S3 error, and logs server-side failures.
 pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
     use store::Error;
     let code = match error {
@@ -20,12 +20,12 @@ pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
         code,
         ErrorCode::ServiceUnavailable | ErrorCode::InternalError
     ) {
-        tracing::warn!(%error, "a request was not served");
+        tracing::warn!(%error, "object store operation failed");
     }
     code.into()
 }
 
-/// What a refused change of intent is in S3's words.
+/// Converts a failed cluster state proposal to an S3 error.
 pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error {
     use cluster_state::{CommandError, ProposeError};
     match error {
@@ -40,7 +40,7 @@ pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error 
             S3Error::new(ErrorCode::TooManyBuckets, full.to_string())
         }
         ProposeError::Rejected(reason) => {
-            tracing::error!(%reason, "a change of intent was refused");
+            tracing::error!(%reason, "cluster state command was rejected");
             ErrorCode::InternalError.into()
         }
         ProposeError::Unavailable(_) => ErrorCode::ServiceUnavailable.into(),

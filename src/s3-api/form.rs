@@ -1,4 +1,4 @@
-//! `PostObject`: a form is turned into the `PutObject` that does the same, and is permitted and stored as that.
+//! `PostObject`: converts a form to the equivalent `PutObject`, and authorises and stores that.
 
 use std::ops::RangeInclusive;
 
@@ -22,9 +22,10 @@ use crate::handler::{S3Handler, now, request_url};
 use crate::object;
 use crate::response::S3Response;
 
-/// A form up to this size is read before it is stored, so that fields may follow its file, as buttons do.
+/// Forms up to this size are buffered entirely, so that fields such as a submit button may follow
+/// the file.
 const BUFFERED_FORM_MAX: u32 = 16 << 20;
-/// What all of those may take at once.
+/// Maximum total size of all buffered forms, in bytes.
 pub(crate) const BUFFER_BUDGET: usize = 128 << 20;
 
 pub(crate) async fn post(
@@ -128,7 +129,7 @@ fn to_put_request(
     Ok((put, request))
 }
 
-/// Reads all of a form that is small enough.
+/// Buffers the rest of a small form. Returns the memory permit if it did.
 async fn buffer_if_small<'d>(
     handler: &'d S3Handler,
     body_state: &BodyState,
@@ -139,7 +140,8 @@ async fn buffer_if_small<'d>(
     let Ok(len @ ..=BUFFERED_FORM_MAX) = u32::try_from(rest_len) else {
         return Ok(None);
     };
-    // Without room it goes on as a large one: slow clients must not keep others out.
+    // If the budget is exhausted, stream the form instead of waiting, so that slow clients cannot
+    // block others.
     let Ok(permit) = handler.form_buffer_budget.try_acquire_many(len) else {
         return Ok(None);
     };
@@ -162,7 +164,7 @@ fn check_length(size: u64, allowed: &RangeInclusive<u64>) -> Result<(), S3Error>
     Err(S3Error::from(code).with_detail("ProposedSize", size.to_string()))
 }
 
-/// The answer that the form asks for, with the headers of that to a `PutObject`.
+/// Builds the redirect or status that the form requests, with the `PutObject` response's headers.
 fn success_response(
     put: S3Response,
     form: &Form,

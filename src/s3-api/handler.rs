@@ -1,4 +1,4 @@
-//! The one entry of S3: a request is parsed, identified, permitted and only then acted upon.
+//! The entry point of the S3 API: authenticates, parses, authorises and dispatches each request.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -40,29 +40,29 @@ use crate::{
 
 const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
 
-/// What a door is made of.
+/// The dependencies and settings of an [`S3Handler`].
 pub struct S3HandlerConfig {
-    /// Where objects are.
+    /// The object store.
     pub store: Arc<Store>,
-    /// Where intent is.
+    /// The cluster state, which holds buckets and their configuration.
     pub cluster_state: Arc<ClusterState>,
-    /// Tells who may.
+    /// Authenticates and authorises requests.
     pub iam: Arc<Iam>,
-    /// The region that signatures must name; `None`: any.
+    /// The region that signatures must use; `None` accepts any.
     pub region: Option<String>,
-    /// Domains whose sub-domains are buckets.
+    /// The base domains for virtual-hosted-style requests.
     pub domains: Domains,
-    /// The keys of encrypted objects.
+    /// Provides bucket keys for SSE-S3 and SSE-KMS.
     pub keyring: Arc<Keyring>,
-    /// How objects are encrypted whose clients and buckets do not ask for it.
+    /// The encryption to use if neither the request nor the bucket specifies one.
     pub encryption: Option<s3_types::Encryption>,
-    /// How long a client may send nothing, or next to nothing, of a body.
+    /// How long a client may make little or no progress sending a body.
     pub body_idle_timeout: Duration,
-    /// How much may come into buckets.
+    /// Bucket quota accounting.
     pub quotas: Arc<Quotas>,
 }
 
-/// The S3 API.
+/// Serves the S3 API.
 pub struct S3Handler {
     pub(crate) store: Arc<Store>,
     pub(crate) cluster_state: Arc<ClusterState>,
@@ -74,40 +74,40 @@ pub struct S3Handler {
     pub(crate) domains: Domains,
     body_idle_timeout: Duration,
     pub(crate) iam: Arc<Iam>,
-    /// Bytes of forms that may still be read ahead.
+    /// Memory available for buffering POST forms; one permit per byte.
     pub(crate) form_buffer_budget: Semaphore,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) owner: Owner,
 }
 
-/// One request on its way to its handler.
+/// An authorised request, as passed to an operation's handler.
 pub(crate) struct S3Request {
-    /// What whoever asks may do. Nothing yet, if the request has a list of objects.
+    /// The request's authorisation. `None` for `DeleteObjects`, whose entries are authorised
+    /// individually.
     pub(crate) grant: Option<Grant>,
     /// The operation of a PUT or POST, kept to authorize it again after its body.
     pub(crate) write_op: Option<Box<Op>>,
-    /// Whoever that is.
+    /// The caller and condition values.
     pub(crate) ctx: Arc<RequestContext>,
-    /// Now.
+    /// The time at which the request was authenticated.
     pub(crate) now: Timestamp,
-    /// All intent, as of the beginning of the request.
+    /// The cluster state that the request was authorised against.
     pub(crate) state: Arc<State>,
     body: BodyHeaders,
-    /// Keys of the objects that it is about.
+    /// The request's SSE-C keys.
     pub(crate) keys: CustomerKeys,
-    /// Which key of the server's a new one is to have.
+    /// The requested SSE-S3 or SSE-KMS encryption.
     pub(crate) encryption: Option<Encryption>,
     incoming: Option<(Incoming, Result<PayloadAuth, S3Error>)>,
     body_state: BodyState,
-    /// What an object is to be tagged with, if that is all that the request is about.
+    /// The body of `PutObjectTagging`, which is read before authorisation.
     pub(crate) tags: Option<TagSet>,
-    /// For whoever watches it.
+    /// Receives details for the audit log and traces, if they are enabled.
     pub(crate) info_slot: Option<RequestInfoSlot>,
 }
 
 impl S3Request {
-    /// The request's body, and a call that goes on without it. See [`crate::reauthorize`] for how
-    /// to read the body.
+    /// Splits the body from the request. See [`crate::reauthorize`] for how to read it.
     pub(crate) fn take_body(
         mut self,
         metadata: ObjectMetadata,
@@ -123,17 +123,17 @@ impl S3Request {
         Ok((self, body))
     }
 
-    /// Whether all of the body has come, at any time.
+    /// Returns a flag that is set once the entire body has been received.
     pub(crate) fn body_complete(&self) -> &AtomicBool {
         self.body_state.complete_flag()
     }
 
-    /// The checksum that the body brings.
+    /// Returns the checksum declared for the body.
     pub(crate) fn checksum(&self) -> Option<BodyChecksum> {
         self.body.checksum
     }
 
-    /// Whether whoever asks may do this too; for requests that name more than one object.
+    /// Authorises an action on another object, such as a copy source or a bulk delete entry.
     pub(crate) async fn authorize(
         &self,
         handler: &S3Handler,
@@ -143,7 +143,7 @@ impl S3Request {
         policy::authorize_version(handler, &self.ctx, &self.state, action, version).await
     }
 
-    /// Whether whoever asks may do what the request is to what was found, whichever version that is by now.
+    /// Authorises the request again for the version actually found, if policies depend on its tags.
     pub(crate) fn recheck_tags(
         &self,
         version: Option<VersionId>,
@@ -153,8 +153,8 @@ impl S3Request {
         grant.recheck_tags(&self.ctx, version, found)
     }
 
-    /// Whether whoever asks may use a master key for an object of SSE-KMS. Policies of MinIO never say so: it takes a denial to
-    /// keep anybody from it.
+    /// Checks that the caller may use a master key for SSE-KMS. MinIO policies never grant this, so
+    /// it is allowed unless explicitly denied.
     pub(crate) fn authorize_master_key(&self, action: Action, master: &str) -> Result<(), S3Error> {
         let key = Resource::Key(master.to_owned());
         let policy_set = self.ctx.policy_set(&self.state, &key)?;
@@ -162,14 +162,14 @@ impl S3Request {
             .check_not_denied_by(&policy_set, action, &key, &ConditionValues::default())
     }
 
-    /// Whether a list of buckets shows this one.
+    /// Returns whether `ListBuckets` includes this bucket for the caller.
     pub(crate) fn can_see_bucket(&self, name: &BucketName) -> bool {
         let action = self.grant.as_ref().map(Grant::action);
         action == Some(Action::ListAllMyBuckets)
             || policy::authorize_bucket_visibility(&self.ctx, &self.state, name).is_ok()
     }
 
-    /// The bucket of that name.
+    /// Looks up a bucket in the request's cluster state, or fails with `NoSuchBucket`.
     pub(crate) fn bucket(&self, name: &BucketName) -> Result<Bucket, S3Error> {
         let bucket = self.state.buckets.get(name.as_str());
         Ok(bucket.ok_or(ErrorCode::NoSuchBucket)?.clone())
@@ -177,7 +177,7 @@ impl S3Request {
 }
 
 impl S3Handler {
-    /// A door. It serves requests until it is dropped.
+    /// Creates a handler.
     pub fn new(config: S3HandlerConfig) -> Self {
         let owner = Owner {
             id: "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4".to_owned(),
@@ -200,23 +200,26 @@ impl S3Handler {
         }
     }
 
-    /// The region that clients are told.
+    /// Returns the region reported to clients.
     pub(crate) fn region(&self) -> &str {
         self.region.as_deref().unwrap_or("us-east-1")
     }
 
-    /// Whether a bucket can be made in that region: in any, if the server has none.
+    /// Returns whether a bucket can be created with this location constraint. Any is accepted if no
+    /// region is configured.
     pub(crate) fn accepts_region(&self, region: &str) -> bool {
         region == "us-east-1" || self.region.as_ref().is_none_or(|own| own == region)
     }
 
-    /// What signatures must be made for.
+    /// Returns the service and region that signatures must match.
     pub(crate) fn endpoint(&self) -> Endpoint<'_> {
         Endpoint::s3(self.region.as_deref())
     }
 
-    /// Whether writes may still go into a bucket. Asked after the write was announced to the
-    /// store, so that a deletion of the bucket either is seen here or waits for the write.
+    /// Checks that a bucket still exists and is not being deleted.
+    ///
+    /// Call this after registering the write with the store. A concurrent bucket deletion is then
+    /// either visible here, or waits for the write.
     pub(crate) fn check_bucket_writable(
         &self,
         name: &BucketName,
@@ -233,14 +236,17 @@ impl S3Handler {
         }
     }
 
-    /// Answers one request. Dropping the future abandons what was not yet ordered; a commit on
-    /// its way goes on.
+    /// Serves one request.
+    ///
+    /// Dropping the future cancels a write that has no sequence number yet. A commit that has
+    /// started runs to completion.
     pub fn call<'d>(
         self: &'d Arc<Self>,
         request: Request<Incoming>,
         client: ClientConnection,
     ) -> BoxFuture<'d, Response<ResponseBody>> {
-        // Boxed, to be compiled here and not by whoever calls: all of S3 is in it.
+        // Boxed so that this future, which contains every operation, is compiled here and not again
+        // in the calling crate.
         Box::pin(self.serve(request, client))
     }
 
@@ -256,8 +262,8 @@ impl S3Handler {
             Ok(admission) => BodyState::new(&incoming, self.body_idle_timeout, admission),
             Err(error) => return self.error_response(&error, &head, &request_id).finish(),
         };
-        // Whoever asks whether to send nothing is not told to go on. awscli and boto3 take no heed
-        // of that, and misread whatever comes next on the connection.
+        // An empty body with `Preconditions` gets no `100 Continue`. awscli and boto3 then misread
+        // the next response on the connection, so it must be closed.
         let skipped_continue = body_state.is_complete() && head.headers.contains_key(EXPECT);
         let mut info = RequestInfo {
             operation: Some("Unknown"),
@@ -266,7 +272,7 @@ impl S3Handler {
         let result = self.handle(&head, client, (incoming, &body_state), &mut info);
         let result = result.instrument(span).await;
         info.record_error(result.as_ref().err(), &head);
-        // What is left of a body would be taken for the next request.
+        // Unread body bytes would be parsed as the next request.
         let close = skipped_continue || (result.is_err() && !body_state.is_complete());
         let mut builder =
             result.unwrap_or_else(|error| self.error_response(&error, &head, &request_id));
@@ -283,7 +289,7 @@ impl S3Handler {
             request_id,
             operation = info.operation,
             status = response.status().as_u16(),
-            "served"
+            "request completed"
         );
         response.extensions_mut().insert(info);
         response
@@ -328,8 +334,8 @@ impl S3Handler {
             ))
             .await;
         }
-        // Tags are read before authorization. Any caller could hold a slot by withholding them,
-        // so an anonymous request acquires its slot in `admit`, after they have arrived.
+        // Tags are read before authorisation. Any caller could hold a slot by withholding them, so
+        // an anonymous request acquires its slot in `authorize_request`, after they have arrived.
         let is_deferred = authenticated.identity == Identity::Anonymous
             && matches!(request.op, Op::PutObjectTagging(_));
         if !is_deferred && body_state.admission.acquire_slot().await? {
@@ -350,7 +356,7 @@ impl S3Handler {
         result.map_err(|error| policy::mask_not_found(&ctx, &state, bucket, error))
     }
 
-    /// Lets a request through to its handler, if whoever sent it may.
+    /// Authorises a parsed request and prepares it for dispatch.
     pub(crate) async fn authorize_request(
         &self,
         (head, request): (&Parts, s3_types::Request),
@@ -368,7 +374,8 @@ impl S3Handler {
         self.refresh_if_bucket_unknown(&request.op, &mut authenticated)
             .await?;
         let op = &request.op;
-        // Policies may ask for them: they are read first, and what is wrong with them is told last.
+        // Policies can test the new tags, so they are read first. Errors in them are reported only
+        // after authorisation.
         let mut tags = None;
         if let Some(incoming) = incoming.take_if(|_| matches!(op, Op::PutObjectTagging(_))) {
             let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
@@ -416,12 +423,13 @@ impl S3Handler {
         if req.tags.is_some() {
             req.reauthorize(self).await?;
         }
-        tracing::trace!(granted = ?req.grant, "permitted");
+        tracing::trace!(grant = ?req.grant, "request authorized");
         Ok((request.op, req))
     }
 
-    /// Has intent know the bucket of a request, if there is one: another node may have made it a moment ago, with a policy
-    /// that denies. Strangers are told that there is none.
+    /// Waits for a read barrier if the request's bucket is unknown: it may just have been created
+    /// through another node, with a policy that denies the request. Anonymous requests use the
+    /// local state.
     async fn refresh_if_bucket_unknown(
         &self,
         op: &Op,
@@ -433,7 +441,7 @@ impl S3Handler {
             return Ok(());
         }
         if let Err(error) = self.cluster_state.barrier().await {
-            tracing::warn!(%error, "a bucket is not known here, and nobody says whether there is one");
+            tracing::warn!(%error, "failed to refresh cluster state for an unknown bucket");
             return Err(ErrorCode::ServiceUnavailable.into());
         }
         authenticated.state = self.cluster_state.view();
@@ -475,7 +483,7 @@ impl S3Handler {
             Op::ListObjectsV2(op) => list::objects_v2(self, &op, &req).await,
             Op::ListObjectVersions(op) => list::versions(self, &op, &req).await,
             Op::DeleteObjects(op) => object::delete_many(self, &op, req).await,
-            // Forms are answered before: nobody knows who sends one until it is read.
+            // Handled before dispatch, because a form's credential is in its body.
             Op::PostObject(_) => Err(ErrorCode::InternalError.into()),
             Op::GetObject(op) => object::get(self, &op, &req).await,
             Op::HeadObject(op) => object::head(self, &op, &req).await,
@@ -514,7 +522,7 @@ impl S3Handler {
         let mut response = if status == StatusCode::NOT_MODIFIED {
             S3Response::empty(status)
         } else if head.method == Method::HEAD {
-            // By this MinIO's libraries tell a missing bucket from a missing key.
+            // MinIO's SDKs use this header to distinguish a missing bucket from a missing key.
             S3Response::empty(status).with_header_str("x-minio-error-code", error.code.as_str())
         } else {
             let document = error.to_xml(head.uri.path(), request_id, &self.owner.id);
@@ -527,7 +535,7 @@ impl S3Handler {
     }
 }
 
-/// What a request is for, as its client named it, without the query.
+/// Returns the request's URL as the client sent it, without the query.
 pub(crate) fn request_url(head: &Parts, client: ClientConnection) -> String {
     let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
     let scheme = if client.secure { "https" } else { "http" };

@@ -1,5 +1,5 @@
-//! Answers that take longer than clients wait for a first byte: they begin before it is known how they end
-//! (S3 API Reference, `CopyObject`, "Response and special errors").
+//! Keep-alive responses for operations that outlast a client's read timeout. The response starts
+//! before the result is known (S3 API Reference, `CopyObject`, "Response and special errors").
 
 use std::time::Duration;
 
@@ -13,13 +13,16 @@ use tracing::Instrument;
 
 use crate::response::{BodyError, S3Response};
 
-/// Below the 30 and 60 seconds that SDKs and proxies wait. Until then an answer has its true status, and all its headers.
+/// Shorter than the 30 and 60 second timeouts of SDKs and proxies. An operation that finishes
+/// sooner gets its real status and all its headers.
 const KEEP_ALIVE_DELAY: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The answer of work that ends in an XML document; or its begin, spaces while the work goes on, and the rest.
+/// Runs an operation that returns XML. If it is slow, sends status 200 and the XML declaration,
+/// then spaces until it finishes, then the document.
 ///
-/// A failure cuts the connection then. S3 sends an error's document, which some clients take for success: and a move deletes its source.
+/// A failure after that point aborts the connection. S3 sends an error document instead, but some
+/// clients treat that as success, and a move would then delete its source.
 pub(crate) async fn with_keep_alive(
     work: impl Future<Output = Result<S3Response, S3Error>> + Send + 'static,
 ) -> Result<S3Response, S3Error> {
@@ -40,7 +43,7 @@ pub(crate) async fn with_keep_alive(
 }
 
 fn final_chunk(result: Result<S3Response, S3Error>) -> Result<Bytes, BodyError> {
-    let result = result.inspect_err(|error| tracing::error!(%error, "an answer breaks off"));
+    let result = result.inspect_err(|error| tracing::error!(%error, "operation failed after its response started; aborting response"));
     let document = result?.into_document();
     let rest = document.strip_prefix(Document::DECLARATION.as_bytes());
     Ok(document.slice_ref(rest.unwrap_or(&document)))
@@ -53,7 +56,7 @@ mod tests {
 
     use super::*;
 
-    /// The status, and the body unless it breaks off.
+    /// Returns the error code, or the body of a 200 response, which is `None` if it was aborted.
     async fn run_for(seconds: u64, fails: bool) -> Result<Option<String>, ErrorCode> {
         let work = async move {
             tokio::time::sleep(Duration::from_secs(seconds)).await;

@@ -1,7 +1,33 @@
-//! The S3 door: HTTP → operation → permit → store → HTTP.
+//! The S3 API: turns HTTP requests into operations on the object store and the cluster state.
 //!
-//! Every route needs a permit, and only `auth` makes one. This room must not know drives, peers
-//! or gossip.
+//! [`S3Handler`] authenticates and parses a request, authorises its operation, runs it, and builds
+//! the response. Server-side encryption and bucket quotas are applied here.
+//!
+//! # Invariants
+//!
+//! - Every operation requires a permit, which only the `auth` crate can create.
+//! - A write commits only after its body is verified, and if it is still authorised then.
+//! - This crate does not access drives, RPC or gossip directly.
+//!
+//! # Examples
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use http::{Request, Response};
+//! use hyper::body::Incoming;
+//! use iam::ClientConnection;
+//! use s3_api::{ResponseBody, S3Handler};
+//!
+//! // The listener must have attached an `iam::Admission` to the request.
+//! async fn serve(
+//!     handler: &Arc<S3Handler>,
+//!     request: Request<Incoming>,
+//!     client: ClientConnection,
+//! ) -> Response<ResponseBody> {
+//!     handler.call(request, client).await
+//! }
+//! ```
 
 mod attributes;
 mod body;

@@ -27,10 +27,10 @@ use crate::upload_id::UploadId;
 
 /// The largest part (S3 User Guide, "Multipart upload limits").
 pub(crate) const PART_MAX: u64 = 5 << 30;
-/// How often a completion is judged again because a part was written anew meanwhile.
+/// Maximum attempts at a completion whose parts or upload change concurrently.
 const COMPLETE_ATTEMPTS_MAX: usize = 3;
 
-/// The checksum that an upload asks of its parts, as clients see it.
+/// Returns the checksum algorithm and type that an upload was created with.
 pub(crate) fn checksum_spec(upload: &Upload) -> Option<ChecksumSpec> {
     let spec = upload.metadata.required_checksum?;
     Some(ChecksumSpec {
@@ -42,13 +42,13 @@ pub(crate) fn checksum_spec(upload: &Upload) -> Option<ChecksumSpec> {
     })
 }
 
-/// A part's checksum as clients see it.
+/// Returns a part's checksum in its S3 representation.
 pub(crate) fn part_checksum(part: &Part) -> Option<Checksum> {
     let stored = part.extent.checksum.as_ref()?;
     Checksum::from_bytes(from_stored_kind(stored.kind), &stored.sum)
 }
 
-/// A part's number as the store counts.
+/// Converts a part number to the store's type.
 pub(crate) fn to_part_number(number: u32) -> Result<u16, S3Error> {
     u16::try_from(number).map_err(|_| ErrorCode::InvalidArgument.into())
 }
@@ -93,7 +93,8 @@ pub(crate) async fn create(
         .create_upload(bucket.id(), &op.key, &new)
         .await;
     let id = created.map_err(|error| map_store_error(&error))?;
-    // A re-wrap may have counted the uploads without this one, whose envelope cannot be replaced.
+    // A concurrent re-wrap may have missed this upload, and an upload's envelope cannot be
+    // replaced.
     if sse_mode
         .as_ref()
         .is_some_and(|sse_mode| sse_mode.has_outdated_key(handler))
@@ -103,7 +104,7 @@ pub(crate) async fn create(
             .abort_upload(bucket.id(), &op.key, id, req.now)
             .await;
         aborted.map_err(|error| map_store_error(&error))?;
-        let reason = "The keys were rotated meanwhile. Please try again.";
+        let reason = "Encryption keys were rotated during the request. Please try again.";
         return Err(S3Error::new(ErrorCode::ServiceUnavailable, reason));
     }
     let id = UploadId {
@@ -122,7 +123,8 @@ pub(crate) async fn create(
     Ok(response)
 }
 
-/// Fails unless a part brings the checksum that its upload asks for. For one over the whole object it need bring none.
+/// Checks that a part declares the upload's checksum algorithm. The checksum is optional if the
+/// upload's type is full-object.
 fn check_part_algorithm(upload: &Upload, req: &S3Request) -> Result<(), S3Error> {
     let Some(spec) = checksum_spec(upload) else {
         return Ok(());
@@ -141,7 +143,7 @@ fn check_part_algorithm(upload: &Upload, req: &S3Request) -> Result<(), S3Error>
     )))
 }
 
-/// How an upload's parts are encrypted: the client has to bring its own key each time.
+/// Returns an upload's encryption. With SSE-C, each request must supply the key again.
 pub(crate) async fn upload_sse(
     handler: &S3Handler,
     object: ObjectRef<'_>,
@@ -162,7 +164,7 @@ pub(crate) async fn upload_sse(
     })
 }
 
-/// The upload that a request names.
+/// Verifies an upload ID and loads the upload.
 pub(crate) async fn find_upload(
     handler: &S3Handler,
     bucket: BucketId,
@@ -256,11 +258,11 @@ pub(crate) async fn list_parts(
     let description = UploadDescription {
         storage_class: upload.header.class,
         checksum: checksum_spec(&upload),
-        // Whoever asks for none would ask for ever.
+        // With a page size of 0, reporting truncation would make the client paginate forever.
         truncated: max > 0 && parts.len() > max,
     };
     parts.truncate(max);
-    // Whoever brings no key is told all but the checksums.
+    // Without the SSE-C key, parts are listed without their checksums.
     let object = (bucket, &op.key);
     if req.keys.object.is_some() || !sse::is_sse_c(&upload.metadata) {
         let sse_mode = upload_sse(handler, object, req, &upload).await?;
@@ -344,7 +346,7 @@ pub(crate) async fn complete(
             .complete_upload(bucket.id(), &op.key, id, &complete)
             .await;
         match result {
-            // A part was written anew, or somebody else completed it: judged by what is there now.
+            // A part was replaced, or another request completed the upload. Validate again.
             Err(store::Error::InvalidPart(_) | store::Error::NoSuchUpload)
                 if attempts < COMPLETE_ATTEMPTS_MAX => {}
             result => break result,
@@ -358,7 +360,8 @@ pub(crate) async fn complete(
     Ok(sse::add_headers(response, sse_mode.as_ref()))
 }
 
-/// The lock for a completion. A client's key is needed for checksums alone: the object's follows from those of its parts.
+/// Returns the encryption for a completion. An SSE-C key is required only if the object's checksum
+/// must be computed from the parts' encrypted checksums.
 async fn sse_for_completion(
     handler: &S3Handler,
     object: ObjectRef<'_>,
@@ -370,14 +373,16 @@ async fn sse_for_completion(
     if !skip_key || !sse::is_sse_c(&upload.metadata) {
         return upload_sse(handler, object, req, upload).await;
     }
-    // Those that parts brought unasked stay sealed, and cannot be compared. Entity tags still tell which parts are meant.
+    // Optional part checksums cannot be decrypted for comparison. The ETags still identify the
+    // parts.
     for part in requested {
         part.checksum = None;
     }
     Ok(None)
 }
 
-/// What an upload became that is over, whichever way drives know its entity tag.
+/// Finds the object that an already completed upload created, so that a retry succeeds. Tries both
+/// the plain and the encrypted ETag.
 async fn find_completed(
     handler: &S3Handler,
     object: ObjectRef<'_>,
@@ -397,7 +402,8 @@ async fn find_completed(
     }
 }
 
-/// How that is encrypted. The completion stands without: its answer only lacks the checksum then.
+/// Returns the encryption of an already completed upload's object. Failures are ignored: the
+/// completion has succeeded, and its response merely omits the checksum.
 async fn sse_of_completed(
     handler: &S3Handler,
     object: ObjectRef<'_>,

@@ -28,7 +28,7 @@ use crate::reauthorize::ReauthorizedBody;
 use crate::response::S3Response;
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
 
-/// The largest object that one PUT makes (S3 User Guide, "Uploading objects").
+/// Maximum size of a single PUT (S3 User Guide, "Uploading objects").
 const PUT_MAX: u64 = 5 << 30;
 
 pub(crate) const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
@@ -42,7 +42,7 @@ pub(crate) fn store_versioning(state: cluster_state::Versioning) -> Versioning {
     }
 }
 
-/// Entity tags as drives know them, whichever way that is.
+/// Returns each ETag in both forms that drives may store: plain and encrypted.
 fn stored_etags(handler: &S3Handler, object_ref: ObjectRef<'_>, etags: &EtagMatch) -> EtagPattern {
     match etags {
         EtagMatch::Any => EtagPattern::Any,
@@ -55,6 +55,7 @@ fn stored_etags(handler: &S3Handler, object_ref: ObjectRef<'_>, etags: &EtagMatc
     }
 }
 
+/// Converts `If-Match` and `If-None-Match` to the store's preconditions.
 pub(crate) fn preconditions(
     handler: &S3Handler,
     object_ref: ObjectRef<'_>,
@@ -74,7 +75,7 @@ pub(crate) fn preconditions(
     }
 }
 
-/// What a version keeps of a request's headers.
+/// Converts a request's headers and tags to the metadata of a new version.
 pub(crate) fn new_metadata(new: NewObject) -> ObjectMetadata {
     let fields = [
         ("content-type", new.headers.content_type),
@@ -106,7 +107,7 @@ pub(crate) async fn put(
     Ok(write(handler, op, &req, body).await?.0)
 }
 
-/// Stores a body. Returns the answer to `PutObject`, and the entity tag in it.
+/// Stores an object. Returns the `PutObject` response and the object's ETag.
 pub(crate) async fn write(
     handler: &S3Handler,
     op: PutObject,
@@ -178,7 +179,8 @@ pub(crate) async fn write(
     Ok((response, etag))
 }
 
-/// A kept checksum as clients see it.
+/// Converts a stored checksum to its S3 representation; `None` if its length is wrong, as while it
+/// is encrypted.
 pub(crate) fn from_stored_checksum(stored: &store::Checksum) -> Option<ObjectChecksum> {
     let checksum = Checksum::from_bytes(from_stored_kind(stored.kind), &stored.sum)?;
     Some(match stored.composite {
@@ -191,21 +193,21 @@ pub(crate) fn from_stored_checksum(stored: &store::Checksum) -> Option<ObjectChe
     })
 }
 
-/// What a read is to answer with.
+/// The version, range and status that a GET or HEAD will return.
 struct ReadPlan {
     found: StoredVersion,
     range: ByteRange,
     status: StatusCode,
-    /// Whether the bucket ever kept versions.
+    /// Whether the bucket has ever been versioned.
     versioned: bool,
-    /// If it is encrypted.
+    /// The object's encryption, if any.
     sse_mode: Option<SseMode>,
-    /// The checksums that are told, each with the kind of the object's.
+    /// The checksums to report, each with the object's checksum type.
     checksums: Vec<(ObjectChecksum, ChecksumType)>,
 }
 
-/// Finds a version, and says whether its bucket ever kept versions. A delete marker is not found
-/// if it is current, and not allowed if it was asked for by name.
+/// Looks up a version and decrypts its ETag. Also returns whether the bucket has ever been
+/// versioned. A delete marker fails with [`delete_marker_error`].
 pub(crate) async fn find(
     handler: &S3Handler,
     req: &S3Request,
@@ -229,7 +231,8 @@ pub(crate) async fn find(
     }
 }
 
-/// What a delete marker is to whoever `asked` for a version, or for the current one.
+/// Returns `NoSuchKey` for a current delete marker, or `MethodNotAllowed` for one that was
+/// requested by version ID.
 pub(crate) fn delete_marker_error(
     requested: Option<VersionId>,
     marker: VersionId,
@@ -249,7 +252,8 @@ pub(crate) fn delete_marker_error(
         .with_header(VERSION_ID, marker.to_string())
 }
 
-/// Names the version, if the bucket ever kept versions: it may have begun to during the request.
+/// Adds `x-amz-version-id` if the bucket has ever been versioned. A non-null ID is always added,
+/// because versioning may have been enabled during the request.
 pub(crate) fn with_version(
     response: S3Response,
     versioned: bool,
@@ -268,7 +272,7 @@ async fn plan_read(
     req: &S3Request,
     method: &'static str,
 ) -> Result<ReadPlan, S3Error> {
-    // Else anybody could make a link that has browsers run a public text as a page.
+    // Otherwise a crafted URL could make browsers render any public object as HTML.
     let is_anonymous = req.ctx.identity().access_key().is_none();
     if is_anonymous && op.overrides != ResponseOverrides::default() {
         return Err(S3Error::invalid_request(
@@ -323,8 +327,8 @@ async fn plan_read(
     })
 }
 
-/// How an object is encrypted, if its client may know; decrypts its checksums. Those of its parts, which may be
-/// thousands, are left to whoever tells them.
+/// Decrypts an object's data key and checksums, if the caller has access to the key. Part
+/// checksums, of which there may be thousands, stay encrypted until they are needed.
 pub(crate) async fn load_sse(
     handler: &S3Handler,
     req: &S3Request,
@@ -338,7 +342,7 @@ pub(crate) async fn load_sse(
     Ok(sse_mode)
 }
 
-/// A client whose copy is as good hears once more what it is called, and how long it may be kept (RFC 9110, section 15.4.5).
+/// Adds the validator and caching headers to a 304 response (RFC 9110, section 15.4.5).
 fn add_not_modified_headers(
     error: S3Error,
     found: &StoredVersion,
@@ -367,7 +371,7 @@ fn add_not_modified_headers(
     error
 }
 
-/// The bytes of one part. An object that was written whole has one.
+/// Returns the byte range of a part. A single-PUT object has one part.
 fn part_range(found: &StoredVersion, number: u32) -> Result<ByteRange, S3Error> {
     let number = usize::try_from(number).unwrap_or(usize::MAX);
     let sizes = found.metadata.extents.iter().map(Extent::plain_size);
@@ -384,7 +388,8 @@ fn part_range(found: &StoredVersion, number: u32) -> Result<ByteRange, S3Error> 
     }
 }
 
-/// The checksums of what is read. As at AWS, a part has one if the object's is made of such.
+/// Returns the checksums of the data being read. As in AWS, a part's checksum is reported only if
+/// the object's is composite.
 fn response_checksums(
     metadata: &ObjectMetadata,
     part: Option<u32>,
@@ -406,7 +411,7 @@ fn response_checksums(
     Ok(reported.map(|sum| (sum, sum.kind)).collect())
 }
 
-/// Everything about an object but its bytes.
+/// Adds the object's metadata to a GET or HEAD response.
 fn add_object_headers(mut response: S3Response, op: &ReadObject, plan: &ReadPlan) -> S3Response {
     let (header, metadata) = (&plan.found.header, &plan.found.metadata);
     response = response
@@ -489,14 +494,14 @@ pub(crate) async fn get(
     }
 }
 
-/// How often a version is looked for whose bytes go between its being found and read.
+/// Maximum lookups of a key whose data keeps being replaced between lookup and read.
 const READ_ATTEMPTS_MAX: usize = 4;
 
-/// The bytes of an object on their way.
+/// A stream of object data.
 pub(crate) type ObjectBytes = BoxStream<'static, Result<Bytes, store::Error>>;
 
-/// The begin of a read: the first bytes are read before an answer begins, so that damage is an
-/// error and not a broken body.
+/// Reads the first bytes before a response starts, so that corruption produces an error response
+/// rather than a truncated body.
 #[derive(Default)]
 pub(crate) struct ReadStarter {
     attempts: usize,
@@ -504,8 +509,10 @@ pub(crate) struct ReadStarter {
 }
 
 impl ReadStarter {
-    /// The bytes of a version that was just found; `None` if it should be found again. One that
-    /// was replaced after it was found has lost its bytes and not damaged them.
+    /// Starts reading a version that was just looked up.
+    ///
+    /// Returns `None` if the lookup should be repeated: the data of a concurrently overwritten
+    /// version is gone, which looks like corruption.
     pub(crate) async fn try_start(
         &mut self,
         found: StoredVersion,
@@ -576,7 +583,7 @@ pub(crate) async fn delete(
     Ok(response)
 }
 
-/// Deletes of one bulk request that run side by side.
+/// Number of entries of one `DeleteObjects` request that run concurrently.
 const CONCURRENT_DELETES: usize = 32;
 
 pub(crate) async fn delete_many(
@@ -616,7 +623,7 @@ pub(crate) async fn delete_many(
     Ok(S3Response::xml(StatusCode::OK, document))
 }
 
-/// One entry of a bulk request, with a permit of its own.
+/// Authorises and deletes one entry of a `DeleteObjects` request.
 async fn delete_entry(
     handler: &S3Handler,
     req: &S3Request,

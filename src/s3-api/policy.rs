@@ -1,4 +1,4 @@
-//! Policies of buckets: set and read; and what only S3 asks of policies.
+//! S3-specific authorisation rules, and the bucket policy operations.
 
 use auth::{Action, ConditionValues, Identity, Permit, Policy, PolicySet, Resource};
 use cluster_state::{Command, State};
@@ -19,14 +19,14 @@ use crate::sse::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
 /// The condition keys that only listings have.
 pub(crate) const LISTING_KEYS: [&str; 3] = ["s3:prefix", "s3:max-keys", "s3:delimiter"];
 
-/// A version of an object, or its current one.
+/// A bucket, key and optional version ID.
 pub(crate) type VersionTarget<'a> = (&'a BucketName, &'a ObjectKey, Option<VersionId>);
 
-/// What whoever asks may do.
+/// A successful authorisation.
 #[derive(Debug)]
 pub(crate) struct Grant {
     permit: Permit,
-    /// The policies that allow it, if that depends on the tags of the object.
+    /// The applicable policies, if the decision depends on the object's tags.
     tag_policies: Option<PolicySet>,
 }
 
@@ -35,7 +35,8 @@ impl Grant {
         self.permit.action()
     }
 
-    /// Asks once more now that a version is found, if its tags matter: it may have others by now, or be another one.
+    /// Repeats a tag-dependent decision for the version actually found, since the object or its
+    /// tags may have changed after authorisation.
     pub(crate) fn recheck_tags(
         &self,
         ctx: &RequestContext,
@@ -52,8 +53,10 @@ impl Grant {
     }
 }
 
-/// What whoever asks may do, or a refusal. To list buckets it is enough to be shown one of them. Nothing is granted yet to
-/// a request with a list of objects: each of them is asked about for itself.
+/// Authorises an operation.
+///
+/// `ListBuckets` is also allowed if any bucket is visible to the caller. Returns `None` for
+/// `DeleteObjects`, whose entries are authorised individually.
 pub(crate) async fn authorize_op(
     handler: &S3Handler,
     ctx: &RequestContext,
@@ -123,7 +126,8 @@ fn is_usable_bucket(ctx: &RequestContext, state: &State, name: &BucketName) -> b
         && ObjectKey::parse("*").is_ok_and(is_allowed)
 }
 
-/// Fails if a new object must not have tags, by which others may be let in. Policies of MinIO never say so: it takes a denial.
+/// Checks that the caller may tag a new object, since tags can grant access to others. MinIO does
+/// not require this permission, so only an explicit Deny fails.
 fn check_tagging_allowed(
     ctx: &RequestContext,
     state: &State,
@@ -150,8 +154,11 @@ pub(crate) async fn authorize_copied_tags(
     Ok(())
 }
 
-/// A user who goes on with an upload under a key of the server, as if they had named that again. They cannot, and policies that
-/// demand encryption ask for it.
+/// Returns the caller's context with the SSE-S3 or SSE-KMS condition keys of the upload that a
+/// request continues.
+///
+/// Policies that require encryption test these keys, but only `CreateMultipartUpload` can supply
+/// them.
 async fn with_upload_encryption(
     handler: &S3Handler,
     ctx: &RequestContext,
@@ -173,7 +180,7 @@ async fn with_upload_encryption(
     }
 }
 
-/// What whoever asks may do to an object, whose tags are looked up if a policy asks for them.
+/// Authorises an action on an object version, looking up its tags if a policy depends on them.
 pub(crate) async fn authorize_version(
     handler: &S3Handler,
     ctx: &RequestContext,
@@ -194,7 +201,8 @@ pub(crate) async fn authorize_version(
         ctx.check_not_denied_by(&policy_set, *related, &resource, &extra)?;
     }
     let permit = match ctx.authorize_with(&policy_set, action, resource.clone(), &extra) {
-        // `mc` names the version that it has just seen. The current one is no more than the object.
+        // `mc` requests the version ID that it has just seen. `s3:GetObject` suffices if that is
+        // the current version.
         Err(error) if action == Action::GetObjectVersion => {
             ctx.check_not_denied_by(&policy_set, action, &resource, &extra)?;
             let permit = ctx.authorize_with(&policy_set, Action::GetObject, resource, &extra)?;
@@ -212,7 +220,7 @@ pub(crate) async fn authorize_version(
     })
 }
 
-/// A version, if it is there and no marker.
+/// Looks up a version. Returns `None` if it is missing or a delete marker.
 pub(crate) async fn look_up(
     handler: &S3Handler,
     bucket: BucketId,
@@ -227,8 +235,10 @@ pub(crate) async fn look_up(
     }
 }
 
-/// The actions whose denial is one of this action, too. Whoever denies an object means its versions: policies of MinIO's rely
-/// on it. And they mean its attributes, which tell much of its bytes.
+/// Returns the actions whose Deny also denies `action`.
+///
+/// Denying an object also denies its versions, which MinIO policies rely on, and its attributes,
+/// which reveal much about its content.
 fn denied_with(action: Action) -> &'static [Action] {
     match action {
         Action::GetObjectVersion | Action::GetObjectAttributes => &[Action::GetObject],
@@ -247,7 +257,7 @@ fn denied_with(action: Action) -> &'static [Action] {
     }
 }
 
-/// What policies may ask of a version.
+/// Returns the condition values for a version ID and existing tags.
 fn version_conditions(version: Option<VersionId>, tags: &[(String, String)]) -> ConditionValues {
     let mut context = ConditionValues::default();
     if let Some(version) = version {
@@ -259,7 +269,8 @@ fn version_conditions(version: Option<VersionId>, tags: &[(String, String)]) -> 
     context
 }
 
-/// A bucket is shown to whoever may list it or ask where it is.
+/// Checks that a bucket is visible in `ListBuckets`, which needs `s3:ListBucket` or
+/// `s3:GetBucketLocation`.
 pub(crate) fn authorize_bucket_visibility(
     ctx: &RequestContext,
     state: &State,
@@ -284,7 +295,8 @@ async fn first_visible_bucket(
     Ok(None)
 }
 
-/// What to tell of an object that is not there: nothing to whoever may not list its bucket.
+/// Replaces `NoSuchKey` and `NoSuchVersion` with `AccessDenied` if the caller may not list the
+/// bucket.
 pub(crate) fn mask_not_found(
     ctx: &RequestContext,
     state: &State,
@@ -306,7 +318,7 @@ pub(crate) fn set_request_tags(context: &mut ConditionValues, tags: &[(String, S
     }
 }
 
-/// The upload that a write goes on with.
+/// Returns the ID of the multipart upload that a write continues.
 fn upload_id(op: &Op) -> Option<&str> {
     match op {
         Op::UploadPart(op) => Some(&op.upload_id),
@@ -316,7 +328,7 @@ fn upload_id(op: &Op) -> Option<&str> {
     }
 }
 
-/// The tags that a new object is to have.
+/// Returns the tags that a request sets on a new object.
 pub(crate) fn new_tags(op: &Op) -> Option<&TagSet> {
     match op {
         Op::PutObject(op) => Some(&op.new.tags),

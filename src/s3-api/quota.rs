@@ -1,4 +1,4 @@
-//! How much may still come into buckets that have a quota.
+//! Enforces bucket quotas.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,10 +10,11 @@ use types::{BucketId, Timestamp};
 
 use crate::handler::now;
 
-/// What comes within so many milliseconds is one sum: a count may take hours, and each sum takes memory.
+/// Writes are summed per interval of this length, to bound memory during a usage scan, which can
+/// take hours.
 const INTERVAL_MS: u64 = 50;
 
-/// Tells how many bytes a bucket held when it was counted last, and until when what came in was among them.
+/// Returns the result of a bucket's last usage scan.
 pub type UsageSource = Box<dyn Fn(BucketId) -> ScannedUsage + Send + Sync>;
 
 /// What the last usage scan found in a bucket.
@@ -26,7 +27,7 @@ pub struct ScannedUsage {
     pub until: Timestamp,
 }
 
-/// What comes into buckets with a quota: what was counted there, and what this node let in since.
+/// Estimates the usage of buckets with a quota: the last scan, plus this node's writes since.
 pub struct Quotas {
     usage: UsageSource,
     now: fn() -> Timestamp,
@@ -35,18 +36,18 @@ pub struct Quotas {
 
 #[derive(Default)]
 struct UnscannedUsage {
-    /// Bytes on their way.
+    /// Bytes reserved by writes in progress.
     in_flight: u64,
-    /// Bytes that came since the last count, by the time that they came in.
+    /// Bytes written since the last scan, by time interval.
     written: BTreeMap<u64, u64>,
 }
 
-/// Where the sum is of what comes in now.
+/// Returns the index of the interval that contains `now`.
 fn interval_of(now: Timestamp) -> u64 {
     now.as_millis() / INTERVAL_MS
 }
 
-/// Room in a bucket that nobody else gets. It is free again when this is dropped, unless it was filled, or may be.
+/// Quota reserved for one write. Dropping it frees the quota, unless the write may have committed.
 pub(crate) struct QuotaReservation<'a> {
     quotas: &'a Quotas,
     /// `None` where a bucket has no quota.
@@ -55,7 +56,7 @@ pub(crate) struct QuotaReservation<'a> {
 }
 
 impl Quotas {
-    /// Nothing came in yet since `counted` last was.
+    /// Creates the accounting, with no writes since the last scan.
     pub fn new(usage: UsageSource) -> Self {
         Self {
             usage,
@@ -64,7 +65,11 @@ impl Quotas {
         }
     }
 
-    /// Takes room for an object or a part. Without a quota this costs nothing.
+    /// Reserves quota for an object or part. Takes no lock if the bucket has no quota.
+    ///
+    /// # Errors
+    ///
+    /// `XMinioAdminBucketQuotaExceeded` if `size` bytes do not fit.
     pub(crate) fn reserve(
         &self,
         bucket: &Bucket,
@@ -96,8 +101,8 @@ impl Quotas {
 
     /// Checks that a completed upload fits beside the bucket's objects.
     ///
-    /// Its parts already count, so this takes no room. It fails if several nodes together accepted
-    /// too many parts, or if the quota was lowered.
+    /// Its parts already count, so this reserves nothing. It fails if several nodes together
+    /// accepted too many parts, or if the quota was lowered.
     pub(crate) fn check_completion(&self, bucket: &Bucket, size: u64) -> Result<(), S3Error> {
         let free = |quota: u64| quota.saturating_sub((self.usage)(bucket.id()).version_bytes);
         match bucket.quota.is_some_and(|quota| size > free(quota)) {
@@ -108,13 +113,14 @@ impl Quotas {
 }
 
 impl<'a> QuotaReservation<'a> {
-    /// The write begins. Once its bytes have `arrived` it may happen without its client: if this is dropped then, it is filled.
+    /// Marks the start of the write. Once `body_complete` is set, the write can commit even if the
+    /// client disconnects, so dropping the reservation then counts it as used.
     pub(crate) fn start_write(mut self, body_complete: &'a AtomicBool) -> Self {
         self.body_complete = Some(body_complete);
         self
     }
 
-    /// The write has ended, with or without an object.
+    /// Ends the reservation, and counts it as usage if the write succeeded.
     pub(crate) fn finish(mut self, is_used: bool) {
         self.release(is_used);
     }
@@ -168,7 +174,8 @@ mod tests {
         state.buckets["abc"].clone()
     }
 
-    /// Everything comes in at second 50; a count is as of the second that it says.
+    /// Returns quotas whose clock is fixed in second 50, and handles to set the scanned bytes and
+    /// the scan time in seconds.
     fn quotas() -> (Quotas, Arc<AtomicU64>, Arc<AtomicU64>) {
         let (scanned, until) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
         let (count, scan_secs) = (Arc::clone(&scanned), Arc::clone(&until));
@@ -202,12 +209,15 @@ mod tests {
     fn accepts_writes_up_to_exact_quota() {
         let (quotas, scanned, _) = quotas();
         let bucket = bucket(Some(QUOTA));
-        assert!(fits(&quotas, &bucket, QUOTA), "exactly as much");
+        assert!(fits(&quotas, &bucket, QUOTA), "the exact quota fits");
         assert!(!fits(&quotas, &bucket, QUOTA + 1));
         let first = quotas.reserve(&bucket, 60).unwrap();
-        assert!(!fits(&quotas, &bucket, 41), "others are on their way");
+        assert!(!fits(&quotas, &bucket, 41), "in-flight writes count");
         drop(first);
-        assert!(fits(&quotas, &bucket, QUOTA), "what failed takes no room");
+        assert!(
+            fits(&quotas, &bucket, QUOTA),
+            "a failed write frees its reservation"
+        );
         scanned.store(70, Ordering::Relaxed);
         assert!(fits(&quotas, &bucket, 30) && !fits(&quotas, &bucket, 31));
     }

@@ -1,8 +1,8 @@
-//! Authorizes a request again once its body has arrived.
+//! Authorises a request again once its body has arrived.
 //!
 //! The client decides how long a body takes. Meanwhile its credential may be revoked, its policies
-//! changed, or its bucket replaced. Handlers therefore read documents with [`Call::document`] and
-//! object data through [`ReauthorizedBody`].
+//! changed, or its bucket replaced. Handlers therefore read documents with
+//! [`S3Request::read_document`] and object data through [`ReauthorizedBody`].
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ struct Authorization {
 }
 
 impl S3Request {
-    /// Reads the request's document, and returns it with a call that is authorized as of now.
+    /// Reads the request's XML or JSON body, then authorises the request again.
     pub(crate) async fn read_document(self, handler: &S3Handler) -> Result<(Self, Bytes), S3Error> {
         let (mut req, body) = self.take_body(ObjectMetadata::default())?;
         let document = body.read_document().await?;

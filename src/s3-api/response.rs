@@ -1,4 +1,4 @@
-//! What the door answers with.
+//! Response bodies, and a builder for responses.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -11,16 +11,17 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use tracing::Span;
 
-/// A broken body: the connection is cut, so that nobody takes it for whole.
+/// An error while streaming a body. It aborts the connection, so that the client cannot mistake a
+/// partial body for a complete one.
 pub(crate) type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The body of an answer: in hand, or streamed from drives.
+/// The body of an S3 response.
 pub enum ResponseBody {
-    /// Bytes in hand.
+    /// An in-memory body; `None` if it is empty or already sent.
     Full(Option<Bytes>),
-    /// So many bytes to come, and the request that they answer.
+    /// Object data: the bytes remaining, their stream, and the request's tracing span.
     Stream(u64, BoxStream<'static, Result<Bytes, store::Error>>, Span),
-    /// Nobody knows yet how many.
+    /// A stream of unknown length.
     Unsized(BoxStream<'static, Result<Bytes, BodyError>>),
 }
 
@@ -45,7 +46,7 @@ impl Body for ResponseBody {
                         Poll::Ready(Some(Ok(Frame::data(bytes))))
                     }
                     Poll::Ready(Some(Err(error))) => {
-                        tracing::error!(%error, "a body breaks off");
+                        tracing::error!(%error, "failed to read object data; aborting response");
                         Poll::Ready(Some(Err(error.into())))
                     }
                     Poll::Ready(None) if *remaining > 0 => {
@@ -77,25 +78,25 @@ impl Body for ResponseBody {
     }
 }
 
-/// An answer under construction.
+/// A response under construction.
 pub(crate) struct S3Response {
     inner: Response<ResponseBody>,
 }
 
 impl S3Response {
-    /// An answer without a body.
+    /// Creates a response without a body.
     pub(crate) fn empty(status: StatusCode) -> Self {
         let mut inner = Response::new(ResponseBody::Full(None));
         *inner.status_mut() = status;
         Self { inner }
     }
 
-    /// An XML document.
+    /// Creates an XML response.
     pub(crate) fn xml(status: StatusCode, document: String) -> Self {
         Self::document(status, "application/xml", document)
     }
 
-    /// A JSON document.
+    /// Creates a JSON response with status 200.
     pub(crate) fn json(document: String) -> Self {
         Self::document(StatusCode::OK, "application/json", document)
     }
@@ -106,7 +107,7 @@ impl S3Response {
         response
     }
 
-    /// The same answer with a stream of `len` bytes.
+    /// Sets the body to a stream of `len` bytes.
     pub(crate) fn with_stream(
         mut self,
         len: u64,
@@ -116,7 +117,7 @@ impl S3Response {
         self
     }
 
-    /// The same answer with a stream whose length is not known.
+    /// Sets the body to a stream of unknown length.
     pub(crate) fn with_unsized_stream(
         mut self,
         stream: BoxStream<'static, Result<Bytes, BodyError>>,
@@ -125,7 +126,7 @@ impl S3Response {
         self
     }
 
-    /// The document that it has in hand, without status and headers.
+    /// Returns the in-memory body, discarding status and headers.
     pub(crate) fn into_document(self) -> Bytes {
         match self.inner.into_body() {
             ResponseBody::Full(Some(document)) => document,
@@ -133,7 +134,7 @@ impl S3Response {
         }
     }
 
-    /// Adds a header; a value that no header can hold is left out.
+    /// Sets a header. An invalid value is skipped.
     pub(crate) fn with_header(mut self, name: HeaderName, value: &str) -> Self {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.inner.headers_mut().insert(name, value);
@@ -143,7 +144,7 @@ impl S3Response {
         self
     }
 
-    /// Adds a header whose name is not known beforehand.
+    /// Sets a header whose name is a string. An invalid name is skipped.
     pub(crate) fn with_header_str(self, name: &str, value: &str) -> Self {
         match HeaderName::from_bytes(name.as_bytes()) {
             Ok(name) => self.with_header(name, value),
@@ -151,7 +152,7 @@ impl S3Response {
         }
     }
 
-    /// Adds the headers of another answer.
+    /// Adds the headers of another response.
     pub(crate) fn with_headers_of(mut self, other: Self) -> Self {
         self.inner
             .headers_mut()
@@ -159,7 +160,7 @@ impl S3Response {
         self
     }
 
-    /// Says how long the body would be, for an answer to HEAD.
+    /// Sets `Content-Length` explicitly, for a response to HEAD.
     pub(crate) fn with_length(self, len: u64) -> Self {
         self.with_header(CONTENT_LENGTH, &len.to_string())
     }

@@ -1,15 +1,14 @@
-//! Which permit an operation needs.
+//! Maps operations to policy actions.
 
 use auth::Action;
 use s3_types::{Op, UnsetConfiguration};
 use types::VersionId;
 
-/// The action that an operation is; `None` for what is not there: it answers
-/// `NotImplemented` to whoever is known, and is refused to whoever is not.
-#[expect(
-    clippy::too_many_lines,
-    reason = "a table with a row for each operation"
-)]
+/// Returns the action that an operation requires.
+///
+/// Returns `None` for an unimplemented operation. Authenticated callers then get `NotImplemented`,
+/// and anonymous ones `AccessDenied`.
+#[expect(clippy::too_many_lines, reason = "one match arm per operation")]
 pub(crate) fn required_action(op: &Op) -> Option<Action> {
     Some(match op {
         Op::ListBuckets(_) => Action::ListAllMyBuckets,
@@ -35,7 +34,7 @@ pub(crate) fn required_action(op: &Op) -> Option<Action> {
         Op::DeleteBucketWebsite(_) => Action::DeleteBucketWebsite,
         Op::ListObjectVersions(_) => Action::ListBucketVersions,
         Op::ListMultipartUploads(_) => Action::ListBucketMultipartUploads,
-        // Each key of the document needs a permit of its own, and the request none.
+        // Each key in the body is authorised separately; the request itself needs no permit.
         Op::DeleteObjects(_) => Action::DeleteObject,
         Op::GetObject(op) | Op::HeadObject(op) => {
             by_version(op.version, Action::GetObject, Action::GetObjectVersion)
@@ -88,7 +87,7 @@ pub(crate) fn required_action(op: &Op) -> Option<Action> {
     })
 }
 
-/// The current version and a named one are different things to policies.
+/// Selects the action for the current version or for an explicit version ID.
 fn by_version(version: Option<VersionId>, current: Action, explicit: Action) -> Action {
     match version {
         None => current,

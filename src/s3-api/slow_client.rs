@@ -1,14 +1,15 @@
-//! How slow a client may be while others wait for their turn.
+//! Detects slow clients, which are disconnected when other requests need their resources.
 
 use std::time::Duration;
 
-/// A client that moves less than this ...
+/// Bytes that a client must transfer per [`WAITED_MAX`] of waiting.
 const TRANSFERRED_MIN: usize = 128 << 10;
-/// ... while it is waited for so long is slow. Others wait longer for their turn.
+/// Waiting time after which a client is slow. Shorter than the time that queued requests wait for a
+/// slot.
 const WAITED_MAX: Duration = Duration::from_secs(5);
 
-/// What a client keeps waiting: the server that sends to it, or that reads from it. Time that the server
-/// itself takes does not count.
+/// Measures how long the server waits for a client to send or receive data. The server's own
+/// processing time is excluded.
 #[derive(Debug, Default)]
 pub struct SlowClientDetector {
     transferred: usize,
@@ -16,7 +17,7 @@ pub struct SlowClientDetector {
 }
 
 impl SlowClientDetector {
-    /// So many bytes moved, after the client was waited for.
+    /// Records a transfer of `bytes` for which the server had to wait for `waited`.
     pub fn record(&mut self, bytes: usize, waited: Duration) {
         self.transferred += bytes;
         self.waited += waited;
@@ -25,7 +26,7 @@ impl SlowClientDetector {
         }
     }
 
-    /// Whether the client has to make way for others, if it is being waited for since `waiting`.
+    /// Returns whether the client is slow, given that the current wait has lasted for `waiting`.
     pub fn is_slow(&self, waiting: Duration) -> bool {
         self.waited + waiting >= WAITED_MAX
     }

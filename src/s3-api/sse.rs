@@ -1,5 +1,7 @@
-//! Objects that are encrypted. What is kept of their keys are envelopes, which a key of their client opens (SSE-C), or one of
-//! the server (SSE-S3 and SSE-KMS).
+//! Server-side encryption.
+//!
+//! Each object has a random data key, which is stored in an envelope. The envelope is encrypted
+//! with the client's key (SSE-C) or a bucket key (SSE-S3 and SSE-KMS).
 
 mod body;
 mod plaintext;
@@ -31,29 +33,29 @@ const SSE_C_ALGORITHM_HEADER: HeaderName =
 const SSE_C_KEY_MD5_HEADER: HeaderName =
     HeaderName::from_static("x-amz-server-side-encryption-customer-key-md5");
 
-/// Where an object is.
+/// The bucket ID and key of an object.
 pub(crate) type ObjectRef<'a> = (BucketId, &'a ObjectKey);
 
-/// How an object is encrypted.
+/// The encryption mode and decrypted data key of an object.
 pub(crate) struct SseMode {
     key: DataKey,
     reported: ReportedSse,
-    /// Of a new object: its envelope.
+    /// The envelope, if this request created it.
     new_envelope: Option<Envelope>,
-    /// Drawn along with a new key, for the first run that it encrypts: each draw is a call of the kernel.
+    /// Salts for the first encrypted run, generated with a new key to save a system call.
     salts: Option<Salts>,
 }
 
-/// That of a run, and that of its checksums.
+/// The salts for a run's data and for its checksums.
 type Salts = [Salt; 2];
 
-/// Whose key opens it, as its client is told.
+/// The encryption mode as reported in response headers.
 enum ReportedSse {
-    /// The client's, with its MD5.
+    /// SSE-C, with the key's MD5 in Base64.
     SseC(String),
-    /// The server's.
+    /// SSE-S3.
     SseS3,
-    /// One with a name.
+    /// SSE-KMS, with the master key's name.
     SseKms(String),
 }
 
@@ -74,12 +76,13 @@ impl SseMode {
         }
     }
 
-    /// Whose key the envelope of a new object was made with.
+    /// Returns the kind of the envelope, if this request created it.
     fn new_kind(&self) -> Option<&EnvelopeKind> {
         self.new_envelope.as_ref().map(Envelope::kind)
     }
 
-    /// Whether it is new, and a rotation or a re-wrap began since it was made.
+    /// Returns whether a key rotation or re-wrap has started since this request created the
+    /// envelope.
     pub(crate) fn has_outdated_key(&self, handler: &S3Handler) -> bool {
         let current = self.new_kind().and_then(EnvelopeKind::key);
         current.is_some_and(|current| {
@@ -87,15 +90,16 @@ impl SseMode {
         })
     }
 
-    /// Whether S3 says that entity tags are the MD5 of what is encrypted: then drives know them veiled.
+    /// Returns whether the ETag is stored encrypted. With SSE-S3 it must be the plaintext's MD5,
+    /// which must not be readable on the drives.
     pub(crate) fn encrypts_etag(&self) -> bool {
         matches!(self.reported, ReportedSse::SseS3)
     }
 }
 
-/// Says how an object is encrypted.
+/// Adds the SSE response headers.
 pub(crate) fn add_headers(response: S3Response, sse_mode: Option<&SseMode>) -> S3Response {
-    // The context is told to whoever has just sent it.
+    // The encryption context is echoed only to the request that supplied it.
     let context = sse_mode.and_then(|sse_mode| sse_mode.new_kind()?.context());
     let response = match context.filter(|context| !context.is_empty()) {
         Some(context) => response.with_header(CONTEXT_HEADER, context),
@@ -126,8 +130,8 @@ fn split_salts(bytes: &[u8; 32]) -> Salts {
     [0, 16].map(|from| std::array::from_fn(|i| bytes[from + i]))
 }
 
-/// Makes the key of a new object, if its client, its bucket or the operator want it encrypted, and puts its envelope into what
-/// the object keeps.
+/// Generates the data key of a new object and puts its envelope in `metadata`. Returns `None` if
+/// neither the request, the bucket nor the server requires encryption.
 pub(crate) async fn for_new_object(
     handler: &S3Handler,
     (bucket, key): (&Bucket, &ObjectKey),
@@ -155,7 +159,7 @@ pub(crate) async fn for_new_object(
     Ok(Some(sse_mode))
 }
 
-/// Which key of the server's a new object is to have.
+/// Returns the SSE-S3 or SSE-KMS setting of the request, else the bucket, else the server.
 fn effective_encryption(
     handler: &S3Handler,
     bucket: &Bucket,
@@ -169,7 +173,8 @@ fn effective_encryption(
         .or_else(server_default)
 }
 
-/// Whether a copy of an object with this lock changes its encryption: so it does whenever a request or a bucket names one.
+/// Returns whether a copy changes the source's encryption. Any setting in the request or bucket
+/// counts as a change.
 pub(crate) fn is_changed_by_copy(
     handler: &S3Handler,
     bucket: &Bucket,
@@ -188,7 +193,7 @@ pub(crate) fn is_changed_by_copy(
     is_explicit || !unchanged
 }
 
-/// The key for new objects of a bucket that are to be encrypted so.
+/// Returns the bucket key for new objects, after authorising use of an SSE-KMS master key.
 pub(crate) async fn bucket_key(
     handler: &S3Handler,
     req: &S3Request,
@@ -215,7 +220,8 @@ pub(crate) async fn bucket_key(
     Ok((EnvelopeKind::server_managed(wrapped, context), key))
 }
 
-/// Whether whoever asks may use a master key of a source, however they spell it.
+/// Authorises use of a master key by its canonical name, so that another spelling cannot bypass a
+/// Deny.
 async fn authorize_master_key(
     handler: &S3Handler,
     req: &S3Request,
@@ -230,7 +236,8 @@ async fn authorize_master_key(
     Ok(())
 }
 
-/// The key that opens an envelope. The client must have brought it if it is the client's, and nothing if it is not.
+/// Returns the key that decrypts an envelope. The request must have an SSE-C key if and only if the
+/// object uses SSE-C.
 async fn envelope_key(
     handler: &S3Handler,
     bucket: BucketId,
@@ -256,18 +263,18 @@ fn not_applicable() -> S3Error {
     S3Error::invalid_request("The encryption parameters are not applicable to this object.")
 }
 
-/// What a request wants to open.
+/// What a request decrypts, which determines the SSE-C headers and KMS actions that apply.
 #[derive(Clone, Copy)]
 pub(crate) enum SseTarget {
-    /// The object that it reads.
+    /// The object being read.
     Object,
-    /// The one that it copies.
+    /// The source of a copy.
     CopySource,
-    /// The upload that it is part of.
+    /// The multipart upload being continued.
     Upload,
 }
 
-/// How an object or an upload is encrypted that is there.
+/// Decrypts the data key of an existing object or upload. Returns `None` if it is unencrypted.
 pub(crate) async fn for_existing(
     handler: &S3Handler,
     object: ObjectRef<'_>,
@@ -275,7 +282,7 @@ pub(crate) async fn for_existing(
     metadata: &ObjectMetadata,
 ) -> Result<Option<SseMode>, S3Error> {
     const READ_ACTIONS: &[Action] = &[Action::Decrypt];
-    // As at AWS, where the key that an upload began with is decrypted for each of its parts.
+    // As in AWS, which decrypts the upload's data key for each part.
     const UPLOAD_ACTIONS: &[Action] = &[Action::GenerateDataKey, Action::Decrypt];
     let (customer, actions) = match target {
         SseTarget::Object => (req.keys.object.as_ref(), READ_ACTIONS),
@@ -304,18 +311,18 @@ pub(crate) async fn for_existing(
     Ok(Some(SseMode::new(key?, kind, customer)))
 }
 
-/// Whether what is encrypted needs a key of its client.
+/// Returns whether an object or upload uses SSE-C.
 pub(crate) fn is_sse_c(metadata: &ObjectMetadata) -> bool {
     envelope_kind(metadata) == Some(EnvelopeKind::SseC)
 }
 
-/// Whose key opens what is encrypted.
+/// Returns the kind of an object's envelope; `None` if it has none or it is invalid.
 pub(crate) fn envelope_kind(metadata: &ObjectMetadata) -> Option<EnvelopeKind> {
     let envelope = Envelope::from_bytes(metadata.envelope.as_deref()?).ok()?;
     Some(envelope.kind().clone())
 }
 
-/// An object's entity tag as clients know it.
+/// Returns the ETag that clients see, decrypting it if it is stored encrypted.
 pub(crate) fn decrypt_etag(
     handler: &S3Handler,
     (bucket, key): (BucketId, &str),
@@ -329,7 +336,7 @@ pub(crate) fn decrypt_etag(
     handler.etag_cipher.decrypt(scope, etag)
 }
 
-/// An object's entity tag as drives know it, if they must not know it.
+/// Returns the encrypted form in which an SSE-S3 object's ETag is stored.
 pub(crate) fn encrypt_etag(handler: &S3Handler, (bucket, key): ObjectRef<'_>, etag: Etag) -> Etag {
     let key = key.as_str();
     let scope = EtagContext {
@@ -340,7 +347,7 @@ pub(crate) fn encrypt_etag(handler: &S3Handler, (bucket, key): ObjectRef<'_>, et
     handler.etag_cipher.encrypt(scope, etag)
 }
 
-/// Decrypts checksums, if there is a key for them.
+/// Decrypts checksums in place. Does nothing without a data key.
 pub(crate) fn decrypt_checksums<'s>(
     sse_mode: Option<&SseMode>,
     sums: impl IntoIterator<Item = &'s mut Checksum>,
@@ -355,7 +362,8 @@ pub(crate) fn decrypt_checksums<'s>(
     Ok(())
 }
 
-/// Encrypts checksums, which would tell of the bytes, if there is a key for them.
+/// Encrypts checksums in place, since they reveal information about the plaintext. Does nothing
+/// without a data key.
 pub(crate) fn encrypt_checksums<'s>(
     sse_mode: Option<&SseMode>,
     sums: impl IntoIterator<Item = &'s mut Checksum>,
@@ -369,7 +377,7 @@ pub(crate) fn encrypt_checksums<'s>(
     Ok(())
 }
 
-/// Turns what is kept of the bytes of parts into what clients know: their MD5s and checksums.
+/// Decrypts the stored MD5s and checksums of parts in place.
 pub(crate) fn decrypt_part_digests<'e>(
     handler: &S3Handler,
     (bucket, key): ObjectRef<'_>,
@@ -390,7 +398,7 @@ pub(crate) fn decrypt_part_digests<'e>(
     Ok(())
 }
 
-/// Turns them back.
+/// Encrypts the MD5s and checksums of parts in place, for storage.
 pub(crate) fn encrypt_part_digests<'e>(
     handler: &S3Handler,
     (bucket, key): ObjectRef<'_>,
@@ -411,7 +419,7 @@ pub(crate) fn encrypt_part_digests<'e>(
     Ok(())
 }
 
-/// The bytes of a range as clients see them.
+/// Streams a range of an object, decrypting it if necessary.
 pub(crate) fn plaintext_stream(
     found: StoredVersion,
     range: ByteRange,

@@ -1,4 +1,7 @@
-//! A node that was cut off may know a bucket that was deleted since, and made again. It looks into the old one, where nothing is.
+//! Prevents false "not found" results on a node with stale cluster state.
+//!
+//! A partitioned node may miss that a bucket was deleted and created again. It would then look for
+//! objects under the old bucket ID, and find none.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,23 +15,24 @@ use types::BucketId;
 use crate::handler::S3Handler;
 use crate::response::S3Response;
 
-/// A deletion needs the word of every holder, and gossip gives none up that was silent for less than this. So a node
-/// that heard of the ledger so lately knows of each deletion that has begun.
+/// A bucket deletion needs confirmation from every leaseholder, and gossip never declares one dead
+/// after a shorter silence than this. A node with fresher state therefore knows of every deletion
+/// that has started.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether the view that is taken next may lack a whole deletion.
+/// Returns whether the next cluster state view might have missed an entire bucket deletion.
 pub(crate) fn is_stale(cluster_state: &ClusterState) -> bool {
     cluster_state.staleness() >= STALE_AFTER
 }
 
-/// The buckets of a request that may be gone.
+/// The buckets of a request that may have been replaced.
 pub(crate) struct StaleBucketCheck {
     buckets: Vec<(String, BucketId)>,
     is_listing: bool,
 }
 
 impl StaleBucketCheck {
-    /// `None` unless the state `is_stale`, or a bucket is being deleted.
+    /// Returns a check if the state is stale or one of the operation's buckets is being deleted.
     pub(crate) fn for_op(op: &Op, state: &State, is_stale: bool) -> Option<Self> {
         let (source, is_listing) = match op {
             Op::CopyObject(op) => (Some(&op.source.bucket), false),
@@ -51,7 +55,8 @@ impl StaleBucketCheck {
         })
     }
 
-    /// Refuses an answer which says that something is not there, unless its buckets are.
+    /// Replaces a listing or a "not found" error with `ServiceUnavailable`, unless its buckets are
+    /// confirmed to be current.
     pub(crate) async fn verify(
         self,
         handler: &S3Handler,
@@ -71,7 +76,7 @@ impl StaleBucketCheck {
             if !is_current(handler, name, *id).await {
                 tracing::warn!(
                     bucket = name,
-                    "a bucket may have been deleted and made again"
+                    "failed to confirm that bucket was not deleted and recreated"
                 );
                 return Err(ErrorCode::ServiceUnavailable.into());
             }
@@ -80,8 +85,10 @@ impl StaleBucketCheck {
     }
 }
 
-/// Whether it is sure that no other bucket has its name. The ledger tells, and so do the drives where that has no majority:
-/// a bucket that holds anything was not deleted.
+/// Returns whether the bucket has certainly not been replaced by another of the same name.
+///
+/// A Raft read barrier can confirm that. Without a Raft quorum the drives can: a bucket that still
+/// has data was not deleted.
 async fn is_current(handler: &S3Handler, name: &str, id: BucketId) -> bool {
     let by_raft = async {
         let is_same = |state: &State| {
@@ -93,7 +100,7 @@ async fn is_current(handler: &S3Handler, name: &str, id: BucketId) -> bool {
         handler.cluster_state.barrier().await.is_ok() && is_same(&handler.cluster_state.view())
     };
     let by_drives = async {
-        // That asks every set, and most often the ledger answers at once.
+        // Delay this check: it queries every erasure set, and Raft usually responds at once.
         sleep((2 * STALE_AFTER).saturating_sub(handler.cluster_state.staleness())).await;
         maintenance::is_bucket_empty(&handler.store, id).await == Ok(false)
     };

@@ -1,4 +1,4 @@
-//! Tags of objects.
+//! Object tagging operations.
 
 use http::StatusCode;
 use hyper::body::Incoming;
@@ -12,7 +12,7 @@ use crate::handler::{S3Handler, S3Request};
 use crate::object::{delete_marker_error, find, with_version};
 use crate::response::S3Response;
 
-/// Ten tags of the longest names and values fit, also where every character is escaped.
+/// Maximum body size, enough for ten maximum-length tags with every character escaped.
 const TAGS_LEN_MAX: u64 = 64 << 10;
 
 pub(crate) async fn get(
@@ -27,8 +27,8 @@ pub(crate) async fn get(
     Ok(with_version(response, versioned, found.header.version))
 }
 
-/// What a request wants to tag an object with. It is read before anybody knows whether the request may do that, since
-/// policies ask for it: so it must be short.
+/// Reads the body of `PutObjectTagging`. Policies can test the tags, so this runs before
+/// authorisation and needs a tight size limit.
 pub(crate) async fn read_tags(
     incoming: Incoming,
     headers: &BodyHeaders,
@@ -72,7 +72,7 @@ pub(crate) async fn delete(
     Ok(with_version(response, versioned, version))
 }
 
-/// Replaces the tags. Says of which version, and whether the bucket ever kept versions.
+/// Replaces the tags. Returns the version ID, and whether the bucket has ever been versioned.
 async fn set(
     handler: &S3Handler,
     op: &ObjectTarget,

@@ -1,4 +1,4 @@
-//! What a client says about an object besides its bytes.
+//! Object metadata in request headers.
 
 use http::HeaderMap;
 use types::StorageClass;
@@ -8,7 +8,7 @@ use crate::error::{ErrorCode, S3Error};
 use crate::header_value::{lenient_header_text, non_empty_header};
 use crate::tags::TagSet;
 
-/// The name in `x-amz-storage-class` and in XML.
+/// Returns the name of a storage class in `x-amz-storage-class` and in XML.
 pub fn storage_class_name(class: StorageClass) -> &'static str {
     match class {
         StorageClass::Standard => "STANDARD",
@@ -25,7 +25,7 @@ fn storage_class(headers: &HeaderMap) -> Result<StorageClass, S3Error> {
     }
 }
 
-/// Header fields that are stored with an object and answered with it.
+/// Headers that are stored with an object and returned when it is read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObjectHeaders {
     /// `Content-Type`.
@@ -45,10 +45,11 @@ pub struct ObjectHeaders {
 }
 
 impl ObjectHeaders {
-    /// The most bytes of user metadata, names and values together
-    /// (S3 User Guide, "Working with object metadata").
+    /// Maximum total size of user metadata names and values, in bytes (S3 User Guide, "Working with
+    /// object metadata").
     pub const USER_METADATA_MAX: usize = 2048;
-    /// The most bytes of the other values together. It is all that S3 takes of a head, and clients may read no longer one.
+    /// Maximum total size of the other values, in bytes. This is S3's limit for all request
+    /// headers, and clients may be unable to read a larger response head.
     const SYSTEM_METADATA_MAX: usize = 8192;
 
     pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
@@ -77,7 +78,7 @@ impl ObjectHeaders {
     }
 }
 
-/// `aws-chunked` is a coding of the transfer and not of the object.
+/// Removes `aws-chunked`, which describes the transfer rather than the object.
 fn without_aws_chunked(text: &str) -> Option<String> {
     let codings: Vec<&str> = text
         .split(',')
@@ -112,7 +113,7 @@ fn check_size(size: usize, max: usize) -> Result<(), S3Error> {
         .with_detail("MaxSizeAllowed", max.to_string()))
 }
 
-/// Everything that PUT, copy and the start of a multipart upload say about the new object.
+/// The attributes of a new object, from `PutObject`, `CopyObject` or `CreateMultipartUpload`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewObject {
     /// Headers to store.
@@ -136,13 +137,13 @@ impl NewObject {
     }
 }
 
-/// `x-amz-checksum-algorithm` and `x-amz-checksum-type`: what copies and multipart uploads are to
-/// compute.
+/// The checksum that a copy or multipart upload requests with `x-amz-checksum-algorithm` and
+/// `x-amz-checksum-type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChecksumSpec {
     /// The algorithm.
     pub algorithm: ChecksumAlgorithm,
-    /// Over the object or over its parts; always a pair that S3 knows.
+    /// Full-object or composite. Always valid for the algorithm.
     pub kind: ChecksumType,
 }
 

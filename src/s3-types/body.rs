@@ -1,4 +1,4 @@
-//! What the headers promise about a request's body.
+//! The length and digests that a request's headers declare for its body.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,12 +14,12 @@ use crate::header_value::{header_text, length_header, non_empty_header};
 pub enum BodyChecksum {
     /// In a header, so it is known before the body.
     Header(Checksum),
-    /// In a trailer, which must come.
+    /// In a trailer, which is then required.
     Trailer(ChecksumAlgorithm),
 }
 
 impl BodyChecksum {
-    /// Which checksum to compute while the body passes.
+    /// Returns the algorithm to compute while the body is streamed.
     pub fn algorithm(self) -> ChecksumAlgorithm {
         match self {
             Self::Header(checksum) => checksum.algorithm(),
@@ -27,9 +27,12 @@ impl BodyChecksum {
         }
     }
 
-    /// Compares what was computed with what was promised. `trailers` are names and values of the
-    /// body's trailers. Fails with `BadDigest`, or `MalformedTrailerError` if the trailer that was
-    /// announced is missing or is no checksum.
+    /// Compares the computed checksum with the declared one.
+    ///
+    /// # Errors
+    ///
+    /// - `BadDigest` if they differ.
+    /// - `MalformedTrailerError` if the announced trailer is missing from `trailers` or invalid.
     pub fn check(self, computed: Checksum, trailers: &[(String, String)]) -> Result<(), S3Error> {
         let expected = match self {
             Self::Header(checksum) => checksum,
@@ -52,7 +55,7 @@ impl BodyChecksum {
     }
 }
 
-/// Lengths and digests of a body, from its headers. Nothing here has been compared yet.
+/// The declared lengths and digests of a body, not yet verified.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BodyHeaders {
     /// `Content-Length`: bytes on the wire.
@@ -63,13 +66,13 @@ pub struct BodyHeaders {
     pub md5: Option<[u8; 16]>,
     /// `x-amz-checksum-*` or a trailer announced by `x-amz-trailer`.
     pub checksum: Option<BodyChecksum>,
-    /// `Expect: 100-continue`: it is sent once somebody wants it.
+    /// `Expect: 100-continue`: the client sends the body only when the server starts to read it.
     pub expects_continue: bool,
 }
 
 impl BodyHeaders {
-    /// With `object_checksum` the checksum headers speak of an object and not of the body, as
-    /// they do when a multipart upload is completed.
+    /// Parses the headers. Checksum headers are skipped if they describe the object, as in
+    /// `CompleteMultipartUpload`.
     pub(crate) fn from_headers(
         headers: &HeaderMap,
         target: ChecksumTarget,
@@ -88,7 +91,7 @@ impl BodyHeaders {
     }
 }
 
-/// What `x-amz-checksum-*` headers are about.
+/// What the `x-amz-checksum-*` headers of a request describe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChecksumTarget {
     Body,

@@ -1,4 +1,4 @@
-//! The five checksums of S3, over a stream, over parts, and in text.
+//! S3's checksum algorithms: streaming computation, combination of parts, and text encoding.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -26,7 +26,7 @@ pub enum ChecksumAlgorithm {
 }
 
 impl ChecksumAlgorithm {
-    /// All five.
+    /// All supported algorithms.
     pub const ALL: [Self; 5] = [
         Self::Crc32,
         Self::Crc32c,
@@ -35,7 +35,7 @@ impl ChecksumAlgorithm {
         Self::Sha256,
     ];
 
-    /// The name in `x-amz-checksum-algorithm` and in XML.
+    /// Returns the name used in `x-amz-checksum-algorithm` and in XML.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Crc32 => "CRC32",
@@ -46,7 +46,7 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// The header or trailer that carries a value.
+    /// Returns the name of the header or trailer that carries a value.
     pub fn header(self) -> &'static str {
         match self {
             Self::Crc32 => "x-amz-checksum-crc32",
@@ -57,7 +57,7 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// The XML element that carries a value.
+    /// Returns the name of the XML element that carries a value.
     pub fn element(self) -> &'static str {
         match self {
             Self::Crc32 => "ChecksumCRC32",
@@ -68,21 +68,21 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// Reads a name, in any case.
+    /// Parses an algorithm name, ignoring case.
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|a| a.as_str().eq_ignore_ascii_case(text))
     }
 
-    /// The algorithm of a header or trailer, by its name in any case.
+    /// Returns the algorithm for a header or trailer name, ignoring case.
     pub fn from_header(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|a| a.header().eq_ignore_ascii_case(name))
     }
 
-    /// The length of a value in bytes.
+    /// Returns the length of a value in bytes.
     pub fn value_len(self) -> usize {
         match self {
             Self::Crc32 | Self::Crc32c => 4,
@@ -92,7 +92,7 @@ impl ChecksumAlgorithm {
         }
     }
 
-    /// The CRC behind the algorithm, if it is one.
+    /// Returns the CRC variant; `None` for SHA.
     fn crc(self) -> Option<CrcAlgorithm> {
         match self {
             Self::Crc32 => Some(CrcAlgorithm::Crc32IsoHdlc),
@@ -112,7 +112,7 @@ pub struct Checksum {
 }
 
 impl Checksum {
-    /// A value from its bytes, or `None` if their number is not the algorithm's.
+    /// Creates a checksum. Returns `None` if the length is wrong for the algorithm.
     pub fn from_bytes(algorithm: ChecksumAlgorithm, value: &[u8]) -> Option<Self> {
         let mut bytes = [0; 32];
         let len = algorithm.value_len();
@@ -123,12 +123,12 @@ impl Checksum {
         Some(Self { algorithm, bytes })
     }
 
-    /// Reads base64, as in headers, trailers and XML.
+    /// Parses the Base64 form used in headers, trailers and XML.
     pub fn parse(algorithm: ChecksumAlgorithm, base64: &str) -> Option<Self> {
         Self::from_bytes(algorithm, &STANDARD.decode(base64).ok()?)
     }
 
-    /// The value of a CRC, which is kept big-endian.
+    /// Creates a checksum from a CRC value, stored big-endian.
     fn from_crc(algorithm: ChecksumAlgorithm, crc: u64) -> Self {
         let mut bytes = [0; 32];
         let be = crc.to_be_bytes();
@@ -145,24 +145,24 @@ impl Checksum {
             .fold(0, |crc, byte| (crc << 8) | u64::from(*byte))
     }
 
-    /// Which checksum.
+    /// Returns the algorithm.
     pub fn algorithm(&self) -> ChecksumAlgorithm {
         self.algorithm
     }
 
-    /// The value's bytes; CRCs are big-endian.
+    /// Returns the raw value. CRCs are big-endian.
     pub fn as_bytes(&self) -> &[u8] {
         let len = self.algorithm.value_len();
         self.bytes.get(..len).unwrap_or(&self.bytes)
     }
 
-    /// Base64, as in headers, trailers and XML.
+    /// Returns the Base64 form used in headers, trailers and XML.
     pub fn to_base64(&self) -> String {
         STANDARD.encode(self.as_bytes())
     }
 }
 
-/// Computes one checksum over bytes that come in pieces.
+/// Computes a checksum incrementally.
 #[derive(Clone)]
 pub struct Checksummer {
     algorithm: ChecksumAlgorithm,
@@ -177,7 +177,7 @@ enum State {
 }
 
 impl Checksummer {
-    /// Starts with no bytes.
+    /// Starts a new computation.
     pub fn new(algorithm: ChecksumAlgorithm) -> Self {
         let state = match (algorithm.crc(), algorithm) {
             (Some(crc), _) => State::Crc(crc_fast::Digest::new(crc)),
@@ -196,7 +196,7 @@ impl Checksummer {
         }
     }
 
-    /// The checksum of all bytes added.
+    /// Returns the checksum of all bytes added.
     pub fn finish(self) -> Checksum {
         let mut bytes = [0; 32];
         match self.state {
@@ -225,7 +225,7 @@ pub enum ChecksumType {
 }
 
 impl ChecksumType {
-    /// The name in `x-amz-checksum-type` and in XML.
+    /// Returns the name used in `x-amz-checksum-type` and in XML.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Composite => "COMPOSITE",
@@ -233,15 +233,15 @@ impl ChecksumType {
         }
     }
 
-    /// Reads a name, in any case.
+    /// Parses a type name, ignoring case.
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Composite, Self::FullObject]
             .into_iter()
             .find(|t| t.as_str().eq_ignore_ascii_case(text))
     }
 
-    /// What a multipart upload gets that names an algorithm and no type
-    /// (S3 User Guide: CRC-64/NVME knows only full objects, the others default to composite).
+    /// Returns the default type of a multipart upload: full-object for CRC-64/NVME, otherwise
+    /// composite (S3 User Guide).
     pub fn default_for(algorithm: ChecksumAlgorithm) -> Self {
         match algorithm {
             ChecksumAlgorithm::Crc64Nvme => Self::FullObject,
@@ -249,8 +249,12 @@ impl ChecksumType {
         }
     }
 
-    /// Fails with `InvalidRequest` for a pair that S3 does not know: a hash of a full object
-    /// cannot be made from its parts, and CRC-64/NVME has no composite form.
+    /// Checks that this type can be used with `algorithm`.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidRequest` for a full-object SHA, which cannot be computed from parts, and for a
+    /// composite CRC-64/NVME, which S3 does not define.
     pub fn check(self, algorithm: ChecksumAlgorithm) -> Result<(), S3Error> {
         let supported = match self {
             Self::FullObject => algorithm.crc().is_some(),
@@ -267,7 +271,7 @@ impl ChecksumType {
     }
 }
 
-/// The checksum of an object: what `x-amz-checksum-*` answers.
+/// The checksum of an object, as returned in `x-amz-checksum-*`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectChecksum {
     /// The value.
@@ -279,7 +283,7 @@ pub struct ObjectChecksum {
 }
 
 impl ObjectChecksum {
-    /// The checksum of an object that was put in one piece.
+    /// Wraps a checksum that was computed over the object's bytes.
     pub fn full_object(checksum: Checksum) -> Self {
         Self {
             checksum,
@@ -288,7 +292,7 @@ impl ObjectChecksum {
         }
     }
 
-    /// `value` or `value-N`.
+    /// Formats the checksum as `value`, or as `value-N` if it is composite.
     pub fn to_text(&self) -> String {
         match self.kind {
             ChecksumType::FullObject => self.checksum.to_base64(),
@@ -297,8 +301,8 @@ impl ObjectChecksum {
     }
 }
 
-/// The composite checksum of parts: the hash of their hashes. `None` without parts, or if they
-/// have different algorithms.
+/// Returns the checksum of the parts' checksums; `None` if there are no parts or their algorithms
+/// differ.
 pub fn composite_checksum(parts: &[Checksum]) -> Option<ObjectChecksum> {
     let algorithm = parts.first()?.algorithm();
     let mut sum = Checksummer::new(algorithm);
@@ -315,8 +319,8 @@ pub fn composite_checksum(parts: &[Checksum]) -> Option<ObjectChecksum> {
     })
 }
 
-/// The checksum of an object's bytes from those of its parts, each with the part's length in
-/// bytes. `None` without parts, or if they are not CRCs of one algorithm.
+/// Computes a full-object CRC from each part's CRC and length in bytes. Returns `None` if there are
+/// no parts, or they are not CRCs of one algorithm.
 pub fn combine_crcs(parts: &[(Checksum, u64)]) -> Option<ObjectChecksum> {
     let (first, _) = parts.first()?;
     let algorithm = first.algorithm();
@@ -333,8 +337,8 @@ pub fn combine_crcs(parts: &[(Checksum, u64)]) -> Option<ObjectChecksum> {
     )))
 }
 
-/// The entity tag of a multipart object: the MD5 of the parts' MD5s, and their number, of which
-/// S3 allows 10,000.
+/// Returns the ETag of a multipart object: the MD5 of the parts' MD5s, and the part count (at most
+/// 10,000).
 pub fn multipart_etag(part_md5s: &[[u8; 16]]) -> Etag {
     let mut sum = Md5::new();
     for md5 in part_md5s {

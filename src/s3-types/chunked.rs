@@ -1,22 +1,21 @@
-//! The framing of aws-chunked bodies (S3 API Reference, "Signature calculations for the
-//! Authorization header: transferring payload in multiple chunks", and "including trailing
-//! headers").
+//! Decodes `aws-chunked` bodies (S3 API Reference, "Signature calculations for the Authorization
+//! header: transferring payload in multiple chunks", and "including trailing headers").
 //!
-//! The decoder does no I/O and checks no signature. It is fed what has come in and yields what
-//! that means, without copying data: a chunk passes through in pieces and is never gathered.
+//! The decoder does no I/O and verifies no signatures. It turns input into events without copying
+//! or buffering chunk data.
 
 use bytes::{Buf, Bytes};
 
 use crate::checksum::ChecksumAlgorithm;
 use crate::error::{ErrorCode, S3Error};
 
-/// The longest line before a chunk.
+/// Maximum length of a chunk's header line.
 const LINE_MAX: usize = 4 << 10;
-/// The largest signed chunk, as nothing of it may be trusted before its end.
+/// Maximum size of a signed chunk, which bounds the data received before a signature check.
 const SIGNED_CHUNK_MAX: u64 = 16 << 20;
-/// All trailers together.
+/// Maximum total size of the trailers.
 const TRAILERS_MAX: usize = 8 << 10;
-/// Line breaks that may follow the end; some clients send one too many.
+/// Maximum number of CR and LF bytes after the end. Some clients send an extra line break.
 const TAIL_MAX: usize = 4;
 
 /// Which of the three framings a body has.
@@ -30,14 +29,14 @@ pub enum Framing {
     UnsignedTrailer,
 }
 
-/// What the bytes mean, in order: chunks, of which the last is empty, then trailers.
+/// A decoder event. Chunks come first, ending with an empty one, then trailers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChunkEvent {
     /// A chunk begins.
     Begin {
-        /// The bytes of data that it holds.
+        /// The length of its data, in bytes.
         len: u64,
-        /// Its signature, to be checked at its end; there is one if chunks are signed.
+        /// Its signature if chunks are signed, to be verified at [`ChunkEvent::End`].
         signature: Option<[u8; 32]>,
     },
     /// Data of the chunk; a chunk may come in many pieces.
@@ -53,18 +52,18 @@ pub enum ChunkEvent {
 pub struct Trailers {
     /// Names in lower case, and values: at most the announced checksum.
     pub fields: Vec<(String, String)>,
-    /// What a signature of trailers covers: `name:value\n` each.
+    /// The text that the trailer signature covers: newline-terminated `name:value` lines.
     pub canonical: String,
-    /// Their signature; there is one if trailers are signed.
+    /// The signature, if trailers are signed.
     pub signature: Option<[u8; 32]>,
 }
 
-/// Takes the framing off one body.
+/// An incremental decoder for one `aws-chunked` body.
 #[derive(Debug)]
 pub struct ChunkedDecoder {
     framing: Framing,
     state: State,
-    /// Data bytes that are still to come, by `x-amz-decoded-content-length`.
+    /// Data bytes still expected according to `x-amz-decoded-content-length`.
     data_left: u64,
     announced: Option<ChecksumAlgorithm>,
     /// The beginning of a line that is not complete yet.
@@ -75,23 +74,23 @@ pub struct ChunkedDecoder {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Before a chunk's line.
+    /// Expecting a chunk header.
     Line,
-    /// Within a chunk's data; 0 means that its end is to be told.
+    /// Inside a chunk's data. At 0, the next event is `End`.
     Data { left: u64 },
     /// Before the line break after data.
     Break,
-    /// After the last chunk's line; its end is to be told.
+    /// After the last chunk's header. The next event is `End`.
     LastEnd,
     /// Before a trailer's line.
     Trailer,
-    /// After everything.
+    /// The body is complete; only line breaks may follow.
     Tail { seen: usize },
 }
 
 impl ChunkedDecoder {
-    /// A decoder for a body of `decoded_len` data bytes. `announced` is the checksum that
-    /// `x-amz-trailer` names: no other trailer is let through.
+    /// Creates a decoder for `decoded_len` data bytes. `announced` is the checksum named by
+    /// `x-amz-trailer`; other trailers are rejected.
     pub fn new(framing: Framing, decoded_len: u64, announced: Option<ChecksumAlgorithm>) -> Self {
         Self {
             framing,
@@ -104,9 +103,12 @@ impl ChunkedDecoder {
         }
     }
 
-    /// Takes what it can from the front of `input` and says what it was. `None` means that all of
-    /// `input` has been taken and more is needed, or everything has come. After an error the
-    /// body is lost.
+    /// Consumes bytes from `input` and returns the next event, or `None` once `input` is exhausted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the framing, a trailer or the total length is invalid. The decoder must not be used
+    /// afterwards.
     pub fn next(&mut self, input: &mut Bytes) -> Result<Option<ChunkEvent>, S3Error> {
         loop {
             match self.state {
@@ -153,8 +155,11 @@ impl ChunkedDecoder {
         }
     }
 
-    /// To be asked when the body has ended: fails with `IncompleteBody` unless everything has
-    /// come.
+    /// Checks at the end of input that the body was complete.
+    ///
+    /// # Errors
+    ///
+    /// `IncompleteBody` if it was truncated.
     pub fn finish(&self) -> Result<(), S3Error> {
         match self.state {
             State::Tail { .. } => Ok(()),
@@ -173,7 +178,7 @@ impl ChunkedDecoder {
         Some(ChunkEvent::Data(piece))
     }
 
-    /// `len[;chunk-signature=…]` in hexadecimal.
+    /// Parses `len[;chunk-signature=…]`, both in hexadecimal.
     fn parse_chunk_header(&mut self, line: &[u8]) -> Result<ChunkEvent, S3Error> {
         let line = line.strip_suffix(b"\r\n").ok_or_else(malformed)?;
         let line = std::str::from_utf8(line).map_err(|_| malformed())?;
@@ -188,7 +193,7 @@ impl ChunkedDecoder {
             Framing::Signed | Framing::SignedTrailer => {
                 if len > SIGNED_CHUNK_MAX {
                     return Err(S3Error::invalid_request(
-                        "A signed chunk has at most 16 MiB.",
+                        "A signed chunk must not exceed 16 MiB.",
                     ));
                 }
                 let signature = extension.strip_prefix("chunk-signature=");
@@ -207,8 +212,9 @@ impl ChunkedDecoder {
         Ok(ChunkEvent::Begin { len, signature })
     }
 
-    /// A trailer's line; the trailers, if it was the last. Lines may end with LF alone, and a
-    /// blank line may stand before the signature: AWS's own examples differ there.
+    /// Parses a trailer line, and returns the trailers after the last one.
+    ///
+    /// Accepts bare LF, and a blank line before the signature, because AWS's own examples differ.
     fn parse_trailer(&mut self, line: &[u8]) -> Result<Option<Trailers>, S3Error> {
         let bad = || S3Error::from(ErrorCode::MalformedTrailerError);
         self.trailers_len += line.len();
@@ -248,7 +254,7 @@ impl ChunkedDecoder {
         Ok(())
     }
 
-    /// The next line with its line feed, of at most `limit` bytes.
+    /// Takes the next line, including its line feed, of at most `limit` bytes.
     fn take_line(&mut self, input: &mut Bytes, limit: usize) -> Result<Option<Bytes>, S3Error> {
         let remaining = limit - self.line.len().min(limit);
         let end = input.iter().take(remaining).position(|b| *b == b'\n');
@@ -273,7 +279,7 @@ fn malformed() -> S3Error {
     S3Error::invalid_request("The aws-chunked body is malformed.")
 }
 
-/// 64 hexadecimal digits.
+/// Parses 64 hexadecimal digits.
 fn parse_signature(text: &str) -> Option<[u8; 32]> {
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     if pairs.len() != 32 || !rest.is_empty() {
@@ -298,8 +304,7 @@ mod tests {
     const SIGNATURE: &str = "ad80c730a21e5b8d04586a2213dd63b9a0e99e0e2307b0ade35a65485a288648";
     const CRC: Option<ChecksumAlgorithm> = Some(ChecksumAlgorithm::Crc32c);
 
-    /// Everything a body means, when it comes in pieces that end at `cuts`. Pieces of data are
-    /// joined, since they may be cut anywhere.
+    /// Decodes a body that is split at `cuts`, merging adjacent data events.
     fn decode(
         framing: Framing,
         len: u64,
@@ -322,7 +327,7 @@ mod tests {
                     (_, event) => events.push(event),
                 }
             }
-            assert!(piece.is_empty(), "what was not taken would be lost");
+            assert!(piece.is_empty(), "the decoder must consume all input");
         }
         decoder.finish().map_err(|e| e.code)?;
         Ok(events)

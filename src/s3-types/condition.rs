@@ -1,4 +1,4 @@
-//! Conditions of a request (RFC 9110, section 13), as S3 applies them.
+//! Conditional requests (RFC 9110, section 13), as S3 evaluates them.
 
 use http::HeaderMap;
 use types::Timestamp;
@@ -7,11 +7,11 @@ use crate::error::{ErrorCode, S3Error};
 use crate::header_value::header_text;
 use crate::time::parse_http_date;
 
-/// A list of entity tags, or `*`. Tags are kept without quotes; weak tags compare like strong
-/// ones, since S3 has only strong ones.
+/// A list of unquoted ETags, or `*`. Weak ETags compare like strong ones, since S3 issues only
+/// strong ones.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EtagMatch {
-    /// `*`: whatever exists.
+    /// `*`: matches any existing object.
     Any,
     /// Any of these.
     OneOf(Vec<String>),
@@ -41,7 +41,7 @@ impl EtagMatch {
         text.map(|text| Self::parse(name, &text)).transpose()
     }
 
-    /// Whether `etag` (without quotes) is meant.
+    /// Returns whether an unquoted ETag matches.
     pub fn matches(&self, etag: &str) -> bool {
         match self {
             Self::Any => true,
@@ -50,7 +50,7 @@ impl EtagMatch {
     }
 }
 
-/// An entity tag without its quotes and without the mark of weakness.
+/// Strips the quotes and the `W/` prefix from an ETag.
 pub(crate) fn unquote_etag(tag: &str) -> &str {
     let tag = tag.trim();
     let tag = tag.strip_prefix("W/").unwrap_or(tag);
@@ -97,7 +97,7 @@ impl ReadConditions {
         )
     }
 
-    /// A date that cannot be read is ignored (RFC 9110, sections 13.1.3 and 13.1.4).
+    /// Parses the four given headers. Invalid dates are ignored (RFC 9110, 13.1.3 and 13.1.4).
     fn from_header_names(headers: &HeaderMap, names: [&str; 4]) -> Result<Self, S3Error> {
         let [matches, none, since, unmodified] = names;
         Ok(Self {
@@ -112,8 +112,12 @@ impl ReadConditions {
         })
     }
 
-    /// Decides for a GET or HEAD of an object with this tag (unquoted) and time, in the order of
-    /// RFC 9110, section 13.2.2. Fails with `PreconditionFailed` or `NotModified`.
+    /// Evaluates the conditions of a GET or HEAD, in the order of RFC 9110, 13.2.2. `etag` is
+    /// unquoted.
+    ///
+    /// # Errors
+    ///
+    /// `PreconditionFailed` or `NotModified`.
     pub fn check(&self, etag: &str, modified: Timestamp) -> Result<(), S3Error> {
         self.check_match(etag, modified)?;
         if self.not_modified_by(etag, modified).is_some() {
@@ -122,8 +126,11 @@ impl ReadConditions {
         Ok(())
     }
 
-    /// Decides for a copy's source, where each failure is `PreconditionFailed`
-    /// (S3 API Reference, `CopyObject`).
+    /// Evaluates the conditions on a copy's source.
+    ///
+    /// # Errors
+    ///
+    /// `PreconditionFailed` for any failed condition (S3 API Reference, `CopyObject`).
     pub fn check_copy_source(&self, etag: &str, modified: Timestamp) -> Result<(), S3Error> {
         self.check_match(etag, modified)?;
         match self.not_modified_by(etag, modified) {
@@ -142,7 +149,7 @@ impl ReadConditions {
         }
     }
 
-    /// The condition that says that the client has this version already.
+    /// Returns the header, if any, that shows that the client already has this version.
     fn not_modified_by(&self, etag: &str, modified: Timestamp) -> Option<&'static str> {
         match (&self.if_none_match, self.if_modified_since) {
             (Some(tags), _) => tags.matches(etag).then_some("If-None-Match"),
@@ -157,9 +164,9 @@ impl ReadConditions {
 /// Conditions of a write: PUT, copy (of its destination), complete, delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteConditions {
-    /// `If-Match`: the current version must have one of these tags.
+    /// `If-Match`: the current version must have one of these ETags.
     pub if_match: Option<EtagMatch>,
-    /// `If-None-Match`: the current version must have none of these tags; `*`: must not exist.
+    /// `If-None-Match`: the current version must have none of these ETags, or for `*` not exist.
     pub if_none_match: Option<EtagMatch>,
 }
 
@@ -171,13 +178,17 @@ impl WriteConditions {
         })
     }
 
-    /// Whether there is no condition at all.
+    /// Returns whether the write is unconditional.
     pub fn is_empty(&self) -> bool {
         self.if_match.is_none() && self.if_none_match.is_none()
     }
 
-    /// Decides against the current version's tag (unquoted), or `None` if there is no current
-    /// version or it is a delete marker. Fails with `NoSuchKey` or `PreconditionFailed`.
+    /// Evaluates the conditions against the current unquoted ETag, which is `None` if the key is
+    /// missing or has a delete marker.
+    ///
+    /// # Errors
+    ///
+    /// `NoSuchKey` for `If-Match` without a current version, otherwise `PreconditionFailed`.
     pub fn check(&self, current: Option<&str>) -> Result<(), S3Error> {
         match (&self.if_match, current) {
             (Some(_), None) => return Err(ErrorCode::NoSuchKey.into()),

@@ -1,4 +1,4 @@
-//! Where a copy comes from.
+//! The `x-amz-copy-source*` and directive headers of copy requests.
 
 use http::HeaderMap;
 use types::{BucketName, ByteRange, ObjectKey, VersionId};
@@ -38,7 +38,7 @@ impl CopySource {
     }
 }
 
-/// `[/]bucket/key[?versionId=id]`, percent-encoded; the version is split off before decoding.
+/// Parses percent-encoded `[/]bucket/key[?versionId=id]`. The version is split off before decoding.
 fn parse_source(raw: &str) -> Result<(BucketName, ObjectKey, Option<VersionId>), S3Error> {
     let malformed = || {
         let message = "Copy Source must mention the source bucket and key: sourcebucket/sourcekey";
@@ -64,10 +64,10 @@ fn parse_source(raw: &str) -> Result<(BucketName, ObjectKey, Option<VersionId>),
 /// `x-amz-metadata-directive` and `x-amz-tagging-directive`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Directive {
-    /// What the source has.
+    /// Keep the source's values.
     #[default]
     Copy,
-    /// What the request says.
+    /// Use the request's values.
     Replace,
 }
 
@@ -118,8 +118,11 @@ impl CopyRange {
         }
     }
 
-    /// The bytes of a source of `size` bytes. It must lie within: no end is moved, as that of a
-    /// `Range` would be.
+    /// Resolves the range for a source of `size` bytes.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidArgument` if it extends past the end. Unlike `Range`, it is not clamped.
     pub fn resolve(self, size: u64) -> Result<ByteRange, S3Error> {
         let Self { first, last } = self;
         if last >= size {

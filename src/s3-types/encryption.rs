@@ -1,4 +1,4 @@
-//! Wishes for encryption with keys of the server (SSE-S3 and SSE-KMS): in headers, and as the default of a bucket.
+//! SSE-S3 and SSE-KMS settings, in request headers and as a bucket's default encryption.
 
 use std::collections::BTreeMap;
 
@@ -15,42 +15,42 @@ use crate::xml::{Document, Element};
 const SSE_HEADER: &str = "x-amz-server-side-encryption";
 const KEY_ID_HEADER: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CONTEXT_HEADER: &str = "x-amz-server-side-encryption-context";
-/// What the names of keys begin with, where AWS says more.
+/// Prefix of KMS key ARNs. The rest is the key name, with no region or account as in AWS.
 const KEY_ARN_PREFIX: &str = "arn:aws:kms:";
-/// The longest name of a key.
+/// Maximum length of a key name, in bytes.
 const KEY_LEN_MAX: usize = 255;
-/// Configurations of buckets are short.
+/// Maximum size of a `PutBucketEncryption` body.
 const BODY_MAX: usize = 64 << 10;
-/// What their rule may hold.
+/// The elements allowed in a `Rule`.
 const DEFAULT: &str = "ApplyServerSideEncryptionByDefault";
 const BUCKET_KEY: &str = "BucketKeyEnabled";
 const BLOCKED: &str = "BlockedEncryptionTypes";
 
-/// Which key of the server an object is to be encrypted with.
+/// The requested server-side encryption with a server-managed key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Encryption {
-    /// The one that the server chooses: `AES256`, SSE-S3.
+    /// SSE-S3 (`AES256`): the server chooses the master key.
     SseS3,
-    /// One that the client may name: `aws:kms`, SSE-KMS.
+    /// SSE-KMS (`aws:kms`): the client may choose the master key.
     SseKms {
-        /// Its name. `None`: the default key.
+        /// The master key's name; `None` for the default key.
         key: Option<String>,
         /// The encryption context, as it was sent; empty if there is none.
         context: String,
     },
 }
 
-/// What a bucket was told, as it was written.
+/// A bucket's default encryption, as the client configured it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketEncryption {
-    /// For objects whose client says nothing.
+    /// Applies to writes without encryption headers.
     pub default: Encryption,
-    /// What was said of `BucketKeyEnabled`. There always is a key for each bucket.
+    /// `BucketKeyEnabled`, which is only echoed: bucket keys are always used.
     pub bucket_key: Option<bool>,
 }
 
 impl BucketEncryption {
-    /// As if an object's client had asked for it.
+    /// Returns the equivalent per-request setting, with the ARN prefix removed from the key.
     pub fn into_encryption(self) -> Encryption {
         match self.default {
             Encryption::SseS3 => Encryption::SseS3,
@@ -63,7 +63,7 @@ impl BucketEncryption {
 }
 
 impl Encryption {
-    /// What a request's headers ask for (S3 API Reference, `PutObject`).
+    /// Parses the encryption headers (S3 API Reference, `PutObject`).
     pub(crate) fn from_headers(
         headers: &HeaderMap,
         op: &Op,
@@ -84,7 +84,8 @@ impl Encryption {
                 Err(S3Error::invalid_argument(name, &value, text))
             });
         };
-        // MinIO's libraries say it again in the course of an upload, whose begin has decided.
+        // MinIO's SDKs repeat the headers during a multipart upload, but its encryption was fixed
+        // at creation.
         if matches!(
             op,
             Op::UploadPart(_) | Op::UploadPartCopy(_) | Op::CompleteMultipartUpload(_)
@@ -124,7 +125,9 @@ impl Encryption {
                 key: key.map(|key| parse_key_id(&key)).transpose()?,
                 context: String::new(),
             }),
-            ("aws:kms:dsse", _) => Err(S3Error::not_implemented("Encryption in two layers")),
+            ("aws:kms:dsse", _) => {
+                Err(S3Error::not_implemented("Dual-layer encryption (DSSE-KMS)"))
+            }
             ("AES256", Some(key)) => {
                 let text = format!("{KEY_ID_HEADER} needs {SSE_HEADER}: aws:kms.");
                 Err(S3Error::invalid_argument(KEY_ID_HEADER, &key, text))
@@ -137,7 +140,7 @@ impl Encryption {
     }
 }
 
-/// A key's name without what AWS has in front.
+/// Returns a key's name without the ARN prefix.
 pub fn key_name(key: &str) -> &str {
     key.strip_prefix(KEY_ARN_PREFIX).unwrap_or(key)
 }
@@ -154,12 +157,16 @@ fn parse_key_id(key: &str) -> Result<String, S3Error> {
     }
 }
 
-/// A key's name as clients read it.
+/// Returns the ARN by which responses identify a key.
 pub fn key_arn(name: &str) -> String {
     format!("{KEY_ARN_PREFIX}{name}")
 }
 
-/// An encryption context is a JSON object of strings, in base64.
+/// Validates an SSE-KMS encryption context.
+///
+/// # Errors
+///
+/// `InvalidArgument` unless it is a Base64-encoded JSON object of strings.
 pub fn check_context(context: &str) -> Result<(), S3Error> {
     let decoded = BASE64_STANDARD.decode(context).ok();
     let pairs = decoded.and_then(|json| serde_json::from_slice(&json).ok());
@@ -172,7 +179,12 @@ pub fn check_context(context: &str) -> Result<(), S3Error> {
     Ok(())
 }
 
-/// Reads the body of `PutBucketEncryption`: one rule, which says what happens to objects whose client says nothing.
+/// Parses the body of `PutBucketEncryption`.
+///
+/// # Errors
+///
+/// `MalformedXML` unless it has exactly one valid rule, or `NotImplemented` for DSSE-KMS and
+/// blocked encryption types.
 pub fn parse_encryption(body: &[u8]) -> Result<BucketEncryption, S3Error> {
     let root = Element::parse(body, "ServerSideEncryptionConfiguration", BODY_MAX)?;
     root.allow_only(&["Rule"])?;
@@ -182,7 +194,7 @@ pub fn parse_encryption(body: &[u8]) -> Result<BucketEncryption, S3Error> {
         && let Some(kind) = blocked.child("EncryptionType")?
         && kind.trimmed_text()? != "NONE"
     {
-        return Err(S3Error::not_implemented("To block a type of encryption"));
+        return Err(S3Error::not_implemented("Blocking an encryption type"));
     }
     let bucket_key = rule
         .child(BUCKET_KEY)?
@@ -209,7 +221,7 @@ pub fn parse_encryption(body: &[u8]) -> Result<BucketEncryption, S3Error> {
     })
 }
 
-/// The answer to `GetBucketEncryption`.
+/// Serialises the `GetBucketEncryption` response.
 pub fn encryption_configuration(encryption: &BucketEncryption) -> String {
     let mut document = Document::new("ServerSideEncryptionConfiguration");
     document.element("Rule", |d| {

@@ -1,11 +1,11 @@
-//! Every error that this server can answer in S3's words.
+//! S3 error codes and the error type of all API handlers.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use http::{HeaderName, StatusCode};
 
-/// A code as clients read it: its name, unless that has signs which no name here may have.
+/// Expands to a code's wire name: the identifier, or a literal if the name is no valid identifier.
 macro_rules! text {
     ($code:ident) => {
         stringify!($code)
@@ -17,27 +17,26 @@ macro_rules! text {
 
 macro_rules! codes {
     ($($code:ident $(= $text:literal)? $status:ident $message:literal)*) => {
-        /// An S3 error code (S3 API Reference, "Error responses"). Closed: what is not here is
-        /// never answered.
+        /// An error code that this server can return (S3 API Reference, "Error responses").
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         #[allow(missing_docs, reason = "a code is documented by its message in the table")]
         pub enum ErrorCode { $($code),* }
 
         impl ErrorCode {
-            /// Every code, for tests that walk the table.
+            /// All error codes.
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$code),*];
 
-            /// The code as clients read it in `<Code>`.
+            /// Returns the text of the `<Code>` element.
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$code => text!($code $($text)?)),* }
             }
 
-            /// The HTTP status that goes with the code.
+            /// Returns the code's HTTP status.
             pub fn status(self) -> StatusCode {
                 match self { $(Self::$code => StatusCode::$status),* }
             }
 
-            /// What is said when nothing more exact is known.
+            /// Returns the default message.
             pub fn message(self) -> &'static str {
                 match self { $(Self::$code => $message),* }
             }
@@ -79,16 +78,16 @@ codes! {
     InvalidPart BAD_REQUEST "One or more of the specified parts could not be found. The part may not have been uploaded, or the specified entity tag may not match the part's entity tag."
     InvalidPartNumber RANGE_NOT_SATISFIABLE "The requested partnumber is not satisfiable."
     InvalidPartOrder BAD_REQUEST "The list of parts was not in ascending order. Parts must be ordered by part number."
-    InvalidPolicyDocument BAD_REQUEST "The policy of the form is not JSON with an expiration and conditions."
+    InvalidPolicyDocument BAD_REQUEST "The POST policy must be JSON with an expiration and conditions."
     InvalidRange RANGE_NOT_SATISFIABLE "The requested range is not satisfiable."
     InvalidRequest BAD_REQUEST "Invalid Request"
     InvalidStorageClass BAD_REQUEST "The storage class you specified is not valid."
     InvalidTag BAD_REQUEST "The tag provided was not a valid tag."
     InvalidTokenId FORBIDDEN "The security token included in the request is invalid."
     InvalidURI BAD_REQUEST "Couldn't parse the specified URI."
-    KMSAlreadyExists = "KMS.AlreadyExistsException" CONFLICT "There is a key of this name."
-    KMSInvalidCiphertext = "KMS.InvalidCiphertextException" BAD_REQUEST "The key of this name is not the one that the object was encrypted with."
-    KMSNotFound = "KMS.NotFoundException" BAD_REQUEST "The server has no key of this name."
+    KMSAlreadyExists = "KMS.AlreadyExistsException" CONFLICT "A master key with this name already exists."
+    KMSInvalidCiphertext = "KMS.InvalidCiphertextException" BAD_REQUEST "The master key with this name is not the one that encrypted the object."
+    KMSNotFound = "KMS.NotFoundException" BAD_REQUEST "The specified master key does not exist."
     KeyTooLongError BAD_REQUEST "Your key is too long."
     MalformedACLError BAD_REQUEST "The ACL that you provided was not well formed or did not validate against our published schema."
     MalformedPOSTRequest BAD_REQUEST "The body of your POST request is not well-formed multipart/form-data."
@@ -131,31 +130,33 @@ codes! {
     UnexpectedContent BAD_REQUEST "This request contains unsupported content."
     XAmzContentSHA256Mismatch BAD_REQUEST "The provided 'x-amz-content-sha256' header does not match what was computed."
     XMinioAdminBucketQuotaExceeded BAD_REQUEST "Bucket quota exceeded"
-    XMinioAdminConfigBadJSON BAD_REQUEST "The document is not what this request needs."
-    XMinioAdminConfigIDPCfgNameAlreadyExists BAD_REQUEST "There is a provider of that name. Update or remove it."
-    XMinioAdminConfigIDPCfgNameDoesNotExist BAD_REQUEST "There is no provider of that name. Add it."
-    XMinioAdminConfigInvalidIDPType BAD_REQUEST "A provider is of type openid or ldap."
-    XMinioAdminConfigTooLarge BAD_REQUEST "The document is larger than it may be."
-    XMinioAdminGroupNotEmpty BAD_REQUEST "The group has members. Take them out first."
-    XMinioAdminInvalidAccessKey BAD_REQUEST "The access key is invalid: 3 to 128 letters, digits and signs, without a comma, an equals sign or a space."
+    XMinioAdminConfigBadJSON BAD_REQUEST "The request body is not valid for this operation."
+    XMinioAdminConfigIDPCfgNameAlreadyExists BAD_REQUEST "An identity provider with this name already exists. Update or remove it."
+    XMinioAdminConfigIDPCfgNameDoesNotExist BAD_REQUEST "No identity provider with this name exists. Add it first."
+    XMinioAdminConfigInvalidIDPType BAD_REQUEST "The identity provider type must be openid or ldap."
+    XMinioAdminConfigTooLarge BAD_REQUEST "The request body exceeds the maximum allowed size."
+    XMinioAdminGroupNotEmpty BAD_REQUEST "The group is not empty. Remove its members first."
+    XMinioAdminInvalidAccessKey BAD_REQUEST "The access key is invalid. Use 3 to 128 printable ASCII characters, without commas, \
+         equals signs or spaces."
     XMinioAdminInvalidArgument BAD_REQUEST "An argument is missing or invalid."
-    XMinioAdminInvalidSecretKey BAD_REQUEST "The secret key is invalid: 8 to 256 characters."
+    XMinioAdminInvalidSecretKey BAD_REQUEST "The secret key is invalid. Use 8 to 256 characters."
     XMinioAdminNoSuchAccessKey NOT_FOUND "The specified access key does not exist."
-    XMinioAdminNoSuchConfigTarget BAD_REQUEST "Nothing is set under that name."
+    XMinioAdminNoSuchConfigTarget BAD_REQUEST "The specified configuration target does not exist."
     XMinioAdminNoSuchGroup NOT_FOUND "The specified group does not exist."
-    XMinioAdminNoSuchJob NOT_FOUND "The specified job does not exist, or is over."
+    XMinioAdminNoSuchJob NOT_FOUND "The specified job does not exist or has finished."
     XMinioAdminNoSuchPolicy NOT_FOUND "The specified policy does not exist."
     XMinioAdminNoSuchUser NOT_FOUND "The specified user does not exist."
-    XMinioAdminPolicyChangeAlreadyApplied BAD_REQUEST "The policies are as asked already."
-    XMinioAdminVersionMismatch UPGRADE_REQUIRED "This server speaks version 3 of the admin API."
-    XMinioConfigError BAD_REQUEST "There is no such setting, or it cannot have that value."
-    XMinioHealAlreadyRunning BAD_REQUEST "This is being healed already. Ask for its end first, or for a new start by force."
-    XMinioHealNoSuchProcess BAD_REQUEST "No such heal is under way, or was lately."
-    XMinioIAMActionNotAllowed FORBIDDEN "Nobody may do this."
+    XMinioAdminPolicyChangeAlreadyApplied BAD_REQUEST "The requested policy change is already in effect."
+    XMinioAdminVersionMismatch UPGRADE_REQUIRED "This server supports only version 3 of the admin API."
+    XMinioConfigError BAD_REQUEST "The setting is unknown or its value is invalid."
+    XMinioHealAlreadyRunning BAD_REQUEST "A heal job is already running on this path. Stop it first, or force a new start."
+    XMinioHealNoSuchProcess BAD_REQUEST "The specified heal job is not running and has not finished recently."
+    XMinioIAMActionNotAllowed FORBIDDEN "This IAM action is not allowed."
     XMinioIAMPolicyInUse BAD_REQUEST "The policy is in use. Detach it from its users and groups first."
-    XMinioInvalidIAMCredentials FORBIDDEN "The access key is taken."
+    XMinioInvalidIAMCredentials FORBIDDEN "The access key is already in use."
     XMinioMalformedIAMPolicy BAD_REQUEST "The policy is malformed."
-    XMinioStorageFull INSUFFICIENT_STORAGE "The drives have reached their minimum of free space. Delete objects or add space to go on."
+    XMinioStorageFull INSUFFICIENT_STORAGE "The drives have reached the minimum free space threshold. Delete objects or add \
+         capacity."
 }
 
 impl fmt::Display for ErrorCode {
@@ -164,25 +165,25 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// The room's error: a code, what to tell the client, and the further elements that AWS puts into
-/// the answer for that code (for example `ArgumentName`).
+/// An error response: code, message, and the extra elements that AWS sends with that code, such as
+/// `ArgumentName`.
 ///
-/// The message is shown to clients as it is: no secrets, no paths, no insides.
+/// The message is sent to clients verbatim. It must not contain secrets, paths or internal details.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct S3Error {
-    /// Decides the status.
+    /// The error code, which determines the HTTP status.
     pub code: ErrorCode,
-    /// Clients read it in `<Message>`.
+    /// The text of the `<Message>` element.
     pub message: Cow<'static, str>,
     /// Elements after `<Message>`, in order: name and text.
     pub details: Vec<(&'static str, String)>,
-    /// Headers that the answer has besides those of every error.
+    /// Additional response headers.
     pub headers: Vec<(HeaderName, String)>,
 }
 
 impl S3Error {
-    /// An error with a message of its own.
+    /// Creates an error with a custom message.
     pub fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
             code,
@@ -192,19 +193,19 @@ impl S3Error {
         }
     }
 
-    /// Adds an element to the answer, for example `("Key", key)`.
+    /// Adds an element to the response, for example `("Key", key)`.
     pub fn with_detail(mut self, element: &'static str, text: impl Into<String>) -> Self {
         self.details.push((element, text.into()));
         self
     }
 
-    /// Adds a header to the answer.
+    /// Adds a response header.
     pub fn with_header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
         self
     }
 
-    /// `InvalidArgument`, naming the argument as AWS does.
+    /// Creates an `InvalidArgument` error with AWS's `ArgumentName` and `ArgumentValue` elements.
     pub(crate) fn invalid_argument(
         name: &str,
         value: &str,
@@ -215,12 +216,12 @@ impl S3Error {
             .with_detail("ArgumentValue", value)
     }
 
-    /// `InvalidRequest` with a message of its own.
+    /// Creates an `InvalidRequest` error with a custom message.
     pub fn invalid_request(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(ErrorCode::InvalidRequest, message)
     }
 
-    /// `NotImplemented`, naming what was asked for.
+    /// Creates a `NotImplemented` error. `feature` starts the message.
     pub fn not_implemented(feature: &str) -> Self {
         Self::new(
             ErrorCode::NotImplemented,

@@ -15,13 +15,13 @@ pub use self::file::FormFile;
 use crate::error::{ErrorCode, S3Error};
 use crate::header_value::non_empty_header;
 
-/// What may come before the file.
+/// Maximum size of the fields before the file.
 const FIELDS_LEN_MAX: usize = 20 << 10;
-/// How often the name of the file is put into a key: a short form must not become a long one.
+/// Maximum number of `${filename}` expansions, so that a small form cannot produce a huge key.
 const FILENAME_EXPANSIONS_MAX: usize = 8;
 /// RFC 2046, section 5.1.1.
 const BOUNDARY_LEN_MAX: usize = 70;
-/// What the fields begin with that stand for headers of `PutObject`.
+/// Prefixes of the form fields that map to `PutObject` headers.
 const HEADER_FIELD_PREFIXES: [&str; 19] = [
     "cache-control",
     "content-disposition",
@@ -44,18 +44,23 @@ const HEADER_FIELD_PREFIXES: [&str; 19] = [
     "x-amz-write-offset-bytes",
 ];
 
-/// What a form says before its file. No `Debug`: it may hold a key.
+/// The fields that precede the file in a POST form. Not `Debug`, since it may hold an SSE-C key.
 pub struct Form {
-    /// By their names in lower case. In `key`, the name of the file stands for `${filename}`.
+    /// Values by lower-case field name. In `key`, `${filename}` is already expanded.
     pub fields: BTreeMap<String, String>,
-    /// Where in the body the file begins.
+    /// The offset of the file's first byte in the body.
     pub file_offset: usize,
-    /// What ends each part.
+    /// The multipart delimiter that ends each part.
     delimiter: Vec<u8>,
 }
 
 impl Form {
-    /// Reads the begin of a body. `None` if more of it is needed.
+    /// Parses the fields from the start of a body. Returns `None` if more input is needed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the body is not valid `multipart/form-data`, has no file, repeats a field, or has
+    /// more than 20 KiB of fields.
     pub fn parse(headers: &HeaderMap, prefix: &[u8]) -> Result<Option<Self>, S3Error> {
         let bounded = prefix.get(..FIELDS_LEN_MAX).unwrap_or(prefix);
         match Self::parse_fields(delimiter(headers)?, bounded)? {
@@ -112,7 +117,7 @@ impl Form {
                 return Err(S3Error::invalid_argument(
                     &name,
                     "",
-                    "A field of the form came twice.",
+                    "The form has a duplicate field.",
                 ));
             }
             next = Some(rest);
@@ -120,7 +125,7 @@ impl Form {
         Ok(None)
     }
 
-    /// The value of a field, unless it is empty.
+    /// Returns a field's value, or `None` if it is missing or empty.
     pub fn field(&self, name: &str) -> Option<&str> {
         self.fields
             .get(name)
@@ -128,8 +133,14 @@ impl Form {
             .filter(|value| !value.is_empty())
     }
 
-    /// The headers of a `PutObject` that does the same. Of those that were sent, which no policy of a form covers, it has only
-    /// what tells who calls whom.
+    /// Returns the headers of the equivalent `PutObject`.
+    ///
+    /// The POST policy does not cover the request's own headers, so only `Host`, `Referer` and
+    /// `User-Agent` are taken from `sent`.
+    ///
+    /// # Errors
+    ///
+    /// Fails for an `x-minio-*` field, or a field that is not a valid header.
     pub fn headers(&self, sent: &HeaderMap) -> Result<HeaderMap, S3Error> {
         let forwarded = [HOST, REFERER, USER_AGENT].into_iter();
         let mut headers: HeaderMap = forwarded
@@ -154,7 +165,7 @@ impl Form {
                 return Err(S3Error::invalid_argument(
                     name,
                     "",
-                    "This field cannot be a header.",
+                    "The form field is not a valid HTTP header.",
                 ));
             };
             headers.insert(name, value);
@@ -174,7 +185,8 @@ fn delimiter(headers: &HeaderMap) -> Result<Vec<u8>, S3Error> {
     Ok(format!("\r\n--{}", boundary.ok_or(ErrorCode::MalformedPOSTRequest)?).into())
 }
 
-/// A parameter of a header. Browsers write a quote within quotes as `%22`, and a backslash as it is.
+/// Returns a header parameter. There is no unescaping: browsers send a quote as `%22` and a
+/// backslash verbatim.
 fn parameter<'a>(header: &'a str, expected: &str) -> Option<&'a str> {
     let mut is_quoted = false;
     let parameters = header.split(move |next| {

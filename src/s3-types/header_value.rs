@@ -1,11 +1,11 @@
-//! Header fields as text.
+//! Helpers that read header values.
 
 use http::HeaderMap;
 
 use crate::error::S3Error;
 
-/// The field's value, or `None`. Several lines are one list (RFC 9110, section 5.3). Bytes that
-/// are not UTF-8 are refused.
+/// Returns a header's value, joining repeated headers with commas (RFC 9110, section 5.3). Fails if
+/// it is not UTF-8.
 pub(crate) fn header_text(headers: &HeaderMap, name: &str) -> Result<Option<String>, S3Error> {
     let mut text: Option<String> = None;
     for value in headers.get_all(name) {
@@ -22,8 +22,8 @@ pub(crate) fn header_text(headers: &HeaderMap, name: &str) -> Result<Option<Stri
     Ok(text)
 }
 
-/// The value of a field that is only kept and told again. What is not UTF-8 is taken for ISO 8859-1, as browsers and Python
-/// send it (RFC 9110, section 5.5).
+/// Returns the value of a header that is only stored and echoed. Invalid UTF-8 is decoded as ISO
+/// 8859-1, which browsers and Python send (RFC 9110, section 5.5).
 pub(crate) fn lenient_header_text(headers: &HeaderMap, name: &str) -> Option<String> {
     header_text(headers, name).unwrap_or_else(|_| {
         let lines: Vec<&[u8]> = headers.get_all(name).iter().map(AsRef::as_ref).collect();
@@ -31,12 +31,12 @@ pub(crate) fn lenient_header_text(headers: &HeaderMap, name: &str) -> Option<Str
     })
 }
 
-/// The field's value, unless it is missing or empty.
+/// Returns a header's value, or `None` if it is missing or empty.
 pub(crate) fn non_empty_header(headers: &HeaderMap, name: &str) -> Result<Option<String>, S3Error> {
     Ok(header_text(headers, name)?.filter(|text| !text.is_empty()))
 }
 
-/// A count of bytes such as `x-amz-decoded-content-length`.
+/// Parses a byte count such as `x-amz-decoded-content-length`.
 pub(crate) fn length_header(headers: &HeaderMap, name: &str) -> Result<Option<u64>, S3Error> {
     let Some(text) = header_text(headers, name)? else {
         return Ok(None);
@@ -45,10 +45,10 @@ pub(crate) fn length_header(headers: &HeaderMap, name: &str) -> Result<Option<u6
         return Err(S3Error::invalid_argument(
             name,
             &text,
-            "A length is a decimal number",
+            "The length must be a decimal number",
         ));
     }
     text.parse()
         .map(Some)
-        .map_err(|_| S3Error::invalid_argument(name, &text, "A length is below 2^64"))
+        .map_err(|_| S3Error::invalid_argument(name, &text, "The length must be less than 2^64"))
 }

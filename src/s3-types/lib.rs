@@ -1,9 +1,23 @@
-//! S3 as text, and the little of STS that goes with it: which operation a request is, what its headers and documents say, how bodies are
-//! framed and summed, and how answers and errors are written.
+//! The S3 wire protocol: request parsing, body framing, checksums, XML documents and errors. Also
+//! covers STS responses.
 //!
-//! This room has no behaviour: it does not know who asks, what is stored, or that there is a
-//! network. It reads no clock and no randomness. What it returns was checked against S3's rules
-//! once and is legal afterwards; whatever bytes come in, it never panics.
+//! # Invariants
+//!
+//! - The crate is pure: no I/O, clock or randomness, and no knowledge of callers or stored data.
+//! - Parsed values satisfy S3's rules, so later layers need not validate them again.
+//! - No input causes a panic.
+//!
+//! # Examples
+//!
+//! ```
+//! use http::{HeaderMap, Method};
+//! use s3_types::{Domains, parse};
+//!
+//! let (headers, domains) = (HeaderMap::new(), Domains::default());
+//! let request = parse(&Method::GET, "/photos/cat.jpg", "tagging", &headers, &domains)?;
+//! assert_eq!(request.op.name(), "GetObjectTagging");
+//! # Ok::<(), s3_types::S3Error>(())
+//! ```
 
 mod attributes;
 mod body;

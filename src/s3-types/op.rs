@@ -1,4 +1,4 @@
-//! The closed list of operations, and what each one carries.
+//! The supported S3 operations and their parameters.
 
 use types::{BucketName, ObjectKey, RangeSpec, VersionId};
 
@@ -11,17 +11,17 @@ use crate::unset_config::UnsetConfiguration;
 
 macro_rules! ops {
     ($($(#[$doc:meta])* $kind:ident $name:ident($payload:ty),)*) => {
-        /// One S3 operation, parsed: names are legal, numbers are within their bounds. Nothing has
-        /// been authorised. Bodies are read by the functions of `xml`.
+        /// A parsed S3 operation, with valid names and numbers. It is not yet authorised, and its
+        /// body is parsed separately.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub enum Op {
             $($(#[$doc])* $name($payload),)*
-            /// An operation of S3 that this server does not have. It is answered as such, loudly.
+            /// A known S3 operation that this server rejects with `NotImplemented`.
             NotImplemented(NotImplemented),
         }
 
         impl Op {
-            /// The operation's name in the S3 API Reference.
+            /// Returns the operation's name in the S3 API Reference.
             pub fn name(&self) -> &'static str {
                 match self {
                     $(Self::$name(_) => stringify!($name),)*
@@ -29,7 +29,7 @@ macro_rules! ops {
                 }
             }
 
-            /// The bucket that the operation is about.
+            /// Returns the target bucket.
             pub fn bucket(&self) -> Option<&BucketName> {
                 match self {
                     $(Self::$name(op) => ops!(@bucket $kind op),)*
@@ -37,7 +37,7 @@ macro_rules! ops {
                 }
             }
 
-            /// The key that the operation is about.
+            /// Returns the target key.
             pub fn key(&self) -> Option<&ObjectKey> {
                 match self {
                     $(Self::$name(op) => ops!(@key $kind op),)*
@@ -77,7 +77,7 @@ ops! {
     bucket GetBucketPolicy(BucketTarget),
     /// `GET /bucket?policyStatus`.
     bucket GetBucketPolicyStatus(BucketTarget),
-    /// `PUT /bucket?policy`; the body is read by the room that decides by it.
+    /// `PUT /bucket?policy`; the body is parsed by the `auth` crate.
     bucket PutBucketPolicy(BucketTarget),
     /// `DELETE /bucket?policy`.
     bucket DeleteBucketPolicy(BucketTarget),
@@ -87,14 +87,14 @@ ops! {
     bucket PutBucketEncryption(BucketTarget),
     /// `DELETE /bucket?encryption`.
     bucket DeleteBucketEncryption(BucketTarget),
-    /// `GET /bucket?acl`: the owner, and nobody else.
+    /// `GET /bucket?acl`: always reports full control for the owner only.
     bucket GetBucketAcl(BucketTarget),
     /// `PUT /bucket?acl`: only `private` is legal, in the header or in the body, which is read by
     /// `parse_acl`.
     bucket PutBucketAcl(BucketTarget),
-    /// `GET` of a configuration that no bucket can have here.
+    /// `GET` of a bucket configuration that is not implemented, and so never set.
     bucket GetAbsentConfiguration(GetAbsentConfiguration),
-    /// `DELETE /bucket?website`: there is none, so it is done.
+    /// `DELETE /bucket?website`: a no-op, since no bucket has a website.
     bucket DeleteBucketWebsite(BucketTarget),
     /// `GET /bucket`.
     bucket ListObjects(ListObjects),
@@ -106,7 +106,7 @@ ops! {
     bucket ListMultipartUploads(ListMultipartUploads),
     /// `POST /bucket?delete`; the body is read by `parse_delete`.
     bucket DeleteObjects(BucketTarget),
-    /// `POST /bucket`; the body is a [`Form`](crate::Form), which names the object and who sends it.
+    /// `POST /bucket`; the body is a [`Form`](crate::Form) with the key and the credential.
     bucket PostObject(BucketTarget),
     /// `GET /bucket/key`.
     object GetObject(ReadObject),
@@ -134,7 +134,7 @@ ops! {
     object CreateMultipartUpload(CreateMultipartUpload),
     /// `PUT /bucket/key?partNumber&uploadId`.
     object UploadPart(UploadPart),
-    /// The same with `x-amz-copy-source`.
+    /// `PUT /bucket/key?partNumber&uploadId` with `x-amz-copy-source`.
     object UploadPartCopy(UploadPartCopy),
     /// `GET /bucket/key?uploadId`.
     object ListParts(ListParts),
@@ -145,7 +145,7 @@ ops! {
 }
 
 impl Op {
-    /// The version that it names.
+    /// Returns the target version, if the request specifies one.
     pub fn version(&self) -> Option<VersionId> {
         match self {
             Self::GetObject(op) | Self::HeadObject(op) => op.version,
@@ -161,25 +161,25 @@ impl Op {
     }
 }
 
-/// An operation that is known and not there.
+/// An operation that is recognised but not implemented.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotImplemented {
     /// Its name in the S3 API Reference.
     pub name: &'static str,
-    /// The bucket it is about.
+    /// The target bucket.
     pub bucket: Option<BucketName>,
-    /// The key it is about.
+    /// The target key.
     pub key: Option<ObjectKey>,
 }
 
-/// An operation on a bucket that says nothing else.
+/// The target of a bucket operation without further parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketTarget {
     /// The bucket.
     pub bucket: BucketName,
 }
 
-/// An operation on an object or one of its versions that says nothing else.
+/// The target of an object operation without further parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectTarget {
     /// The bucket.
@@ -193,45 +193,45 @@ pub struct ObjectTarget {
 /// Parameters of `ListBuckets`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListBuckets {
-    /// Only names that start so.
+    /// Lists only names with this prefix.
     pub prefix: String,
-    /// Where to go on: the name that the last page ended with.
+    /// Lists only names after this one, which comes from the continuation token.
     pub after: Option<String>,
-    /// The size of a page; `None` means all, without pages.
+    /// The page size; `None` disables pagination.
     pub buckets_max: Option<u32>,
     /// `bucket-region`: lists only the buckets in this region.
     pub region: Option<String>,
 }
 
-/// Asks for a configuration that no bucket can have here.
+/// Parameters of a `GET` for a bucket configuration that is never set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetAbsentConfiguration {
     /// The bucket, which must exist.
     pub bucket: BucketName,
-    /// Which configuration.
+    /// The requested configuration.
     pub kind: UnsetConfiguration,
 }
 
-/// How names are written in a list.
+/// The encoding of keys in a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Encoding {
-    /// As they are.
+    /// No encoding other than XML escaping.
     #[default]
     Plain,
     /// `encoding-type=url`.
     Url,
 }
 
-/// Parameters that all lists of objects share.
+/// Parameters common to object, version and upload listings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListScope {
-    /// Only keys that start so.
+    /// Lists only keys with this prefix.
     pub prefix: String,
-    /// Keys are rolled up at its first place after the prefix; never empty.
+    /// Groups keys by its first occurrence after the prefix. Never empty.
     pub delimiter: Option<String>,
-    /// The most keys and common prefixes of a page, at most 1,000.
+    /// Maximum number of keys and common prefixes in a page, at most 1,000.
     pub keys_max: u32,
-    /// How names are written.
+    /// The encoding of keys in the response.
     pub encoding: Encoding,
     /// MinIO's `metadata=true`: includes each object's metadata and tags.
     pub with_metadata: bool,
@@ -255,11 +255,11 @@ pub struct ListObjectsV2 {
     pub bucket: BucketName,
     /// Prefix, delimiter and page.
     pub scope: ListScope,
-    /// `start-after`: only keys after this. A continuation goes first.
+    /// `start-after`: lists only keys after this. A continuation token takes precedence.
     pub start_after: Option<String>,
     /// Where the last page ended: the key or common prefix in the continuation token.
     pub after: Option<String>,
-    /// `continuation-token` as it was sent, for the answer.
+    /// `continuation-token` as sent, to echo in the response.
     pub continuation_token: Option<String>,
     /// `fetch-owner`.
     pub fetch_owner: bool,
@@ -291,7 +291,7 @@ pub struct ListMultipartUploads {
     pub upload_id_marker: Option<String>,
 }
 
-/// Headers of the answer that the request asks for.
+/// Response headers that the request overrides with `response-*` parameters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResponseOverrides {
     /// `response-content-type`.
@@ -338,7 +338,7 @@ pub struct PutObject {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// What to store with the bytes.
+    /// Metadata, tags and storage class.
     pub new: NewObject,
     /// `If-Match`, `If-None-Match`.
     pub conditions: WriteConditions,
@@ -353,13 +353,14 @@ pub struct CopyObject {
     pub key: ObjectKey,
     /// The source and its conditions.
     pub source: CopySource,
-    /// Whose headers and metadata the copy gets.
+    /// Whether metadata is copied or replaced.
     pub metadata: Directive,
-    /// Whose tags the copy gets.
+    /// Whether tags are copied or replaced.
     pub tagging: Directive,
-    /// The request's headers and tags, for `Replace`; the storage class counts in any case.
+    /// The request's metadata and tags, used with `Replace`. The storage class always applies.
     pub new: NewObject,
-    /// Whether the request names its storage class: that counts as a change, even to the same.
+    /// Whether `x-amz-storage-class` is present. It counts as a change even if the class is the
+    /// same.
     pub has_storage_class: bool,
     /// `x-amz-checksum-algorithm`: compute this one; otherwise the source's is kept.
     pub checksum: Option<ChecksumSpec>,
@@ -380,10 +381,10 @@ pub struct DeleteObject {
     pub conditions: WriteConditions,
 }
 
-/// What `GetObjectAttributes` can tell.
+/// An attribute that `GetObjectAttributes` can return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attribute {
-    /// The entity tag.
+    /// The ETag.
     ETag,
     /// The checksum.
     Checksum,
@@ -404,11 +405,11 @@ pub struct GetObjectAttributes {
     pub key: ObjectKey,
     /// `versionId`; `None` means the current version.
     pub version: Option<VersionId>,
-    /// What to tell; never empty.
+    /// The requested attributes. Never empty.
     pub attributes: Vec<Attribute>,
     /// `If-*`.
     pub conditions: ReadConditions,
-    /// The most parts, at most 1,000.
+    /// Maximum number of parts to return, at most 1,000.
     pub parts_max: u32,
     /// Only parts after this number.
     pub part_number_marker: u32,
@@ -421,9 +422,9 @@ pub struct CreateMultipartUpload {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// What to store with the object.
+    /// Metadata, tags and storage class.
     pub new: NewObject,
-    /// The checksum that parts will bring.
+    /// The checksum algorithm and type of the upload.
     pub checksum: Option<ChecksumSpec>,
     /// `If-Match`, `If-None-Match`. MinIO's SDKs send them when an upload starts.
     pub conditions: WriteConditions,
@@ -436,7 +437,7 @@ pub struct UploadPart {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// The upload, as the client names it; it may be anything.
+    /// The upload ID, not yet validated.
     pub upload_id: String,
     /// 1 to 10,000.
     pub part_number: u32,
@@ -449,13 +450,13 @@ pub struct UploadPartCopy {
     pub bucket: BucketName,
     /// The destination's key.
     pub key: ObjectKey,
-    /// The upload, as the client names it; it may be anything.
+    /// The upload ID, not yet validated.
     pub upload_id: String,
     /// 1 to 10,000.
     pub part_number: u32,
     /// The source and its conditions.
     pub source: CopySource,
-    /// What of the source; `None` means all of it.
+    /// The range to copy; `None` for the entire source.
     pub range: Option<CopyRange>,
 }
 
@@ -466,13 +467,13 @@ pub struct ListParts {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// The upload, as the client names it; it may be anything.
+    /// The upload ID, not yet validated.
     pub upload_id: String,
     /// Only parts after this number.
     pub part_number_marker: u32,
-    /// The most parts of a page, at most 1,000.
+    /// Maximum number of parts in a page, at most 1,000.
     pub parts_max: u32,
-    /// How names are written.
+    /// The encoding of the key in the response.
     pub encoding: Encoding,
 }
 
@@ -483,15 +484,15 @@ pub struct CompleteMultipartUpload {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// The upload, as the client names it; it may be anything.
+    /// The upload ID, not yet validated.
     pub upload_id: String,
     /// `If-Match`, `If-None-Match`.
     pub conditions: WriteConditions,
-    /// `x-amz-checksum-*`: what the object's checksum must be.
+    /// `x-amz-checksum-*`: the expected checksum of the object.
     pub checksum: Option<Checksum>,
     /// `x-amz-checksum-type`: must be the upload's.
     pub checksum_type: Option<ChecksumType>,
-    /// `x-amz-mp-object-size`: what the object's size must be.
+    /// `x-amz-mp-object-size`: the expected size of the object.
     pub object_size: Option<u64>,
 }
 
@@ -502,6 +503,6 @@ pub struct AbortMultipartUpload {
     pub bucket: BucketName,
     /// The key.
     pub key: ObjectKey,
-    /// The upload, as the client names it; it may be anything.
+    /// The upload ID, not yet validated.
     pub upload_id: String,
 }

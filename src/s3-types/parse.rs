@@ -1,4 +1,4 @@
-//! From a request's head to an operation.
+//! Routes a request's method, path, query and headers to an operation.
 
 mod bucket;
 mod feature;
@@ -38,16 +38,16 @@ const SIGNER_PARAMETERS: [&str; 8] = [
 
 /// A parsed request.
 pub struct Request {
-    /// What to do.
+    /// The operation and its parameters.
     pub op: Op,
-    /// What the headers promise about the body.
+    /// The declared length and digests of the body.
     pub body: BodyHeaders,
-    /// Keys that the client brings.
+    /// The SSE-C keys.
     pub keys: CustomerKeys,
-    /// Which key of the server's an object is to have.
+    /// The requested SSE-S3 or SSE-KMS encryption.
     pub encryption: Option<Encryption>,
-    /// Something that the headers ask for and this server does not have. A request with such a
-    /// wish is answered `NotImplemented`, never half-fulfilled.
+    /// An unsupported feature that the request needs. Such a request fails with `NotImplemented`
+    /// rather than being partly executed.
     pub unsupported: Option<Feature>,
     /// Optional fields that policies can test, and that `op` does not record.
     pub explicit: ExplicitFields,
@@ -91,10 +91,14 @@ impl Request {
     }
 }
 
-/// Parses the head of a request. `path` and `query` are as they were sent, still encoded; the
-/// host is read from the headers. [`Request::check_requirements`] rejects unsupported fields.
+/// Parses a request without its body. Nothing is authorised or looked up.
 ///
-/// The result depends on the request alone: nothing has been authorised, nothing looked up.
+/// `path` and `query` are still percent-encoded, and the host is read from `headers`. Call
+/// [`Request::check_requirements`] to reject unsupported fields.
+///
+/// # Errors
+///
+/// The error that S3 returns for an invalid method, name, parameter or header.
 pub fn parse(
     method: &Method,
     path: &str,
@@ -150,8 +154,8 @@ impl RequestHead<'_> {
         S3Error::from(ErrorCode::MethodNotAllowed).with_detail("Method", self.method.as_str())
     }
 
-    /// The one parameter of `names` that the query has. Two of them are refused, since it would
-    /// be unclear which operation was authorised.
+    /// Returns the subresource among `names` that the query selects. Two are rejected, because the
+    /// operation to authorise would be ambiguous.
     fn selector(&self, names: &[&'static str]) -> Result<Option<&'static str>, S3Error> {
         let mut found: Option<&'static str> = None;
         for name in names {
@@ -171,11 +175,11 @@ impl RequestHead<'_> {
     }
 }
 
-/// Presigned requests may carry `x-amz-*` headers in the query, where the signature covers them
-/// (S3 API Reference, "Authenticating requests: using query parameters"). A header of the same
-/// name goes first. `x-amz-sdk-checksum-algorithm` is left there: signers add it to URLs whose
-/// body they do not know yet. So is the checksum of no bytes, which the SDK for JavaScript adds to
-/// those by default.
+/// Adds the `x-amz-*` parameters of a presigned URL to the headers (S3 API Reference,
+/// "Authenticating requests: using query parameters"). A real header takes precedence.
+///
+/// Skips `x-amz-sdk-checksum-algorithm`, which signers add without knowing the body, and the
+/// checksum of an empty body, which the JavaScript SDK adds by default.
 fn merge_query_headers<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, HeaderMap> {
     let mut headers = Cow::Borrowed(headers);
     if !is_presigned(query) {
@@ -193,7 +197,7 @@ fn merge_query_headers<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, Hea
         }
         let (Ok(name), Ok(value)) = (
             HeaderName::from_bytes(lower.as_bytes()),
-            // Space around it is not signed in V2.
+            // SigV2 does not sign surrounding whitespace.
             HeaderValue::from_bytes(value.as_bytes().trim_ascii()),
         ) else {
             continue;

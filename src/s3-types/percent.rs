@@ -2,7 +2,7 @@
 
 use crate::error::{ErrorCode, S3Error};
 
-/// What `+` means where it stands.
+/// How to decode `+`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Plus {
     /// A plus: paths, copy sources.
@@ -36,7 +36,11 @@ pub(crate) fn decode(raw: &str, plus: Plus) -> Result<String, S3Error> {
     String::from_utf8(bytes).map_err(|_| bad())
 }
 
-/// Decodes a path, once.
+/// Percent-decodes a path once.
+///
+/// # Errors
+///
+/// `InvalidURI` for a malformed escape or invalid UTF-8.
 pub fn decode_path(raw: &str) -> Result<String, S3Error> {
     decode(raw, Plus::Literal)
 }
@@ -47,8 +51,8 @@ fn digit(byte: u8) -> Option<u8> {
         .and_then(|d| u8::try_from(d).ok())
 }
 
-/// Appends `text` as `encoding-type=url` wants it: all but unreserved characters and `/` become
-/// upper-case escapes. AWS writes a space as `+` there, and clients read both.
+/// Appends `text` encoded for `encoding-type=url`. Alphanumerics and `-_.*/` are kept, a space
+/// becomes `+` as in AWS, and all other bytes become upper-case escapes.
 pub(crate) fn encode_into(out: &mut String, text: &str) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.' | b'*' | b'/');

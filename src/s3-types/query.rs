@@ -5,14 +5,18 @@ use types::VersionId;
 use crate::error::S3Error;
 use crate::percent::{Plus, decode};
 
-/// Decoded parameters, in the order of the request. Of a name that comes twice, the first counts.
+/// Decoded query parameters, in request order. For a repeated name, the first value is used.
 #[derive(Debug, Default)]
 pub struct Query {
     pairs: Vec<(String, String)>,
 }
 
 impl Query {
-    /// Splits at `&`, then at the first `=`. `name` and `name=` are the same.
+    /// Parses a query string. `name` and `name=` are equivalent.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidURI` for a malformed escape or invalid UTF-8.
     pub fn parse(raw: &str) -> Result<Self, S3Error> {
         let mut pairs = Vec::new();
         for pair in raw.split('&').filter(|pair| !pair.is_empty()) {
@@ -26,7 +30,7 @@ impl Query {
         self.value(name).is_some()
     }
 
-    /// The value of a parameter.
+    /// Returns the value of a parameter.
     pub fn value(&self, name: &str) -> Option<&str> {
         self.pairs
             .iter()
@@ -34,19 +38,19 @@ impl Query {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The value, unless it is missing or empty.
+    /// Returns the value, or `None` if it is missing or empty.
     pub(crate) fn non_empty(&self, name: &str) -> Option<String> {
         self.value(name)
             .filter(|value| !value.is_empty())
             .map(str::to_owned)
     }
 
-    /// The value, or "".
+    /// Returns the value, or an empty string if it is missing.
     pub(crate) fn value_or_empty(&self, name: &str) -> String {
         self.value(name).unwrap_or_default().to_owned()
     }
 
-    /// Names and values, for what selects by prefix.
+    /// Iterates over all names and values.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs.iter().map(|(n, v)| (n.as_str(), v.as_str()))
     }
@@ -63,7 +67,7 @@ impl Query {
         }
     }
 
-    /// A count such as `max-keys`: `limit` when missing or larger than that.
+    /// Parses a count such as `max-keys`. `limit` is both its default and its cap.
     pub(crate) fn count(&self, name: &str, limit: u32) -> Result<u32, S3Error> {
         let Some(text) = self.value(name).filter(|text| !text.is_empty()) else {
             return Ok(limit);
@@ -81,7 +85,7 @@ impl Query {
         }
     }
 
-    /// `versionId`, which must be one that this server could have given out.
+    /// Parses `versionId`, which must have this server's format.
     pub(crate) fn version(&self) -> Result<Option<VersionId>, S3Error> {
         self.value("versionId").map(parse_version).transpose()
     }

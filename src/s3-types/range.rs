@@ -8,8 +8,8 @@ use crate::error::S3Error;
 use crate::header_value::header_text;
 use crate::time::parse_http_date;
 
-/// Reads `Range`. What is malformed, of another unit, or a list of several ranges is ignored, as
-/// S3 does: the answer is then the whole object.
+/// Parses `Range`. Like S3, ignores malformed ranges, other units and multiple ranges, so that the
+/// entire object is returned.
 pub(crate) fn range(headers: &HeaderMap) -> Result<Option<RangeSpec>, S3Error> {
     Ok(header_text(headers, "range")?
         .as_deref()
@@ -32,18 +32,18 @@ fn parse_range(text: &str) -> Option<RangeSpec> {
     }
 }
 
-/// Digits only; what no 64 bits can hold is past every object.
+/// Parses a decimal offset. Overflow saturates, which is past the end of any object.
 fn offset(text: &str) -> Option<u64> {
     let valid = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     valid.then(|| text.parse().unwrap_or(u64::MAX))
 }
 
-/// `If-Range`: the range holds only for this version; otherwise the whole object is answered.
+/// `If-Range`: the range applies only if the object is unchanged. Otherwise all of it is returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IfRange {
-    /// An entity tag, without quotes.
+    /// An unquoted ETag.
     Etag(String),
-    /// A time of modification.
+    /// A modification time.
     Modified(Timestamp),
 }
 
@@ -57,7 +57,8 @@ impl IfRange {
         )
     }
 
-    /// Whether the range holds for an object with this tag (unquoted) and time.
+    /// Returns whether the range applies to an object with this unquoted ETag and modification
+    /// time.
     pub fn matches(&self, etag: &str, modified: Timestamp) -> bool {
         match self {
             Self::Etag(tag) => tag == etag,

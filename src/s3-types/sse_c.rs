@@ -1,4 +1,4 @@
-//! Keys that clients bring along for their objects (SSE-C).
+//! Customer-provided encryption keys (SSE-C).
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -13,24 +13,25 @@ use crate::header_value::non_empty_header;
 const OBJECT_HEADER_PREFIX: &str = "x-amz-server-side-encryption-customer-";
 const SOURCE_HEADER_PREFIX: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
-/// A client's key for an object.
+/// An SSE-C key, verified against its MD5 and zeroized on drop.
 pub struct CustomerKey {
     key: Zeroizing<[u8; 32]>,
     md5: [u8; 16],
 }
 
 impl CustomerKey {
-    /// Its bytes.
+    /// Returns the raw key.
     pub fn reveal(&self) -> &[u8; 32] {
         &self.key
     }
 
-    /// Its MD5 as answers name it.
+    /// Returns the key's MD5 in Base64, for the response header.
     pub fn md5(&self) -> String {
         BASE64_STANDARD.encode(self.md5)
     }
 
-    /// Reads `…algorithm`, `…key` and `…key-MD5` (S3 User Guide, "Using server-side encryption with customer-provided keys").
+    /// Parses the `…algorithm`, `…key` and `…key-MD5` headers (S3 User Guide, "Using server-side
+    /// encryption with customer-provided keys").
     fn from_headers(headers: &HeaderMap, prefix: &str) -> Result<Option<Self>, S3Error> {
         let field = |name: &str| {
             non_empty_header(headers, &format!("{prefix}{name}")).map(|it| it.map(Zeroizing::new))
@@ -78,17 +79,17 @@ fn missing_header(reason: &str) -> S3Error {
     S3Error::new(ErrorCode::InvalidArgument, text)
 }
 
-/// The keys of one request.
+/// The SSE-C keys of one request.
 #[derive(Default)]
 pub struct CustomerKeys {
-    /// For the object that it is about.
+    /// The key of the target object.
     pub object: Option<CustomerKey>,
-    /// For the source of a copy.
+    /// The key of a copy's source.
     pub source: Option<CustomerKey>,
 }
 
 impl CustomerKeys {
-    /// Whether there are none.
+    /// Returns whether the request has no SSE-C key.
     pub fn is_empty(&self) -> bool {
         self.object.is_none() && self.source.is_none()
     }

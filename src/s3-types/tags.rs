@@ -3,7 +3,7 @@
 use crate::error::{ErrorCode, S3Error};
 use crate::percent::{Plus, decode};
 
-/// What carries the tags: their number is limited by it.
+/// The kind of resource that is tagged, which determines the tag limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TagTarget {
     /// At most 50 tags.
@@ -21,8 +21,8 @@ impl TagTarget {
     }
 }
 
-/// Tags within S3's limits: unique keys of 1 to 128 characters, values of at most 256
-/// (S3 API Reference, `PutObjectTagging`). In the order of the client.
+/// Tags in the client's order, with unique keys of 1 to 128 characters and values of at most 256
+/// (S3 API Reference, `PutObjectTagging`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TagSet(Vec<(String, String)>);
 
@@ -30,7 +30,11 @@ impl TagSet {
     const KEY_CHARS_MAX: usize = 128;
     const VALUE_CHARS_MAX: usize = 256;
 
-    /// Checks the limits; fails with `InvalidTag` or, for too many, `BadRequest`.
+    /// Creates a validated tag set.
+    ///
+    /// # Errors
+    ///
+    /// `BadRequest` for too many tags, or `InvalidTag` for an invalid or duplicate one.
     pub fn new(pairs: Vec<(String, String)>, target: TagTarget) -> Result<Self, S3Error> {
         if pairs.len() > target.tags_max() {
             let message = match target {
@@ -74,24 +78,24 @@ impl TagSet {
         Self::new(pairs, TagTarget::Object)
     }
 
-    /// Keys and values.
+    /// Returns the keys and values.
     pub fn pairs(&self) -> &[(String, String)] {
         &self.0
     }
 
-    /// How many: `x-amz-tagging-count`.
+    /// Returns the number of tags.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no tags.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// S3 names letters, digits, spaces and `+ - = . _ : / @`; in practice any printable text is
-/// taken, and so it is here, but nothing that could forge a line of a log.
+/// S3 documents only letters, digits, spaces and `+ - = . _ : / @`, but in practice accepts any
+/// printable text. Control characters are rejected, because they could forge log lines.
 fn is_printable(text: &str) -> bool {
     !text.chars().any(char::is_control)
 }

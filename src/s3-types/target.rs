@@ -1,4 +1,4 @@
-//! Which bucket and key a request means: from the host name and the raw path.
+//! Resolves the bucket and key of path-style and virtual-hosted-style requests.
 
 use http::{HeaderMap, header};
 use types::{BucketName, NameError, ObjectKey};
@@ -9,14 +9,14 @@ use crate::percent::{Plus, decode};
 /// Bucket names that would hide the server's own paths (`/minio/health`, `/minio/admin`).
 const RESERVED: [&str; 1] = ["minio"];
 
-/// The domains under which `bucket.domain` means a bucket. Empty: path style only.
+/// The base domains for virtual-hosted-style requests. If empty, only path style is accepted.
 #[derive(Debug, Clone, Default)]
 pub struct Domains {
     names: Vec<String>,
 }
 
 impl Domains {
-    /// Domain names as the operator wrote them. Case and a port are ignored; so is a leading dot.
+    /// Creates the set from configured names, ignoring case, ports and leading dots.
     pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         let mut names: Vec<String> = names
             .into_iter()
@@ -27,19 +27,19 @@ impl Domains {
             })
             .filter(|name| !name.is_empty())
             .collect();
-        // The longest first: of `s3.example.com` and `example.com`, the nearer one is meant.
+        // Longest first, so that `s3.example.com` takes precedence over `example.com`.
         names.sort_by_key(|name| std::cmp::Reverse(name.len()));
         Self { names }
     }
 
-    /// The bucket that the request's host names, if it does.
+    /// Returns the bucket in the `Host` header of a virtual-hosted-style request.
     pub fn bucket_from_headers(&self, headers: &HeaderMap) -> Option<String> {
         let host = headers.get(header::HOST)?.to_str().ok()?;
         self.bucket_from_host(host)
     }
 
-    /// The bucket part of a host name, if the host is below one of the domains. A reserved name is
-    /// no bucket's: `minio.domain` is what charts and operators call the service itself.
+    /// Returns the bucket part of a host under one of the domains. Reserved names are excluded,
+    /// because Helm charts and operators use `minio.domain` for the service itself.
     fn bucket_from_host(&self, host: &str) -> Option<String> {
         if self.names.is_empty() {
             return None;
@@ -66,7 +66,7 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// What a request is about.
+/// The resource that a request addresses.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     Service,
@@ -106,7 +106,7 @@ impl Target {
     }
 }
 
-/// A bucket name from any part of a request.
+/// Validates a bucket name.
 pub(crate) fn bucket_name(text: &str) -> Result<BucketName, S3Error> {
     if RESERVED.contains(&text) {
         return Err(ErrorCode::AllAccessDisabled.into());
@@ -115,7 +115,7 @@ pub(crate) fn bucket_name(text: &str) -> Result<BucketName, S3Error> {
         .map_err(|_| S3Error::from(ErrorCode::InvalidBucketName).with_detail("BucketName", text))
 }
 
-/// A key from any part of a request, already decoded.
+/// Validates a decoded object key.
 pub(crate) fn object_key(text: &str) -> Result<ObjectKey, S3Error> {
     ObjectKey::parse(text).map_err(|reason| match reason {
         NameError::KeyTooLong => S3Error::from(ErrorCode::KeyTooLongError)

@@ -7,7 +7,7 @@ const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
 const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
-/// The last instant that four digits of year can write: 9999-12-31T23:59:59.999Z.
+/// The last instant with a four-digit year: 9999-12-31T23:59:59.999Z.
 const MILLIS_MAX: u64 = 253_402_300_799_999;
 
 /// A civil date and time of day.
@@ -22,8 +22,8 @@ struct CivilTime {
 }
 
 impl CivilTime {
-    /// After the algorithm "civil_from_days" of Howard Hinnant's paper on calendar dates: years
-    /// begin in March, so that a leap day is the last of its year.
+    /// Converts with Howard Hinnant's `civil_from_days` algorithm, in which years start in March so
+    /// that a leap day is the last day of its year.
     fn from_timestamp(at: Timestamp) -> Self {
         let millis = at.as_millis().min(MILLIS_MAX);
         let (days, rest) = (millis / DAY_MS, millis % DAY_MS);
@@ -50,7 +50,7 @@ impl CivilTime {
         }
     }
 
-    /// The instant, if this is a date of the calendar from 1970 to 9999.
+    /// Returns the timestamp, if this is a valid date from 1970 to 9999.
     fn to_timestamp(&self) -> Option<Timestamp> {
         let leap = self.year.is_multiple_of(4)
             && (!self.year.is_multiple_of(100) || self.year.is_multiple_of(400));
@@ -82,14 +82,14 @@ impl CivilTime {
     }
 }
 
-/// `2009-10-12T17:50:30.000Z`: the form of every time in S3's XML.
+/// Formats a time as in S3's XML: `2009-10-12T17:50:30.000Z`.
 pub fn iso8601(at: Timestamp) -> String {
     let mut out = String::with_capacity(24);
     push_iso8601(&mut out, at);
     out
 }
 
-/// Appends [`iso8601`]. Digit by digit, since a page of a list holds a thousand of them.
+/// Appends [`iso8601`] without `format!`, because a listing page has up to 1,000 timestamps.
 pub(crate) fn push_iso8601(out: &mut String, at: Timestamp) {
     let c = CivilTime::from_timestamp(at);
     let mut digits = |value: u64, divisors: &[u64], after: char| {
@@ -108,8 +108,8 @@ pub(crate) fn push_iso8601(out: &mut String, at: Timestamp) {
     digits(c.milli, &[100, 10, 1], 'Z');
 }
 
-/// `Mon, 12 Oct 2009 17:50:30 GMT` (RFC 9110, section 5.6.7, IMF-fixdate): the form of
-/// `Last-Modified`. Cuts to whole seconds.
+/// Formats an HTTP date, such as `Mon, 12 Oct 2009 17:50:30 GMT` (RFC 9110, section 5.6.7),
+/// truncated to seconds.
 pub fn http_date(at: Timestamp) -> String {
     let c = CivilTime::from_timestamp(at);
     let weekday = usize::try_from(at.as_millis().min(MILLIS_MAX) / DAY_MS % 7).unwrap_or(0);
@@ -126,8 +126,8 @@ pub fn http_date(at: Timestamp) -> String {
     )
 }
 
-/// Reads any of the three forms of RFC 9110, section 5.6.7. The weekday is not compared with the
-/// date. Two digits of year mean 1970 to 2069.
+/// Parses the three date formats of RFC 9110, section 5.6.7. The weekday is ignored, and two-digit
+/// years map to 1970 to 2069.
 pub fn parse_http_date(text: &str) -> Option<Timestamp> {
     let words: Vec<&str> = text
         .split([' ', ',', '-'])
@@ -161,8 +161,8 @@ pub fn parse_http_date(text: &str) -> Option<Timestamp> {
     civil.to_timestamp()
 }
 
-/// Reads `2009-10-12T17:50:30Z`, with or without a fraction of up to nine digits (cut to
-/// milliseconds).
+/// Parses `2009-10-12T17:50:30Z`, or the same with a UTC offset. An optional fraction of up to nine
+/// digits is truncated to milliseconds.
 pub fn parse_iso8601(text: &str) -> Option<Timestamp> {
     let (text, offset_ms) = split_offset(text)?;
     let (date, clock) = text.split_once('T')?;
@@ -192,7 +192,7 @@ pub fn parse_iso8601(text: &str) -> Option<Timestamp> {
     millis.map(Timestamp::from_millis)
 }
 
-/// A time without its zone, `Z` or `+02:00`, and by how many milliseconds that is ahead of UTC.
+/// Splits off the zone (`Z` or `+02:00`) and returns it as milliseconds ahead of UTC.
 fn split_offset(text: &str) -> Option<(&str, i64)> {
     if let Some(text) = text.strip_suffix('Z') {
         return Some((text, 0));
@@ -205,7 +205,7 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     Some((local, if text.contains('+') { millis } else { -millis }))
 }
 
-/// One to four digits and nothing else.
+/// Parses one to four digits.
 fn number(text: &str) -> Option<u64> {
     if text.len() > 4 || !text.bytes().all(|b| b.is_ascii_digit()) {
         return None;

@@ -1,11 +1,11 @@
-//! Continuation tokens: where a page ended, in a form that clients pass on untouched.
+//! Continuation tokens, which encode where a listing page ended.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::error::S3Error;
 
-/// The token for a page that ended with this key, common prefix or bucket name.
+/// Returns the token for a page that ended with this key, common prefix or bucket name.
 pub fn continuation_token(position: &str) -> String {
     URL_SAFE_NO_PAD.encode(position)
 }

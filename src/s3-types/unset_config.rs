@@ -1,7 +1,7 @@
-//! Configurations that no bucket can have here, and what S3 says of a bucket without them.
+//! Responses for bucket configurations that are not implemented.
 //!
-//! Tools that manage buckets read all of these on every run; "there is none" is true and lets
-//! them work, while a PUT is refused as not implemented.
+//! Bucket management tools read all of these on every run. A GET therefore returns what S3 returns
+//! when the configuration is not set, while a PUT fails with `NotImplemented`.
 
 use crate::error::ErrorCode;
 use crate::xml::Document;
@@ -34,7 +34,11 @@ pub enum UnsetConfiguration {
 }
 
 impl UnsetConfiguration {
-    /// The document or the error that S3 answers for a bucket without this configuration.
+    /// Returns the document that S3 sends for a bucket without this configuration.
+    ///
+    /// # Errors
+    ///
+    /// The "not found" code of the configuration, where S3 sends an error instead.
     pub fn response(self) -> Result<String, ErrorCode> {
         match self {
             Self::Accelerate => Ok(Document::new("AccelerateConfiguration").finish()),

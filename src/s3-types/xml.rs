@@ -1,4 +1,4 @@
-//! S3's documents: answers are written, bodies are read. One file per family.
+//! XML request parsers and response serialisers, one module per group of operations.
 
 mod acl;
 mod attributes;
@@ -37,12 +37,12 @@ pub use tagging::{parse_tagging, tagging};
 pub use versions::{ListedVersion, VersionKind, version_list};
 pub use write::Document;
 
-/// Whom everything belongs to, as documents name them.
+/// The owner that responses report for all buckets and objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
     /// The canonical user id.
     pub id: String,
-    /// The name for people.
+    /// The human-readable name.
     pub display_name: String,
 }
 

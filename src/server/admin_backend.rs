@@ -1,4 +1,5 @@
-//! The deployment as its operators see it: what nodes say of themselves, and what this one knows of those that are silent.
+//! Implements the admin API's view of the deployment, from gossip, the cluster state and node admin
+//! RPC.
 
 mod damage;
 mod diagnostics;
@@ -30,17 +31,17 @@ use crate::rebalance;
 use crate::rolling_restart;
 use crate::startup::interfaces;
 
-/// What this node can tell of all.
+/// The backend of the admin API, which gathers data from all nodes.
 pub(crate) struct ClusterAdmin {
     node: Arc<LocalNode>,
-    /// What this node was told at its start.
+    /// The startup configuration, without runtime settings.
     config: Config,
     started: Instant,
-    /// One measurement would slow down another one.
+    /// Allows one speed test at a time, since concurrent ones would distort each other.
     speed_test_lock: Arc<Mutex<()>>,
 }
 
-/// A node that was heard of, and whether it is still there.
+/// Whether a node is alive, and its last reported status.
 type NodeReport = (bool, NodeStatus);
 
 impl ClusterAdmin {
@@ -49,7 +50,7 @@ impl ClusterAdmin {
         node: &Arc<LocalNode>,
         cluster_handle: Option<&ClusterHandle>,
     ) -> Self {
-        // Nodes and pools may have other numbers than their places on the command line.
+        // Use the permanent node and pool numbers, which may differ from the argument order.
         let config = cluster_handle.map_or(config, |cluster_handle| {
             &cluster_handle.publisher.node_config.config
         });
@@ -61,7 +62,7 @@ impl ClusterAdmin {
         }
     }
 
-    /// Every host and port by which a node is known to be reached.
+    /// Returns every `host:port` that is known to reach a node of this deployment.
     fn known_endpoints(&self) -> Vec<String> {
         let mut endpoints: Vec<String> = self
             .config
@@ -77,7 +78,7 @@ impl ClusterAdmin {
         endpoints
     }
 
-    /// What nodes say of themselves.
+    /// Returns the last reported status of each node.
     fn node_reports(&self) -> BTreeMap<NodeId, NodeReport> {
         let topology = &self.node.topology;
         let Some(admin_client) = &self.node.admin_client else {
@@ -102,20 +103,21 @@ impl ClusterAdmin {
             .collect()
     }
 
-    /// Where clients reach a node.
+    /// Returns a node's client address.
     fn address(&self, node: NodeId) -> String {
         let configured = self.config.nodes.get(&node).map(ToString::to_string);
         let listen_address = || self.node.listening.first().map(ToString::to_string);
         configured.or_else(listen_address).unwrap_or_default()
     }
 
-    /// The same of all nodes.
+    /// Returns the client addresses of all nodes.
     fn addresses(&self) -> BTreeMap<NodeId, String> {
         let nodes = self.node.topology.nodes().into_iter();
         nodes.map(|node| (node, self.address(node))).collect()
     }
 
-    /// A drive, by what its node says of it. `pool` is its pool's place among all.
+    /// Describes a drive from its node's reports. `pool` is an index into the listed pools, not a
+    /// pool number.
     fn drive(
         &self,
         set: &SetLayout<Arc<DriveHandle>>,
@@ -141,7 +143,7 @@ impl ClusterAdmin {
             position: (pool, usize::from(set.id.1), index),
             endpoint: format!("{node}{path}"),
             path,
-            // A drive that is gone does not say which one it was.
+            // Prefer the assigned ID, because a missing drive cannot report its own.
             id: known
                 .or_else(|| report.map(|report| report.drive.clone()))
                 .unwrap_or_default(),
@@ -313,7 +315,7 @@ impl Deployment for ClusterAdmin {
                 .keys()
                 .filter(|_| action == ServiceAction::Unfreeze)
             {
-                let no_response = || Err("it is not heard, and may be frozen still".to_owned());
+                let no_response = || Err("node is unreachable and may still be frozen".to_owned());
                 results.entry(*node).or_insert_with(no_response);
             }
             results
@@ -341,7 +343,7 @@ impl Deployment for ClusterAdmin {
             let (Err(HealJobError::NoSuchJob), Some(admin_client)) = (&local, admin_client) else {
                 return local;
             };
-            // It may have begun through any node.
+            // The job may have been started on another node.
             let results = admin_client
                 .broadcast(&NodeRequest::Heal(command))
                 .await

@@ -1,4 +1,4 @@
-//! The admin API, and what gives out temporary credentials, as parts of this port.
+//! Routes admin API and STS requests, which share the S3 port.
 
 use admin_api::{ResponseBody, StsHandler};
 use http::{Request, Response};
@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::listen::{Caller, Scheme, Service};
 
-/// A service that has the admin API answered apart from all else, and temporary credentials given out.
+/// Serves admin and STS requests, and passes all others to the inner service.
 pub(crate) struct AdminRouter<S> {
     admin: admin_api::AdminHandler,
     sts: StsHandler,
@@ -17,7 +17,7 @@ pub(crate) struct AdminRouter<S> {
 }
 
 impl<S> AdminRouter<S> {
-    /// Stands in front of `inner`. What it has to watch ends with it.
+    /// Wraps `inner`. `tasks` are aborted when the router is dropped.
     pub(crate) fn new(
         admin: admin_api::AdminHandler,
         sts: StsHandler,
@@ -33,7 +33,7 @@ impl<S> AdminRouter<S> {
     }
 }
 
-/// A caller as doors know them.
+/// Converts connection details to the form used for authorization.
 pub(crate) fn iam_caller(caller: Caller) -> iam::ClientConnection {
     iam::ClientConnection {
         address: caller.address.ip(),
@@ -49,7 +49,8 @@ impl<S: Service> Service for AdminRouter<S> {
             let response = self.admin.call(request, iam_caller(caller)).await;
             response.map(Either::Left)
         } else if StsHandler::handles(&request) {
-            // Boxed, or every request of S3 would carry the room for a talk with a provider, and copy it twice.
+            // Boxed, or this large future would inflate that of every S3 request, which is copied
+            // twice.
             let response = Box::pin(self.sts.call(request, iam_caller(caller))).await;
             response.map(Either::Left)
         } else {

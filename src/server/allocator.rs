@@ -1,54 +1,57 @@
-//! Where memory comes from: jemalloc, since a request takes some hundred small pieces, in whichever thread it is at the time.
+//! The global allocator: jemalloc, which suits the hundreds of small allocations that a request
+//! makes across threads.
 //!
-//! Small pieces are wiped when they are given back, and all that served a call to a key server. Keys pass through buffers of
-//! hyper, rustls and parsers, which wipe nothing and cannot be told to (decision 0022). This file holds `unsafe` because no
-//! allocator can be written without it.
+//! Small allocations, and any that are freed during a key server call, are zeroed when freed. Keys
+//! pass through buffers in hyper, rustls and parsers, which offer no way to zeroize them (decision
+//! 0022). Implementing an allocator requires `unsafe`.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
 
 use tikv_jemallocator::Jemalloc;
 
-/// Pieces from this size on stay as they are: the records of TLS, and what holds the bytes of objects.
+/// Allocations of this size or more, such as TLS records and object data, are normally not zeroed.
 const ZEROIZE_SIZE_LIMIT: usize = 16 << 10;
 
 fn may_hold_keys(layout: Layout) -> bool {
     layout.size() < ZEROIZE_SIZE_LIMIT || kms::is_handling_keys()
 }
 
-/// An allocator that wipes what may hold keys before it gives it to the one below.
+/// Wraps an allocator, and zeroes memory that may hold keys before freeing it.
 pub struct ZeroizingAllocator<A = Jemalloc>(A);
 
 impl ZeroizingAllocator {
-    /// The one of the binary.
+    /// The instance to use as `#[global_allocator]`.
     pub const ALLOCATOR: Self = Self(Jemalloc);
 }
 
-// SAFETY: all memory is that of the allocator below, and is given back to it with the layout that it was taken with.
+// SAFETY: all memory comes from the inner allocator, and is returned to it with its original
+// layout.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for ZeroizingAllocator<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller upholds the same contract.
         unsafe { self.0.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller upholds the same contract.
         unsafe { self.0.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
         if may_hold_keys(layout) {
-            // SAFETY: the piece has that size, and is the caller's until it is given back.
+            // SAFETY: `ptr` is valid for `layout.size()` bytes and exclusively owned until it is
+            // freed.
             unsafe { ptr.write_bytes(0, layout.size()) };
             std::hint::black_box(ptr);
         }
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller upholds the same contract.
         unsafe { self.0.dealloc(ptr, layout) }
     }
 
     unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller promises that `size` makes a layout with that alignment. The new piece is another one than the
-        // old, and both hold what is copied.
+        // SAFETY: the caller guarantees that `size` forms a valid layout with this alignment. The
+        // two allocations do not overlap, and both are large enough for the copy.
         unsafe {
             if !may_hold_keys(layout) {
                 return self.0.realloc(ptr, layout, size);
@@ -70,19 +73,19 @@ mod tests {
 
     use super::*;
 
-    /// Notes what it gets back.
+    /// Records the contents of each allocation that is freed.
     #[derive(Default)]
     struct RecordingAllocator(RefCell<Vec<Vec<u8>>>);
 
-    // SAFETY: all memory is jemalloc's; the test writes each piece before it gives it back.
+    // SAFETY: all memory comes from jemalloc, and is initialized before it is read.
     unsafe impl GlobalAlloc for RecordingAllocator {
         unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller upholds the same contract.
             unsafe { Jemalloc.alloc_zeroed(layout) }
         }
 
         unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
-            // SAFETY: as the caller promises.
+            // SAFETY: the caller passes a live allocation with this layout.
             unsafe {
                 let bytes = from_raw_parts(ptr, layout.size()).to_vec();
                 self.0.borrow_mut().push(bytes);
@@ -95,7 +98,7 @@ mod tests {
     fn zeroes_small_allocation_on_grow_shrink_and_free() {
         let allocator = ZeroizingAllocator(RecordingAllocator::default());
         let layout = |size| Layout::from_size_align(size, 64).unwrap();
-        // SAFETY: each piece is used within its size, and given back once.
+        // SAFETY: each allocation is accessed within its size, and freed once.
         unsafe {
             let ptr = allocator.alloc(layout(100));
             ptr.write_bytes(7, 100);

@@ -1,4 +1,4 @@
-//! A record of every request, for those who keep what was done.
+//! Sends audit records and log lines to the configured file and webhooks.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +22,7 @@ use crate::outbox::{DiskQueue, Outbox, OutboxStats, Outboxes};
 use crate::request_log::{NodeContext, RequestRecord};
 use crate::started_node::StartedNode;
 
-/// How long the end of a server may wait for them to take the last records.
+/// How long shutdown waits for queued records to be delivered.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request of a joining node or an operator command. Neither uses HTTP.
@@ -58,7 +58,7 @@ impl AuditEvent {
     }
 }
 
-/// Who is told of requests, and of the log.
+/// The delivery targets for audit records and log lines.
 pub(crate) struct Audit {
     node_info: NodeContext,
     file: Option<Arc<Outbox>>,
@@ -67,7 +67,7 @@ pub(crate) struct Audit {
 }
 
 impl Audit {
-    /// Fails if one of them cannot be told.
+    /// Opens the configured targets. Fails if one cannot be set up.
     pub(crate) fn new(
         node_info: NodeContext,
         config: &Config,
@@ -82,7 +82,7 @@ impl Audit {
         let audit = Self {
             node_info,
             file,
-            // The log tells of drives that fail, and so does not wait on them.
+            // Log lines report drive failures, so they are not queued on drives.
             log: Arc::new(Outboxes::new(storage.with_dirs(Vec::new()))),
             requests: Outboxes::new(storage),
         };
@@ -95,7 +95,7 @@ impl Audit {
         Ok(audit)
     }
 
-    /// These are told from now on, as far as they can be.
+    /// Replaces the webhooks. An error in one kind does not prevent updating the other.
     pub(crate) fn reconfigure(&self, webhooks: &Webhooks) -> io::Result<()> {
         let log = self.log.configure(&webhooks.log, &webhooks.ca_paths);
         self.requests
@@ -103,14 +103,15 @@ impl Audit {
             .and(log)
     }
 
-    /// Who is told of a request that begins now: also if it is the one that ends their being told.
+    /// Returns the current audit targets. Callers take them when a request starts, so that a
+    /// request that removes a target is still audited there.
     pub(crate) fn targets(&self) -> Vec<Arc<Outbox>> {
         let mut targets = self.requests.active();
         targets.extend(self.file.clone());
         targets
     }
 
-    /// Probes and scrapers are no news.
+    /// Audits a request, unless it is a health probe or metrics scrape.
     pub(crate) fn record_request(&self, request: &RequestRecord, targets: &[Arc<Outbox>]) {
         if !targets.is_empty() && !request.is_internal() {
             let record = request.to_audit(&self.node_info);
@@ -174,7 +175,7 @@ impl Audit {
             .for_each(|target| target.push(&record));
     }
 
-    /// Lets the last records go, if they do so soon.
+    /// Waits up to [`FLUSH_TIMEOUT`] for queued audit records to be delivered.
     pub(crate) async fn flush(&self) {
         join_all(
             self.targets()
@@ -184,7 +185,7 @@ impl Audit {
         .await;
     }
 
-    /// Those of requests and of the log by their names, and whether each took the last record.
+    /// Returns, for each webhook by name, whether its last delivery succeeded.
     pub(crate) fn webhooks(&self) -> BTreeMap<String, bool> {
         let mut all = self.requests.health();
         all.append(&mut self.log.health());
@@ -196,7 +197,8 @@ impl Audit {
     }
 }
 
-/// Where records of requests wait: in the directory for state, else on a drive of this node that is online.
+/// Selects where audit records are queued: in the state directory, or else on an online local
+/// drive.
 fn queue_storage(config: &Config, started: &StartedNode) -> DiskQueue {
     let (state, topology) = (config.state_dir.clone(), Arc::clone(&started.topology));
     let dirs = move || -> Vec<PathBuf> {
@@ -210,7 +212,7 @@ fn queue_storage(config: &Config, started: &StartedNode) -> DiskQueue {
     DiskQueue::new(started.cluster_state.keyring_root(), Arc::new(dirs))
 }
 
-/// Tells every line of the log.
+/// Forwards every log line to the log webhooks.
 async fn forward_logs(
     mut subscription: Subscription<Arc<LogLine>>,
     node_info: NodeContext,

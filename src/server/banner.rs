@@ -1,4 +1,4 @@
-//! What a person reads when the server has started, and what to do next.
+//! The startup banner.
 
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
@@ -8,7 +8,7 @@ use admin_api::FaultTolerance;
 
 use crate::config::{Banner, Secret};
 
-/// What the banner tells about a start.
+/// The values shown in the banner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BannerInfo {
     /// Whether this binary was built with the release profile.
@@ -21,9 +21,9 @@ pub(crate) struct BannerInfo {
     pub(crate) transport: ClientTransport,
     /// The name of the root user.
     pub(crate) root_user: String,
-    /// The root password, only if it was made just now: it is shown this once.
+    /// The root password, if this start generated it. It is shown only once.
     pub(crate) new_password: Option<Secret>,
-    /// Drives that answer, of how many.
+    /// The number of online drives, and the total.
     pub(crate) drives: (usize, usize),
     /// How many sets these drives form.
     pub(crate) sets: usize,
@@ -44,11 +44,11 @@ pub(crate) enum ClientTransport {
     Http,
     /// HTTPS with the operator's certificates.
     Https,
-    /// HTTPS with certificates of our own; clients need to trust this file.
+    /// HTTPS with generated certificates. Clients must trust this CA file.
     GeneratedCa(PathBuf),
 }
 
-/// Writes the banner; empty if nothing is to be said.
+/// Renders the banner. A generated password is shown even in quiet mode.
 pub(crate) fn render(banner: Banner, info: &BannerInfo) -> String {
     let mut text = String::new();
     if banner == Banner::Quiet && info.new_password.is_none() {
@@ -60,7 +60,7 @@ pub(crate) fn render(banner: Banner, info: &BannerInfo) -> String {
     if let Some(password) = &info.new_password {
         line(&mut text, "Root user", &info.root_user);
         line(&mut text, "Root password", password.expose());
-        text.push_str("This password was made just now and is shown only this once: keep it.\n");
+        text.push_str("This password was generated and is shown only once. Store it safely.\n");
     }
     if banner == Banner::Full && info.root_disabled {
         line(&mut text, "Root access", "disabled by API_ROOT_ACCESS=off");
@@ -70,12 +70,12 @@ pub(crate) fn render(banner: Banner, info: &BannerInfo) -> String {
     text
 }
 
-/// What is wrong with the way clients connect, if anything.
+/// Returns a warning if clients connect without TLS.
 pub(crate) fn transport_warning(transport: &ClientTransport) -> Option<&'static str> {
     match transport {
         ClientTransport::Http => Some(
-            "plain HTTP: whoever sees the traffic reads the objects. Put public.crt and \
-             private.key into ~/.sarsen/certs, or start with --tls auto",
+            "plain HTTP: objects are not encrypted in transit. Put public.crt and private.key \
+             into ~/.sarsen/certs, or start with --tls auto",
         ),
         ClientTransport::Https | ClientTransport::GeneratedCa(_) => None,
     }
@@ -146,14 +146,14 @@ fn next_steps(text: &mut String, info: &BannerInfo) {
         "\nTry it:\n  export AWS_ACCESS_KEY_ID={user} AWS_SECRET_ACCESS_KEY=<the root password>\n  \
          {aws} s3 mb s3://first-bucket\n  {aws} s3 cp <some file> s3://first-bucket/\n"
     )
-    .expect("a string takes all that is written to it");
+    .expect("writing to a String cannot fail");
 }
 
 fn line(text: &mut String, name: &str, value: &str) {
-    writeln!(text, "{name:<13} {value}").expect("a string takes all that is written to it");
+    writeln!(text, "{name:<13} {value}").expect("writing to a String cannot fail");
 }
 
-/// The addresses under which clients reach the server, the easiest first.
+/// Returns the server's URLs, with IPv4 and loopback addresses first.
 fn endpoints(info: &BannerInfo) -> Vec<String> {
     let scheme = if info.transport == ClientTransport::Http {
         "http"

@@ -1,9 +1,9 @@
-//! Tests: every byte of every file of a drive, flipped one at a time, under the server's own
-//! start. What is read is right, nothing panics, and all is repaired in place.
+//! Flips bits in a drive's files, one at a time, and checks that the node starts, reads correctly
+//! and repairs the damage in place.
 //!
-//! `SARSEN_FLIP_EVERY` says which bytes: each Nth of a file, a few hundred in all if it is not
-//! set. `SARSEN_FLIP_FROM` shifts them: N runs, shifted by 0 to N − 1, flip every offset once,
-//! each in data of its own. `SARSEN_FLIP_PADDING` leaves only each Nth byte of padding to a start.
+//! `SARSEN_FLIP_EVERY=N` selects every Nth byte; the default gives a few hundred flips.
+//! `SARSEN_FLIP_FROM` shifts the selection, so that N runs with shifts 0 to N − 1 cover every
+//! offset, each on its own data. `SARSEN_FLIP_PADDING=N` keeps only every Nth padding byte.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -20,32 +20,32 @@ use tempfile::TempDir;
 use crate::fixture::{SHARD_FILES, TestNode, release};
 use crate::state_init::rebuilding_drives;
 
-/// Each file's bytes that are flipped, if nothing else is asked for.
+/// Default distance between flipped bytes.
 const DEFAULT_STRIDE: usize = 997;
-/// That many of a short file in any case.
+/// Short files get at least about this many flips.
 const FLIPS_PER_FILE_MIN: usize = 12;
 /// Bytes in front of a shard file's frames. They are read when the file is opened.
 const SHARD_HEADER: usize = 4096;
 /// Batches and headers are padded to a multiple of this.
 const BLOCK: usize = 4096;
-/// A zero with so many more on both sides is padding: no header of a batch has as many.
+/// A zero with this many zeros on both sides is padding. No batch header has such a run.
 const MARGIN: usize = 128;
-/// Servers that are flipped side by side: much of a start is waiting.
+/// Nodes tested in parallel, since startup mostly waits.
 const PARALLEL_NODES: usize = 6;
-/// The drive whose bytes are flipped under a start.
+/// The index of the drive that is damaged before startup.
 const DAMAGED: usize = 1;
-/// Of the log. A damaged one is replaced, and a file system in memory pays for each of its pages.
+/// Small log segments, because a damaged one is replaced and tmpfs allocates all of its pages.
 const SEGMENT_LEN: u64 = 1 << 20;
-/// Where a sync costs nothing.
+/// An in-memory file system, where syncs are free.
 const TMPFS: &str = "/dev/shm";
-/// Used if it has so much room.
+/// Free bytes required to use it.
 const TMPFS_FREE_MIN: u64 = 4 << 30;
 
 /// Which bytes to flip.
 struct Sampling {
     stride: usize,
     shift: usize,
-    /// Of padding each Nth; a prime, so that it is in step with nothing.
+    /// The stride within padding. Use a prime, so that it aligns with no structure.
     padding: usize,
 }
 
@@ -62,7 +62,8 @@ impl Sampling {
         }
     }
 
-    /// The bytes of the `number`th file, which is so long: in the first slice a few at least.
+    /// Returns the offsets to flip in the `number`th file. With shift 0, short files get extra
+    /// ones.
     fn offsets(&self, number: usize, len: usize) -> impl Iterator<Item = usize> + use<> {
         let stride = match self.shift {
             0 => self.stride.min(len / FLIPS_PER_FILE_MIN + 1),
@@ -73,7 +74,7 @@ impl Sampling {
     }
 }
 
-/// A directory for servers that start again and again: in memory if there is room.
+/// Creates a temporary directory, in memory if there is enough space.
 fn scratch_dir() -> TempDir {
     let disk = rustix::fs::statvfs(TMPFS);
     let free = disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
@@ -95,7 +96,7 @@ fn collect_files(directory: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// What a file holds.
+/// The contents of a file.
 struct Content {
     /// All but the zeros at the end.
     bytes: Vec<u8>,
@@ -106,7 +107,7 @@ impl Content {
     fn read(path: &Path) -> Self {
         let mut bytes = fs::read(path).unwrap();
         let len = bytes.len() as u64;
-        // Logs are prepared far ahead.
+        // Log segments are preallocated.
         let blank = [0; BLOCK];
         while bytes.ends_with(&blank) {
             bytes.truncate(bytes.len() - blank.len());
@@ -138,7 +139,8 @@ impl DiskImage {
         Self(found.into_iter().map(read_file).collect())
     }
 
-    /// Makes them the only files in these directories, where all are that a server makes.
+    /// Replaces all files in `directories`, which include every one that a node writes to, with the
+    /// image.
     fn restore(&self, root: &Path, directories: &BTreeSet<PathBuf>) {
         for directory in directories {
             let directory = root.join(directory);
@@ -158,10 +160,10 @@ impl DiskImage {
     }
 }
 
-/// What a killed server leaves, and then one that was stopped.
+/// Disk images after a crash and after a clean shutdown.
 struct Baselines {
     images: [DiskImage; 2],
-    /// Where there are files.
+    /// The directories that contain files.
     directories: BTreeSet<PathBuf>,
 }
 
@@ -196,8 +198,8 @@ impl Baselines {
         }
     }
 
-    /// The bytes of a slice, as far as a start reads them or forgets that it had; of the zeros
-    /// behind the last block in use, one. What both left is flipped once: under one of them and the other, in turn.
+    /// Selects the bytes that can affect startup, plus one after the last used block. A byte that
+    /// is equal in both images is flipped in only one, alternating between them.
     fn flip_sites(&self, sampling: &Sampling) -> Vec<FlipSite<'_>> {
         let shards = format!("{DAMAGED}/shards");
         let mut sites = Vec::new();
@@ -230,7 +232,7 @@ impl Baselines {
     }
 }
 
-/// Another bit in each byte of a field, whichever of them are flipped.
+/// Flips one bit. Which bit depends on the offset, so that it varies within a field.
 fn flip(path: &Path, offset: usize) {
     let file = File::options().read(true).write(true).open(path).unwrap();
     let (mut byte, position) = ([0], offset as u64);
@@ -252,7 +254,8 @@ async fn start(root: &Path) -> TestNode {
     TestNode::start_with_limits(root, limits).await
 }
 
-/// A server on damaged drives serves all, repairs all, and finds all whole at its next start.
+/// Asserts that a node on damaged drives serves and repairs all data, and is healthy after a
+/// restart.
 async fn assert_recovers(root: &Path, context: &str) {
     let node = start(root).await;
     node.check(context).await;
@@ -268,7 +271,7 @@ async fn assert_recovers(root: &Path, context: &str) {
 
 #[expect(
     clippy::print_stdout,
-    reason = "how many there were is part of the result"
+    reason = "the number of flips is part of the test's output"
 )]
 fn print_summary(flips: usize, subject: &str, started: Instant) {
     println!(
@@ -277,8 +280,8 @@ fn print_summary(flips: usize, subject: &str, started: Instant) {
     );
 }
 
-/// Fails if a damaged batch, block, manifest or header is believed or voted with, or if something is
-/// left as it is that the next start meets again.
+/// A damaged batch, block, manifest or header must not be trusted, count toward quorum, or remain
+/// for the next start.
 #[test]
 fn tolerates_and_repairs_bit_flip_in_any_metadata_byte() {
     let base = tempfile::tempdir().unwrap();
@@ -313,14 +316,14 @@ fn tolerates_and_repairs_bit_flip_in_any_metadata_byte() {
             });
         }
     });
-    print_summary(sites.len(), "what a start meets", started);
+    print_summary(sites.len(), "data read at startup", started);
     let failed = failed.into_inner().unwrap();
     let (bad, total) = (failed.len(), sites.len());
     assert!(failed.is_empty(), "{bad} of {total} flips: {failed:?}");
 }
 
-/// Fails if a drive whose index blocks with the ledger's records are damaged is taken for one that
-/// is away: two of four, and the ledger would not open.
+/// A drive with damaged Raft records must not count as offline. With two of four, the cluster state
+/// would not open.
 #[test]
 fn opens_cluster_state_damaged_on_two_of_four_drives() {
     let scratch = tempfile::tempdir().unwrap();
@@ -336,7 +339,7 @@ fn opens_cluster_state_damaged_on_two_of_four_drives() {
             );
         }
         assert!(found.len() >= 2);
-        // What is not of any bucket is in the first block.
+        // Records outside any bucket are in the first block.
         found.iter().for_each(|path| flip(path, 100));
     });
     block_on(assert_recovers(
@@ -358,13 +361,14 @@ fn newest(path: &Path) -> PathBuf {
     generations.max_by_key(generation).unwrap()
 }
 
-/// The frames of a shard file. Its header may change: parts belong to an object in the end.
+/// Returns the frames of a shard file. The header is skipped, because a repaired part names its
+/// object there instead of its upload.
 fn frames(path: &Path) -> Vec<u8> {
     let mut bytes = fs::read(path).unwrap();
     bytes.split_off(SHARD_HEADER)
 }
 
-/// Fails if a frame is believed, or what is written again is not what it was.
+/// A damaged frame must be detected, and rewritten with its original bytes.
 #[test]
 fn tolerates_and_repairs_bit_flip_in_any_frame_byte() {
     let sampling = Sampling::from_env();
@@ -373,7 +377,7 @@ fn tolerates_and_repairs_bit_flip_in_any_frame_byte() {
         let node = TestNode::start(scratch.path()).await;
         node.fill().await;
         node.heal_fully("before").await;
-        // What was replaced goes a little later.
+        // Replaced files are deleted after a delay.
         let (mut found, filled) = (Vec::new(), Instant::now());
         while found.len() != SHARD_FILES {
             assert!(filled.elapsed() < Duration::from_secs(30), "{found:?}");

@@ -1,4 +1,4 @@
-//! Listening to what happens on this node. What nobody hears costs nothing, and nobody waits for a slow listener.
+//! Broadcasts node events. Publishing never blocks; a subscriber that lags loses the oldest events.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,27 +6,27 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::broadcast::{Receiver, Sender};
 
-/// How many events a listener may be behind.
+/// How many events a subscriber may lag behind.
 const LAG_MAX: usize = 4096;
 
-/// Whoever listens to events of one kind.
+/// A broadcast channel with a cheap check for subscribers.
 pub(crate) struct Broadcaster<T> {
     events: Sender<T>,
-    /// To ask the channel takes a lock.
+    /// Counted separately, because the channel's own count takes a lock.
     subscribers: AtomicUsize,
 }
 
-/// One of them.
+/// The receiving end of a [`Broadcaster`].
 pub(crate) struct Subscription<T> {
     broadcaster: Arc<Broadcaster<T>>,
     events: Receiver<T>,
 }
 
-/// What a listener hears next.
+/// An item received by a subscriber.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received<T> {
     Event(T),
-    /// So many came while it was too slow.
+    /// The number of events dropped because the subscriber lagged.
     Missed(u64),
 }
 
@@ -38,18 +38,18 @@ impl<T: Clone> Broadcaster<T> {
         })
     }
 
-    /// Whether anybody listens.
+    /// Returns whether there are subscribers, so that publishers can skip building events.
     pub(crate) fn has_subscribers(&self) -> bool {
         self.subscribers.load(Ordering::Relaxed) > 0
     }
 
-    /// Lets all hear it.
+    /// Sends an event to all subscribers.
     pub(crate) fn publish(&self, event: T) {
-        // The last listener may have left a moment ago.
+        // This fails only if there are no subscribers.
         let _ = self.events.send(event);
     }
 
-    /// Hears everything from now on.
+    /// Subscribes to future events.
     pub(crate) fn subscribe(self: &Arc<Self>) -> Subscription<T> {
         self.subscribers.fetch_add(1, Ordering::Relaxed);
         Subscription {
@@ -64,7 +64,7 @@ impl<T: Clone> Subscription<T> {
         match self.events.recv().await {
             Ok(event) => Received::Event(event),
             Err(RecvError::Lagged(count)) => Received::Missed(count),
-            // Whoever tells lives as long as this does.
+            // Cannot happen: the subscription keeps the sender alive.
             Err(RecvError::Closed) => std::future::pending().await,
         }
     }

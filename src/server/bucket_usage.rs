@@ -1,4 +1,4 @@
-//! What all buckets hold: the node that leads the ledger counts it, and all nodes tell.
+//! Bucket usage. The Raft leader counts it, and the other nodes fetch the result.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -19,44 +19,44 @@ use crate::metrics::{BucketMetrics, Usage};
 use crate::node_admin::NodeRequest;
 use crate::node_admin_client::NodeAdminClient;
 
-/// How often it is looked whether anything was written since.
+/// Interval for checking whether anything was written since the last count.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two counts at least. Long ones have longer breaks.
+/// Minimum pause between counts. A slower count is followed by a pause of its own length.
 const SCAN_PAUSE_MIN: Duration = Duration::from_secs(10);
-/// How long nothing may have been written until a count is taken to hold: what other nodes write is heard of a
-/// moment later, and their clocks may be a little apart.
+/// How long the store must be idle before the last count is considered current. Allows for late
+/// reports of remote writes and for clock skew.
 const IDLE_MARGIN_MS: u64 = 5000;
-/// How often a node that does not count asks the one that does, if buckets have quotas.
+/// Interval for fetching usage from the leader if any bucket has a quota.
 const QUOTA_FETCH_INTERVAL: Duration = Duration::from_secs(5);
-/// And else, for its metrics.
+/// The interval without quotas, when usage is needed only for metrics.
 const METRICS_FETCH_INTERVAL: Duration = Duration::from_secs(20);
 /// How long one count spends on the open uploads of one bucket. The next count continues there.
 const PART_SCAN_BUDGET: Duration = Duration::from_secs(2);
-/// Under which name the drives keep the last one.
+/// Metadata key under which the drives store the last snapshot.
 const METADATA_KEY: &str = "upkeep/inventory";
 /// Buckets per response. At up to 200 bytes each, a page fits in one message between nodes.
 const PAGE_LEN: usize = 15_000;
 
-/// What all buckets held when they were counted last.
+/// The usage of all buckets at the last count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UsageSnapshot {
-    /// When that was, in milliseconds since 1970; 0 if they never were.
+    /// When the count finished, in milliseconds since the Unix epoch. Zero before the first.
     pub(crate) counted_ms: u64,
-    /// What was written until then is among it, by the clock of whoever counted.
+    /// All writes before this time, on the counting node's clock, are included.
     #[serde(default)]
     until_ms: u64,
-    /// By incarnation: objects, versions, delete markers, bytes.
+    /// By bucket ID: objects, versions, delete markers, bytes.
     buckets: Shared<BTreeMap<u64, [u64; 4]>>,
-    /// By incarnation: bytes in the parts of open uploads. Only for buckets with a quota.
+    /// By bucket ID: bytes in the parts of open uploads. Only for buckets with a quota.
     #[serde(default)]
     parts: BTreeMap<u64, u64>,
-    /// The buckets that could not be counted, and until when their figures hold.
+    /// An earlier `until_ms` for each bucket that could not be counted in this pass.
     #[serde(default)]
     #[serde(rename = "behind")]
     stale: BTreeMap<u64, u64>,
 }
 
-/// Requests part of another node's inventory.
+/// Requests a page of another node's snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PageRequest {
     /// The time of the count that the requester has. Its buckets are not sent again.
@@ -65,7 +65,7 @@ pub(crate) struct PageRequest {
     first: u64,
 }
 
-/// An inventory reduced to a range of buckets.
+/// A snapshot reduced to a range of buckets.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Page {
     part: UsageSnapshot,
@@ -107,7 +107,7 @@ impl UsageSnapshot {
         Page { part, next }
     }
 
-    /// Fetches another node's inventory. Returns `None` if that fails or a new count interrupts it.
+    /// Fetches another node's snapshot. Returns `None` if that fails or a new count interrupts it.
     pub(crate) async fn fetch(&self, admin_client: &NodeAdminClient, node: NodeId) -> Option<Self> {
         self.fetch_pages(|request| async move {
             let response = admin_client
@@ -145,7 +145,8 @@ impl UsageSnapshot {
         Some(part)
     }
 
-    /// The next one. One key that cannot be read must not keep the quotas of all buckets from being freed.
+    /// Builds the next snapshot. Buckets that failed keep their old totals, so that one unreadable
+    /// key does not stop quota from being released in all others.
     fn updated(&self, counts: Counts, until_ms: u64) -> Self {
         let mut next = Self {
             counted_ms: clock_ms(),
@@ -175,7 +176,7 @@ impl UsageSnapshot {
         self.parts.get(&bucket).copied().unwrap_or(0)
     }
 
-    /// The bytes of one bucket, and until when what came in is among them.
+    /// Returns the bytes in a bucket and the time up to which writes are included.
     pub(crate) fn bytes(&self, bucket: BucketId) -> ScannedUsage {
         let totals = self.buckets.get(&bucket.as_u64());
         ScannedUsage {
@@ -185,12 +186,12 @@ impl UsageSnapshot {
         }
     }
 
-    /// The bytes of all buckets.
+    /// Returns the bytes in all buckets.
     pub(crate) fn total_bytes(&self) -> u64 {
         self.buckets.values().map(|[.., bytes]| *bytes).sum()
     }
 
-    /// What metrics say of the buckets that there are now.
+    /// Returns the metrics of the existing buckets, or `None` before the first count.
     pub(crate) fn to_metrics(&self, state: &State) -> Option<Usage> {
         let totals = self.buckets();
         let buckets = state.buckets.iter().map(|(name, bucket)| BucketMetrics {
@@ -219,7 +220,7 @@ impl UsageSnapshot {
     }
 }
 
-/// Counts whenever something was written, as long as this node leads.
+/// Counts usage again after writes, whenever this node is the leader. Never returns.
 pub(crate) async fn run_scanner(
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
@@ -230,7 +231,7 @@ pub(crate) async fn run_scanner(
     if let Some(stored) = stored.and_then(|stored| serde_json::from_slice(&stored).ok()) {
         sender.send_replace(stored);
     }
-    // How far the drives were at the last count, and since when they are there.
+    // The store's write counter at the last complete count, and when that count ended.
     let mut counted: Option<(u64, Instant)> = None;
     let mut scans = PartScans::new();
     loop {
@@ -268,13 +269,14 @@ pub(crate) async fn run_scanner(
     }
 }
 
-/// What each bucket holds, and the bytes of its open parts; `None` if it cannot be listed now.
+/// Each bucket's totals and open part bytes, or `None` if it could not be counted.
 type Counts = BTreeMap<u64, Option<([u64; 4], u64)>>;
 
 /// The unfinished scans of open uploads by bucket, and the time of the count that began each.
 type PartScans = BTreeMap<u64, (PartScan, u64)>;
 
-/// Counts all buckets. Also returns until when the figures hold that an earlier count began.
+/// Counts all buckets. Also returns the start time of each bucket scan that was resumed from an
+/// earlier count.
 async fn count(
     cluster_state: &ClusterState,
     store: &Store,
@@ -293,7 +295,7 @@ async fn count(
         match &totals {
             Ok(None) => drop(scans.insert(id, (scan, started_ms))),
             Ok(Some(_)) => resumed.extend((started_ms != until_ms).then_some((id, started_ms))),
-            Err(error) => tracing::debug!(name, %error, "a bucket is counted later"),
+            Err(error) => tracing::debug!(name, %error, "failed to count bucket usage; will retry"),
         }
         counts.insert(id, totals.ok().flatten());
     }
@@ -326,7 +328,7 @@ async fn count_bucket(
     Ok(Some((figures, parts)))
 }
 
-/// Hears what was counted from the node that leads, as long as that is another one.
+/// Periodically fetches usage from the leader, if that is another node. Never returns.
 pub(crate) async fn follow_leader(
     cluster_state: Arc<ClusterState>,
     admin_client: NodeAdminClient,

@@ -1,4 +1,4 @@
-//! Whether clients want anything of this node's store. Probes and scrapers do not.
+//! Tracks whether this node is serving S3 requests. Health probes and scrapes do not count.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long a request counts after its end: long enough for the other nodes to be told.
+/// How long the node counts as busy after a request, so that gossip can report it.
 const IDLE_DELAY: Duration = Duration::from_millis(1500);
 
-/// The S3 requests of this node.
+/// Counts the S3 requests in flight.
 #[derive(Debug, Default)]
 pub(crate) struct ClientLoad(Mutex<Requests>);
 
@@ -19,7 +19,7 @@ struct Requests {
     last_end: Option<Instant>,
 }
 
-/// A request is under way as long as this lives.
+/// Counts a request as in flight until it is dropped.
 pub(crate) struct ClientLoadGuard(Arc<ClientLoad>);
 
 impl ClientLoad {
@@ -28,7 +28,7 @@ impl ClientLoad {
         ClientLoadGuard(Arc::clone(self))
     }
 
-    /// Whether no request is under way, or was a moment ago.
+    /// Returns whether no request has been in flight for [`IDLE_DELAY`].
     pub(crate) fn is_idle(&self) -> bool {
         let requests = self.0.lock();
         requests.in_flight == 0
@@ -59,7 +59,7 @@ mod tests {
         assert!(load.is_idle());
         let request = load.track_request();
         sleep(2 * IDLE_DELAY).await;
-        assert!(!load.is_idle(), "however long it takes");
+        assert!(!load.is_idle(), "request is still in flight");
         drop(request);
         assert!(!load.is_idle());
         sleep(2 * IDLE_DELAY).await;

@@ -1,6 +1,4 @@
-//! This node among others: how it comes to know them, and what they do for each other.
-//!
-//! A node that is alone has no part in this.
+//! Multi-node operation: bootstrap, joining and the services that nodes provide to each other.
 
 mod acceptor_storage;
 mod admitted_drives;
@@ -58,7 +56,7 @@ pub use startup::ClusterError;
 pub(crate) use startup::start_node;
 pub(crate) use status::{clock_ms, drive_report, reported_health};
 
-/// When the log says who is waited for: soon, and then every ten seconds.
+/// Limits "waiting for" log messages: the first after two seconds, then one every ten.
 struct WaitLogTimer(Instant);
 
 impl WaitLogTimer {
@@ -76,7 +74,7 @@ impl WaitLogTimer {
     }
 }
 
-/// Some nodes as their owner named them.
+/// Returns the configured addresses of the selected nodes, separated by commas.
 fn format_addresses(
     nodes: &BTreeMap<NodeId, String>,
     selected: impl Fn(&NodeId) -> bool,
@@ -86,7 +84,8 @@ fn format_addresses(
     addresses.join(", ")
 }
 
-/// The longest delay of a join handshake after failed sign-ins. A joining node waits three seconds.
+/// The longest delay of a join handshake after authentication failures. A joining node waits three
+/// seconds.
 const JOIN_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Writes requests for the cluster secret to the audit log, including those during startup.
@@ -99,25 +98,26 @@ pub(crate) async fn audit_joins(acceptor: Option<Arc<PeerAcceptor>>, node: Arc<L
     }
 }
 
-/// Where other nodes come in, and what they find: first how the deployment is founded, then all.
+/// Accepts connections from other nodes: join handshakes at first, and RPC once the CA is loaded.
 pub(crate) struct PeerAcceptor {
-    /// This node's place among those that are named.
+    /// This node's number in the drive arguments, which may differ from its permanent ID.
     configured_id: NodeId,
     start: StartId,
     join_tls: Arc<ServerConfig>,
     join_log: Arc<JoinLog>,
     bootstrapper: OnceLock<Arc<Bootstrapper>>,
-    /// By what others are known once there is a ledger.
+    /// The keys that authenticate joining nodes once the cluster state is open.
     root: OnceLock<Arc<RootKey>>,
     /// The configured root credential, until this node has presented it to the cluster.
     unpresented_root: Mutex<Option<Credential>>,
     /// Whether this node has reached a Raft majority since it started.
     has_majority: AtomicBool,
-    /// Whether root may have changed unbeknown to this process. Whoever knows an old one must not get the secret.
+    /// Whether this process may have missed a change of the root credential. An old credential must
+    /// not yield the cluster secret.
     root_may_be_stale: AtomicBool,
     /// Whether this process has learned the current root credential.
     knows_root: AtomicBool,
-    /// What serves other nodes, and how they know this one.
+    /// The RPC server and the CA that authenticates its connections.
     host: OnceLock<(Arc<RpcServer>, Arc<CaManager>)>,
     mismatches: MismatchLogger,
     rejected_joins: Arc<MismatchLogger>,
@@ -125,7 +125,7 @@ pub(crate) struct PeerAcceptor {
 }
 
 impl PeerAcceptor {
-    /// The gate of the node which is number `here` among those that are named. Nobody is let in yet.
+    /// Creates an acceptor that rejects all connections until it is enabled.
     pub(crate) fn new(
         configured_id: NodeId,
         auth_failures: Arc<AuthFailures>,
@@ -148,23 +148,23 @@ impl PeerAcceptor {
         }))
     }
 
-    /// Answers nodes that ask what the deployment is, from now on. If it `had_ledger`, the secret is kept back until
-    /// [`caught_up`](Self::caught_up).
+    /// Starts responding to join requests. With `had_cluster_state`, the secret is withheld until
+    /// [`Self::mark_root_current`].
     fn accept_joins(&self, bootstrapper: Arc<Bootstrapper>, had_cluster_state: bool) {
         self.root_may_be_stale
             .store(had_cluster_state, Ordering::Release);
-        // A process is started once.
+        // Called once per process.
         let _ = self.bootstrapper.set(bootstrapper);
     }
 
-    /// Has nodes known by the root credential of the ledger from now on: that of this process may be an old one, which
-    /// must not give the secret away.
+    /// Switches to authenticating joins with the root credential in the cluster state. The
+    /// configured one may be outdated and must then not yield the secret.
     fn set_root_key(&self, root: RootKey, configured: Option<Credential>) {
         *self.unpresented_root.lock() = configured;
         let _ = self.root.set(Arc::new(root));
     }
 
-    /// The ledger here has a root, and it is the newest that can be learned.
+    /// Records that the local cluster state has the newest root credential obtainable.
     fn mark_root_current(&self) {
         self.knows_root.store(true, Ordering::Release);
         self.root_may_be_stale.store(false, Ordering::Release);
@@ -315,7 +315,8 @@ impl AlpnHandler for PeerAcceptor {
                     &error,
                 );
                 if (!may_release || root_may_change) && matches!(error, JoinError::WrongKey) {
-                    // It may know a newer root than this node does yet. Told that it is wrong, it would end.
+                    // The caller may have a newer root credential than this node. Make it retry,
+                    // because a rejection would make it exit.
                     rpc::join::reject_not_ready(stream).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! Does what a command line says: serves, or does one thing and says what.
+//! Runs the server-side subcommands.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write, stdout};
@@ -13,38 +13,42 @@ use crate::recovery::{self, RecoverError};
 use crate::startup::{self, serve};
 use crate::tls;
 
-/// Why something was not done. Each prints as one line.
+/// The failure of a subcommand. Displays as one line.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// The server did not start.
     #[error(transparent)]
     Serve(#[from] startup::Error),
-    /// A running node did not do its part.
+    /// A request to a running node failed.
     #[error(transparent)]
     NodeAdmin(#[from] NodeAdminError),
-    /// The ledger was not begun anew.
+    /// Recovering or restoring the cluster state failed.
     #[error(transparent)]
     Recover(#[from] RecoverError),
-    /// A certificate was not made, or is not in order.
+    /// A certificate could not be created or is invalid.
     #[error(transparent)]
     Certs(#[from] tls::Error),
     /// The operator did not confirm the loss of a pool.
     #[error("not confirmed, so nothing was changed: type `yes`, or pass --yes")]
     AbandonDeclined,
-    /// A file that is named cannot be used.
+    /// The backup file could not be written.
     #[error("{}: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The system refuses what every process may have.
+    /// An operating system call failed.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
 }
 
-/// Does it. Blocks.
+/// Runs a subcommand to completion and prints its output. Creates its own async runtime.
+///
+/// # Errors
+///
+/// Returns a [`CommandError`] to print before exiting with a failure status.
 pub fn run(command: Command) -> Result<(), CommandError> {
     let output = match command {
         Command::Serve(config) => return Ok(serve(*config)?),
@@ -84,13 +88,13 @@ fn abandon_pool(contact: &RemoteNode, pool: u16, confirmed: bool) -> Result<Stri
     send_pool_command(contact, PoolAction::Abandon(pool))
 }
 
-/// Has a running node make a backup of the ledger, and keeps it in a new file.
+/// Fetches a cluster state backup from a running node and writes it to a new file.
 fn back_up(contact: &RemoteNode, path: &Path) -> Result<String, CommandError> {
     let file_error = |source| CommandError::File {
         path: path.to_owned(),
         source,
     };
-    // Before anything is asked: a name that cannot be had is no reason to wait.
+    // Create the file first, so that a bad path fails immediately.
     let mut file = new_file(path).map_err(file_error)?;
     let runtime = Runtime::new()?;
     let backup = runtime.block_on(node_admin::send_request(contact, &NodeRequest::BackUpState));
@@ -99,7 +103,7 @@ fn back_up(contact: &RemoteNode, path: &Path) -> Result<String, CommandError> {
         written.map(|()| backup.len()).map_err(file_error)
     });
     if saved.is_err() {
-        // What is not whole is no backup.
+        // Do not leave an incomplete backup behind.
         let _ = fs::remove_file(path);
     }
     let bytes = saved?;
@@ -124,7 +128,7 @@ fn new_file(path: &Path) -> io::Result<File> {
     options.write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Durable on return.
+/// Writes `bytes`, then syncs the file and its directory.
 fn write_durably(file: &mut File, path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;

@@ -1,7 +1,7 @@
-//! What one start of the server is told: flags and variables, read once into plain values.
+//! Server configuration: command-line flags and environment variables, parsed at startup.
 //!
-//! Nothing is written to disk here. What can change while the server runs is intent, and lives in the ledger; a start is
-//! read again when it does.
+//! This module writes nothing to disk. Runtime settings are stored in the cluster state, and the
+//! configuration is recomputed whenever they change.
 
 mod acme;
 mod certificates;
@@ -59,125 +59,127 @@ pub use values::{Address, Secret, SecretBytes};
 use values::{is_host, parse_bool};
 pub use webhooks::{Webhook, Webhooks};
 
-/// One start of the server.
+/// The configuration of a server process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Where to listen.
+    /// The listen address.
     pub address: Address,
-    /// How clients connect.
+    /// TLS for client connections.
     pub tls: Tls,
-    /// The drives.
+    /// The pools and their drives.
     pub pools: Vec<Pool>,
     /// Whether a new pool may tolerate fewer failures than an existing one.
     pub allow_weaker_pool: bool,
-    /// The nodes that have them: from 1 in the order of the arguments, unless they were given other numbers before.
-    /// None if they are directories of this machine.
+    /// The nodes that hold the drives. IDs count from 1 in argument order, unless other IDs were
+    /// assigned earlier. Empty if all drives are local directories.
     pub nodes: BTreeMap<NodeId, NodeAddress>,
-    /// The root credential, if the environment gives one; else the one that is kept, or a new one.
+    /// The root credential from the environment. If `None`, the stored one is used or a new one is
+    /// generated.
     pub root: Option<Credential>,
-    /// Which drives are taken that are fit for tests only.
+    /// Which file systems that are unsafe for production are accepted as drives.
     pub fs_policy: FsPolicy,
-    /// The region of requests; none accepts any.
+    /// The region that requests must be signed for. `None` accepts any region.
     pub region: Option<String>,
-    /// Names under which buckets are sub-domains, in lower case.
+    /// The domains for virtual-hosted-style requests, in lower case.
     pub domains: Vec<String>,
-    /// Whose pages browsers may let talk to it.
+    /// The allowed CORS origins.
     pub cors_origins: CorsOrigins,
-    /// Bounds of the door.
+    /// Request limits and timeouts.
     pub limits: Limits,
-    /// What is printed, and how.
+    /// Logging and banner options.
     pub output: Output,
-    /// Who may read metrics.
+    /// The authentication required for metrics.
     pub metrics: MetricsAccess,
-    /// Whose word counts, and how long.
+    /// Trusted proxies, IAM staleness and root access.
     pub trust: TrustConfig,
-    /// How fast upkeep works, and when.
+    /// The schedule and rate limits of background maintenance.
     pub maintenance: MaintenanceConfig,
     /// Limits on the cluster state, for changes made through this node.
     pub state_limits: cluster_state::Limits,
-    /// Who else says who may have sessions.
+    /// The external identity providers.
     pub identity: IdentityConfig,
-    /// Who is told of requests and logs.
+    /// The targets of audit records and logs.
     pub webhooks: Webhooks,
-    /// Where this node keeps what must not lie on its drives.
+    /// The directory for data that must be kept off the drives.
     pub state_dir: Option<PathBuf>,
-    /// The cluster's secret, if it is given and not made.
+    /// The cluster secret, if it is configured rather than generated.
     pub cluster_secret: Option<SecretBytes>,
-    /// The keys of encrypted objects.
+    /// Key sources for object encryption.
     pub keys: KmsConfig,
-    /// What its owner should know about this configuration; one line each.
+    /// Warnings to log at startup, one line each.
     pub warnings: Vec<String>,
-    /// Of what it was made, for when settings change.
+    /// The inputs needed to recompute this configuration when runtime settings change.
     pub startup_env: StartupEnv,
 }
 
-/// Bounds of the door.
+/// Request limits and timeouts of the HTTP server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests served at once; none leaves the number to the door.
+    /// Maximum number of concurrent requests. `None` selects it automatically.
     pub requests_max: Option<usize>,
-    /// How long a request may wait for its turn.
+    /// How long a request may wait for a slot.
     pub queue_timeout: Duration,
-    /// How long a client may take to send the head of a request.
+    /// How long a client may take to send the request headers.
     pub header_timeout: Duration,
     /// How long a connection may stay idle.
     pub idle_timeout: Duration,
     /// How long a stopping server waits for requests in flight.
     pub shutdown_timeout: Duration,
-    /// How long sessions last, whatever is asked for; none leaves it to those who ask.
+    /// A fixed duration for STS sessions. `None` uses the duration that the client requests.
     pub session_duration: Option<Duration>,
 }
 
-/// What is printed, and how.
+/// Logging and banner options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// The form of logs.
+    /// The log format.
     pub format: LogFormat,
-    /// Which logs, as `tracing`'s filter directives.
+    /// The log filter, as `tracing` directives.
     pub filter: String,
-    /// What the banner says.
+    /// The contents of the startup banner.
     pub banner: Banner,
 }
 
-/// The form of logs.
+/// The log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// Lines for people.
+    /// Human-readable lines.
     Human,
     /// One JSON object per line.
     Json,
 }
 
-/// What the banner says.
+/// The contents of the startup banner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Banner {
-    /// Everything.
+    /// The complete banner.
     Full,
     /// No addresses and no names.
     Anonymous,
-    /// Nothing.
+    /// No banner.
     Quiet,
 }
 
-/// Who may read metrics.
+/// The authentication required for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetricsAccess {
-    /// Whoever brings a token that is signed with a user's secret.
+    /// A JWT signed with a user's secret key.
     Token,
-    /// Everybody.
+    /// No authentication.
     Public,
 }
 
-/// The configuration of a server with these flags.
+/// Builds and validates the configuration from flags and environment variables.
 fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
     reject_unsupported_flags(flags)?;
     let mut warnings = settings.check_names()?;
     if flags.server.console_address.is_some() || settings.value("CONSOLE_ADDRESS").is_some() {
-        warnings.push("--console-address is ignored: the console is not there yet".to_owned());
+        warnings
+            .push("--console-address is ignored: the console is not implemented yet".to_owned());
     }
     for flag in &flags.ignored {
         warnings.push(format!(
-            "--{flag} is ignored: there is nothing that it could change"
+            "--{flag} is ignored: Sarsen has no equivalent option"
         ));
     }
     let is_on = |name| match settings.value(name) {
@@ -199,7 +201,9 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
         if flags.common.certs_dir.is_some() || configured.is_some() {
             certificates::check_directory(directory)?;
         }
-        warnings.push(format!("{directory} holds no public.crt and private.key"));
+        warnings.push(format!(
+            "{directory} does not contain public.crt and private.key"
+        ));
     }
     let address = address(flags, settings)?;
     let configured = &flags.server.drives;
@@ -236,7 +240,8 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
     })
 }
 
-/// Where flags say that certificates are. They are all that is left in MinIO's directory of configuration.
+/// Returns the certificate directory selected by flags. MinIO's `--config-dir` is used only for its
+/// `certs` subdirectory.
 fn certs_dir(flags: &Flags, settings: &Settings<'_>) -> Option<String> {
     let config_dir = flags.server.config_dir.as_ref();
     let config_dir = config_dir.filter(|_| settings.value("CERTS_DIR").is_none());
@@ -244,7 +249,7 @@ fn certs_dir(flags: &Flags, settings: &Settings<'_>) -> Option<String> {
     configured.or(config_dir.map(|directory| format!("{directory}/certs")))
 }
 
-/// Flags that MinIO has and whose features are not there yet.
+/// Rejects the MinIO flags whose features are not implemented.
 fn reject_unsupported_flags(flags: &Flags) -> Result<(), Error> {
     let unsupported = [
         ("--ftp", !flags.server.ftp.is_empty()),
@@ -363,14 +368,15 @@ fn cluster_secret(settings: &Settings<'_>) -> Result<Option<SecretBytes>, Error>
     let Some(setting) = settings.value_or_file("CLUSTER_SECRET")? else {
         return Ok(None);
     };
-    // The value is not repeated: it may be a secret with a slip of the pen.
+    // The value is not echoed, because it may be the secret with a typo.
     let problem = "not 32 bytes as base64 or hexadecimal digits";
     SecretBytes::parse(&setting.value)
         .map(Some)
         .ok_or_else(|| setting.error(problem))
 }
 
-/// Parity always grows while drives are away; the wish to trade that for space is only noted.
+/// Validates `STORAGE_CLASS_OPTIMIZE`. Parity always increases while drives are offline, so
+/// `capacity` only adds a warning.
 fn check_storage_class_optimize(
     settings: &Settings<'_>,
     mut warnings: Vec<String>,
@@ -378,14 +384,16 @@ fn check_storage_class_optimize(
     if let Some(setting) = settings.value("STORAGE_CLASS_OPTIMIZE") {
         match setting.value.as_str() {
             "availability" => {}
-            "capacity" => warnings.push(format!("{} is ignored: not there yet", setting.name)),
+            "capacity" => {
+                warnings.push(format!("{} is ignored: not implemented yet", setting.name))
+            }
             _ => return Err(setting.error("neither availability nor capacity")),
         }
     }
     Ok(warnings)
 }
 
-/// The configuration of a command line that starts a server.
+/// Parses a `sarsen server` command line.
 #[cfg(test)]
 pub(crate) fn load(
     arguments: impl IntoIterator<Item = std::ffi::OsString>,
@@ -393,7 +401,7 @@ pub(crate) fn load(
 ) -> Result<Config, Error> {
     match read(arguments, environment)? {
         Command::Serve(config) => Ok(*config),
-        other => panic!("{other:?} starts no server"),
+        other => panic!("{other:?} is not a server command"),
     }
 }
 

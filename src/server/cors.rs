@@ -1,7 +1,7 @@
-//! Which pages of other origins a browser may let talk to this server (Fetch Standard, "CORS protocol"). The same for all buckets.
+//! Server-wide CORS handling (Fetch Standard, "CORS protocol").
 //!
-//! A page can do what its signatures allow, and what policies allow to anybody from its browser's address. Browsers are never
-//! told to send cookies or certificates.
+//! A web page can do only what its signatures allow, or what policies allow anonymously from the
+//! browser's address. Browsers are never permitted to send cookies or client certificates.
 
 use bytes::Bytes;
 use http::header::{
@@ -16,24 +16,24 @@ use hyper::body::Incoming;
 use crate::config::CorsOrigins;
 use crate::listen::{Caller, Service};
 
-/// How many seconds a browser may go by the answer to a preflight.
+/// How long a browser may cache a preflight response.
 const PREFLIGHT_MAX_AGE_SECS: u16 = 600;
 
-/// A service that answers preflights itself, and lets pages see the answers of `inner`.
+/// Handles preflight requests, and adds CORS headers to the responses of `inner`.
 pub(crate) struct Cors<S> {
     pub(crate) origins: CorsOrigins,
     pub(crate) inner: S,
 }
 
 impl<S> Cors<S> {
-    /// What the page that asks is told of its origin, if that is allowed.
+    /// Returns the `Access-Control-Allow-Origin` value, if the request's origin is allowed.
     fn allowed_origin(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(ORIGIN)?.to_str().ok()?;
         self.origins.allow(origin)?.parse().ok()
     }
 }
 
-/// Preflights are not signed, and their answers tell nothing of buckets.
+/// Builds a preflight response. Preflights are unsigned, so it reveals nothing about buckets.
 fn preflight(request_headers: &HeaderMap, is_allowed: bool) -> Response<Empty<Bytes>> {
     let mut response = Response::new(Empty::new());
     if !is_allowed {
@@ -45,7 +45,7 @@ fn preflight(request_headers: &HeaderMap, is_allowed: bool) -> Response<Empty<By
     let methods = HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE");
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, methods);
     headers.insert(ACCESS_CONTROL_MAX_AGE, PREFLIGHT_MAX_AGE_SECS.into());
-    // A star would not cover `Authorization`.
+    // A wildcard would not cover `Authorization`.
     for names in request_headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.append(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
     }

@@ -86,7 +86,7 @@ pub(crate) async fn discard_damage(
             writeln!(
                 io::stdout(),
                 "The cluster state is damaged too, so every bucket may be lost. If you have a \
-                 backup, run `sarsen ledger restore` first."
+                 backup, run `sarsen cluster-state restore` first."
             )?;
         }
         writeln!(

@@ -1,4 +1,4 @@
-//! From directories to drives: what is at each path, what may be formatted, what is offline.
+//! Drive discovery: inspects the configured directories, formats new drives and opens the rest.
 
 mod bootstrap_files;
 mod capacity;
@@ -58,54 +58,55 @@ pub(crate) use secret::{SecretLocation, find_local_secret};
 pub(crate) use sets::{SetLayout, find_position};
 pub(crate) use shares::update_shares;
 
-/// How long a drive may take to read the tail of its log.
+/// Time limit for opening a drive, which replays the tail of its log.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The seats of a deployment, and the drives that sit on this node's.
+/// All drive positions of the deployment, with this node's drives attached.
 pub(crate) struct Topology {
-    /// The deployment.
+    /// The deployment ID.
     pub(crate) deployment: DeploymentId,
-    /// Its secret.
+    /// The cluster secret.
     pub(crate) secret: ClusterSecret,
-    /// Where this node keeps that.
+    /// Where this node stores the cluster secret.
     pub(crate) secret_location: SecretLocation,
-    /// The master keys that objects need.
+    /// The master keys that stored objects depend on.
     pub(crate) required_keys: Mutex<RequiredKeys>,
-    /// This node.
+    /// The ID of this node.
     pub(crate) node_id: NodeId,
-    /// The sets of all pools, pool by pool, with the seats of all nodes.
+    /// The erasure sets of all pools, in pool order, including remote drives.
     pub(crate) sets: Vec<SetLayout<Arc<DriveHandle>>>,
-    /// Whether all drives of this node are new: no ledger may be expected on them.
+    /// Whether all local drives are new, so that they hold no cluster state.
     pub(crate) fresh: bool,
-    /// The drives of this node that were made for pools which are new to it.
+    /// Local drives that were formatted for newly added pools.
     pub(crate) added: BTreeSet<DriveId>,
-    /// What a directory must be to be used.
+    /// Requirements for drive directories.
     pub(crate) dir_policy: DirPolicy,
-    /// How drives are opened.
+    /// Options for opening drives.
     pub(crate) options: Options,
 }
 
-/// What a directory must be to be used.
+/// Requirements that a directory must meet to be used as a drive.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DirPolicy {
-    /// Whether drives are mounts: then an empty directory that is none lacks its mount.
+    /// Whether this node's drives are mount points. If so, an empty plain directory indicates a
+    /// missing mount.
     pub(crate) requires_mount: bool,
-    /// Which file systems will do.
+    /// Which file systems are accepted.
     pub(crate) fs_policy: FsPolicy,
 }
 
 impl Topology {
-    /// All seats, set by set.
+    /// Returns all drive handles, in set order.
     pub(crate) fn handles(&self) -> impl Iterator<Item = &Arc<DriveHandle>> {
         self.sets.iter().flat_map(|set| &set.drives)
     }
 
-    /// The seat at a place of a set.
+    /// Returns the handle at `index` in a set. `set` indexes the sets of all pools.
     pub(crate) fn handle(&self, set: usize, index: usize) -> Option<&Arc<DriveHandle>> {
         self.sets.get(set)?.drives.get(index)
     }
 
-    /// The seats of this node.
+    /// Returns the handles of this node's drives, including offline ones.
     pub(crate) fn local_handles(&self) -> impl Iterator<Item = &Arc<DriveHandle>> {
         self.handles()
             .filter(|handle| handle.node() == self.node_id)
@@ -116,23 +117,23 @@ impl Topology {
         self.sets.iter().map(|set| set.id.0).collect()
     }
 
-    /// The nodes that have seats.
+    /// Returns all nodes that own a drive.
     pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {
         self.handles().map(|handle| handle.node()).collect()
     }
 
-    /// Whether no other node has a seat.
+    /// Returns whether this node owns all drives.
     pub(crate) fn is_single_node(&self) -> bool {
         self.handles().all(|handle| handle.node() == self.node_id)
     }
 
-    /// The seats of this node, as other rooms know them: they keep what is this node's alone.
+    /// Returns the local handles as trait objects, for crates that store node-local data.
     pub(crate) fn drives(&self) -> Vec<Arc<dyn Drive>> {
         let drive = |handle: &Arc<DriveHandle>| Arc::clone(handle) as Arc<dyn Drive>;
         self.local_handles().map(drive).collect()
     }
 
-    /// The drives that are on this node and open. Not to be kept: what is kept is not closed.
+    /// Returns the open local drives. They cannot be closed while the references are held.
     pub(crate) fn open_drives(&self) -> Vec<Arc<LocalDrive>> {
         self.local_handles()
             .filter_map(|handle| handle.local())
@@ -146,7 +147,8 @@ impl Topology {
         }
     }
 
-    /// Closes them side by side, so that the next start has nothing to replay. They stay locked until they are dropped.
+    /// Closes the local drives in parallel, so that the next start has no log to replay. They stay
+    /// locked until they are dropped.
     pub(crate) async fn close(&self) {
         let mut closing = JoinSet::new();
         for drive in self.open_drives() {
@@ -156,12 +158,12 @@ impl Topology {
     }
 }
 
-/// The drives of a node that is alone: looks, formats and opens in one go.
+/// Discovers, formats and opens the drives of a single-node deployment.
 pub(crate) fn open_single_node(config: &Config) -> Result<Topology, DiscoveryError> {
     open_with_limits(config, None)
 }
 
-/// As [`form`], with drives that keep to these limits, if any, and not to their share of the process's.
+/// Like [`open_single_node`], but `limits` overrides each drive's share of the process limits.
 pub(crate) fn open_with_limits(
     config: &Config,
     limits: Option<Limits>,
@@ -176,20 +178,20 @@ pub(crate) fn open_with_limits(
     discovery.format_and_open(None, no_remote)
 }
 
-/// What was found at the directories of this node.
+/// The result of inspecting this node's drive directories.
 pub(crate) struct DriveDiscovery {
     pools: Vec<Pool>,
     allow_weaker_pool: bool,
     sets: Vec<SetLayout<Endpoint>>,
     node_id: NodeId,
-    /// Whether other nodes have drives, too.
+    /// Whether the deployment has other nodes.
     has_peers: bool,
     fs_policy: FsPolicy,
-    /// Where this node keeps the cluster secret.
+    /// Where this node stores the cluster secret.
     pub(crate) secret_location: SecretLocation,
-    /// The master keys that it was given, unless it is not to serve.
+    /// The configured master keys. `None` skips the key check, for offline commands.
     pub(crate) keys: Option<KmsConfig>,
-    /// Pools that had not begun when this node last heard: a blank directory there is no lost drive.
+    /// Pools last known to be pending. A blank directory in one is new rather than a lost drive.
     pub(crate) pending_pools: BTreeSet<u16>,
     /// Whether the peers report a deployment that is already in service.
     pub(crate) joins_existing: bool,
@@ -198,7 +200,8 @@ pub(crate) struct DriveDiscovery {
     limits: Limits,
 }
 
-/// Looks at every path of node `me`; nothing is written. Blocks, but not for a drive that hangs.
+/// Inspects all drive directories of a node without writing. Blocks, with a timeout for hung
+/// drives.
 pub(crate) fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
     let mut sets = configured_sets(&config.pools);
     let mut dirs = inspect_dirs(&sets, node_id);
@@ -239,7 +242,8 @@ pub(crate) fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscover
 }
 
 impl DriveDiscovery {
-    /// The deployment that the drives belong to, or most of them; none if all directories are blank.
+    /// Returns the deployment of the drives: the recorded one if any drive has it, or else the most
+    /// common one. `None` if no drive is formatted.
     pub(crate) fn deployment(&self) -> Option<DeploymentId> {
         let has_drives = |id: &DeploymentId| count_deployments(&self.dirs).contains_key(id);
         let recorded = self.recorded_deployment().filter(has_drives);
@@ -256,12 +260,12 @@ impl DriveDiscovery {
         self.record.check_deployment(Some(deployment))
     }
 
-    /// The secret of that deployment, as this node keeps it. Blocks like [`look`].
+    /// Loads the cluster secret of the drives' deployment. Blocks like [`discover`].
     pub(crate) fn secret(&self) -> Result<ClusterSecret, SecretError> {
         self.secret_location.find(&self.deployment_drives())
     }
 
-    /// The drives of that deployment.
+    /// Returns the formatted drives that belong to [`Self::deployment`].
     pub(crate) fn deployment_drives(&self) -> Vec<(&Path, &DriveFormat)> {
         let deployment = self.deployment();
         let drives = self.dirs.iter();
@@ -270,22 +274,23 @@ impl DriveDiscovery {
         drives.collect()
     }
 
-    /// How many directories this node has.
+    /// Returns the number of drive directories on this node.
     pub(crate) fn dir_count(&self) -> usize {
         self.dirs.len()
     }
 
-    /// The directories that are not formatted yet, and may be.
+    /// Returns the directories that are empty or missing.
     pub(crate) fn blank_dirs(&self) -> Vec<PathBuf> {
         let blanks = self.dirs.iter().filter(|dir| is_blank(dir));
         blanks.map(|dir| dir.path.clone()).collect()
     }
 
-    /// Formats what may be formatted, and opens what can be opened. Blocks like [`look`].
+    /// Formats the eligible blank directories and opens all usable drives. Blocks like
+    /// [`discover`].
     ///
-    /// Blank directories become drives of the deployment `founding`, on which and on whose secret all nodes agreed; a
-    /// node alone needs none. `remote` gives what answers for a drive of another node; the identity
-    /// is that of its seat, as its drive is not known yet.
+    /// `decision` is the deployment ID and secret that the nodes agreed on; a single node needs
+    /// none. `remote` creates the client for another node's drive, of which only the position is
+    /// known at this point.
     pub(crate) fn format_and_open(
         mut self,
         decision: Option<(DeploymentId, ClusterSecret)>,
@@ -348,7 +353,7 @@ impl DriveDiscovery {
         Ok(topology)
     }
 
-    /// The seats, with no drive of this node on them yet.
+    /// Builds the topology with no local drive attached.
     fn empty_topology(
         &self,
         deployment: DeploymentId,
@@ -359,7 +364,8 @@ impl DriveDiscovery {
         let fresh = self.deployment().is_none();
         let options = Options {
             limits: self.limits.clone(),
-            // Only a node alone knows that a deployment is new: else the ledger says who votes.
+            // Only a single node can be sure that the deployment is new. In a cluster, the cluster
+            // state decides which drives count toward quorum.
             initial_state: match fresh && !self.has_peers {
                 true => RebuildState::InSync,
                 false => RebuildState::Rebuilding,
@@ -386,7 +392,7 @@ impl DriveDiscovery {
         }
     }
 
-    /// The pools of which nothing is on this node: they were added, or all of it was lost.
+    /// Returns the pools whose local directories are all blank, because they are new or lost.
     fn blank_pools(&self, pools: &BTreeSet<u16>) -> BTreeSet<u16> {
         let is_blank = |pool: &&u16| {
             let mut dirs = self.dirs.iter().filter(|dir| dir.pool == **pool).peekable();
@@ -407,8 +413,9 @@ impl DriveDiscovery {
         }
     }
 
-    /// Whether an empty drive can be rebuilt is for other nodes' drives to say, which are not asked
-    /// yet: it is formatted later, unless this node cannot start without it.
+    /// Defers the formatting of replacement drives, unless this node cannot start without them.
+    ///
+    /// Whether a drive can be rebuilt depends on remote drives, which are not reachable yet.
     fn defer_replacements(&mut self, pools: &BTreeSet<u16>) {
         let dirs = |pool: u16| self.dirs.iter().filter(move |dir| dir.pool == pool);
         let usable = |dir: &&DriveDir| dir.rejection.is_none() && formatted(&dir.found).is_some();
@@ -421,7 +428,7 @@ impl DriveDiscovery {
         }
     }
 
-    /// Has empty directories be left alone.
+    /// Prevents all blank directories from being formatted.
     pub(crate) fn disable_formatting(&mut self) {
         let pools = self.sets.iter().map(|set| set.id.0).collect();
         self.defer_formatting(&pools);
@@ -448,15 +455,19 @@ impl DriveDiscovery {
         }
     }
 
-    /// Formats the blank directories of some pools. One that cannot be is a drive offline. But a node that is alone
-    /// needs all of a new pool, and any new node most of its drives: fewer would not give the secret back.
+    /// Formats the blank directories of `pools`.
+    ///
+    /// A failure normally leaves that drive offline. It is fatal in a new pool of a single node,
+    /// and if a new node is left without a majority of its drives, which it needs to reconstruct
+    /// the cluster secret.
     fn format(&mut self, topology: &Topology, pools: &BTreeSet<u16>) -> Result<(), DiscoveryError> {
         self.log_formatting(topology, pools);
         let new = self.blank_pools(pools);
         let mut usable = self.blank_dirs().len();
         let total = self.dir_count();
         let selected = self.dirs.iter().filter(|dir| pools.contains(&dir.pool));
-        // All before the first is made anew: those of two attempts belong to two deployments.
+        // Undo an interrupted format completely first: drives from two attempts would belong to
+        // different deployments.
         for dir in selected.filter(|dir| dir.partly_formatted) {
             let path = dir.path.clone();
             drive::unformat(&path).map_err(|source| drive::FormatError::Io { path, source })?;
@@ -489,7 +500,7 @@ impl DriveDiscovery {
         Ok(())
     }
 
-    /// Opens all drives of some pools side by side: each reads the tail of its log.
+    /// Opens the drives of `pools` in parallel.
     fn open_into(
         &mut self,
         topology: &mut Topology,
@@ -509,7 +520,7 @@ impl DriveDiscovery {
                 Some(Some((Ok(drive), identity))) => attach_drive(topology, dir, drive, &identity),
                 Some(Some((Err(reason), _))) => dir.reject(reason),
                 Some(None) => {}
-                None => dir.reject("it does not answer"),
+                None => dir.reject("timed out opening the drive"),
             }
         }
         self.check_can_serve(pools)?;
@@ -517,13 +528,14 @@ impl DriveDiscovery {
             if formatted(&dir.found).is_some_and(|drive| drive.key_check.is_none()) {
                 tracing::warn!(
                     path = %dir.path.display(),
-                    "a drive is not sealed: until it is replaced it tells names, and keeps any share of the cluster secret that it had"
+                    "drive uses the unencrypted format; until it is replaced, it exposes object \
+                     names and any share of the cluster secret that it held"
                 );
             }
             let Some(reason) = &dir.rejection else {
                 continue;
             };
-            tracing::error!(path = %dir.path.display(), reason, "a drive is offline");
+            tracing::error!(path = %dir.path.display(), reason, "drive is offline");
             let member = |drive: &&DriveFormat| drive.identity.deployment == topology.deployment;
             let member = formatted(&dir.found).filter(member);
             let member = member.and_then(|drive| find_position(&topology.sets, &drive.identity));
@@ -542,7 +554,7 @@ impl DriveDiscovery {
     }
 }
 
-/// Waits for drives on a thread that may block.
+/// Runs a drive operation to completion from a blocking thread.
 fn block_on<T>(work: impl Future<Output = T>) -> Result<T, DiscoveryError> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().build();
@@ -551,10 +563,10 @@ fn block_on<T>(work: impl Future<Output = T>) -> Result<T, DiscoveryError> {
         .block_on(work))
 }
 
-/// Puts a drive into its seat.
+/// Attaches a drive at the position recorded in its identity.
 fn attach_drive(topology: &mut Topology, dir: &DriveDir, drive: LocalDrive, identity: &Identity) {
     if drive.status() == Status::ReadOnly {
-        tracing::error!(path = %dir.path.display(), "a drive is read-only: it serves reads alone");
+        tracing::error!(path = %dir.path.display(), "drive is read-only");
     }
     let pos = find_position(&topology.sets, identity);
     let handle = pos.and_then(|(set, index)| topology.sets.get_mut(set)?.drives.get_mut(index));
@@ -567,7 +579,7 @@ fn attach_drive(topology: &mut Topology, dir: &DriveDir, drive: LocalDrive, iden
     }
 }
 
-/// A set of whose drives nothing is known yet.
+/// Builds a set of handles whose drives are not identified yet.
 fn empty_set(
     deployment: DeploymentId,
     node_id: NodeId,
@@ -591,7 +603,7 @@ fn empty_set(
     }
 }
 
-/// Opens the drive at a path; says why it cannot be had.
+/// Opens the drive at `path`, or returns the reason why it is offline.
 pub(crate) fn open_drive(
     path: &Path,
     identity: &Identity,
@@ -606,13 +618,13 @@ pub(crate) fn open_drive(
     })
 }
 
-/// What is wrong with a drive, for whoever names its path anyway.
+/// Strips the leading path from an error message, for callers that report it separately.
 fn without_path(reason: &str, path: &Path) -> String {
     let path = format!("{}: ", path.display());
     reason.strip_prefix(&path).unwrap_or(reason).to_owned()
 }
 
-/// Random bytes for an identity.
+/// Returns random bytes from the operating system.
 pub(crate) fn random<const LEN: usize>() -> Result<[u8; LEN], DiscoveryError> {
     let mut bytes = [0; LEN];
     getrandom::fill(&mut bytes).map_err(|_| DiscoveryError::Randomness)?;

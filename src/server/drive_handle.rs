@@ -1,4 +1,4 @@
-//! A seat: a place in a set, and what sits there now.
+//! A stable handle to whichever drive currently occupies a position in an erasure set.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,10 +18,10 @@ use crate::config::Endpoint;
 use crate::offline_drive::OfflineDrive;
 use crate::storage_trace::{DriveTracer, TracedReader};
 
-/// The id of a drive of which nothing is known.
+/// Placeholder ID for a drive that has not been identified yet.
 pub(crate) const UNKNOWN_DRIVE_ID: DriveId = DriveId::from_bytes([0; 16]);
 
-/// The identity of a drive on a seat of a pool's set.
+/// Builds the identity of a drive at the given position.
 pub(crate) fn identity_at(
     deployment: DeploymentId,
     (pool, set): (u16, u16),
@@ -37,21 +37,23 @@ pub(crate) fn identity_at(
     }
 }
 
-/// A place in a set. To all rooms it is the drive that sits there at the moment, or one that is
-/// offline: each request goes to one of them, and ends there.
+/// A drive position in an erasure set, usable as a [`Drive`].
+///
+/// The drive behind the handle can be replaced at runtime. Each request goes to the drive that is
+/// attached when it starts, and completes on that drive.
 pub(crate) struct DriveHandle {
     endpoint: Endpoint,
-    // Held for the time of a call, none of which waits for anything.
+    // Held only while a request is submitted, which never blocks.
     backend: RwLock<Backend>,
     reattachments: AtomicU64,
     attached_at_ms: AtomicU64,
     pub(crate) tracer: OnceLock<DriveTracer>,
 }
 
-/// What sits on a seat.
+/// The drive behind a handle.
 enum Backend {
     Local(Arc<LocalDrive>),
-    /// The seat is another node's, and whatever that node has there.
+    /// An RPC client for a drive of another node.
     Remote(Arc<dyn Drive>),
     Offline(OfflineDrive),
 }
@@ -67,7 +69,7 @@ impl Backend {
 }
 
 impl DriveHandle {
-    /// A seat that is empty because of `why`. `identity` is what is known of its drive.
+    /// Creates a handle without a drive. `identity` may contain [`UNKNOWN_DRIVE_ID`].
     pub(crate) fn new_offline(endpoint: Endpoint, identity: Identity, reason: &str) -> Self {
         Self::new(
             endpoint,
@@ -75,12 +77,12 @@ impl DriveHandle {
         )
     }
 
-    /// A seat with its drive.
+    /// Creates a handle for an open local drive.
     pub(crate) fn new_local(endpoint: Endpoint, drive: LocalDrive) -> Self {
         Self::new(endpoint, Backend::Local(Arc::new(drive)))
     }
 
-    /// A seat of another node, which alone says what sits there.
+    /// Creates a handle for a position on another node, which manages the actual drive.
     pub(crate) fn new_remote(endpoint: Endpoint, drive: Arc<dyn Drive>) -> Self {
         Self::new(endpoint, Backend::Remote(drive))
     }
@@ -99,7 +101,7 @@ impl DriveHandle {
         self.tracer.get().filter(|tracer| tracer.is_enabled())
     }
 
-    /// Asks whoever sits there, under this name in traces.
+    /// Submits an operation to the current drive, and traces it as `name`.
     fn call<T: 'static>(
         &self,
         name: &'static str,
@@ -112,17 +114,19 @@ impl DriveHandle {
         }
     }
 
-    /// The node that it belongs to.
+    /// Returns the node that owns this position.
     pub(crate) fn node(&self) -> NodeId {
         self.endpoint.node
     }
 
-    /// Where its drive is, or should be, on its node.
+    /// Returns the drive's path on its node.
     pub(crate) fn path(&self) -> &Path {
         &self.endpoint.path
     }
 
-    /// The drive that sits there, if it is one of this node. Not to be kept: what is kept is not closed.
+    /// Returns the attached local drive, if any.
+    ///
+    /// Do not keep the reference: the drive cannot be closed while it is held.
     pub(crate) fn local(&self) -> Option<Arc<LocalDrive>> {
         match &*self.backend.read() {
             Backend::Local(drive) => Some(Arc::clone(drive)),
@@ -130,34 +134,34 @@ impl DriveHandle {
         }
     }
 
-    /// Its node can be asked from now on: `drive` answers for whatever that has there.
+    /// Routes requests to `drive`, an RPC client for the owning node.
     pub(crate) fn connect(&self, drive: Arc<dyn Drive>) {
         *self.backend.write() = Backend::Remote(drive);
     }
 
-    /// Seats a drive. Requests go to it from now on.
+    /// Attaches a local drive, which receives all further requests.
     pub(crate) fn attach(&self, drive: LocalDrive) {
         *self.backend.write() = Backend::Local(Arc::new(drive));
         self.attached_at_ms.store(clock_ms(), Ordering::Relaxed);
     }
 
-    /// When that was.
+    /// Returns when the drive was attached, in milliseconds since the Unix epoch.
     pub(crate) fn attached_at_ms(&self) -> u64 {
         self.attached_at_ms.load(Ordering::Relaxed)
     }
 
-    /// Seats a drive that was taken back, or one in the place of a drive that is gone.
+    /// Attaches a returning or replacement drive, and counts the reattachment.
     pub(crate) fn reattach(&self, drive: LocalDrive) {
         self.attach(drive);
         self.reattachments.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How often that was done since the start.
+    /// Returns the number of reattachments since the process started.
     pub(crate) fn reattachments(&self) -> u64 {
         self.reattachments.load(Ordering::Relaxed)
     }
 
-    /// Leaves a seat of this node empty because of `why`. What sat there is to be dropped where waiting does no harm.
+    /// Marks a local position offline and returns its drive. Dropping the drive may block.
     pub(crate) fn detach(&self, reason: &str) -> Option<Arc<LocalDrive>> {
         let mut backend = self.backend.write();
         let offline = OfflineDrive::new(backend.drive().identity(), reason);
@@ -167,9 +171,9 @@ impl DriveHandle {
         }
     }
 
-    /// Has a start go on without the drive of this seat, and says why.
+    /// Logs `error`, detaches the drive and closes it in the background.
     pub(crate) fn mark_offline(&self, error: &str) {
-        tracing::error!(path = %self.path().display(), error, "a drive is offline");
+        tracing::error!(path = %self.path().display(), error, "drive is offline");
         if let Some(drive) = self.detach(error) {
             close_in_background(drive);
         }
@@ -230,7 +234,8 @@ impl Drive for DriveHandle {
     }
 }
 
-/// Lets go of a drive, which may block, on a thread of its own; here, if there is none to be had.
+/// Drops a drive on a new thread, because closing may block. Drops it on the calling thread if
+/// spawning fails.
 pub(crate) fn close_in_background(drive: impl Send + 'static) {
     drop(std::thread::Builder::new().spawn(move || drop(drive)));
 }

@@ -1,4 +1,4 @@
-//! A server on temporary drives, with a little of everything stored.
+//! Test fixture: a single node on temporary drives, with one object of each kind.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -30,7 +30,7 @@ use crate::rebuild::{activate, readmit, rebuild_target};
 use crate::state_init::{rebuilding_drives, register_drives};
 use crate::store_setup::open_store;
 
-/// As the binary has it.
+/// The same allocator as in the binary.
 #[global_allocator]
 static ALLOCATOR: ZeroizingAllocator = ZeroizingAllocator::ALLOCATOR;
 
@@ -47,7 +47,7 @@ fn full_scan() -> Scan {
     }
 }
 
-/// An environment that takes any file system.
+/// An environment that allows any file system.
 struct DevEnvironment;
 
 impl Environment for DevEnvironment {
@@ -60,11 +60,11 @@ impl Environment for DevEnvironment {
     }
 }
 
-/// Recounts and scrubs until all is whole: two that repair, one more if a drive gives rows up meanwhile, and one
-/// that finds nothing to do.
+/// Limit on heal rounds. Expected are two that repair, one more if a drive discards records
+/// meanwhile, and a clean one.
 const ROUNDS_MAX: usize = 5;
 
-/// A server without its doors.
+/// A node without its HTTP handlers.
 pub(crate) struct TestNode {
     pub(crate) topology: Arc<Topology>,
     pub(crate) cluster_state: Arc<ClusterState>,
@@ -92,18 +92,18 @@ fn list_request(bucket: BucketId, prefix: &str) -> ListRequest {
     }
 }
 
-/// What is stored: inline and in files, of odd lengths. One more is made of parts.
+/// Names and sizes of the inline and file-backed objects. There is also a multipart object.
 const OBJECTS: [(&str, usize); 4] = [
     ("empty", 0),
     ("inline", 501),
     ("file", 131_073),
     ("again", 777),
 ];
-/// Sizes and seeds of the versions behind a marker, the oldest first.
+/// Sizes and seeds of the versions below a delete marker, oldest first.
 const VERSIONS: [(usize, usize); 2] = [(300, 50), (301, 51)];
 const PARTS: [usize; 2] = [2_001, 333];
-/// Shard files that each drive holds of all that: of the large object, of the parts of an object, and of
-/// that of an upload.
+/// Shard files per drive: the large object, the multipart object's parts and the open upload's
+/// part.
 pub(crate) const SHARD_FILES: usize = 1 + PARTS.len() + 1;
 
 impl TestNode {
@@ -130,7 +130,7 @@ impl TestNode {
             incarnation: 1,
         };
         cluster_state.propose(grant).await.unwrap();
-        // If a ledger has lost it, this is another one, in which nothing is found.
+        // If the cluster state lost the bucket, the new one has another ID and the checks fail.
         if cluster_state.view().buckets.is_empty() {
             let (name, created_ms) = ("bucket".to_owned(), 1);
             let create = Command::CreateBucket { name, created_ms };
@@ -225,8 +225,8 @@ impl TestNode {
         result.unwrap();
     }
 
-    /// Stores a little of everything, side by side: what comes together is one batch of a drive's log, and
-    /// the fewer there are, the fewer bytes there are to flip.
+    /// Stores the test objects concurrently. That needs fewer log batches, which leaves fewer bytes
+    /// for the bit flip tests.
     pub(crate) async fn fill(&self) {
         let objects = async {
             self.put("again", content(900, 1), Versioning::Off).await;
@@ -353,8 +353,8 @@ impl TestNode {
         scrub.stats()
     }
 
-    /// Recounts and scrubs as upkeep does, until everything is whole and every drive votes. A scrub looks at all
-    /// that a recount does: that is only for drives that are to vote.
+    /// Scrubs until all objects are healthy and all drives count toward quorum. A scrub covers a
+    /// heal scan, so one is run only to activate rebuilding drives.
     pub(crate) async fn heal_fully(&self, context: &str) {
         let mut found = Vec::new();
         for _ in 0..ROUNDS_MAX {
@@ -379,14 +379,14 @@ impl TestNode {
         panic!("{context}: not repaired: {status:?} {found:?}");
     }
 
-    /// Lets drives vote that hold everything.
+    /// Runs a heal scan and activates the rebuilt drives.
     async fn heal_scan(&self) -> ScanStats {
-        // One that begins to join later has no seat until the next round admits it.
+        // A drive that starts rebuilding later is admitted in the next round.
         let rebuilding = rebuilding_drives(&self.topology);
         readmit(&self.topology, &self.cluster_state, &self.store).await;
         for drive in &rebuilding {
             let target = rebuild_target(&self.topology, drive, &self.cluster_state);
-            assert!(target.is_some(), "a drive that joins was not admitted");
+            assert!(target.is_some(), "a rebuilding drive was not admitted");
         }
         let mut scan = self.store.heal_scan(HealDepth::Records, None);
         while scan.step().await {}
@@ -399,7 +399,7 @@ impl TestNode {
         scan.stats()
     }
 
-    /// Every drive has the same of each row: the store asks as few of them as it can.
+    /// Compares each record across all drives, because normal reads consult as few as possible.
     async fn assert_records_match(&self, context: &str) {
         let mut copies: HashMap<(Vec<u8>, SequenceNumber), Arc<Record>> = HashMap::new();
         for drive in self.topology.open_drives() {
@@ -418,7 +418,7 @@ impl TestNode {
                 for response in drive.read_records(request).await.unwrap() {
                     let record = response
                         .record
-                        .unwrap_or_else(|| panic!("{context}: no row"));
+                        .unwrap_or_else(|| panic!("{context}: no record"));
                     let first = copies
                         .entry((record_key.to_vec(), response.header.seq))
                         .or_insert_with(|| Arc::clone(&record));
@@ -436,7 +436,8 @@ impl TestNode {
     }
 }
 
-/// Frees the drives for the next start, as the end of a process does: tasks may hold their seats for a while yet.
+/// Unlocks the drives for the next start, as process exit would. Tasks may still hold their
+/// handles.
 pub(crate) async fn release(topology: &Topology) {
     for drive in topology
         .local_handles()

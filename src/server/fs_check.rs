@@ -1,33 +1,33 @@
-//! File systems that cannot carry a drive, whatever they answer to a sync.
+//! Detects file systems whose `fsync` cannot be relied on for durability.
 
 use std::path::Path;
 
 use rustix::fs::statfs;
 
-const NETWORK: &str = "a network file system, which cannot carry a drive";
-const MEMORY: &str = "a file system in memory keeps nothing when the machine stops; \
-                      SARSEN_DEV=on takes it for tests";
+const NETWORK: &str = "network file systems are not supported";
+const MEMORY: &str = "an in-memory file system loses all data at shutdown; set SARSEN_DEV=on to allow it for \
+     testing";
 
-/// Which of those file systems are taken all the same, for tests.
+/// Which unsupported file systems are allowed for testing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FsPolicy {
-    /// None.
+    /// Allow none.
     Strict,
-    /// Those in memory. MinIO's switch for them is also set where data matters.
+    /// Allow only in-memory ones, because MinIO's equivalent switch is also set in production.
     AllowMemory,
-    /// All.
+    /// Allow in-memory and network file systems.
     AllowAll,
 }
 
 impl FsPolicy {
-    /// Whether it takes a file system of which [`unfit`] says this.
+    /// Returns whether the policy overrides a reason returned by [`unsupported_fs`].
     pub(crate) fn allows(self, reason: &str) -> bool {
         self == Self::AllowAll || self == Self::AllowMemory && reason == MEMORY
     }
 }
 
-/// What is wrong with the file system below a path, or below the nearest directory above it that
-/// is there; `None` if nothing is known to be. Numbers are those of statfs(2).
+/// Returns the reason if `path`, or its nearest existing ancestor, is on an unsupported file
+/// system. The magic numbers are from statfs(2).
 pub(crate) fn unsupported_fs(path: &Path) -> Option<&'static str> {
     let kind = path.ancestors().find_map(|path| statfs(path).ok())?.f_type;
     match kind {

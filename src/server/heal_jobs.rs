@@ -1,4 +1,4 @@
-//! What operators have healed through this node, until they have heard of its end.
+//! Tracks the heal jobs that were started through this node's admin API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use tokio::time::{Instant, timeout};
 use crate::cluster::clock_ms;
 use crate::discovery::random;
 
-/// Keys of which nobody has heard yet. With more, a heal waits a while.
+/// Results buffered for the client. The job pauses while the buffer is full.
 const PENDING_RESULTS_MAX: usize = 1_000;
-/// So long. Then it goes on without telling.
+/// How long a job waits for the client to fetch results before it discards all further ones.
 const RESULT_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long one that has ended is known.
+/// How long a finished job is retained, measured from its start.
 const FINISHED_JOB_TTL: Duration = Duration::from_secs(600);
 
-/// The heals of this node, by what they are called.
+/// This node's heal jobs, by client token.
 pub(crate) struct HealJobs {
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
     jobs: Mutex<BTreeMap<String, JobEntry>>,
 }
 
-/// How keys are seen to.
+/// How a job checks and repairs keys.
 #[derive(Clone, Copy)]
 struct JobOptions {
     depth: HealDepth,
@@ -56,7 +56,7 @@ impl HealJobs {
         }
     }
 
-    /// Does what an operator wants. Must be called within a tokio runtime.
+    /// Starts, polls or stops a job. Must be called within a tokio runtime.
     pub(crate) fn handle(&self, command: HealRequest) -> Result<HealReport, HealJobError> {
         match command {
             HealRequest::Start {
@@ -119,7 +119,8 @@ impl HealJobs {
     fn poll(&self, token: &str) -> Result<HealReport, HealJobError> {
         let mut jobs = self.jobs.lock();
         let job = jobs.get_mut(token).ok_or(HealJobError::NoSuchJob)?;
-        // What it says at its end, it says after its last key.
+        // Read the state before the results, so that a final state is never reported ahead of the
+        // last key.
         let state = job.state.borrow().clone();
         let keys = std::iter::from_fn(|| job.keys.try_recv().ok()).collect();
         Ok(HealReport {
@@ -136,13 +137,13 @@ impl HealJobs {
             .ok_or(HealJobError::NoSuchJob)?;
         let job = jobs.remove(&token).ok_or(HealJobError::NoSuchJob)?;
         job.task.abort();
-        let reason = "as an operator wanted".to_owned();
+        let reason = "stopped by an operator".to_owned();
         Ok(job.report(&token, HealState::Stopped(reason)))
     }
 }
 
 impl JobEntry {
-    /// Begins; without care there is nothing to look at.
+    /// Spawns the job. Without `options` it checks no keys and finishes immediately.
     fn spawn(
         store: Arc<Store>,
         state: Arc<State>,
@@ -207,8 +208,8 @@ async fn run_job(
     Ok(())
 }
 
-/// What is said of a key with a version that cannot be rebuilt.
-const LOST: &str = "a version is lost: too few good shards are left";
+/// The result for a key with a version that cannot be reconstructed.
+const LOST: &str = "a version is lost: not enough valid shards";
 /// The result for a key with an undecidable version.
 const UNDECIDABLE: &str = "a version is undecidable: an interrupted write needs offline drives";
 

@@ -1,4 +1,4 @@
-//! The probes of `/minio/health/`: what they ask, and the honest answer.
+//! The health probes under `/minio/health/`.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use types::Geometry;
 /// A probe, from its path and query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Probe {
-    /// `live`: does the process answer?
+    /// `live`: is the process responding?
     Live,
     /// `ready`: would this node serve the next request?
     Ready,
@@ -20,7 +20,7 @@ pub(crate) enum Probe {
 }
 
 impl Probe {
-    /// The probe that a path names, if it names one.
+    /// Parses a probe URL. Returns `None` for other paths.
     pub(crate) fn parse(path: &str, query: Option<&str>) -> Option<Self> {
         let maintenance = || {
             query
@@ -39,37 +39,38 @@ impl Probe {
     }
 }
 
-/// How far a node is in its life.
+/// The lifecycle phase of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// It opens drives and replays logs.
+    /// Opening drives and replaying logs.
     Starting,
-    /// It serves.
+    /// Serving requests.
     Serving,
-    /// It refuses requests: it was cut off for too long to know who may do what. Or its gossip has ended.
+    /// Rejecting requests, because the cluster state is too stale for authorization or gossip has
+    /// stopped.
     Stale,
-    /// It was told to stop, and finishes what is in flight.
+    /// Finishing in-flight requests before shutdown.
     Draining,
 }
 
-/// One erasure set as it is now.
+/// The current drive counts of an erasure set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SetHealth {
     /// The pool, and the number of the set within it.
     pub(crate) id: (u16, u16),
-    /// The geometry of the standard class with all drives there.
+    /// The geometry of the standard storage class when all drives are online.
     pub(crate) geometry: Geometry,
-    /// Drives that answer, this node's among them.
+    /// Online drives, including local ones.
     pub(crate) online: usize,
-    /// Drives of this node that answer.
+    /// Online drives of this node.
     pub(crate) local: usize,
-    /// Drives that answer and are being rebuilt.
+    /// Online drives that are being rebuilt.
     pub(crate) healing: usize,
-    /// Those of them that are this node's.
+    /// The rebuilding drives of this node.
     pub(crate) local_healing: usize,
-    /// Drives that answer and take no writes, not even deletions.
+    /// Online drives that reject all writes, including deletes.
     pub(crate) read_only: usize,
-    /// Those of them that are this node's.
+    /// The read-only drives of this node.
     pub(crate) local_read_only: usize,
     /// Online drives that have no space for new objects.
     pub(crate) full: usize,
@@ -78,24 +79,25 @@ pub(crate) struct SetHealth {
 }
 
 impl SetHealth {
-    /// How many drives a write needs now: parity grows while drives are away.
+    /// Returns the write quorum with `online` drives. Parity increases while drives are offline.
     pub(crate) fn write_quorum(&self, online: usize) -> usize {
         let down = self.geometry.drives().saturating_sub(online);
         self.geometry.degraded(down).write_quorum()
     }
 
-    /// How many drives a read needs: enough votes, and enough shards.
+    /// Returns the number of drives that a read needs for both record quorum and data shards.
     pub(crate) fn read_quorum(&self) -> usize {
         self.geometry.read_quorum().max(self.geometry.data())
     }
 
-    /// Whether the set can be read, all of it: a drive that is being rebuilt may lack any shard.
+    /// Returns whether all objects are readable. Rebuilding drives do not count, as they may lack
+    /// any shard.
     pub(crate) fn is_readable(&self) -> bool {
         self.quorum_drives() >= self.read_quorum()
     }
 
-    /// Whether the set can be written. A drive that is being rebuilt takes a write, but has no say
-    /// in what was there before.
+    /// Returns whether the set is writable. Rebuilding drives accept writes, but do not count for
+    /// reading the previous version.
     pub(crate) fn is_writable(&self) -> bool {
         let writable = self.online.saturating_sub(self.read_only + self.full);
         writable >= self.write_quorum(writable)
@@ -119,7 +121,7 @@ impl SetHealth {
         (0..self.online).take_while(survives).last()
     }
 
-    /// Whether requests are worth sending: what is new, or rebuilt already, is served.
+    /// Returns whether the set can serve at least the objects that are new or already rebuilt.
     fn can_serve(&self) -> bool {
         self.online >= self.read_quorum() && self.quorum_drives() >= self.geometry.read_quorum()
     }
@@ -145,19 +147,21 @@ impl SetHealth {
     }
 }
 
-/// What the ledger's majority means for writes. It grants slots, so where more nodes than voters may die, drives do not tell all.
+/// How the Raft majority affects writes. Raft grants the leases, so drive counts alone do not
+/// determine availability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RaftMargin {
-    /// Most voters live, also without this node.
+    /// A majority of the voters is alive even without this node.
     Spare,
-    /// Not without this node. Or they do not even with it, but all holders of slots live.
+    /// The majority depends on this node, or is lost while all leaseholders are still alive.
     Minimal,
-    /// Some slots have no living holder, and nobody can grant them.
+    /// Some slots have no live leaseholder, and there is no majority to reassign them.
     Lost,
 }
 
 impl RaftMargin {
-    /// With so many `voters`, of which so many are `living`, and so many of these are `others` than this node.
+    /// Classifies the margin. `live` counts the live voters, and `live_peers` those other than this
+    /// node.
     pub(crate) fn classify(
         voters: usize,
         live: usize,
@@ -191,10 +195,10 @@ pub(crate) enum WriteBlocker {
     KeyUnavailable,
 }
 
-/// A node and the sets as it sees them.
+/// A node's view of its own health and that of the erasure sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HealthView {
-    /// How far the node is.
+    /// The node's lifecycle phase.
     pub(crate) phase: Phase,
     /// Every set of every pool; none while drives are not open.
     pub(crate) sets: Vec<SetHealth>,
@@ -248,8 +252,10 @@ impl HealthView {
         )
     }
 
-    /// Whether enough drives would be left without the node whose drives count as local. Those that are read-only count: they
-    /// may be of nodes that stop, which must not wait for each other.
+    /// Returns whether enough drives remain without the node whose drives are counted as local.
+    ///
+    /// Read-only drives count as available: they may belong to other stopping nodes, which must not
+    /// wait for each other.
     pub(crate) fn can_spare_node(&self) -> bool {
         let enough = |set: &SetHealth| {
             SetHealth {
@@ -263,7 +269,7 @@ impl HealthView {
     }
 }
 
-/// The answer to a probe: a status and headers, without a body.
+/// The response to a probe, which has no body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ProbeResponse {
     /// The HTTP status.
@@ -272,7 +278,7 @@ pub(crate) struct ProbeResponse {
     pub(crate) headers: Vec<(&'static str, String)>,
 }
 
-/// Answers a probe.
+/// Computes the response to a probe.
 pub(crate) fn evaluate(probe: Probe, view: &HealthView) -> ProbeResponse {
     let up = view.phase != Phase::Starting && !view.sets.is_empty();
     if !up {
@@ -517,11 +523,11 @@ mod tests {
             };
             statuses(&view(Phase::Serving, vec![set]))
         };
-        assert_eq!(with(16, 4, 0), [200, 200, 200, 412, 200], "another is new");
-        assert_eq!(with(16, 4, 4), [200, 200, 200, 200, 200], "this one is new");
-        assert_eq!(with(15, 0, 0), [200, 200, 200, 412, 200], "a drive is away");
+        assert_eq!(with(16, 4, 0), [200, 200, 200, 412, 200], "peer rebuilds");
+        assert_eq!(with(16, 4, 4), [200, 200, 200, 200, 200], "node rebuilds");
+        assert_eq!(with(15, 0, 0), [200, 200, 200, 412, 200], "drive offline");
         assert_eq!(with(12, 4, 0), [200, 200, 200, 412, 503], "too few shards");
-        assert_eq!(with(12, 5, 0), [200, 503, 503, 412, 503], "too few votes");
+        assert_eq!(with(12, 5, 0), [200, 503, 503, 412, 503], "no read quorum");
     }
 
     #[test]

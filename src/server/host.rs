@@ -1,4 +1,4 @@
-//! How the machine does that this node runs on.
+//! Host metrics and resource limits.
 
 use std::ffi::CStr;
 use std::fs::read_to_string;
@@ -14,26 +14,28 @@ use rustix::system::{sysinfo, uname};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-/// The system counts load in parts of this.
+/// The fixed-point scale of load averages in sysinfo(2).
 const LOAD_UNIT: u64 = 1 << 16;
-/// It counts time in these, whatever its clock does: time(7).
+/// Milliseconds per tick in `/proc`, regardless of the kernel's timer frequency. See time(7).
 pub(crate) const TICK_MS: u64 = 10;
 
-/// Keeps one of the runtime's threads for blocking work from ending, as they do after ten idle seconds. Never ends. If there is
-/// none and the system refuses another, tokio panics in whoever brings work, and that may be a task that is never begun again.
+/// Keeps one of tokio's blocking threads from exiting after ten idle seconds. Never returns.
+///
+/// If the pool is empty and the system cannot create a thread, `spawn_blocking` panics in its
+/// caller, which may be a task that is never restarted.
 pub(crate) async fn keep_blocking_thread_alive() {
     loop {
-        // In a task of its own, for that panic.
+        // Use a separate task to contain that panic.
         tokio::spawn(async { spawn_blocking(|| ()).await });
         sleep(Duration::from_secs(4)).await;
     }
 }
 
-/// All of it but what the node itself does.
+/// Reads the host's metrics. The fields that describe the node keep their defaults.
 pub(crate) fn host_metrics() -> HostMetrics {
     let (system, info) = (uname(), sysinfo());
     let text = |text: &CStr| text.to_string_lossy().into_owned();
-    // What the system does not say is 0.
+    // Unavailable values are reported as zero.
     let read_file = |path: &str| read_to_string(path).unwrap_or_default();
     HostMetrics {
         processors: available_parallelism().map_or(1, usize::from),
@@ -51,12 +53,13 @@ pub(crate) fn host_metrics() -> HostMetrics {
     }
 }
 
-/// How many files and connections this process may have open.
+/// Returns this process's limit on open file descriptors.
 pub(crate) fn descriptors_max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// How many bytes of memory this process may have: the machine's, unless a container or a unit has less (cgroups(7)).
+/// Returns the memory available in bytes: physical memory or the lowest cgroup limit. See
+/// cgroups(7).
 pub(crate) fn memory_max() -> u64 {
     memory_max_with(|path| read_to_string(path).unwrap_or_default())
 }
@@ -74,7 +77,7 @@ fn memory_max_with(read_file: impl Fn(&str) -> String) -> u64 {
     limits.chain(physical).min().unwrap_or(u64::MAX)
 }
 
-/// The counters of the device on which a directory lies, unless that hangs.
+/// Returns the I/O counters of a directory's block device, or `None` on an error or timeout.
 pub(crate) async fn device_counters(directory: PathBuf) -> Option<Vec<u64>> {
     let found = timeout(
         Duration::from_secs(1),
@@ -90,7 +93,7 @@ pub(crate) async fn device_counters(directory: PathBuf) -> Option<Vec<u64>> {
     Some(stat.split_whitespace().flat_map(str::parse).collect())
 }
 
-/// For programs, for the system, and not at all: proc_stat(5).
+/// Parses user, system and idle CPU time from proc_stat(5).
 fn parse_cpu_ms(stat: &str) -> [u64; 3] {
     let all = stat.lines().next().unwrap_or_default();
     let ticks = all.split_whitespace().skip(1).flat_map(str::parse::<u64>);
@@ -118,7 +121,7 @@ fn parse_meminfo(info: &str) -> HostMemory {
     }
 }
 
-/// Bytes that came, and that went: proc_pid_net(5).
+/// Parses the bytes received and sent, excluding loopback, from proc_pid_net(5).
 fn parse_net_bytes(devices: &str) -> [u64; 2] {
     let devices = devices.lines().filter_map(|line| line.split_once(':'));
     let external = devices.filter(|(name, _)| name.trim() != "lo");

@@ -1,5 +1,5 @@
-//! Empty directories that were made in a drive become buckets, as with MinIO: containers get theirs by
-//! `mkdir -p /data/photos && minio server /data`.
+//! Turns empty directories on a drive into buckets, as MinIO does. Container setups rely on `mkdir
+//! -p /data/photos && minio server /data`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use tokio::time::timeout;
 use crate::cluster::clock_ms;
 use crate::started_node::StartedNode;
 
-/// How long a drive that hangs, or a ledger without a majority, may hold up a start for this.
+/// How long a hung drive or a missing Raft majority may delay startup here.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes these buckets, and removes their directories, lest a bucket that is deleted come back. What fails is left for the
-/// next start.
+/// Creates the buckets and removes their directories, so that a deleted bucket does not reappear.
+/// Failures are retried at the next start.
 pub(crate) async fn create_initial_buckets(node: &StartedNode) {
     let open = node
         .topology
@@ -33,7 +33,7 @@ pub(crate) async fn create_initial_buckets(node: &StartedNode) {
     };
     if timeout(CREATE_TIMEOUT, create_all).await.is_err() {
         tracing::warn!(
-            "empty directories in drives, if there are any, become buckets at the next start"
+            "timed out creating buckets for empty directories; will retry at the next start"
         );
     }
 }
@@ -44,13 +44,13 @@ async fn create_bucket(cluster_state: &ClusterState, path: PathBuf, name: String
         .propose(Command::CreateBucket { name, created_ms })
         .await
     {
-        Ok(_) => tracing::info!(directory, "a bucket is made for an empty directory"),
+        Ok(_) => tracing::info!(directory, "created bucket for empty directory"),
         Err(ProposeError::Rejected(CommandError::BucketExists)) => {}
         Err(error) => {
-            return tracing::warn!(directory, %error, "no bucket is made for an empty directory");
+            return tracing::warn!(directory, %error, "failed to create bucket for empty directory");
         }
     }
     if let Ok(Err(error)) = spawn_blocking(|| std::fs::remove_dir(path)).await {
-        tracing::warn!(directory, %error, "the directory stays, so each start makes its bucket if that is missing");
+        tracing::warn!(directory, %error, "failed to remove directory; each start recreates its bucket if it is missing");
     }
 }

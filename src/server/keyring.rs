@@ -1,4 +1,4 @@
-//! The key sources of this node, and among them the one that every deployment has.
+//! Assembles this node's master key sources, and implements the built-in one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,13 @@ use crate::node_admin_client::NodeAdminClient;
 use crate::started_node::StartedNode;
 use crate::{cluster, tls};
 
-/// How long a re-wrap waits for a node to say which keys it has.
+/// How long a re-wrap waits for a node to report its key configuration.
 const KEY_SETUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// First byte of an envelope's reference to a random key version. The version's ID follows.
 const RANDOM_VERSION_TAG: u8 = 1;
 
-/// The keys of objects. A node must not write under them while a re-wrap takes others for granted, and so ends that first.
+/// Opens the keyring. Fails any running re-wrap that assumes a different key configuration, before
+/// this node can write with its own.
 pub(crate) async fn open_keyring(config: &Config, started: &StartedNode) -> Arc<Keyring> {
     let keyring = build_keyring(config, started.store.deployment(), &started.cluster_state);
     if !started.cluster_state.is_read_only() {
@@ -37,7 +38,7 @@ pub(crate) async fn open_keyring(config: &Config, started: &StartedNode) -> Arc<
     Arc::new(keyring)
 }
 
-/// Begins what watches the source of keys and does their jobs.
+/// Spawns the key source health check, the re-wrap worker and job notifications.
 pub(crate) fn spawn_key_tasks(
     (config, keyring): (&Config, &Arc<Keyring>),
     (cluster_state, store, admin_client): (
@@ -74,7 +75,7 @@ pub(crate) fn spawn_key_tasks(
     ));
 }
 
-/// All sources that are configured open what they made; one of them makes the keys of new objects.
+/// Builds a keyring in which all configured sources decrypt and one generates new keys.
 fn build_keyring(
     config: &Config,
     deployment: DeploymentId,
@@ -99,10 +100,11 @@ pub(crate) fn disable_core_dumps() {
         current: Some(0),
         maximum: Some(0),
     };
-    // A program that the kernel pipes dumps to is not bound by the limit (core(5)): it gets no memory.
+    // The limit does not apply to dumps piped to a program (core(5)), so also filter out all
+    // memory.
     let limited = setrlimit(Resource::Core, none).map_err(Into::into);
     if let Err(error) = limited.and(std::fs::write("/proc/self/coredump_filter", "0")) {
-        tracing::warn!(%error, "a core dump of this process may hold keys");
+        tracing::warn!(%error, "failed to disable core dumps; they may contain keys");
     }
 }
 
@@ -162,7 +164,8 @@ impl BuiltIn {
         })?;
         tracing::warn!(
             key = name,
-            "created a built-in master key version; run `sarsen ledger backup`, because earlier backups lack it"
+            "created a built-in master key version; run `sarsen cluster-state backup`, because \
+             earlier backups lack it"
         );
         Ok(())
     }

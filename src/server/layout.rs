@@ -1,8 +1,9 @@
-//! The numbers of nodes and pools.
+//! Assigns permanent numbers to nodes and pools.
 //!
-//! Certificates, the members of the ledger and drives go by them, so they are given once: in the order in which nodes and
-//! pools are first named, and never to others. What is named no more keeps its numbers. The ledger has them, and each
-//! node notes them on its drives, since it must know its own before it can open its ledger.
+//! Certificates, Raft members and drives refer to these numbers, so they are assigned in order of
+//! first appearance and never reused, even after a removal. The layout is part of the cluster
+//! state. Each node also stores it on its drives, because it needs its own number to open the
+//! cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -14,44 +15,44 @@ use types::NodeId;
 
 use crate::config::{Config, NodeAddress, Pool};
 
-/// How a note begins. Its check follows, and then the other members of the text.
+/// The start of a layout file. The checksum follows, and then the other JSON members.
 const FILE_PREFIX: &str = "{\"check\":\"";
 
-/// The numbers that were given.
+/// The assigned node and pool numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Layout {
-    /// Of which deployment.
+    /// The deployment ID.
     pub(crate) deployment: String,
-    /// How often it was changed: the newest note counts.
+    /// Incremented on each change. The highest revision wins.
     #[serde(rename = "changes")]
     pub(crate) revision: u64,
-    /// Where each node is, or was.
+    /// The last known address of each node.
     nodes: BTreeMap<u64, String>,
     pools: BTreeMap<u16, PoolEntry>,
 }
 
-/// A pool as it was named.
+/// The last known configuration of a pool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct PoolEntry {
-    /// Its nodes, in the order in which its drives name them.
+    /// The pool's nodes, in order of first appearance among its drives.
     nodes: Vec<u64>,
-    /// A mark of its drives: which of these nodes has which directory, set by set.
+    /// A fingerprint of which node has which directory in each set.
     drives: String,
-    /// Whether it was emptied, and is named no more.
+    /// Whether the pool was decommissioned and removed from the configuration.
     #[serde(rename = "left")]
     removed: bool,
 }
 
-/// A pool as it is named now, beside one that was.
+/// How closely a configured pool resembles a recorded one.
 struct Similarity {
     same_drives: bool,
-    /// Nodes that have the address that they had.
+    /// The number of nodes whose address is unchanged.
     same_nodes: usize,
     nodes: usize,
     removed: bool,
 }
 
-/// By what a pool is recognized, the surest first: as it was, with some nodes at other addresses, or with other
+/// Rules for recognizing a pool, strongest first: unchanged, some nodes at new addresses, or new
 /// directories on the same nodes.
 const MATCH_RULES: [fn(&Similarity) -> bool; 3] = [
     |candidate| candidate.same_drives && candidate.same_nodes == candidate.nodes,
@@ -60,8 +61,8 @@ const MATCH_RULES: [fn(&Similarity) -> bool; 3] = [
 ];
 
 impl Layout {
-    /// What the drives of node `me` say, if anything. A drive of another deployment may be among them. Blocks as long as a
-    /// disk does.
+    /// Reads the newest layout of the most common deployment on a node's drives, or returns an
+    /// empty one. Blocks without a timeout.
     pub(crate) fn load(config: &Config, node_id: NodeId) -> Self {
         let drives = config
             .pools
@@ -87,7 +88,7 @@ impl Layout {
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// The same drives, with the numbers that their nodes and pools have. Those that have none yet get the next ones.
+    /// Returns `config` with permanent node and pool numbers. New ones get the next free numbers.
     pub(crate) fn renumber(&self, config: &Config) -> Config {
         let known = self.match_pools(config);
         let mut numbers: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -132,7 +133,8 @@ impl Layout {
         }
     }
 
-    /// The pools, by the numbers that this gave them, of which it says that they have not begun. Of none, if nothing was noted.
+    /// Returns the pools of a renumbered `config` that are not active yet. Returns none if no
+    /// layout was ever committed.
     pub(crate) fn pending_pools(&self, config: &Config) -> BTreeSet<u16> {
         let pools = config.pools.iter().map(|pool| pool.number);
         let is_new = |pool: &u16| self.pools.get(pool).is_none_or(|entry| entry.removed);
@@ -141,7 +143,7 @@ impl Layout {
             .collect()
     }
 
-    /// The number of each pool that is known.
+    /// Returns the recorded number of each configured pool, or `None` for a new pool.
     fn match_pools(&self, config: &Config) -> Vec<Option<u16>> {
         let mut found: Vec<Option<u16>> = vec![None; config.pools.len()];
         for rule in MATCH_RULES {
@@ -159,7 +161,7 @@ impl Layout {
         let active = self.pools.iter().filter(|(_, entry)| !entry.removed);
         let is_found = |(number, _): (&u16, &PoolEntry)| found.contains(&Some(*number));
         if !active.clone().any(is_found) && active.clone().count() == found.len() {
-            // All nodes moved to other addresses, be it to those of nodes that have left.
+            // All nodes have new addresses, possibly those of removed nodes.
             found = active.map(|(number, _)| Some(*number)).collect();
         }
         found
@@ -190,8 +192,8 @@ impl Layout {
         }
     }
 
-    /// This, with what is named now. Only pools that have begun count: another list may name others yet. What is not
-    /// named has left.
+    /// Returns the layout for `config`, with unlisted pools marked as removed. Pending pools are
+    /// not recorded, because their configuration may still change.
     pub(crate) fn updated(&self, config: &Config, is_active: impl Fn(u16) -> bool) -> Self {
         let mut next = self.clone();
         next.pools
@@ -214,7 +216,7 @@ impl Layout {
         next
     }
 
-    /// The nodes that are not named any more.
+    /// Returns the nodes that are no longer configured.
     pub(crate) fn removed_nodes(&self, config: &Config) -> BTreeSet<u64> {
         let known = self.nodes.keys().copied();
         known
@@ -223,7 +225,7 @@ impl Layout {
     }
 }
 
-/// The nodes of a pool, in the order in which its drives name them.
+/// Returns the nodes of a pool, in order of first appearance among its drives.
 fn nodes_of(pool: &Pool) -> Vec<NodeId> {
     let mut seen = BTreeSet::new();
     let drives = pool.sets.iter().flatten();
@@ -231,7 +233,7 @@ fn nodes_of(pool: &Pool) -> Vec<NodeId> {
     nodes.filter(|node| seen.insert(*node)).collect()
 }
 
-/// Tells the drives of a pool from others, wherever its nodes are.
+/// Hashes a pool's drive paths, independently of node addresses.
 fn fingerprint(pool: &Pool) -> String {
     let nodes: BTreeMap<NodeId, usize> = nodes_of(pool).into_iter().zip(0..).collect();
     let mut hasher = Sha256::new();
@@ -245,24 +247,24 @@ fn fingerprint(pool: &Pool) -> String {
     short_hex(hasher)
 }
 
-/// The head of a hash.
+/// Returns the first eight bytes of the hash in hexadecimal.
 pub(crate) fn short_hex(hasher: Sha256) -> String {
     let hash = hasher.finalize();
     hash.iter().take(8).fold(String::new(), |mut text, byte| {
-        // A string takes whatever is written.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{byte:02x}");
         text
     })
 }
 
-/// The text of a layout as a drive keeps it: with one more member, by which damage shows.
+/// Adds a checksum member to a JSON layout, for storage on a drive.
 pub(crate) fn encode_layout_file(text: &str) -> Vec<u8> {
     let members = text.strip_prefix('{').unwrap_or(text);
     let check = short_hex(Sha256::new_with_prefix(members));
     format!("{FILE_PREFIX}{check}\",{members}").into_bytes()
 }
 
-/// What a note says, unless it is damaged. Older ones have no check.
+/// Parses a layout file, or returns `None` if it is damaged. Older files have no checksum.
 fn decode_layout_file(file: &[u8]) -> Option<Layout> {
     let file = str::from_utf8(file).ok()?;
     if let Some(checked) = file.strip_prefix(FILE_PREFIX) {
@@ -301,7 +303,7 @@ mod tests {
 
     #[test]
     fn numbers_are_stable_when_pools_are_added_and_removed() {
-        // (drives, their numbers, whether all nodes were told so)
+        // (drive arguments, expected numbers, whether the layout is committed)
         let table = [
             ("http://{a...b}/d", "0:1,2 1=a 2=b", true),
             (
@@ -341,7 +343,7 @@ mod tests {
         }
     }
 
-    /// Fails if one foreign drive gives a node other numbers.
+    /// One drive from another deployment must not renumber a node.
     #[test]
     fn loads_newest_layout_of_most_common_deployment() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,7 +1,9 @@
-//! The `sarsen` binary: reads its configuration, builds the rooms, opens the doors, shuts down.
+//! The `sarsen` binary: reads the configuration, wires the other crates together, serves the S3 and
+//! admin APIs, and shuts down gracefully.
 //!
-//! The only room that knows all others, and the only one that reads flags and variables, but for
-//! the client's. It must not know what an object is: what a request means is for the doors.
+//! This is the only crate that depends on all others and, apart from `cli`, the only one that reads
+//! flags and environment variables. It does not interpret S3 requests; that is left to the API
+//! crates. Start reading at [`run`] and the `startup` module.
 
 mod admin_backend;
 mod admin_router;

@@ -1,7 +1,7 @@
-//! The port: connections in, requests to a service, answers out.
+//! The HTTP server: accepts connections and passes requests to a service.
 //!
-//! What a request means is the service's matter. Here are the bounds of a connection: how many
-//! there are, how slow a client may be, how large a head is, and how the port closes.
+//! This module enforces the connection limit, client timeouts and the header size limit, and
+//! handles graceful shutdown.
 
 mod handshake;
 mod request;
@@ -45,38 +45,39 @@ use timeouts::{Activity, TimeoutStream, Timeouts};
 
 pub(crate) use handshake::{AlpnHandler, ConnectionFuture};
 
-/// Connections open at once, if the process may open twice as many files: drives need some, too.
-/// At the limit, a new connection evicts an existing one.
+/// Maximum number of open connections. It is also capped at half of the open file limit, to leave
+/// descriptors for the drives. At the limit, a new connection evicts an existing one.
 const CONNECTIONS_MAX: u32 = 16_384;
 /// Connections that the kernel queues before they are accepted. When the queue overflows, clients
 /// retry only after a second. `net.core.somaxconn` caps it.
 const LISTEN_BACKLOG: u32 = 4096;
 /// How long to wait for an evicted connection to release its file descriptor.
 const EVICTION_PAUSE: Duration = Duration::from_millis(1);
-/// How long a connection may stay idle that came when most places were taken.
+/// The idle timeout of connections accepted while the server is near its connection limit.
 const IDLE_TIMEOUT_UNDER_LOAD: Duration = Duration::from_secs(5);
-/// The longest head of a request. Presigned URLs with long keys and full user metadata fit often.
+/// Maximum size of the request line and headers. It is ample for presigned URLs with long keys and
+/// full user metadata.
 const HEADER_LEN_MAX: usize = 64 * 1024;
-/// What a connection may buffer: bounds memory, and the size of one read of a body.
+/// Maximum buffer size per connection. It bounds memory and the size of one body read.
 const BUFFER_LEN_MAX: usize = 256 * 1024;
-/// How long to leave a port alone that cannot accept, for want of file descriptors mostly.
+/// Delay after a failed `accept`, which usually means that file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a client may take nothing of an answer that is ready for it.
+/// How long a client may go without reading any of a large response.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The error of a body that breaks off.
+/// The error type of response bodies.
 pub(crate) type BodyError = Box<dyn StdError + Send + Sync>;
 
-/// Who calls.
+/// The client of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Caller {
-    /// The other end of the connection.
+    /// The remote address.
     pub(crate) address: SocketAddr,
-    /// How it connects.
+    /// Whether the client uses TLS.
     pub(crate) scheme: Scheme,
 }
 
-/// How a client connects.
+/// The scheme of a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scheme {
     /// Plain HTTP.
@@ -85,12 +86,12 @@ pub(crate) enum Scheme {
     Https,
 }
 
-/// What answers requests.
+/// An HTTP request handler.
 pub(crate) trait Service: Send + Sync + 'static {
-    /// The body of its answers.
+    /// The response body type.
     type Body: Body<Data = Bytes, Error: Into<BodyError>> + Send + 'static;
 
-    /// Answers one request. A panic becomes one answer of status 500.
+    /// Handles one request. A panic results in a 500 response to that request.
     fn call(
         &self,
         request: Request<Incoming>,
@@ -98,7 +99,7 @@ pub(crate) trait Service: Send + Sync + 'static {
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 }
 
-/// Why a port cannot be had.
+/// A failure to bind the listen address.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {host}:{port}: {reason}")]
 pub struct BindError {
@@ -107,7 +108,7 @@ pub struct BindError {
     reason: io::Error,
 }
 
-/// Opens the port on every address that the configuration means.
+/// Binds the port on the IP addresses that `address` resolves to. At least one must succeed.
 pub(crate) async fn bind(address: &Address) -> Result<Vec<TcpListener>, BindError> {
     let bind_error = |reason| BindError {
         host: address.host.clone(),
@@ -129,7 +130,7 @@ pub(crate) async fn bind(address: &Address) -> Result<Vec<TcpListener>, BindErro
             Ok(listener) => listeners.push(listener),
             Err(error) => last_error = error,
         }
-        // A port that the system chooses would be another one on the next address.
+        // With port 0, each further address would get a different port.
         if address.port == 0 && !listeners.is_empty() {
             break;
         }
@@ -141,7 +142,7 @@ pub(crate) async fn bind(address: &Address) -> Result<Vec<TcpListener>, BindErro
     }
 }
 
-/// A socket for both families, or for IPv4 where there is no other.
+/// Binds a dual-stack socket, or an IPv4 socket if IPv6 is unavailable.
 fn bind_all_interfaces(port: u16) -> io::Result<TcpListener> {
     match listen_on((Ipv6Addr::UNSPECIFIED, port).into()) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(error),
@@ -160,7 +161,7 @@ fn listen_on(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(LISTEN_BACKLOG)
 }
 
-/// A service behind a port.
+/// Serves a [`Service`] on a set of listeners.
 pub(crate) struct HttpServer<S> {
     service: Arc<S>,
     tls: Option<TlsAcceptor>,
@@ -186,8 +187,8 @@ impl<S> Clone for HttpServer<S> {
 }
 
 impl<S: Service> HttpServer<S> {
-    /// A door that lets clients in to `service`, over TLS if there is an acceptor, and others where
-    /// their entrances are.
+    /// Creates a server for `service`, which uses HTTPS if `tls` is set. Connections that negotiate
+    /// another protocol go to `alpn_handlers`.
     pub(crate) fn new(
         service: S,
         tls: Option<TlsAcceptor>,
@@ -217,9 +218,10 @@ impl<S: Service> HttpServer<S> {
         }
     }
 
-    /// Serves until `stop` holds true: then nothing new is accepted, idle connections close, and
-    /// requests in flight are finished, up to the time that the limits set. Answers with how many
-    /// connections had to be abandoned then.
+    /// Serves until `stop` is true, then shuts down gracefully.
+    ///
+    /// It stops accepting, closes idle connections, and waits for requests in flight until the
+    /// shutdown timeout. Returns the number of connections that were still open.
     pub(crate) async fn serve(
         self,
         listeners: Vec<TcpListener>,
@@ -273,7 +275,7 @@ impl<S: Service> HttpServer<S> {
                             result = AssertUnwindSafe(connection).catch_unwind() => {
                                 if result.is_err() {
                                     metrics.record_panic();
-                                    tracing::error!(%address, "a connection ended in a panic");
+                                    tracing::error!(%address, "connection task panicked");
                                 }
                             }
                             () = tracked.evicted() => {
@@ -287,10 +289,10 @@ impl<S: Service> HttpServer<S> {
                 Err(error) if is_out_of_descriptors(&error) && admission.free_descriptor() => {
                     sleep(EVICTION_PAUSE).await;
                 }
-                // The client is gone already: nobody to tell.
+                // The client has already disconnected.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept connections");
+                    tracing::warn!(%error, "failed to accept a connection");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -305,7 +307,7 @@ impl<S: Service> HttpServer<S> {
         mut stop: watch::Receiver<bool>,
     ) {
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%address, %error, "a connection closed before its first byte");
+            tracing::debug!(%address, %error, "connection closed before its first byte");
             return;
         }
         let negotiated =
@@ -323,8 +325,8 @@ impl<S: Service> HttpServer<S> {
                 self.serve_http(stream, caller(Scheme::Https), client_cert, tracked, stop)
                     .await;
             }
-            // Not counted among the connections: a server that stops does not wait for other nodes, and
-            // strangers cannot take their places.
+            // Node connections do not count toward the limit, so shutdown does not wait for them
+            // and unauthenticated clients cannot evict them.
             Ok(Ok(ConnectionKind::Node(future))) => drop(tokio::spawn(future)),
             Ok(Ok(ConnectionKind::UnverifiedPeer(mut future))) => {
                 tokio::select! {
@@ -333,12 +335,15 @@ impl<S: Service> HttpServer<S> {
                     () = stopped(&mut stop) => drop(tokio::spawn(future)),
                 }
             }
-            Ok(Err(error)) => tracing::debug!(%address, %error, "no TLS handshake"),
-            Err(_) => tracing::debug!(%address, "a connection began with silence"),
+            Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
+            Err(_) => {
+                tracing::debug!(%address, "timed out waiting for the first bytes or the TLS handshake")
+            }
         }
     }
 
-    /// Patience is shorter once few places are left: clients that keep them for nothing would shut others out.
+    /// Returns the timeouts for a new connection. Near the connection limit the idle timeout is
+    /// shorter, so that idle clients do not lock others out.
     fn current_timeouts(&self) -> Timeouts {
         let mut timeouts = self.timeouts;
         if self.connections.available_permits() < self.connections_max as usize / 4 {
@@ -392,7 +397,7 @@ impl<S: Service> HttpServer<S> {
             }
         };
         if let Err(error) = result {
-            tracing::debug!(address = %caller.address, %error, "a connection broke");
+            tracing::debug!(address = %caller.address, %error, "connection ended with an error");
         }
     }
 }
@@ -404,9 +409,9 @@ fn is_out_of_descriptors(error: &io::Error) -> bool {
     )
 }
 
-/// Returns once `stop` holds true, or can no more.
+/// Completes when `stop` is true or its sender is dropped.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // An error means that the sender is gone, and with it whoever could keep the server running.
+    // A dropped sender means that the server's owner is gone, which is also a shutdown.
     let _ = stop.wait_for(|stop| *stop).await;
 }
 

@@ -1,4 +1,4 @@
-//! This node as its probes and metrics see it.
+//! The running node, as seen by health probes, metrics and admin requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -43,17 +43,17 @@ use crate::shutdown::ServiceControl;
 use crate::streaming::EventSources;
 use crate::tls::Certificates;
 
-/// How long another node may take to say whether it needs this one.
+/// Time limit for a peer to report whether it depends on this node.
 const CAN_SPARE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node that is told to stop stays for heal at most, and how often it asks whether that is done.
+/// The longest that a stopping node waits for healing.
 const SHUTDOWN_HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What is asked for a page of metrics, or by a probe.
+/// Shared handles to the components of the running node.
 pub(crate) struct LocalNode {
     pub(crate) draining: watch::Receiver<bool>,
     pub(crate) listening: Vec<SocketAddr>,
-    /// What it shows to clients, if it speaks HTTPS.
+    /// The server certificates, if HTTPS is enabled.
     pub(crate) certificates: Option<Arc<Certificates>>,
     pub(crate) topology: Arc<Topology>,
     pub(crate) store: Arc<Store>,
@@ -64,7 +64,7 @@ pub(crate) struct LocalNode {
     /// Whether every upload needs the default master key.
     pub(crate) encrypts_by_default: bool,
     pub(crate) maintenance: Arc<MaintenanceStats>,
-    /// What buckets hold, if this node counts that.
+    /// The latest bucket usage, counted here or fetched from the leader.
     pub(crate) usage: watch::Receiver<UsageSnapshot>,
     pub(crate) control: Arc<ServiceControl>,
     /// The root credential in this node's environment.
@@ -72,7 +72,7 @@ pub(crate) struct LocalNode {
     pub(crate) profiler: Profiler,
     pub(crate) heal_jobs: HealJobs,
     pub(crate) sources: Arc<EventSources>,
-    /// The other nodes, unless this one is alone.
+    /// `None` in a single-node deployment.
     pub(crate) admin_client: Option<NodeAdminClient>,
 }
 
@@ -86,7 +86,7 @@ fn live_processes(members: &Membership) -> BTreeMap<u64, u64> {
     members.live_members().map(process).collect()
 }
 
-/// What all living nodes say of their drives.
+/// Returns the drive reports of all live nodes.
 pub(crate) fn all_drives(
     topology: &Topology,
     admin_client: Option<&NodeAdminClient>,
@@ -99,28 +99,29 @@ pub(crate) fn all_drives(
     local.chain(remote).collect()
 }
 
-/// The incarnation of a bucket, a key, and for how many milliseconds clients have been changing it.
+/// A bucket ID, a key, and the milliseconds for which it has had writes in progress.
 pub(crate) type LockedKeyEntry = (u64, String, u64);
 
-/// How many drives answer a node, of all, and whether it found all whole.
+/// The number of online drives that a node sees, and whether it has finished healing.
 pub(crate) type HealthSummary = (usize, bool);
 
 impl LocalNode {
-    /// How all of it looks from here.
+    /// Summarizes the cluster's health from this node's view.
     pub(crate) fn health_summary(&self) -> HealthSummary {
         let drives = self.topology.handles().filter(|handle| is_online(handle));
         (drives.count(), self.is_locally_healed())
     }
 
-    /// Whether this node found whole all that it counts, and knows of nothing amiss since.
+    /// Returns whether the last heal scan found this node's keys healthy and no damage has appeared
+    /// since.
     fn is_locally_healed(&self) -> bool {
-        // What upkeep says is a moment old.
+        // The maintenance statistics lag slightly, so check the store too.
         self.maintenance.is_heal_complete()
             && !self.store.is_degraded()
             && !self.cluster_state.is_read_only()
     }
 
-    /// What it tells the others of the objects that it counts.
+    /// Returns the heal status of this node's keys, for gossip.
     pub(crate) fn heal_status(&self) -> NodeHealStatus {
         NodeHealStatus {
             degraded: !self.is_locally_healed(),
@@ -137,7 +138,8 @@ impl LocalNode {
             && self.health().sets.iter().all(|set| set.healing == 0)
     }
 
-    /// What heal did here, and what is left to it on all nodes: a scraper may ask any, and one that has just come counts nothing.
+    /// Returns local heal counters and the cluster-wide backlog. A scraper may query any node, and
+    /// one that just joined has no keys of its own.
     fn heal_metrics(&self, peers: &[Member]) -> HealSnapshot {
         let (counters, maintenance) = (self.store.counters(), &self.maintenance);
         let all = peers.iter().map(|peer| peer.status.heal);
@@ -158,7 +160,7 @@ impl LocalNode {
         }
     }
 
-    /// The keys that clients change through this node.
+    /// Returns the keys with writes in progress on this node.
     pub(crate) fn locked_keys(&self) -> Vec<LockedKeyEntry> {
         let locked = self.store.locked_keys().into_iter();
         locked
@@ -169,7 +171,8 @@ impl LocalNode {
             .collect()
     }
 
-    /// What buckets held when any node counted last: who led before may know more than who leads now.
+    /// Returns the newest usage snapshot of any node. A former leader may have a newer one than the
+    /// current leader.
     pub(crate) async fn newest_usage(&self) -> UsageSnapshot {
         let mut newest = self.usage.borrow().clone();
         if let Some(admin_client) = &self.admin_client {
@@ -184,14 +187,14 @@ impl LocalNode {
         newest
     }
 
-    /// Some of the sessions that it knows of, after an access key.
+    /// Returns a page of this node's sessions, starting after an access key.
     pub(crate) fn sessions(&self, after: &str, only: Option<&str>) -> Vec<Session> {
         self.iam
             .sessions()
             .page(after, only, Timestamp::from_millis(clock_ms()))
     }
 
-    /// How this node and its machine do.
+    /// Returns the metrics of the host, local drives and scans.
     pub(crate) async fn host_metrics(&self) -> HostMetrics {
         let mut drives = BTreeMap::new();
         let handles: Vec<&Arc<DriveHandle>> = self
@@ -226,7 +229,7 @@ impl LocalNode {
         }
     }
 
-    /// When the first of its certificates expires, in seconds since 1970.
+    /// Returns the earliest certificate expiry, in seconds since the Unix epoch.
     pub(crate) fn certificate_expiry_s(&self) -> Option<u64> {
         Some(self.certificates.as_ref()?.expiry().as_secs())
     }
@@ -236,7 +239,8 @@ impl LocalNode {
         ScanProgress::current(&self.topology, &self.store, &self.maintenance, admin_client)
     }
 
-    /// Its own drives, or those of all other nodes, as the `others` that live tell of them.
+    /// Returns the metrics of either the local or the remote drives. `peers` supplies remote
+    /// capacities.
     fn drive_metrics(&self, is_local: bool, peers: &[Member]) -> Vec<DriveSnapshot> {
         let reported = peers.iter().flat_map(|peer| &peer.status.drives);
         let reported: BTreeMap<_, _> = reported
@@ -250,7 +254,7 @@ impl LocalNode {
             let (pos, online) = (handle.identity(), is_online(handle));
             let reported = reported.get(&(pos.pool, pos.set, pos.drive_index)).copied();
             let (total, free) = reported.unwrap_or((stats.disk_total, stats.disk_free));
-            // Nobody knows how much room there is on a drive that is gone.
+            // The capacity of an offline drive is unknown.
             let space = |space| if online { space } else { 0 };
             DriveSnapshot {
                 path: handle.path().display().to_string(),
@@ -282,12 +286,12 @@ impl LocalNode {
             .collect()
     }
 
-    /// The codes of new objects in a set, as settings have them now.
+    /// Returns a set's storage class geometries under the current settings.
     pub(crate) fn classes(&self, set: &SetLayout<Arc<DriveHandle>>) -> StorageClasses {
         self.store.classes(set.id.0).unwrap_or(set.classes)
     }
 
-    /// Whether nobody asked for another parity.
+    /// Returns whether all sets use the default parity.
     fn default_classes(&self) -> bool {
         let is_default = |set: &SetLayout<Arc<DriveHandle>>| {
             let counts = placement::drives_per_node(set.drives.iter().map(|handle| handle.node()));
@@ -301,8 +305,8 @@ impl LocalNode {
 }
 
 impl LocalNode {
-    /// Whether this node could read and write without that one: enough drives would be left, and enough shards of all that
-    /// was ordered here.
+    /// Returns whether this node could read and write without `node`: enough drives would remain,
+    /// and enough shards of every object committed here.
     pub(crate) fn can_spare(&self, node: NodeId) -> bool {
         let is_on_node = |set: usize, index: usize| {
             let handle = self.topology.handle(set, index);
@@ -311,8 +315,8 @@ impl LocalNode {
         self.health_for(node).can_spare_node() && !self.store.depends_on_drives(is_on_node)
     }
 
-    /// Keeps this node's drives at hand, for so long at most, until heal has made the shards that the others lack to do
-    /// without them. Where too few drives would be left anyway, nobody gains by that.
+    /// Delays shutdown, for up to `wait`, until healing has written the shards that peers need to
+    /// do without this node. Does not wait if too few drives would remain anyway.
     pub(crate) async fn wait_until_unneeded(&self, wait: Duration) {
         let waiting = async {
             while self.health().can_spare_node()
@@ -326,7 +330,8 @@ impl LocalNode {
             .is_err()
         {
             tracing::warn!(
-                "this node is still needed: some objects may be out of reach until it is back"
+                "stopping before healing is complete; some objects may be unavailable until this \
+                 node is back"
             );
         }
     }
@@ -340,7 +345,7 @@ impl LocalNode {
         })
     }
 
-    /// How the ledger's voters are, with that node for this one.
+    /// Returns whether the Raft majority would survive without `node`.
     fn raft_margin(&self, members: &Membership, node: NodeId) -> RaftMargin {
         let voters = self.cluster_state.voters();
         let with_drives = members
@@ -368,7 +373,7 @@ impl LocalNode {
         }
     }
 
-    /// How all looks from here, with the drives of that node as the local ones.
+    /// Returns this node's view of health, counting the drives of `node` as local.
     fn health_for(&self, node: NodeId) -> HealthView {
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
         let has_ended =
@@ -432,7 +437,8 @@ impl MonitoredNode for LocalNode {
         let call =
             |peer: Member| admin_client.call_with_timeout(peer.node, &request, CAN_SPARE_TIMEOUT);
         let responses = join_all(admin_client.live_peers().map(call)).await;
-        // One that does not answer, or does not know the question, must not keep all others from being restarted.
+        // Ignore peers that fail or do not support the request, so that they cannot block all
+        // restarts.
         let mut responses = responses.into_iter().flatten();
         is_needed_here || responses.any(|response| response == b"false")
     }

@@ -1,4 +1,4 @@
-//! What this node logs, for those who follow it from afar. Lines for debugging stay where they are.
+//! Buffers and broadcasts log lines at `INFO` and above for admin clients and webhooks.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write};
@@ -22,10 +22,10 @@ use crate::cluster::clock_ms;
 use crate::request_log::NodeContext;
 use crate::storage_trace::TraceEvent;
 
-/// How many lines are kept for those who come later.
+/// The number of recent lines retained for new subscribers.
 const CAPACITY: usize = 1000;
 
-/// The last lines of this node's log, and whoever listens to the next ones.
+/// The most recent log lines, and the subscribers to new ones.
 pub(crate) struct LogBuffer {
     lines: Mutex<VecDeque<Arc<LogLine>>>,
     broadcaster: Arc<Broadcaster<Arc<LogLine>>>,
@@ -48,7 +48,7 @@ impl LogBuffer {
         })
     }
 
-    /// The last lines, and those that come. None is missed in between, and none is told twice.
+    /// Returns up to `last` recent lines and a subscription, with no gap or overlap between them.
     pub(crate) fn subscribe(&self, last: usize) -> (Vec<Arc<LogLine>>, Subscription<Arc<LogLine>>) {
         let lines = self.lines.lock();
         let skip = lines.len().saturating_sub(last);
@@ -67,7 +67,7 @@ impl LogBuffer {
     }
 }
 
-/// Whose lines are in traces, too, and as what. The first that fits counts.
+/// Maps log targets (module paths) to trace kinds. The first matching prefix wins.
 const TRACE_KINDS: [(&str, Option<TraceKind>); 7] = [
     ("kms", Some(TraceKind::Kms)),
     ("maintenance::rewrap", Some(TraceKind::Kms)),
@@ -79,7 +79,7 @@ const TRACE_KINDS: [(&str, Option<TraceKind>); 7] = [
 ];
 
 impl LogLine {
-    /// What it is in a trace, if anything.
+    /// Converts the line to a trace event, if its target is traced.
     pub(crate) fn to_trace_event(&self) -> Option<TraceEvent> {
         Some(TraceEvent {
             kind: TRACE_KINDS
@@ -98,7 +98,7 @@ impl LogLine {
         })
     }
 
-    /// As clients of MinIO's logs read it; `mc` prints only what names its deployment.
+    /// Formats the line as a MinIO log entry. `mc` prints only entries that have a deployment ID.
     pub(crate) fn to_json(&self, node_info: &NodeContext) -> Value {
         let time = iso8601(self.time);
         json!({
@@ -112,13 +112,13 @@ impl LogLine {
     }
 }
 
-/// Writes a journal whenever something is logged.
+/// A `tracing` layer that writes events to a [`LogBuffer`].
 pub(crate) struct LogBufferLayer(pub(crate) Arc<LogBuffer>);
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogBufferLayer {
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let meta = event.metadata();
-        // To tell such lines would make more of them, for ever.
+        // Streaming a debug line would log more debug lines, in an endless loop.
         if *meta.level() > Level::INFO {
             return;
         }
@@ -136,7 +136,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogBufferLayer {
     }
 }
 
-/// What an event says: its message, and then its fields.
+/// Formats an event's message and fields.
 #[derive(Default)]
 struct TextVisitor {
     message: String,
@@ -152,7 +152,7 @@ impl Visit for TextVisitor {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // To write to a string cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
             name => write!(self.fields, " {name}={value:?}"),
@@ -186,7 +186,7 @@ mod tests {
         assert_eq!(log_buffer.lines.lock().len(), CAPACITY);
         tracing::warn!("more");
         let Received::Event(line) = subscription.next().await else {
-            panic!("one line was told")
+            panic!("expected a log line")
         };
         assert_eq!((line.level, text(&line).as_str()), (Level::WARN, "more"));
         let request = iam::request_span(types::RequestId::new(0xab));

@@ -1,4 +1,4 @@
-//! The `sarsen` binary: one command, one exit code.
+//! The entry point of the `sarsen` binary, for both server and client commands.
 
 use std::env::{args_os, vars_os};
 use std::ffi::OsString;
@@ -21,7 +21,7 @@ fn main() -> ExitCode {
     let command = match read(arguments, &ProcessEnvironment) {
         Ok(command) => command,
         Err(ConfigError::Help(text)) => {
-            // A reader that has seen enough, such as `head`, is no failure.
+            // A closed pipe, as with `head`, is not an error.
             let _ = stdout().write_all(text.as_bytes());
             return ExitCode::SUCCESS;
         }
@@ -34,7 +34,7 @@ fn main() -> ExitCode {
 }
 
 fn fail(line: &str, code: u8) -> ExitCode {
-    // Nobody is left to tell if this fails.
+    // There is nowhere left to report a failure of this write.
     let _ = writeln!(stderr(), "sarsen: {line}");
     ExitCode::from(code)
 }

@@ -1,4 +1,4 @@
-//! What upkeep is told of this node and of the others.
+//! Supplies background maintenance with the cluster's clocks and client activity.
 
 use std::sync::Arc;
 
@@ -10,16 +10,16 @@ use crate::client_load::ClientLoad;
 use crate::cluster::{ClusterHandle, clock_matches_majority};
 use crate::node_admin_client::NodeAdminClient;
 
-/// The surroundings of this node's upkeep.
+/// The conditions that maintenance checks before expiring uploads or speeding up.
 pub(crate) struct ClusterConditions {
     admin_client: Option<NodeAdminClient>,
-    /// How many nodes there are, living or not.
+    /// The number of configured nodes, including offline ones.
     nodes: usize,
     load: Arc<ClientLoad>,
 }
 
 impl ClusterConditions {
-    /// From now on the other nodes are told of this one's demand, too.
+    /// Creates the context, and starts publishing `load` through gossip.
     pub(crate) fn new(cluster_handle: Option<&ClusterHandle>, load: &Arc<ClientLoad>) -> Arc<Self> {
         if let Some(cluster_handle) = cluster_handle {
             cluster_handle

@@ -1,5 +1,7 @@
-//! Counters of this node, and the pages that scrapers read. Names are those of MinIO's second
-//! version of metrics where the meaning is the same, so that its dashboards go on working.
+//! This node's counters and its Prometheus endpoints.
+//!
+//! Metrics use MinIO's version 2 names where the meaning is the same, so that existing dashboards
+//! keep working.
 
 mod page;
 mod process;
@@ -22,10 +24,10 @@ pub(crate) use snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Section}
 pub(crate) use state_usage::StateUsage;
 pub(crate) use usage::{BucketMetrics, Usage};
 
-/// Upper bounds of the classes of times to the first byte, in seconds.
+/// Upper bounds of the time-to-first-byte histogram buckets, in seconds.
 const TTFB_SECONDS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-/// Counts what this node does, from its start.
+/// Request and traffic counters since the process started.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) admission: Arc<AdmissionControl>,
@@ -48,7 +50,7 @@ struct ApiStats {
 }
 
 impl Metrics {
-    /// Begins counting.
+    /// Creates the counters at zero.
     pub(crate) fn new() -> Self {
         Self {
             admission: Arc::new(AdmissionControl::new()),
@@ -63,8 +65,7 @@ impl Metrics {
         }
     }
 
-    /// Counts an answered call of an operation, such as `PutObject`: its status, and how long its
-    /// first byte took.
+    /// Records the status and time to first byte of a request for an operation such as `PutObject`.
     pub(crate) fn record_request(&self, api: &'static str, status: u16, first_byte: Duration) {
         let seconds = first_byte.as_secs_f64();
         let mut stats = self.by_api.lock().unwrap_or_else(PoisonError::into_inner);
@@ -77,7 +78,7 @@ impl Metrics {
         }
     }
 
-    /// An answer that was counted as a success could not be sent to its end, by the server's fault.
+    /// Records a server error that interrupted a response already counted as successful.
     pub(crate) fn record_aborted_response(&self, api: &'static str) {
         let mut stats = self.by_api.lock().unwrap_or_else(PoisonError::into_inner);
         stats.entry(api).or_default().server_errors += 1;
@@ -103,7 +104,7 @@ impl Metrics {
         self.panics.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Bytes that clients sent, and bytes sent to them.
+    /// Returns the bytes received from and sent to clients.
     pub(crate) fn traffic(&self) -> (u64, u64) {
         (
             self.received.load(Ordering::Relaxed),
@@ -111,7 +112,7 @@ impl Metrics {
         )
     }
 
-    /// Requests that ended in a panic.
+    /// Returns the number of panics in request handlers and connection tasks.
     pub(crate) fn panics(&self) -> u64 {
         self.panics.load(Ordering::Relaxed)
     }

@@ -1,7 +1,8 @@
-//! What operators' commands ask of a running node, and nodes of each other for them: one request, one answer.
+//! The node admin RPC, used by operator commands and by nodes that fan out admin API calls.
 //!
-//! Any node answers whoever knows the root credential or the cluster secret, on the port of clients, over TLS of its own
-//! (`peer::join`). It proves that it knows the credential, too: nobody in between hears or changes anything.
+//! An operator command connects to the S3 port with a separate TLS protocol (`rpc::join`) and
+//! proves that it has the root credential or cluster secret. The node proves the same, which rules
+//! out a man in the middle.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -30,64 +31,64 @@ use crate::request_log::peer_address;
 use crate::root_key::RootKey;
 use crate::speedtest::{self, NodeTask};
 
-/// How long an answer may take.
+/// Time limit for the response to an operator command.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Enough for the largest backup at 1 MiB/s.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
-/// The first byte of an answer: the rest is what was asked for, or says in one line why there is none.
+/// The first byte of a response. The payload or a one-line error message follows.
 const TAG_OK: u8 = 0;
 const TAG_ERROR: u8 = 1;
 
-/// What may be asked.
+/// An admin request to one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum NodeRequest {
-    /// A backup of the ledger.
+    /// Returns a backup of the cluster state.
     #[serde(rename = "BackUpLedger")]
     BackUpState,
-    /// Where this node stores the cluster secret.
+    /// Returns where the node stores the cluster secret.
     SecretLocation,
-    /// Something about pools. The answer says how they are then.
+    /// Runs a pool command and returns its output.
     Pools(PoolAction),
-    /// One page of what buckets held when this node counted last.
+    /// Returns a page of the node's latest usage snapshot.
     #[serde(rename = "Inventory")]
     BucketUsage(PageRequest),
-    /// To hold this node up, or to end it.
+    /// Freezes, unfreezes, restarts or stops the node.
     Service(ServiceAction),
-    /// How all of it looks from this node.
+    /// Returns the number of online drives and whether healing is complete.
     #[serde(rename = "State")]
     HealthSummary,
-    /// Whether this node restarts the others.
+    /// Returns whether the node is coordinating a rolling restart.
     #[serde(rename = "Rolls")]
     IsRestarting,
-    /// The keys that clients change through this node.
+    /// Returns the keys with writes in progress on the node.
     #[serde(rename = "Busy")]
     LockedKeys,
-    /// Something about what is healed through this node.
+    /// Starts, polls or stops a heal job.
     Heal(HealRequest),
-    /// What happened here since the listener of this number was told last.
+    /// Returns the trace or log lines since the last poll of this feed ID.
     #[serde(rename = "Follow")]
     PollEvents(u64, StreamRequest),
-    /// How this node and its machine do.
+    /// Returns host and drive metrics.
     #[serde(rename = "Vitals")]
     HostMetrics,
-    /// On what this node spends time and memory.
+    /// Profiles CPU and memory use.
     Profile(ProfileRequest),
-    /// Some of the sessions that this node knows of, after this access key; only those of this name or owner.
+    /// Returns a page of sessions after an access key, optionally filtered by name or owner.
     Sessions(String, Option<String>),
-    /// To have a part in measuring how fast something is.
+    /// Runs the node's part of a speed test.
     #[serde(rename = "Race")]
     SpeedTest(NodeTask),
-    /// Under which master keys this node writes.
+    /// Returns the node's master key configuration.
     KeySetup,
-    /// Whether this node could read and write without that one.
+    /// Returns whether the node could read and write without the given node.
     #[serde(rename = "Spare")]
     CanSpare(u64),
-    /// To look for all shard files of its slots in this pool's set.
+    /// Checks all shard files of the node's slots in the given pool and set.
     #[serde(rename = "Files")]
     CheckShardFiles(u16, u16),
 }
 
-/// Why a node did not do what it was asked.
+/// A failed admin request, with the address of the node.
 #[derive(Debug, thiserror::Error)]
 #[error("{node}: {reason}")]
 pub struct NodeAdminError {
@@ -95,7 +96,7 @@ pub struct NodeAdminError {
     reason: String,
 }
 
-/// Asks a running node.
+/// Sends a request from an operator command to a running node.
 pub(crate) async fn send_request(
     contact: &RemoteNode,
     request: &NodeRequest,
@@ -107,8 +108,8 @@ pub(crate) async fn send_request(
     };
     let root = &contact.root;
     let key = JoinKey::derive(&root.access_key, root.secret_key.expose());
-    // The node counts each rejected key as a failed sign-in. The secret comes last, so that this
-    // happens only if the configured password is wrong.
+    // The node counts each rejected key as an authentication failure. The secret comes last, so
+    // that this happens only if the configured password is wrong.
     let secret = find_local_secret(contact).map(|it| JoinKey::from_cluster_secret(it.bytes()));
     let keys: Vec<JoinKey> = [key].into_iter().chain(secret).collect();
     let time_limit = match request {
@@ -131,23 +132,23 @@ pub(crate) async fn send_request(
         .map_err(to_error)
 }
 
-/// What was asked for, or why there is nothing.
+/// Decodes a response into its payload or error message.
 pub(crate) fn decode_response(mut response: Vec<u8>) -> Result<Vec<u8>, String> {
     match response.first() {
         Some(&TAG_OK) => Ok(response.split_off(1)),
         Some(&TAG_ERROR) => Err(String::from_utf8_lossy(&response.split_off(1)).into_owned()),
-        _ => Err("its answer is not understood".to_owned()),
+        _ => Err("invalid response".to_owned()),
     }
 }
 
-/// Where operators' commands come in.
+/// Accepts connections from operator commands.
 pub(crate) struct NodeAdminServer {
     tls: Arc<ServerConfig>,
     handler: OnceLock<Arc<RequestHandler>>,
 }
 
 impl NodeAdminServer {
-    /// Nobody is answered yet.
+    /// Creates a server that rejects connections until [`Self::open`].
     pub(crate) fn new() -> Result<Arc<Self>, rpc::Error> {
         Ok(Arc::new(Self {
             tls: rpc::join_server_config(OPERATOR_ALPN)?,
@@ -155,7 +156,7 @@ impl NodeAdminServer {
         }))
     }
 
-    /// Answers from now on, for this node. Others may ask it through their host.
+    /// Starts handling requests from operator commands and, through `host`, from peers.
     pub(crate) fn open(&self, node: Arc<LocalNode>, host: Option<&RpcServer>) {
         let key = RootKey::new(
             Arc::clone(&node.cluster_state),
@@ -174,7 +175,7 @@ impl NodeAdminServer {
                 Arc::new(NodeAdminService(Arc::clone(&handler))),
             );
         }
-        // A process is started once.
+        // Called once per process.
         let _ = self.handler.set(handler);
     }
 }
@@ -216,7 +217,7 @@ impl AlpnHandler for NodeAdminServer {
     }
 }
 
-/// Where other nodes ask.
+/// Exposes the handler to peers over node RPC.
 struct NodeAdminService(Arc<RequestHandler>);
 
 impl RpcHandler for NodeAdminService {
@@ -226,7 +227,7 @@ impl RpcHandler for NodeAdminService {
     }
 }
 
-/// Who answers.
+/// Executes admin requests on this node.
 struct RequestHandler {
     node: Arc<LocalNode>,
     key: RootKey,
@@ -274,11 +275,13 @@ impl RequestHandler {
                     request,
                     NodeRequest::BackUpState | NodeRequest::Pools(_) | NodeRequest::Service(_)
                 ) {
-                    tracing::info!(?request, "an operator asks");
+                    tracing::info!(?request, "received operator request");
                 }
                 self.execute(request).await
             }
-            Err(_) => Err("it is of another release, and does not know this request".to_owned()),
+            Err(_) => {
+                Err("unknown request; the node may be running a different release".to_owned())
+            }
         };
         match response {
             Ok(payload) => [&[TAG_OK], &payload[..]].concat(),
@@ -286,7 +289,7 @@ impl RequestHandler {
         }
     }
 
-    /// Does what is asked; says in one line why not.
+    /// Executes a request. An error is a one-line message.
     async fn execute(&self, request: NodeRequest) -> Result<Vec<u8>, String> {
         match request {
             NodeRequest::BackUpState => {

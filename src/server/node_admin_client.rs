@@ -1,4 +1,4 @@
-//! What a node asks of all others on behalf of an operator.
+//! The client side of the node admin RPC.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use types::NodeId;
 use crate::cluster::ClusterHandle;
 use crate::node_admin::{NodeRequest, decode_response};
 
-/// How long an answer may take.
+/// Default time limit for a response.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The other nodes, if there are any.
+/// Sends admin requests to the other nodes of the cluster.
 #[derive(Clone)]
 pub(crate) struct NodeAdminClient {
     node_id: NodeId,
@@ -32,22 +32,22 @@ impl NodeAdminClient {
         }
     }
 
-    /// This node.
+    /// Returns the local node's ID.
     pub(crate) fn node_id(&self) -> NodeId {
         self.node_id
     }
 
-    /// All nodes, as they say of themselves.
+    /// Returns the gossip view of all nodes.
     pub(crate) fn members(&self) -> &Membership {
         &self.members
     }
 
-    /// How long each took to answer last, by its address.
+    /// Returns the last round-trip time to each peer, by address.
     pub(crate) fn pings(&self) -> BTreeMap<String, Option<Duration>> {
         self.peers.round_trip_times()
     }
 
-    /// Those that live.
+    /// Returns the live nodes other than this one.
     pub(crate) fn live_peers(&self) -> impl Iterator<Item = Member> + use<> {
         let node_id = self.node_id;
         self.members
@@ -55,7 +55,7 @@ impl NodeAdminClient {
             .filter(move |member| member.node != node_id)
     }
 
-    /// Asks one of them; says in one line why there is no answer.
+    /// Sends a request to one node. An error is a one-line message.
     pub(crate) async fn call(
         &self,
         node: NodeId,
@@ -64,7 +64,7 @@ impl NodeAdminClient {
         self.call_with_timeout(node, request, DEFAULT_TIMEOUT).await
     }
 
-    /// The same of something that takes its time.
+    /// Like [`Self::call`], with a custom time limit.
     pub(crate) async fn call_with_timeout(
         &self,
         node: NodeId,
@@ -78,7 +78,7 @@ impl NodeAdminClient {
         decode_response(call.await.map_err(|error| error.to_string())?.into())
     }
 
-    /// Asks all that live.
+    /// Sends a request to all live peers concurrently.
     pub(crate) async fn broadcast(
         &self,
         request: &NodeRequest,

@@ -1,4 +1,4 @@
-//! The place of a drive that is not there: it answers nothing, and says why.
+//! A stand-in for a drive that is unavailable.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use drive::{
 };
 use types::DataId;
 
-/// What sits where no drive does.
+/// A [`Drive`] that fails every request with [`Error::Offline`].
 pub(crate) struct OfflineDrive {
     identity: Identity,
     reason: Arc<str>,
@@ -18,7 +18,7 @@ pub(crate) struct OfflineDrive {
 }
 
 impl OfflineDrive {
-    /// The drive of this seat, which cannot be used because of `why`.
+    /// Creates a drive that reports `reason` as the cause of being offline.
     pub(crate) fn new(identity: Identity, reason: &str) -> Self {
         Self {
             identity,
@@ -27,7 +27,8 @@ impl OfflineDrive {
         }
     }
 
-    /// What stands for a drive that does not serve yet: it tells what that remembers of its peers, and nothing else.
+    /// Stands in for a drive that is not serving yet. Exposes only the log positions that it
+    /// recorded for its peers.
     pub(crate) fn placeholder_for(drive: &dyn Drive, reason: &str) -> Self {
         Self {
             peer_positions: drive.log_positions().1,
@@ -45,7 +46,7 @@ fn offline_reply<T>(reason: &Arc<str>) -> DriveFuture<T> {
     Box::pin(async move { Err(error) })
 }
 
-/// Who reads nothing from it.
+/// A shard reader whose reads all fail.
 struct OfflineReader(Arc<str>);
 
 impl ShardReader for OfflineReader {

@@ -1,7 +1,8 @@
-//! Records on their way to somebody who takes them by HTTP, or to a file.
+//! Queued delivery of audit and log records to a webhook or a file.
 //!
-//! Whoever makes a record never waits. Records go to disk and are sent from there, so that neither a restart nor a power cut loses
-//! what was written. What no disk takes waits in memory. What is more than may wait is lost, and counted.
+//! Producers never block. Records are written to disk and sent from there, so queued records
+//! survive a restart or power cut. If no disk is writable, they are queued in memory. Records
+//! beyond the queue limits are dropped and counted.
 
 mod disk_queue;
 mod file;
@@ -26,43 +27,45 @@ pub(crate) use disk_queue::DiskQueue;
 pub(crate) use outboxes::Outboxes;
 use webhook::WebhookSender;
 
-/// How many bytes of records may wait in memory, and on disk: somebody may send requests with long heads to have it filled.
+/// Limits on queued bytes in memory and on disk. A record count alone would let clients fill both
+/// by sending large headers.
 const MEMORY_MAX: u64 = 64 << 20;
 const DISK_MAX: u64 = 1 << 30;
-/// How many records may wait for a file.
+/// Maximum number of records queued for a file target.
 const FILE_QUEUE_MAX: u64 = 100_000;
-/// Records sent at once: one after another would be too slow for a busy node.
+/// Number of concurrent deliveries. Sequential delivery would be too slow for a busy node.
 const CONCURRENT_SENDS: usize = 8;
-/// Records that are written with one sync, at most.
+/// Maximum number of records written with one sync.
 const BATCH_MAX: usize = 1000;
-/// How long records gather after fewer than that: objects need the syncs of the same disk.
+/// Delay after a partial batch, to limit syncs on a disk that also stores objects.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
-/// How often it is looked whether the last records are safe.
+/// How often `flush` checks whether the queue is empty.
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Where records go in.
+/// The record queue of one target.
 pub(crate) struct Outbox {
     name: String,
-    /// Bounded by `count`.
+    /// Bounded through `counters`.
     queue: mpsc::UnboundedSender<Bytes>,
     queued_max: AtomicU64,
     counters: Arc<Counters>,
-    /// The hash of the last record, which the next one names: none is changed or taken out unseen.
+    /// The hash of the previous record. Each record includes it, which makes changes and deletions
+    /// detectable.
     last_hash: Mutex<Option<blake3::Hash>>,
 }
 
-/// What became of them.
+/// The record and byte counts of an outbox.
 #[derive(Default)]
 struct Counters {
     total: AtomicU64,
     lost: AtomicU64,
     queued: AtomicU64,
-    /// The bytes of those that wait in memory, and of those on disk.
+    /// Size of the records queued in memory.
     memory_bytes: AtomicU64,
     disk_bytes: AtomicU64,
 }
 
-/// The same at one moment, for metrics.
+/// A snapshot of an outbox's counters, for metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OutboxStats {
     pub(crate) name: String,
@@ -71,21 +74,21 @@ pub(crate) struct OutboxStats {
     pub(crate) queued: u64,
 }
 
-/// Who takes records.
+/// The destination of the records.
 enum Target {
     Webhook(Arc<WebhookSender>),
-    /// With the line that was its last at the start.
+    /// The path, and the file's last line at startup.
     File(Arc<Path>, Option<Bytes>),
 }
 
-/// Records that came in together, where they wait.
+/// A batch of queued records.
 enum Batch {
     Disk(BatchFile),
     Memory(Vec<Bytes>),
 }
 
 impl Outbox {
-    /// Sends what waits on disk, and what comes in from now on.
+    /// Opens an outbox for a webhook. Records left on disk by an earlier process are sent first.
     fn to_webhook(
         webhook: &Webhook,
         sender: Arc<WebhookSender>,
@@ -106,7 +109,10 @@ impl Outbox {
         ))
     }
 
-    /// Appends the same to a file. Fails if that cannot be written now, unless records wait for it: then it is down, and not mistyped.
+    /// Opens an outbox that appends to a file.
+    ///
+    /// Fails if the file is not writable, unless records are already queued for it. That indicates
+    /// an outage rather than a mistyped path.
     pub(crate) fn to_file(name: &str, path: &Path, disk_queue: &DiskQueue) -> io::Result<Self> {
         let pending = disk_queue.pending_files(name);
         if pending.is_empty() {
@@ -138,7 +144,7 @@ impl Outbox {
             counters.disk_bytes.fetch_add(file.len, Ordering::Relaxed);
             batch_tx
                 .send(Batch::Disk(file))
-                .expect("its other end is here");
+                .expect("the receiver is still in scope");
         }
         tokio::spawn(persist_loop(
             records,
@@ -162,11 +168,12 @@ impl Outbox {
         }
     }
 
-    /// Takes a record, if there is room for it.
+    /// Queues a record, or drops it if the queue is full.
     pub(crate) fn push(&self, record: &Value) {
         let fields = record.to_string();
         let fields = fields.strip_prefix('{').unwrap_or("}");
-        // Held until it is in the queue. One that is lost leaves its gap in the chain.
+        // The lock is held until the record is queued, to keep the hash chain in order. A dropped
+        // record leaves a gap in the chain.
         let mut last = self.last_hash.lock();
         let previous = last.map(|hash| hash.to_hex()).unwrap_or_default();
         let record = Bytes::from(format!(r#"{{"previous":"{previous}",{fields}"#));
@@ -185,13 +192,13 @@ impl Outbox {
         }
     }
 
-    /// So many records never came here.
+    /// Counts records that were dropped before they reached the outbox.
     pub(crate) fn record_lost(&self, count: u64) {
         self.counters.total.fetch_add(count, Ordering::Relaxed);
         self.counters.lost.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Waits until all records are sent, but not for longer than this.
+    /// Waits until the queue is empty, for at most `timeout`.
     pub(crate) async fn flush(&self, timeout: Duration) {
         let deadline = Instant::now() + timeout;
         while self.counters.queued.load(Ordering::Relaxed) > 0 && Instant::now() < deadline {
@@ -210,7 +217,8 @@ impl Outbox {
     }
 }
 
-/// Writes records to disk as they come, under this name and from this number on, and hands them on.
+/// Writes incoming records to the queue `name` in batches numbered from `seq`, and passes the
+/// batches on for delivery.
 async fn persist_loop(
     mut incoming: mpsc::UnboundedReceiver<Bytes>,
     batch_tx: mpsc::UnboundedSender<Batch>,
@@ -226,9 +234,9 @@ async fn persist_loop(
             return;
         }
         let added = disk_queue.add(&name, seq, &records).await;
-        // Only once: the log may be what waits here.
+        // Logged only once per outage, because this may be the queue of the log itself.
         if !has_failed && let Err(error) = &added {
-            tracing::error!(%error, %name, "no disk takes records, and they wait in memory");
+            tracing::error!(%error, %name, "failed to write queued records to disk; keeping them in memory");
         }
         has_failed = added.is_err();
         seq += 1;
@@ -251,7 +259,8 @@ async fn persist_loop(
     }
 }
 
-/// Sends records from where they wait: what is being sent when the process ends is sent again.
+/// Delivers queued batches. A batch on disk that is in flight when the process exits is sent again
+/// after the restart.
 async fn deliver_loop(
     mut queued: mpsc::UnboundedReceiver<Batch>,
     disk_queue: DiskQueue,
@@ -279,7 +288,7 @@ async fn deliver_loop(
                             files.push(file);
                         }
                         Err(error) => {
-                            tracing::error!(%error, ?file, "records cannot be read, and are left for the next start")
+                            tracing::error!(%error, ?file, "failed to read queued records; will retry at the next start")
                         }
                     }
                 }
@@ -307,7 +316,7 @@ fn total_len(records: &[Bytes]) -> u64 {
     records.iter().map(|record| record.len() as u64).sum()
 }
 
-/// A line for each.
+/// Joins records, terminating each with a newline.
 fn join_lines(records: &[Bytes]) -> Vec<u8> {
     let lines = records.iter().flat_map(|record| [&record[..], b"\n"]);
     lines.collect::<Vec<_>>().concat()

@@ -51,7 +51,10 @@ pub(crate) async fn execute(node: &LocalNode, command: PoolAction) -> Result<Str
 /// Checks that a pool is lost, and chooses the pools that take over its slots.
 async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<PoolChange, String> {
     node.cluster_state.barrier().await.map_err(|error| {
-        format!("{error}: if these nodes are lost for good, run `sarsen ledger recover` first")
+        format!(
+            "{error}: if these nodes are permanently lost, run `sarsen cluster-state recover` \
+             first"
+        )
     })?;
     let (state, unavailable) = (node.cluster_state.view(), node.health().unavailable_pools());
     if !state.has_pool(pool) || state.pools.is_decommissioned(pool) {
@@ -153,7 +156,7 @@ pub(crate) fn summarize(node: &LocalNode, pool: u16) -> String {
         // Keys move without the drive, but a slot's move ends only when all drives confirm it.
         let (path, node) = (handle.path().display(), handle.node());
         parts.push(format!(
-            "they wait for {path} of node {node}, which is offline: bring it back, or replace it"
+            "waiting for offline drive {path} on node {node}: reattach or replace it"
         ));
     }
     parts.join("; ")
@@ -163,7 +166,7 @@ fn describe_phase(state: &State, pool: u16) -> String {
     let pools = &state.pools;
     let (slots, leaving) = (pools.slots_in(pool), pools.slots_leaving(pool));
     match pools.drained.contains(&pool) {
-        _ if !state.has_pool(pool) => "not begun: the log says what it waits for".to_owned(),
+        _ if !state.has_pool(pool) => "pending: see the server log for the reason".to_owned(),
         _ if state.is_abandoned(pool) => "abandoned".to_owned(),
         false if leaving > 0 => format!("in use, {leaving} slots are leaving it"),
         false if slots == 0 && !pools.needs_rebalance => {

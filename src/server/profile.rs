@@ -1,4 +1,4 @@
-//! On what this node spends its memory and its processors' time, as the system counts it. No thread is stopped for that.
+//! CPU and memory profiles from `/proc`, taken without pausing any thread.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::host::TICK_MS;
 
-/// Threads of one name: how many there are, and how long they ran for the program and for the system, in milliseconds.
+/// The count and CPU time of the threads that share a name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct CpuUsage {
     threads: u64,
@@ -19,7 +19,7 @@ struct CpuUsage {
     system_ms: u64,
 }
 
-/// Watches this process. Holds what its threads had done when it was told to begin.
+/// Profiles this process. Holds the baseline of a profile that has been started.
 #[derive(Default)]
 pub(crate) struct Profiler(Mutex<Option<(Instant, BTreeMap<String, CpuUsage>)>>);
 
@@ -35,7 +35,7 @@ impl Profiler {
                 *self.0.lock() = Some(now);
                 return Ok(Profile::new());
             }
-            ProfileRequest::Stop => self.0.lock().take().ok_or("no profile was begun")?,
+            ProfileRequest::Stop => self.0.lock().take().ok_or("no profile was started")?,
         };
         let texts = [
             (
@@ -52,7 +52,7 @@ impl Profiler {
     }
 }
 
-/// Each thread, and where in the system it waits: proc_pid_wchan(5).
+/// Lists each thread with the kernel function that it is blocked in. See proc_pid_wchan(5).
 fn wait_channels() -> String {
     let threads = read_dir("/proc/self/task").into_iter().flatten().flatten();
     let line = |thread: DirEntry| {
@@ -65,7 +65,7 @@ fn wait_channels() -> String {
 fn sample_threads() -> BTreeMap<String, CpuUsage> {
     let mut all: BTreeMap<String, CpuUsage> = BTreeMap::new();
     for thread in read_dir("/proc/self/task").into_iter().flatten().flatten() {
-        // One that has ended since is none.
+        // Threads that have just exited are skipped.
         let stat = read_to_string(thread.path().join("stat")).unwrap_or_default();
         if let Some((name, user_ms, system_ms)) = parse_stat(&stat) {
             let usage = all.entry(group_name(name)).or_default();
@@ -77,7 +77,7 @@ fn sample_threads() -> BTreeMap<String, CpuUsage> {
     all
 }
 
-/// The name of a thread, and how long it ran: proc_pid_stat(5).
+/// Parses a thread's name and its user and system milliseconds from proc_pid_stat(5).
 fn parse_stat(stat: &str) -> Option<(&str, u64, u64)> {
     let (_, rest) = stat.split_once('(')?;
     let (name, rest) = rest.rsplit_once(')')?;
@@ -86,7 +86,7 @@ fn parse_stat(stat: &str) -> Option<(&str, u64, u64)> {
     Some((name, ms()?, ms()?))
 }
 
-/// A name without its number.
+/// Strips the numeric suffix from a thread name.
 fn group_name(name: &str) -> String {
     name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-')
         .to_owned()
@@ -102,17 +102,16 @@ fn describe(
         let before = before.get(name).copied().unwrap_or_default();
         let usage = CpuUsage {
             threads: usage.threads,
-            // Some may have ended meanwhile.
+            // The totals shrink when threads exit.
             user_ms: usage.user_ms.saturating_sub(before.user_ms),
             system_ms: usage.system_ms.saturating_sub(before.system_ms),
         };
         spent.push((name, usage));
     }
     spent.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.user_ms + usage.system_ms));
-    let mut text =
-        format!("milliseconds of processors in {time:?}\nprogram   system  threads  name\n");
+    let mut text = format!("CPU milliseconds in {time:?}\n   user   system  threads  name\n");
     for (name, usage) in spent {
-        // To write to a string cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(
             text,
             "{:>7}  {:>7}  {:>7}  {name}",

@@ -1,4 +1,4 @@
-//! Proxies that an operator trusts to say for whom they ask.
+//! Determines the client's address and scheme behind trusted reverse proxies.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,12 +10,13 @@ use crate::listen::{Caller, Scheme};
 
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// Where trusted proxies are. Nobody else's word counts: whoever likes can send such headers.
+/// The networks of trusted proxies. Forwarding headers from any other source are ignored, because
+/// clients can forge them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrustedProxies(Vec<Network>);
 
 impl TrustedProxies {
-    /// Reads addresses and networks with commas in between.
+    /// Parses a comma-separated list of addresses and CIDR networks.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let networks = text
             .split(',')
@@ -27,7 +28,7 @@ impl TrustedProxies {
         self.0.iter().any(|network| network.contains(address))
     }
 
-    /// Whoever called the first proxy that is trusted, and how; the other end of the connection if that is none.
+    /// Applies the forwarding headers to `caller` if it is a trusted proxy.
     pub(crate) fn resolve_caller(&self, mut caller: Caller, headers: &HeaderMap) -> Caller {
         let from = caller.address.ip().to_canonical();
         caller.address.set_ip(self.client_ip(from, headers));
@@ -42,8 +43,11 @@ impl TrustedProxies {
         caller
     }
 
-    /// The address from which a request came to the first proxy that is trusted; `from` if none is, or says nothing.
-    /// Each adds whom it heard, so the last word is believed first.
+    /// Returns the address that connected to the outermost trusted proxy, or `from` if there is
+    /// none.
+    ///
+    /// Each proxy appends its peer, so the list is read backwards up to the first untrusted
+    /// address.
     fn client_ip(&self, from: IpAddr, headers: &HeaderMap) -> IpAddr {
         let mut client = from;
         if !self.trusts(client) {
@@ -62,12 +66,12 @@ impl TrustedProxies {
     }
 }
 
-/// The addresses that proxies say, in order. Only the headers of the first kind are read: those that a proxy does not
-/// write itself it may pass on from whoever likes.
+/// Returns the forwarded addresses in order. Reads only the first kind of header present, because a
+/// proxy may pass other kinds through from the client.
 fn forwarded_hops(headers: &HeaderMap) -> Vec<&str> {
     let all = |name: &str| -> Vec<&str> {
         let values = headers.get_all(name).into_iter();
-        // What is no text is no address either.
+        // Treat a non-ASCII value as an invalid address.
         let values = values.map(|value| value.to_str().unwrap_or_default());
         values
             .flat_map(|value| value.split(','))
@@ -87,7 +91,7 @@ fn forwarded_hops(headers: &HeaderMap) -> Vec<&str> {
     .collect()
 }
 
-/// An address as proxies write it: with or without a port, and brackets for version 6.
+/// Parses an address with an optional port and optional IPv6 brackets.
 fn parse_address(text: &str) -> Option<IpAddr> {
     let with_port = |text: &str| Some(text.parse::<SocketAddr>().ok()?.ip());
     let bare = text

@@ -1,9 +1,9 @@
-//! Drives that left their seats: looked for every few seconds, and taken back without a restart.
+//! Probes offline drives every few seconds and reattaches them without a restart.
 //!
-//! Of a drive that comes back no more is believed than at a start: its directory is opened anew once
-//! nothing of its earlier life is left, and what it says counts from its disk. It votes only if it is the drive
-//! that the ledger has vote on this seat, and reached what it is known to have acknowledged. One that
-//! lost something, and an empty one in its place, are admitted and rebuilt (commit rule 10).
+//! A returning drive is verified as at startup: the old instance is closed completely, and all
+//! state is read from disk again. It counts toward quorum only if the cluster state lists it so for
+//! its position and its log contains everything that it acknowledged. Stale drives and empty
+//! replacements are admitted and rebuilt (commit rule 10).
 
 use std::sync::Arc;
 use std::thread;
@@ -25,41 +25,42 @@ use crate::rebuild::propagate_admission;
 use crate::shutdown::ServiceControl;
 use crate::state_init::{ABANDONED, drive_entry, is_quorum_member};
 
-/// How often an empty seat is looked at.
+/// Interval between probes of a drive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often it is asked whether a drive that left its seat is still in somebody's hands.
+/// Interval for checking whether a detached drive is still referenced.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a drive is left alone that could not be taken back, or did not last: at first, and at most.
+/// Initial backoff for a drive that failed to reattach, or failed again soon afterwards.
 const BACKOFF_MIN: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
-/// A drive that served so long before it was lost again is taken back at once.
+/// A drive that stayed online this long is reattached without backoff.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(600);
 
-/// Why an empty directory is not formatted.
-const NO_REBUILD_QUORUM: &str = "the directory is empty, and too few of the other drives vote to rebuild one: \
-                            bring back the drive that was there";
-/// Why a drive is closed that serves with less than it acknowledged.
-const ROLLED_BACK: &str = "it knows less than its peers remember of it";
-/// Why a drive is offline that nobody waits for.
-const POOL_PENDING: &str = "its pool has not begun: the next start looks for it";
-/// Why a drive is offline that cannot be rebuilt now.
-const READ_ONLY: &str = "it is to be rebuilt, and takes no writes";
+/// Offline reason for an empty directory that is not formatted.
+const NO_REBUILD_QUORUM: &str = "the directory is empty, and too few healthy drives remain to rebuild it; reattach the \
+     original drive";
+/// Offline reason for a drive whose log is behind the position that peers recorded.
+const ROLLED_BACK: &str = "drive has lost acknowledged writes";
+/// Offline reason for a drive of a pending pool, which is not probed.
+const POOL_PENDING: &str = "pool is pending; restart this node to detect the drive";
+/// Offline reason for a drive that cannot be rebuilt.
+const READ_ONLY: &str = "drive needs a rebuild but is read-only";
 
-/// Takes drives back.
+/// Closes failed local drives and attaches returning or replacement ones.
 pub(crate) struct DriveMonitor {
-    /// The seats.
+    /// The drives to monitor.
     pub(crate) topology: Arc<Topology>,
-    /// Who may vote where.
+    /// The source of drive assignments.
     pub(crate) cluster_state: Arc<ClusterState>,
-    /// Whom the drives serve.
+    /// The store that uses the drives.
     pub(crate) store: Arc<Store>,
-    /// Whoever has it may close a drive that serves: the ledger needs most of them.
+    /// Allows only one working drive to be reopened at a time, because the Raft log needs a
+    /// majority of the local drives.
     pub(crate) close_lock: Mutex<()>,
     /// Restarts the process.
     pub(crate) control: Arc<ServiceControl>,
 }
 
-/// Looks after the seats of this node, each in a task of its own: a disk that hangs holds up no other seat.
+/// Spawns one probe task per local drive, so that a hung disk does not delay the others.
 pub(crate) fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for (number, set) in monitor.topology.sets.iter().enumerate() {
@@ -67,7 +68,7 @@ pub(crate) fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
         let local = local.filter(|(_, handle)| handle.node() == monitor.topology.node_id);
         for (index, handle) in local {
             let monitor = Arc::clone(monitor);
-            // The start had the first look.
+            // Startup counts as the first probe.
             let mut probe = ProbeState {
                 was_blank: handle.local().is_none(),
                 ..ProbeState::default()
@@ -85,21 +86,22 @@ pub(crate) fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
     tasks
 }
 
-/// What is kept in mind of a seat from one look to the next.
+/// State carried between the probes of one drive position.
 #[derive(Default)]
 pub(crate) struct ProbeState {
-    /// The last position that a drive acknowledged which left the seat.
+    /// The highest log position acknowledged by a drive that was detached from here.
     acked_position: u64,
-    /// Why it is empty, as was said last.
+    /// The last offline reason that was logged.
     logged_reason: Option<String>,
-    /// Whether the directory was empty at the last look: somebody may be about to remove it.
+    /// Whether the previous probe found an empty directory. Formatting waits for a second probe, in
+    /// case the directory is being removed.
     was_blank: bool,
-    /// The drive that was made for the seat and did not take it yet.
+    /// A replacement that was formatted but is not attached yet.
     formatted: Option<Identity>,
     backoff: Backoff,
 }
 
-/// How long a drive is left alone that makes trouble.
+/// Exponential backoff for a failing or flapping drive.
 #[derive(Default)]
 struct Backoff {
     delay: Option<Duration>,
@@ -112,7 +114,7 @@ impl Backoff {
         self.not_before.is_none_or(|until| now >= until)
     }
 
-    /// It could not be taken back.
+    /// Doubles the delay, up to [`BACKOFF_MAX`].
     fn record_failure(&mut self, now: Instant) {
         let delay = self
             .delay
@@ -124,7 +126,7 @@ impl Backoff {
         self.attached_at = Some(now);
     }
 
-    /// It left the seat.
+    /// Counts an early detach as a failure, and otherwise resets the backoff.
     fn record_detach(&mut self, now: Instant) {
         match self.attached_at.take() {
             Some(attached_at) if now.duration_since(attached_at) < BACKOFF_RESET_AFTER => {
@@ -135,18 +137,18 @@ impl Backoff {
     }
 }
 
-/// What there is for an empty seat.
+/// What a probe found at the path of an offline drive.
 #[derive(Debug, PartialEq, Eq)]
 enum ProbeResult {
-    /// Its drive.
+    /// An expected drive.
     Drive(Identity),
     /// A directory that may be formatted.
     Blank,
-    /// Nothing that may sit there.
+    /// Nothing that can be attached, with the reason.
     Unusable(String),
 }
 
-/// Says what may be done with what was found at the path of an empty seat.
+/// Decides what to do with the contents of an offline drive's directory.
 fn classify(
     found: &PathState,
     expected: &[Identity],
@@ -161,10 +163,13 @@ fn classify(
             }
             match expected.first() {
                 Some(known) if known.deployment != found.deployment => {
-                    "it belongs to another deployment".to_owned()
+                    "drive belongs to another deployment".to_owned()
                 }
-                Some(known) => format!("drive {} is here instead of {}", found.drive, known.drive),
-                None => format!("drive {} is here, and none was known", found.drive),
+                Some(known) => format!("found drive {} instead of {}", found.drive, known.drive),
+                None => format!(
+                    "found drive {}, but none is assigned to this position",
+                    found.drive
+                ),
             }
         }
         PathState::Empty { mounted: false } if policy.requires_mount => MOUNT_MISSING.to_owned(),
@@ -175,17 +180,18 @@ fn classify(
     ProbeResult::Unusable(reason)
 }
 
-/// Runs on a thread of its own, which may hang as long as a disk does. `None` if it ended before its work.
+/// Runs `work` on a dedicated thread, since a hung disk can block it indefinitely. Returns `None`
+/// if the thread panics or cannot be spawned.
 async fn run_on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (sender, receiver) = oneshot::channel();
-    let builder = thread::Builder::new().name("seat".to_owned());
-    // Whoever waited may be gone: then what was made is dropped here.
+    let builder = thread::Builder::new().name("drive-probe".to_owned());
+    // If the caller was cancelled, the result is dropped on this thread.
     let spawned = builder.spawn(move || drop(sender.send(work())));
     spawned.ok()?;
     receiver.await.ok()
 }
 
-/// A drive that did not take its seat yet. If it never does it is closed where waiting does no harm.
+/// An open drive that is closed in the background if it is dropped before being attached.
 struct UnattachedDrive(Option<LocalDrive>);
 
 impl Drop for UnattachedDrive {
@@ -196,8 +202,8 @@ impl Drop for UnattachedDrive {
     }
 }
 
-/// Waits until nothing is left of a drive that left its seat; says what it acknowledged last. As long as
-/// the disk holds one of its threads it is not free to be opened again.
+/// Closes a detached drive once all other references are gone, and returns its last acknowledged
+/// log position. The drive cannot be reopened while one of its threads is stuck in I/O.
 pub(crate) fn close(mut drive: Arc<LocalDrive>) -> u64 {
     loop {
         match Arc::try_unwrap(drive) {
@@ -209,20 +215,22 @@ pub(crate) fn close(mut drive: Arc<LocalDrive>) -> u64 {
 }
 
 impl DriveMonitor {
-    /// Looks at a seat, and does what is due: closes a drive that is out of service, so that its mount
-    /// is free, and takes back what may sit there.
+    /// Probes one drive position. Closes a failed drive, so that it can be unmounted, and attaches
+    /// a usable one.
     pub(crate) async fn probe(&self, set: usize, index: usize, probe: &mut ProbeState) {
         let Some(handle) = self.topology.handle(set, index) else {
             return;
         };
-        // Known before the drive is asked: what it acknowledges meanwhile is no loss.
+        // Read this before the drive's own position, so that concurrent writes do not look like a
+        // rollback.
         let acked = self.position_seen_by_peers(set, index);
         let mut guard = None;
         if let Some(drive) = handle.local() {
             let (dead, status) = (drive.is_failed(), drive.status());
             let behind = drive.log_positions().0 < acked;
             if behind && self.is_new_replacement(&drive) {
-                // What is remembered is of the drives before it. If it fails the next look does it again.
+                // The recorded position belongs to a predecessor. The next probe retries on
+                // failure.
                 let _ = drive.advance_log_past(acked).await;
                 return;
             }
@@ -230,7 +238,7 @@ impl DriveMonitor {
             let reason = match status {
                 Status::Offline(reason) if dead => reason.to_string(),
                 Status::ReadOnly if dead || self.is_writable(handle).await => {
-                    "it takes writes again".to_owned()
+                    "file system is writable again".to_owned()
                 }
                 Status::Offline(_) | Status::ReadOnly => return,
                 Status::Online | Status::Rebuilding | Status::Full if behind => {
@@ -245,14 +253,14 @@ impl DriveMonitor {
             probe.was_blank = false;
             handle.detach(&reason);
             if probe.logged_reason.as_ref() != Some(&reason) {
-                tracing::error!(path = %handle.path().display(), reason, "a drive is offline");
+                tracing::error!(path = %handle.path().display(), reason, "drive is offline");
                 probe.logged_reason = Some(reason);
             }
         }
         drop(guard);
     }
 
-    /// Whether a drive was admitted to its seat, and never had a vote there.
+    /// Returns whether a drive has been admitted but has not counted toward quorum since.
     fn is_new_replacement(&self, drive: &LocalDrive) -> bool {
         let entry = drive_entry(&drive.identity());
         let view = self.cluster_state.view();
@@ -261,8 +269,8 @@ impl DriveMonitor {
             && assigned.is_some_and(|assigned| !assigned.in_quorum && assigned.drive == entry.drive)
     }
 
-    /// The log position of a seat that other nodes remember: they may be heard of only after the drive
-    /// was opened and believed.
+    /// Returns the log position that other nodes recorded for a drive. They may report it only
+    /// after the drive has been opened and trusted.
     fn position_seen_by_peers(&self, set: usize, index: usize) -> u64 {
         let handles = self.topology.sets.get(set).into_iter();
         let handles = handles.flat_map(|set| &set.drives);
@@ -276,7 +284,7 @@ impl DriveMonitor {
         }
     }
 
-    /// Whether the file system of a drive that is read-only takes writes again.
+    /// Returns whether the file system of a read-only drive has become writable.
     async fn is_writable(&self, handle: &DriveHandle) -> bool {
         let (path, identity) = (handle.path().to_owned(), handle.identity());
         let found = run_on_thread(move || inspect(&path)).await;
@@ -289,13 +297,13 @@ impl DriveMonitor {
         };
         probe.backoff.record_detach(Instant::now());
         probe.logged_reason = None;
-        tracing::warn!(path = %handle.path().display(), reason, "a drive is closed, and looked for from now on");
+        tracing::warn!(path = %handle.path().display(), reason, "closing drive; it will be reattached when it is usable");
         let acked = run_on_thread(move || close(drive)).await;
         probe.acked_position = probe.acked_position.max(acked.unwrap_or(0));
     }
 
-    /// Takes back what may sit on an empty seat; says why nothing may. Leaves it empty without a word
-    /// where that is to be seen at a later look.
+    /// Tries to attach a drive at an offline position, or returns the reason why it stays offline.
+    /// Also returns `Ok` if the decision is left to a later probe.
     async fn try_reattach(
         &self,
         set: usize,
@@ -315,7 +323,7 @@ impl DriveMonitor {
         }
         let path = handle.path().to_owned();
         let inspected = run_on_thread(move || (inspect(&path), unsupported_fs(&path))).await;
-        let (found, fs_problem) = inspected.ok_or("it cannot be looked at")?;
+        let (found, fs_problem) = inspected.ok_or("failed to inspect the directory")?;
         let policy = self.topology.dir_policy;
         if let Some(reason) = fs_problem.filter(|reason| !policy.fs_policy.allows(reason)) {
             return Err(reason.to_owned());
@@ -346,7 +354,7 @@ impl DriveMonitor {
         result
     }
 
-    /// The drives that may sit on a seat: the one that the ledger knows there, and one that was made.
+    /// Returns the acceptable drives: the assigned one, and a freshly formatted replacement.
     fn expected_identities(&self, set: usize, index: usize, probe: &ProbeState) -> Vec<Identity> {
         let Some(set) = self.topology.sets.get(set) else {
             return Vec::new();
@@ -361,8 +369,8 @@ impl DriveMonitor {
         known.into_iter().chain(probe.formatted.clone()).collect()
     }
 
-    /// Whether so many others of the set vote that an empty drive can be rebuilt. If not, the one that is
-    /// missing may be the only one that knows something: its seat is kept for it.
+    /// Returns whether enough other drives of the set count toward quorum for a rebuild. If not,
+    /// the missing drive may hold the only copy of some data, so its position stays reserved.
     fn can_rebuild(&self, set: usize, index: usize) -> bool {
         let Some(set) = self.topology.sets.get(set) else {
             return false;
@@ -381,7 +389,7 @@ impl DriveMonitor {
     fn has_readable_pool(&self) -> bool {
         let mut readable = self.topology.pools();
         for (number, set) in self.topology.sets.iter().enumerate() {
-            // No drive has the place after the last one, so all of them count.
+            // An out-of-range index excludes no drive from the count.
             if !self.can_rebuild(number, set.drives.len()) {
                 readable.remove(&set.id.0);
             }
@@ -415,7 +423,7 @@ impl DriveMonitor {
             )
         };
         let formatted = run_on_thread(format).await;
-        match formatted.ok_or("it cannot be formatted")? {
+        match formatted.ok_or("failed to format the drive")? {
             Ok(_) => Ok(identity),
             Err(error) => {
                 probe.backoff.record_failure(Instant::now());
@@ -424,7 +432,7 @@ impl DriveMonitor {
         }
     }
 
-    /// Opens the drive and seats it.
+    /// Opens a drive, admits it if necessary and attaches it.
     async fn open_and_attach(
         &self,
         set: usize,
@@ -440,7 +448,7 @@ impl DriveMonitor {
         };
         let path = handle.path().to_owned();
         let opened = run_on_thread(move || open_drive(&path, &identity, &options)).await;
-        let mut pending = UnattachedDrive(Some(opened.ok_or("it cannot be opened")??));
+        let mut pending = UnattachedDrive(Some(opened.ok_or("failed to open the drive")??));
         if let Some(drive) = &pending.0 {
             self.verify_and_admit(drive).await?;
         }
@@ -452,21 +460,21 @@ impl DriveMonitor {
         self.store.on_drive_reattached(set, index);
         match role {
             RebuildState::InSync => {
-                tracing::warn!(path = %path.display(), drive = %id, "a drive is taken back");
+                tracing::warn!(path = %path.display(), drive = %id, "reattached drive");
             }
             RebuildState::Rebuilding => {
-                tracing::warn!(path = %path.display(), drive = %id, "a drive takes a seat: it is rebuilt before it votes");
+                tracing::warn!(path = %path.display(), drive = %id, "attached drive; it counts toward quorum after a rebuild");
             }
         }
         if let Err(error) = self.cluster_state.repair_copies().await {
-            // One that joins does not vote before it has them.
-            tracing::warn!(%error, "drives may lack records of the ledger");
+            // A rebuilding drive is not promoted until it has these records.
+            tracing::warn!(%error, "failed to copy the cluster state to all local drives");
         }
         Ok(())
     }
 
-    /// Sees to it that a drive is fit to take its seat: that it takes writes, and that it votes by right or
-    /// was admitted.
+    /// Checks that a drive is writable, and admits it for a rebuild unless it already counts toward
+    /// quorum.
     async fn verify_and_admit(&self, drive: &LocalDrive) -> Result<(), String> {
         let to_reason = |error: drive::Error| error.to_string();
         let identity = drive.identity();
@@ -475,7 +483,7 @@ impl DriveMonitor {
         if drive.status() == Status::ReadOnly {
             return in_quorum.then_some(()).ok_or_else(|| READ_ONLY.to_owned());
         }
-        // One that cannot write would be gone again at once.
+        // A drive that cannot write would fail again immediately.
         drive.probe_write().await.map_err(to_reason)?;
         if in_quorum {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Where slots are at home, and how their keys get there (decision 0010).
+//! Assigns slots to pools and migrates their keys (decision 0010).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,18 +20,19 @@ use crate::cluster::{clock_ms, reported_health};
 use crate::discovery::Topology;
 use crate::local_node::{LocalNode, all_drives};
 
-/// How long after a pass that moved nothing, because a drive is away or an upload is open, for instance.
+/// Delay after a pass that moved nothing, for example because of an offline drive or an open
+/// upload.
 const STALLED_RETRY_DELAY: Duration = Duration::from_secs(20);
-/// How often it is looked whether something is to be moved.
+/// Interval for checking whether slots need to move.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a node reports the progress of a running move to the cluster state.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// A pool is nearly full when less than one part in so many is free.
+/// A pool is nearly full when its free space is below its total divided by this.
 const NEARLY_FULL_DIVISOR: u64 = 20;
-/// Slots leave such a pool unasked if as many of them are better off elsewhere.
+/// A nearly full pool triggers a rebalance only if at least this many slots would move.
 const AUTO_REBALANCE_SLOTS_MIN: usize = 32;
 
-/// The home of each slot in a deployment that begins. Empty where there is but one pool.
+/// Returns the owning pool of each slot for a new deployment. Empty if there is only one pool.
 pub(crate) fn initial_slot_owners(topology: &Topology, drives: &[NodeDriveStatus]) -> Vec<u16> {
     match pool_capacities(topology, drives, |_| Some(0)) {
         Some(capacities) if capacities.len() > 1 => {
@@ -41,8 +42,9 @@ pub(crate) fn initial_slot_owners(topology: &Topology, drives: &[NodeDriveStatus
     }
 }
 
-/// The room of each pool, by its number, with what `stored` says of it; no room where that says nothing. `None` if a set
-/// is not heard of: then it cannot be told.
+/// Returns the capacity of each pool by number, or `None` if a set has reported no drive.
+///
+/// `stored` returns the bytes in a pool, or `None` to give the pool zero capacity.
 fn pool_capacities(
     topology: &Topology,
     drives: &[NodeDriveStatus],
@@ -58,7 +60,7 @@ fn pool_capacities(
             |drive: &&NodeDriveStatus| (drive.pool, drive.set) == set.id && drive.total > 0;
         let members = drives.iter().filter(is_member);
         let data = set.classes.standard.data() as u64;
-        // The smallest counts for all: with it full, the set is.
+        // A set is full when its smallest drive is.
         let capacity = capacities.get_mut(usize::from(set.id.0))?;
         capacity.total += members.clone().map(|drive| drive.total).min()? * data;
         capacity.free += members.map(|drive| drive.free).min()? * data;
@@ -67,7 +69,7 @@ fn pool_capacities(
     Some(capacities)
 }
 
-/// The rooms of the pools that take objects.
+/// Returns the capacities of the pools that accept new objects.
 fn active_capacities(
     topology: &Topology,
     drives: &[NodeDriveStatus],
@@ -79,7 +81,8 @@ fn active_capacities(
     pool_capacities(topology, drives, stored)
 }
 
-/// About how many bytes of objects a pool holds: each slot has as many. One on the move counts where it was.
+/// Estimates the object bytes in a pool, assuming equally large slots. A migrating slot counts
+/// toward its source.
 fn estimate_stored_bytes(pool: u16, pools: &Pools, usage: &UsageSnapshot) -> u64 {
     let owner = |slot: u16| {
         pools
@@ -91,7 +94,7 @@ fn estimate_stored_bytes(pool: u16, pools: &Pools, usage: &UsageSnapshot) -> u64
     usage.total_bytes() / u64::from(Slot::COUNT) * slots.count() as u64
 }
 
-/// Fails if the other pools are known to lack the room for what this one holds, and those that are being emptied.
+/// Fails if the remaining pools are known to lack space for `pool` and all other draining pools.
 pub(crate) async fn check_can_drain(node: &LocalNode, pool: u16) -> Result<(), String> {
     let (usage, state) = (node.newest_usage().await, node.cluster_state.view());
     if state.is_abandoned(pool) {
@@ -112,14 +115,17 @@ pub(crate) async fn check_can_drain(node: &LocalNode, pool: u16) -> Result<(), S
         return Ok(());
     }
     Err(format!(
-        "about {} MiB would have to move, and the other pools have room for {} MiB: add drives first",
+        "about {} MiB would have to move, but the other pools have only {} MiB free: add drives \
+         first",
         stored >> 20,
         free >> 20
     ))
 }
 
-/// Fails if a pool was emptied and some node may run without it: that one would miss what comes there. As when a pool
-/// begins, every node must be heard to name it; afterwards a start without it is refused.
+/// Fails if `pool` is decommissioned and any node may be running without it.
+///
+/// Such a node would miss objects written there. As for activation, every node must report the
+/// pool. After that, a node cannot start without it.
 pub(crate) fn check_can_fill(node: &LocalNode, pool: u16) -> Result<(), String> {
     if node.cluster_state.view().is_abandoned(pool) {
         return Err(CommandError::PoolAbandoned.to_string());
@@ -137,12 +143,14 @@ pub(crate) fn check_can_fill(node: &LocalNode, pool: u16) -> Result<(), String> 
     }
     missing.first().map_or(Ok(()), |other| {
         Err(format!(
-            "pool {pool} is empty, and node {other} is away or was started without it: start all nodes with it first"
+            "pool {pool} is empty, and node {other} is offline or was started without it: start \
+             all nodes with the pool first"
         ))
     })
 }
 
-/// Gives slots their homes, and moves the keys of those that this process holds, as long as it serves.
+/// Assigns slots to pools while this node leads, and migrates the keys of the slots that it leases.
+/// Never returns.
 pub(crate) async fn run(
     topology: Arc<Topology>,
     cluster_state: Arc<ClusterState>,
@@ -265,7 +273,7 @@ fn pools_without_quorum(
 /// Keeps slots from moving to a weaker pool unless an operator asked for it (decision 0036).
 struct MovePolicy<'a> {
     pools: &'a Pools,
-    /// Only pools that have begun.
+    /// Active pools only.
     strengths: BTreeMap<u16, PoolStrength>,
 }
 
@@ -320,13 +328,16 @@ impl<'a> MovePolicy<'a> {
 
 fn log_failure(result: Result<(), ProposeError>) {
     if let Err(error) = result {
-        tracing::warn!(%error, "slots do not get their homes yet");
+        tracing::warn!(%error, "failed to reassign slots to pools; will retry");
     }
 }
 
-/// The slots that are on their way to a pool which is nearly full or being emptied, and the pools that they come from, if those have
-/// room to spare. Such a move might never end, and its slots take no new keys meanwhile. Those that have `turned`
-/// do not again for room: where neither pool has enough, they would go to and fro.
+/// Returns the slot and source pool of each migration whose target is nearly full or draining, and
+/// whose source has space.
+///
+/// Such a migration might never finish, and its slot accepts no new keys meanwhile. Slots in
+/// `reversed` are not reversed again for lack of space, so that they cannot oscillate between two
+/// full pools.
 fn moves_to_reverse(
     pools: &Pools,
     capacities: &[PoolCapacity],
@@ -354,7 +365,7 @@ fn is_nearly_full(capacity: &PoolCapacity) -> bool {
     capacity.free < capacity.total / NEARLY_FULL_DIVISOR
 }
 
-/// Gives homes anew if that is asked for, or a pool is nearly full while others are not.
+/// Reassigns slots if a rebalance is pending, or if a pool is nearly full while others are not.
 ///
 /// Moves into `blocked` pools are deferred, not redirected: an outage must neither send objects to
 /// a weaker pool nor end a rebalance early.
@@ -375,7 +386,7 @@ async fn reassign_slots(
     if !slots.is_empty() {
         tracing::warn!(
             slots = slots.len(),
-            "slots turn back: their new pool is full, or being emptied"
+            "reversing slot migrations: the target pool is full or being decommissioned"
         );
         let mut newly_reversed = slots.iter().map(|(slot, _)| *slot).collect();
         let change = PoolChange::StartMigration { slots, balanced };
@@ -396,12 +407,12 @@ async fn reassign_slots(
         return Ok(());
     }
     let count = slots.len();
-    // What is on the move now is looked at again when it has arrived.
+    // Slots that are migrating now are planned again once they arrive.
     let balanced = pools.migrations.is_empty() && deferred.is_empty();
     if count > 0 || balanced && !pools.has_slots_in_draining_pool() {
         let change = PoolChange::StartMigration { slots, balanced };
         cluster_state.propose(Command::Pools(change)).await?;
-        tracing::info!(slots = count, "slots move to other pools");
+        tracing::info!(slots = count, "migrating slots to other pools");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Drives that join: how far their rebuild is, and when they begin to vote (commit rule 10).
+//! Tracks drive rebuilds, and makes rebuilt drives count toward quorum (commit rule 10).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +19,15 @@ use crate::node_admin::NodeRequest;
 use crate::node_admin_client::NodeAdminClient;
 use crate::state_init::{StateInitError, drive_entry, rebuilding_drives};
 
-/// How often drives are looked at, and the log says how far a rebuild is.
+/// Interval for checking the drives and logging rebuild progress.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How often other nodes are asked what they found, while a drive joins.
+/// Interval for polling the peers' heal scan results during a rebuild.
 const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Lets drives vote once a recount found everything on them, and says meanwhile how far it is.
-/// Looks now and then whether drives are still there, and after each scrub at their copies of the ledger. Ends with the recounts.
+/// Activates drives once heal scans find them complete, and logs progress.
+///
+/// Also checks periodically that the drives are present, and repairs their copies of the cluster
+/// state after each scrub. Returns when maintenance stops.
 pub(crate) async fn run(
     topology: Arc<Topology>,
     cluster_state: Arc<ClusterState>,
@@ -45,7 +47,7 @@ pub(crate) async fn run(
                 rebuilt.mark_unchanged();
                 activate_rebuilt(&topology, &cluster_state, &store).await;
             }
-            // What other nodes found does not show here.
+            // The channel reports only local scans, so peers must be polled.
             () = sleep(PEER_POLL_INTERVAL), if !rebuilding_drives(&topology).is_empty() => {
                 activate_rebuilt(&topology, &cluster_state, &store).await;
             }
@@ -63,14 +65,15 @@ pub(crate) async fn run(
                 if has_scrubbed
                     && let Err(error) = cluster_state.repair_copies().await
                 {
-                    tracing::warn!(%error, "the ledger's copies were not scrubbed");
+                    tracing::warn!(%error, "failed to scrub the copies of the cluster state");
                 }
             }
         }
     }
 }
 
-/// Has all nodes look for the files that a drive of this one lost. One that does not hear it has its recount's sample.
+/// Makes all nodes check for the shard files that a local drive has lost. A node that misses the
+/// request falls back on the sampling in its heal scan.
 async fn report_lost_files(
     topology: &Topology,
     store: &Store,
@@ -89,12 +92,12 @@ async fn report_lost_files(
     }
 }
 
-/// Lets the drives vote that hold everything, as the recounts of all nodes say.
+/// Activates the drives that the heal scans of all nodes found complete.
 async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, store: &Store) {
     if cluster_state.is_read_only() {
         return;
     }
-    // A voting drive must hold the cluster state, which a detached node does not store.
+    // An active drive must hold the cluster state, which a detached node does not store.
     let rebuilt = match rebuilding_drives(topology).is_empty() || cluster_state.is_detached() {
         true => Vec::new(),
         false => store.verified_drives().await,
@@ -109,8 +112,10 @@ async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, sto
     }
 }
 
-/// A drive's seat in the store's words, and the index under which it must have been rebuilt. `None` until it is
-/// admitted: what recounts found under the index before, they found before it lost something.
+/// Returns a drive's position and the membership epoch that its rebuild must cover.
+///
+/// Returns `None` until the drive is admitted, because scans of the previous epoch predate its
+/// loss.
 pub(crate) fn rebuild_target(
     topology: &Topology,
     drive: &LocalDrive,
@@ -131,8 +136,8 @@ pub(crate) fn rebuild_target(
         })
 }
 
-/// Admits the drives that began to join while the ledger had them vote, or lost rows while they joined: what they
-/// acknowledged before counts no more. A rebuild that began before is none.
+/// Admits drives again that lost records while active or during a rebuild. This invalidates their
+/// earlier acknowledgements and any rebuild in progress.
 pub(crate) async fn readmit(topology: &Topology, cluster_state: &ClusterState, store: &Store) {
     for drive in rebuilding_drives(topology) {
         let identity = drive.identity();
@@ -145,7 +150,7 @@ pub(crate) async fn readmit(topology: &Topology, cluster_state: &ClusterState, s
         let entry = drive_entry(&identity);
         tracing::warn!(
             drive = entry.drive,
-            "a drive lost something: it is rebuilt before it votes"
+            "drive has lost data; it counts toward quorum again after a rebuild"
         );
         match cluster_state
             .propose(Command::AdmitDrive { drive: entry })
@@ -156,14 +161,16 @@ pub(crate) async fn readmit(topology: &Topology, cluster_state: &ClusterState, s
                 propagate_admission(topology, cluster_state, store, (pool, set)).await;
             }
             Err(error) => {
-                tracing::error!(drive = %identity.drive, %error, "a drive is not admitted again yet");
+                tracing::error!(drive = %identity.drive, %error, "failed to readmit drive; will retry");
             }
         }
     }
 }
 
-/// Has the store know the newest admission to a set. Among several nodes it hears of it in the ledger's
-/// order: an admission that overtakes a grant would give a lease that is over a new fence.
+/// Applies the newest admission of a set to the store.
+///
+/// In a cluster this must follow Raft order: an admission applied ahead of a grant would give an
+/// expired lease a new fence.
 pub(crate) async fn propagate_admission(
     topology: &Topology,
     cluster_state: &ClusterState,
@@ -177,46 +184,51 @@ pub(crate) async fn propagate_admission(
     }
 }
 
-/// The ledger learns it first: a drive that was told and no more is rebuilt once more. Its own records
-/// are part of what a drive must hold by then: they count what a majority of those that vote hold.
+/// Makes a rebuilt drive count toward quorum.
+///
+/// The drive must first hold all Raft records, since they are read from a majority of the active
+/// drives. The cluster state is updated before the drive; an interruption only causes another
+/// rebuild.
 pub(crate) async fn activate(cluster_state: &ClusterState, drive: &LocalDrive) {
     let entry = drive_entry(&drive.identity());
     let id = drive.identity().drive;
     match cluster_state.repair_copies().await {
         Ok(complete) if complete.contains(&id) => {}
         Ok(_) => {
-            return tracing::error!(drive = %id, "a rebuilt drive lacks records of the ledger");
+            return tracing::error!(drive = %id, "rebuilt drive has an incomplete copy of the cluster state");
         }
         Err(error) => {
-            return tracing::error!(drive = %id, %error, "a rebuilt drive does not vote yet");
+            return tracing::error!(drive = %id, %error, "failed to activate rebuilt drive; will retry");
         }
     }
     if let Err(error) = cluster_state
         .propose(Command::ActivateDrive { drive: entry })
         .await
     {
-        tracing::error!(drive = %id, %error, "a rebuilt drive does not vote yet");
+        tracing::error!(drive = %id, %error, "failed to activate rebuilt drive; will retry");
         return;
     }
     match drive.set_rebuild_state(RebuildState::InSync).await {
-        Ok(()) => tracing::warn!(drive = %id, "rebuilt: the drive votes"),
-        Err(error) => tracing::error!(drive = %id, %error, "a rebuilt drive does not vote yet"),
+        Ok(()) => tracing::warn!(drive = %id, "rebuild complete; the drive counts toward quorum"),
+        Err(error) => {
+            tracing::error!(drive = %id, %error, "failed to activate rebuilt drive; will retry")
+        }
     }
 }
 
-/// How far this node's recount is. It passes the registers of all slots, and heals those of its own.
+/// Progress of this node's heal scan, which visits all keys and heals those in its leased slots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ScanProgress {
-    /// Registers that it came by.
+    /// Keys visited so far.
     pub(crate) scanned: u64,
-    /// About how many there are.
+    /// Estimated total number of keys.
     pub(crate) expected: u64,
-    /// Seconds that the rest takes, if it goes on as it did. Unknown before the first register.
+    /// Estimated time to completion at the average rate. `None` before the first key.
     pub(crate) remaining_secs: Option<u64>,
 }
 
 impl ScanProgress {
-    /// As it is now.
+    /// Returns the current progress.
     pub(crate) fn current(
         topology: &Topology,
         store: &Store,
@@ -224,7 +236,8 @@ impl ScanProgress {
         admin_client: Option<&NodeAdminClient>,
     ) -> Self {
         let (scanned, drives) = (stats.scan_progress(), all_drives(topology, admin_client));
-        // As long as a drive joins it counts again and again, though its part is done. One that only returned has not joined.
+        // Scans repeat while any drive is rebuilding, even after this node's share is complete.
+        // That does not apply to a drive that was only offline.
         let is_rebuilding = drives.iter().any(|drive| drive.state == "joining");
         if store.all_slots_verified() && (is_rebuilding || !stats.is_scanning()) {
             let total = stats.last_scan_keys().max(scanned);
@@ -259,7 +272,7 @@ impl ScanProgress {
     }
 }
 
-/// About how many registers there are, as the fullest index of each set tells. Rather fewer: one may
+/// Estimates the number of keys from the largest index in each set. Errs high, because a key may
 /// have several entries.
 fn estimate_key_count(drives: impl Iterator<Item = NodeDriveStatus>) -> u64 {
     let mut sets: BTreeMap<(u16, u16), u64> = BTreeMap::new();
@@ -270,7 +283,7 @@ fn estimate_key_count(drives: impl Iterator<Item = NodeDriveStatus>) -> u64 {
     sets.into_values().fold(0, u64::saturating_add)
 }
 
-/// With more than half of a set joining there is no read quorum to rebuild them from.
+/// Logs the sets in which most drives are rebuilding, which leaves no read quorum to rebuild from.
 fn log_stalled_sets(topology: &Topology) {
     for set in &topology.sets {
         let rebuilding = set
@@ -300,14 +313,14 @@ fn log_progress(
     }
     let progress = ScanProgress::current(topology, store, stats, admin_client);
     let message = match drives.is_empty() {
-        true => "a recount runs, and heals what it finds: this node's part",
-        false => "drives are being rebuilt: this node's part",
+        true => "heal scan progress on this node",
+        false => "drive rebuild progress on this node",
     };
     tracing::info!(
         ?drives,
-        seen = progress.scanned,
-        about = progress.expected,
-        // When this node is through, it does not know how long the others take.
+        scanned = progress.scanned,
+        estimated_total = progress.expected,
+        // Omitted once this node is done, because other nodes may take longer.
         seconds_left = progress
             .remaining_secs
             .filter(|_| progress.scanned < progress.expected),
@@ -326,7 +339,7 @@ mod tests {
             ScanProgress::estimate(Duration::from_secs(10), scanned, total).remaining_secs
         };
         assert_eq!(remaining(100, 400), Some(30));
-        assert_eq!(remaining(400, 300), Some(0), "more than thought");
+        assert_eq!(remaining(400, 300), Some(0), "more keys than estimated");
         assert_eq!(remaining(0, 300), None);
     }
 

@@ -1,5 +1,7 @@
-//! The ledger begun anew, by a command on a node that is stopped: from what that node knows, after a majority of
-//! the nodes is lost for good or too many drives forgot something, or from a backup.
+//! Forced recovery of the cluster state, run on a stopped node.
+//!
+//! Starts a new Raft group from a backup, or from the node's own replica. This is needed after a
+//! majority of the nodes is permanently lost, or too many drives have lost acknowledged writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,13 +34,15 @@ use crate::startup::interfaces;
 use crate::state_init::{StateInitError, check_pools, is_accepted_stale, most_drives_rebuilding};
 use crate::telemetry;
 
-/// How long other nodes have to say that they are there.
+/// Time limit for probing whether a peer is running.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Looking in both pools is no default: one of them may be lost with the majority, and would take the other along.
-const MISSED_MIGRATION_NOTICE: &str = "Objects that moved to another pool while this node was away are not found, and come back if they are deleted. \
-    If there may be such, make a backup once it serves, and `restore` that before clients return.\n";
+/// Searching both pools is not the default: if one was lost with the majority, the other would
+/// become unavailable too.
+const MISSED_MIGRATION_NOTICE: &str = "Objects that migrated to another pool while this node was offline will not be found, and \
+     reappear if they are deleted. If there may be any, take a backup once this node is running \
+     and `restore` it before clients reconnect.\n";
 
-/// Why the ledger was not begun anew. Then nothing has changed.
+/// An error that stopped a recovery or restore.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The backup cannot be read.
@@ -46,37 +50,41 @@ pub enum RecoverError {
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The file gives no ledger back.
+    /// The file is not a usable backup.
     #[error("{}: {reason}", path.display())]
     Backup {
         /// The file.
         path: PathBuf,
-        /// What it is instead.
+        /// What is wrong with it.
         reason: BackupError,
     },
-    /// The backup is of other drives.
-    #[error("{}: a backup of deployment {in_backup}, and the drives here belong to {on_drives}", path.display())]
+    /// The backup is from another deployment.
+    #[error("{}: the backup is from deployment {in_backup}, but the drives belong to {on_drives}", path.display())]
     DeploymentMismatch {
         /// The file.
         path: PathBuf,
-        /// That of the backup.
+        /// The deployment of the backup.
         in_backup: String,
-        /// That of the drives.
+        /// The deployment of the drives.
         on_drives: DeploymentId,
     },
-    /// There is nothing to begin with.
-    #[error("none of these directories is a drive of this node: there is no ledger to begin anew")]
-    NoDrives,
-    /// Its next start would give the new ledger up for that of the others.
+    /// None of the directories is a formatted drive.
     #[error(
-        "most drives of this node are new, or have forgotten something: restore the backup on another node"
+        "none of these directories is a drive of this node: there is no cluster state to recover"
+    )]
+    NoDrives,
+    /// Most drives are rebuilding, so the next start would discard the restored state in favour of
+    /// the peers'.
+    #[error(
+        "most drives of this node are new or missing acknowledged writes; restore the backup on \
+         another node"
     )]
     StaleDrives,
-    /// The new ledger would take the place of one that is in use.
-    #[error("node {0} runs: stop all nodes first")]
+    /// A peer is running, so the cluster state that would be replaced is still in use.
+    #[error("node {0} is running: stop all nodes first")]
     NodeRunning(u64),
     /// A running node cannot be asked, so it would be mistaken for a lost one.
     #[error(
@@ -86,30 +94,30 @@ pub enum RecoverError {
     /// Data would be lost, and the operator has not agreed.
     #[error(transparent)]
     Loss(#[from] LossError),
-    /// The other nodes speak against it.
+    /// The state of this node or its peers makes recovery unsafe or unnecessary.
     #[error(transparent)]
     Rejected(#[from] RecoveryCheckError),
-    /// The ledger's own reason.
+    /// The cluster state could not be read or written.
     #[error(transparent)]
     ClusterState(#[from] cluster_state::Error),
-    /// The drives cannot be had.
+    /// The drives could not be opened.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
-    /// The pools that are named are not those of the ledger.
+    /// The configured pools do not match the cluster state.
     #[error(transparent)]
     StateInit(#[from] StateInitError),
-    /// Logs cannot be had as asked for.
+    /// Logging could not be initialized.
     #[error(transparent)]
     Telemetry(#[from] telemetry::Error),
-    /// This node is none of those that are named.
+    /// This node is not listed in the drive arguments.
     #[error(transparent)]
     Config(#[from] config::Error),
-    /// Other nodes cannot be asked.
+    /// RPC to the peers could not be set up.
     #[error(transparent)]
     Rpc(#[from] rpc::Error),
 }
 
-/// Begins the ledger anew from what this node knows of it. Says what came of it.
+/// Recovers the cluster state from this node's replica. Returns a summary for the operator.
 pub(crate) async fn recover(
     config: &Config,
     recovery: RecoveryMode,
@@ -128,7 +136,7 @@ pub(crate) async fn recover(
     recovered
 }
 
-/// Begins the ledger anew from a backup. Says what came of it.
+/// Restores the cluster state from a backup. Returns a summary for the operator.
 pub(crate) async fn restore(
     config: &Config,
     path: &Path,
@@ -162,7 +170,7 @@ pub(crate) async fn restore(
     restored
 }
 
-/// Looks which node this is, and what its directories hold.
+/// Identifies this node and inspects its drives, with formatting disabled.
 async fn discover_node(config: &Config) -> Result<(ResolvedConfig, DriveDiscovery), RecoverError> {
     telemetry::start(&config.output, &LogBuffer::new())?;
     let configured_id = find_local_node(&config.nodes, &config.address, &interfaces()).await?;
@@ -191,7 +199,7 @@ async fn check_peers_share_ca(
     join_all(probes).await.into_iter().collect()
 }
 
-/// A node that does not serve, with its drives open.
+/// A node whose drives are open for an offline command.
 struct StoppedNode {
     node_id: u64,
     topology: Arc<Topology>,
@@ -211,8 +219,9 @@ impl StoppedNode {
         if discovery.deployment().is_none() {
             return Err(RecoverError::NoDrives);
         }
-        let placeholder =
-            |_, identity| Arc::new(OfflineDrive::new(identity, "not asked for")) as Arc<dyn Drive>;
+        let placeholder = |_, identity| {
+            Arc::new(OfflineDrive::new(identity, "not used during recovery")) as Arc<dyn Drive>
+        };
         let topology = spawn_blocking(move || discovery.format_and_open(None, placeholder)).await;
         let topology = topology.map_err(|_| DiscoveryError::Interrupted)??;
         let (node_id, topology) = (node_config.node_id, Arc::new(topology));
@@ -251,10 +260,10 @@ impl StoppedNode {
         let buckets = state.buckets.len();
         let generation = self.start_generation(Ok(local_state), state).await?;
         Ok(format!(
-            "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n\
-             Lost is what other nodes took and this one did not hear of: the last buckets made or deleted, settings, \
-             credentials.\n\
-             {pool_notice}Start this node as always, then the others: they join it, whether their drives are old or new.\n"
+            "Recovered the cluster state on this node as generation {generation}. Buckets: \
+             {buckets}.\nChanges to buckets, settings and credentials that had not reached this \
+             node are lost.\n{pool_notice}Start this node as usual, then the others. They join \
+             it with either old or new drives.\n"
         ))
     }
 
@@ -265,7 +274,8 @@ impl StoppedNode {
         }
     }
 
-    /// With a new generation, since the ledger may have forgotten grants that drives have seen.
+    /// Makes all drives count toward quorum as they are. Starts a new generation, because the
+    /// cluster state may have lost lease grants that the drives have seen.
     async fn accept_stale_drives(&self) -> Result<String, RecoverError> {
         self.check_peers_stopped().await?;
         let local_state =
@@ -282,7 +292,8 @@ impl StoppedNode {
         let generation = self
             .start_generation(Ok(local_state), state.clone())
             .await?;
-        // Not only at the next start: that reads the ledger from drives that vote.
+        // This cannot wait for the next start, which reads the cluster state only from drives that
+        // count toward quorum.
         for drive in self.topology.open_drives() {
             if is_accepted_stale(&state, &drive.identity()) {
                 accept_stale_drive(&drive)
@@ -291,9 +302,9 @@ impl StoppedNode {
             }
         }
         Ok(format!(
-            "The ledger begins anew on this node, as generation {generation}, and all drives vote as they are. Buckets: {}.\n\
-             What was changed last, and only some drives know, may be lost or undone: `sarsen admin heal` names objects that are lost.\n\
-             {pool_notice}{}",
+            "Recovered the cluster state on this node as generation {generation}, and accepted \
+             all drives as they are. Buckets: {}.\nRecent changes that only some drives hold may \
+             be lost or undone. `sarsen admin heal` lists lost objects.\n{pool_notice}{}",
             state.buckets.len(),
             self.next_steps()
         ))
@@ -302,24 +313,27 @@ impl StoppedNode {
     fn next_steps(&self) -> &'static str {
         match self.peers.is_empty() {
             true if most_drives_rebuilding(&self.topology) => {
-                "Most drives have forgotten something: this node starts after `recover --trust-drives`.\n"
+                "Most drives are missing acknowledged writes: run `recover \
+                 --accept-stale-drives` before starting this node.\n"
             }
-            true => "Start this node as always.\n",
-            false => "Start this node as always, then the others: they join it.\n",
+            true => "Start this node as usual.\n",
+            false => "Start this node as usual, then the others, which join it.\n",
         }
     }
 
-    /// Has keys looked for in both pools: slots may have moved since that state was true. Says what is left open.
+    /// Makes lookups search both pools, because slots may have migrated since `state` was current.
+    /// Returns a warning if there are too many pools for that.
     fn search_both_pools(&self, state: &mut State) -> Result<&'static str, RecoverError> {
         check_pools(state, &self.topology)?;
         let configured = self.topology.sets.iter().map(|set| set.id.0);
-        // Other nodes may be without one that was emptied.
+        // Other nodes may be running without a decommissioned pool.
         let is_used = |pool: &u16| state.has_pool(*pool) && !state.pools.is_decommissioned(*pool);
         let pools = configured.filter(is_used).collect();
         Ok(match state.pools.search_both_pools(&pools) {
             true => "",
             false => {
-                "There are more than two pools: objects that have moved between them since this ledger was true are not found.\n"
+                "There are more than two pools: objects that migrated between them after this \
+                 state was saved will not be found.\n"
             }
         })
     }
@@ -333,7 +347,7 @@ impl StoppedNode {
             true => LocalRaftState::read_accepting_stale(drives, secret).await,
             false => LocalRaftState::read(drives, secret).await,
         };
-        // What a node knows that was away when the backup was made is of no use.
+        // A replica that is older than the backup adds nothing.
         let newer = local_state
             .as_ref()
             .ok()
@@ -341,9 +355,10 @@ impl StoppedNode {
         let known = newer.map(LocalRaftState::state).unwrap_or_default();
         let is_known = known.deployment == backup.deployment;
         let bucket_notice = match is_known {
-            true => "Buckets made since are kept, as far as this node knows them.",
+            true => "Buckets created after the backup are kept if this node has a record of them.",
             false => {
-                "Lost are the buckets made since: their objects stay on the drives, out of reach."
+                "Buckets created after the backup are lost: their objects remain on the drives \
+                 but are inaccessible."
             }
         };
         let ca_notice = self.describe_restored_ca(&backup, &local_state);
@@ -355,9 +370,10 @@ impl StoppedNode {
         let buckets = state.buckets.len();
         let generation = self.start_generation(local_state, state).await?;
         Ok(format!(
-            "The ledger begins anew on this node, as generation {generation}. Buckets: {buckets}.\n{bucket_notice}\n\
-             Settings and credentials are those of the backup.\n\
-             Newer built-in master keys are taken from each node's drives when it starts.\n{ca_notice}{pool_notice}{}",
+            "Restored the cluster state on this node as generation {generation}. Buckets: \
+             {buckets}.\n{bucket_notice}\nSettings and credentials are those of the \
+             backup.\nNewer built-in master keys are taken from each node's drives when it \
+             starts.\n{ca_notice}{pool_notice}{}",
             self.next_steps()
         ))
     }
@@ -398,7 +414,10 @@ impl StoppedNode {
         }
     }
 
-    /// Drives of pools that are left out have no part in the new ledger: the next start must not wait to hear what they know.
+    /// Writes `state` as the start of a new generation, and returns its number.
+    ///
+    /// Also records the configured pools, so that the next start does not wait for the drives of
+    /// omitted ones.
     async fn start_generation(
         &self,
         local_state: Result<LocalRaftState, cluster_state::Error>,
@@ -413,11 +432,12 @@ impl StoppedNode {
         let previous = local_state.as_ref().ok().map(LocalRaftState::state);
         data_loss::confirm_buckets(&self.topology, previous.as_deref(), &state, self.consent)
             .await?;
-        // Only now that nothing speaks against it: what cannot be read today may be with one more drive.
+        // Discard an unreadable replica only after all checks have passed: one more drive might
+        // make it readable.
         let local_state = match local_state {
             Ok(local_state) => local_state,
             Err(error) => {
-                tracing::error!(%error, "what this node holds of the ledger is given up");
+                tracing::error!(%error, "discarding this node's unreadable replica of the cluster state");
                 LocalRaftState::clear(self.topology.drives(), &self.topology.secret).await?
             }
         };
@@ -431,7 +451,8 @@ impl StoppedNode {
         Ok(generation)
     }
 
-    /// The highest generation that the drives of this node ever met, whatever the ledger says.
+    /// Returns the highest generation in any local drive's fences, which the cluster state may have
+    /// lost.
     fn highest_fenced_generation(&self) -> u16 {
         let local = self.topology.open_drives();
         let fences = local.iter().map(|drive| drive.highest_fence());
@@ -452,7 +473,7 @@ mod tests {
     use crate::config::load;
     use crate::fixture::{DRIVES, TestNode, release};
 
-    /// The server of `rig`, stopped.
+    /// Opens the drives of a stopped test node.
     async fn open_stopped(dir: &Path) -> StoppedNode {
         let drives = (0..DRIVES).map(|place| dir.join(format!("{place}")).into_os_string());
         let command = ["sarsen", "server"].map(OsString::from);
@@ -465,8 +486,8 @@ mod tests {
             .unwrap()
     }
 
-    /// Fails if a generation is used again, though the ledger knows of none: orders would repeat. Fails, too, if
-    /// drives lose their vote with a ledger that never saw them.
+    /// Even without a replica, a restore must not reuse a generation, or sequence numbers would
+    /// repeat. The drives must also keep counting toward quorum.
     #[tokio::test(flavor = "multi_thread")]
     async fn repeated_restores_keep_objects_and_advance_generation() {
         let dir = tempfile::tempdir().unwrap();
@@ -488,14 +509,14 @@ mod tests {
             let (index, state) = backup.decrypt(&stopped.topology.secret).unwrap();
             let output = stopped.restore(index, state).await.unwrap();
             assert!(
-                output.contains("Lost are the buckets made since"),
+                output.contains("Buckets created after the backup are lost"),
                 "{output}"
             );
             stopped.topology.close().await;
             release(&stopped.topology).await;
             let node = TestNode::start(dir.path()).await;
             node.check(round).await;
-            // The same again, by an order of this generation.
+            // Rewrite an object, so that the drives see this generation.
             node.put("empty", Vec::new(), store::Versioning::Off).await;
             let view = node.cluster_state.view();
             assert_eq!(view.assignments, assignments, "{round}");
@@ -505,7 +526,7 @@ mod tests {
         assert!(generations.is_sorted_by(|one, next| one < next));
     }
 
-    /// Fails if what cannot be read is removed before the command is refused.
+    /// An unreadable replica must not be discarded before the command is rejected.
     #[tokio::test(flavor = "multi_thread")]
     async fn restore_rejected_for_missing_pool_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();

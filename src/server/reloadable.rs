@@ -1,4 +1,4 @@
-//! A service that goes by settings as they are at the moment of each request.
+//! Rebuilds a service when the runtime settings change.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use crate::config::Config;
 use crate::listen::{Caller, Service};
 
-/// What a start was told, as settings have it now; if they cannot be, as it was told.
+/// Applies the runtime settings to the startup configuration. Ignores them if they are invalid.
 pub(crate) fn effective_config(base: &Config, settings: &Revision) -> Config {
     if settings.id == 0 {
         return base.clone();
@@ -19,16 +19,16 @@ pub(crate) fn effective_config(base: &Config, settings: &Revision) -> Config {
     match base.with_settings(&Settings::from_stored(&settings.text)) {
         Ok(config) => config,
         Err(error) => {
-            tracing::error!(%error, "this node goes by its variables alone: settings do not fit");
+            tracing::error!(%error, "failed to apply the stored settings; using the startup configuration");
             base.clone()
         }
     }
 }
 
-/// Makes a service for these settings, and tells what is doubtful about them.
+/// Builds a service for `settings` and logs their warnings.
 fn build_service<S>(base: &Config, settings: &Revision, build: &dyn Fn(&Config) -> S) -> S {
     let config = effective_config(base, settings);
-    // What is doubtful about the start itself was told then.
+    // Warnings about the startup configuration have been logged already.
     if settings.id > 0 {
         for warning in &config.warnings {
             tracing::warn!("{warning}");
@@ -37,17 +37,17 @@ fn build_service<S>(base: &Config, settings: &Revision, build: &dyn Fn(&Config) 
     build(&config)
 }
 
-/// A service that is made anew when settings change. Requests that are under way end where they began.
+/// A service that is rebuilt when settings change. In-flight requests finish on the old instance.
 pub(crate) struct Reloadable<S> {
     base: Config,
     cluster_state: Arc<ClusterState>,
     build: Box<dyn Fn(&Config) -> S + Send + Sync>,
-    /// The revision for which it was made.
+    /// The current service and its settings revision.
     cached: RwLock<(u64, Arc<S>)>,
 }
 
 impl<S: Service> Reloadable<S> {
-    /// `make` is called whenever something else is set.
+    /// Calls `build` now and after each change of the settings.
     pub(crate) fn new(
         base: Config,
         cluster_state: &Arc<ClusterState>,
@@ -64,7 +64,7 @@ impl<S: Service> Reloadable<S> {
         })
     }
 
-    /// The service for the settings that this node knows.
+    /// Returns the service for the current settings, rebuilding it if necessary.
     fn current(&self) -> Arc<S> {
         let id = self.cluster_state.view().settings.current.id;
         let cached = self.cached.read();
@@ -73,7 +73,7 @@ impl<S: Service> Reloadable<S> {
         }
         drop(cached);
         let mut cached = self.cached.write();
-        // They may have changed again, and somebody else have been faster.
+        // Check again under the write lock: the settings or the service may have changed meanwhile.
         let state = self.cluster_state.view();
         let settings = &state.settings.current;
         if cached.0 != settings.id {
@@ -84,7 +84,7 @@ impl<S: Service> Reloadable<S> {
         Arc::clone(&cached.1)
     }
 
-    /// Has settings count that no request depends on.
+    /// Applies changes without waiting for a request, for settings that affect background work.
     pub(crate) async fn watch_settings(self: Arc<Self>) {
         let mut changes = self.cluster_state.watch_applied();
         while changes.changed().await.is_ok() {

@@ -1,4 +1,4 @@
-//! Sees what clients ask and what they are told, if anybody wants to know: traces and audits.
+//! Middleware that records requests for tracing and auditing, and throttles failed authentication.
 
 mod auth_failures;
 mod record;
@@ -23,21 +23,22 @@ use crate::proxies::TrustedProxies;
 pub(crate) use auth_failures::{AuthFailures, VerifiedClient, peer_address};
 pub(crate) use record::{NodeContext, RequestRecord};
 
-/// A service whose requests are seen.
+/// Wraps a service and records its requests.
 pub(crate) struct RequestLogger<S> {
     proxies: TrustedProxies,
     inner: S,
     sinks: Arc<RequestSinks>,
 }
 
-/// Who hears of requests.
+/// The consumers of request records.
 pub(crate) struct RequestSinks {
     pub(crate) trace: Arc<Broadcaster<Arc<RequestRecord>>>,
     pub(crate) audit: Audit,
     pub(crate) auth_failures: Arc<AuthFailures>,
 }
 
-/// A request under way. It is told when this is dropped: at the end of the answer, or when the client is gone.
+/// The record of a request in flight. It is published on drop: when the response ends or the client
+/// disconnects.
 struct PendingRecord {
     sinks: Arc<RequestSinks>,
     audit_targets: Vec<Arc<Outbox>>,
@@ -45,7 +46,7 @@ struct PendingRecord {
 }
 
 impl<S> RequestLogger<S> {
-    /// Stands in front of `inner`. All learn from these proxies who calls.
+    /// Wraps `inner`. Both it and the records see the client address as resolved through `proxies`.
     pub(crate) fn new(proxies: TrustedProxies, inner: S, sinks: Arc<RequestSinks>) -> Self {
         Self {
             proxies,
@@ -95,7 +96,7 @@ impl<S: Service<Body: Unpin>> Service for RequestLogger<S> {
     }
 }
 
-/// The body of an answer, which is counted if somebody wants to know.
+/// A response body that counts its bytes if the request is being recorded.
 pub(crate) struct RecordedBody<B> {
     body: B,
     pending: Option<PendingRecord>,

@@ -1,4 +1,4 @@
-//! Restarting all nodes, one after another, so that clients go on.
+//! Restarts all nodes one at a time, so that the cluster stays available.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -12,19 +12,20 @@ use crate::local_node::{HealthSummary, LocalNode};
 use crate::node_admin::NodeRequest;
 use crate::node_admin_client::NodeAdminClient;
 
-/// How long a node may take until it serves again.
+/// Time limit for a restarted node to serve again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long until it has what it missed, which takes as long as to count all that is stored.
+/// Time limit for healing the writes that it missed, which can take a full heal scan.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Begins to restart the others, and then this node, unless some node does so already: two nodes would be down at once.
+/// Starts restarting the peers, and then this node. Fails if any node is already doing so, because
+/// two nodes could then be down at once.
 pub(crate) async fn start(
     admin_client: Option<NodeAdminClient>,
     node: Arc<LocalNode>,
 ) -> Result<(), String> {
     let in_progress =
-        || "all nodes are being restarted already: ask again when that is over".to_owned();
+        || "a rolling restart is already in progress; retry when it has finished".to_owned();
     let guard = Arc::clone(&node.control.rolling_restart).try_lock_owned();
     let guard = guard.map_err(|_| in_progress())?;
     if let Some(admin_client) = &admin_client {
@@ -39,7 +40,7 @@ pub(crate) async fn start(
     tokio::spawn(async move {
         if restart_peers(admin_client, &node).await {
             node.control.apply(ServiceAction::Restart);
-            // It is not over before this process is.
+            // Hold the lock until this process exits.
             pending::<()>().await;
         }
         drop(guard);
@@ -47,10 +48,10 @@ pub(crate) async fn start(
     Ok(())
 }
 
-/// Restarts the other nodes. Ends with the first that does not come back, and says whether all did.
+/// Restarts the peers, stopping at the first failure. Returns whether all succeeded.
 async fn restart_peers(admin_client: Option<NodeAdminClient>, node: &LocalNode) -> bool {
     if let Some(admin_client) = admin_client {
-        // Whoever asks right after a start, or after another restart, has all wait for what that left to do.
+        // Let healing from a recent start finish before taking the baseline.
         let healthy = (node.health_summary().0, true);
         let _ = timeout(
             RESTART_TIMEOUT,
@@ -60,7 +61,7 @@ async fn restart_peers(admin_client: Option<NodeAdminClient>, node: &LocalNode) 
         let before = cluster_health(&admin_client, node).await;
         for member in admin_client.live_peers() {
             if let Err(reason) = restart_peer(&admin_client, node, &member, before).await {
-                tracing::error!(node = %member.node, reason, "a node was not restarted well: those after it are not restarted");
+                tracing::error!(node = %member.node, reason, "failed to restart node; aborting the rolling restart");
                 return false;
             }
         }
@@ -68,7 +69,7 @@ async fn restart_peers(admin_client: Option<NodeAdminClient>, node: &LocalNode) 
     true
 }
 
-/// Restarts another node, and waits until all are as they were before.
+/// Restarts a peer, and waits until the cluster is as healthy as `before`.
 async fn restart_peer(
     admin_client: &NodeAdminClient,
     node: &LocalNode,
@@ -86,12 +87,12 @@ async fn restart_peer(
         }
     };
     let restarted = timeout(RESTART_TIMEOUT, restarted).await;
-    restarted.map_err(|_| "it does not come back".to_owned())?;
+    restarted.map_err(|_| "timed out waiting for the node to come back online".to_owned())?;
     let recovered = timeout(HEAL_TIMEOUT, wait_for_health(admin_client, node, before)).await;
-    recovered.map_err(|_| "it is not given what it missed".to_owned())
+    recovered.map_err(|_| "timed out waiting for the node to heal".to_owned())
 }
 
-/// Waits until all is at least as well as that.
+/// Waits until the cluster is at least as healthy as `target`.
 async fn wait_for_health(admin_client: &NodeAdminClient, node: &LocalNode, target: HealthSummary) {
     loop {
         let (drives, healed) = cluster_health(admin_client, node).await;
@@ -102,8 +103,8 @@ async fn wait_for_health(admin_client: &NodeAdminClient, node: &LocalNode, targe
     }
 }
 
-/// How many drives each node sees at least, and whether all of them found everything whole. What was written without
-/// one node may be out of reach without the next one.
+/// Returns the fewest online drives that any node sees, and whether all nodes have finished
+/// healing. Until then, objects written without one node may be unreadable without the next.
 async fn cluster_health(admin_client: &NodeAdminClient, node: &LocalNode) -> HealthSummary {
     let responses = admin_client
         .broadcast(&NodeRequest::HealthSummary)

@@ -1,4 +1,4 @@
-//! What every node answers beside S3 and the admin API: probes and metrics. All else goes on to the S3 door.
+//! Serves health probes and metrics, and passes all other requests to the S3 handler.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,18 +17,19 @@ use crate::listen::{Caller, Service};
 use crate::metrics::{Metrics, MetricsSnapshot, Section, render};
 use crate::s3_service::operation;
 
-/// What a node knows of itself.
+/// The node state that probes and metrics report.
 pub(crate) trait MonitoredNode: Send + Sync + 'static {
-    /// How it and its sets are.
+    /// Returns the health of this node and the erasure sets.
     fn health(&self) -> HealthView;
 
-    /// Whether any node could not do without this one: it may see fewer drives, or know of shards that are lacking.
+    /// Returns whether any node depends on this one, because it reaches fewer drives or has objects
+    /// with missing shards.
     fn is_needed(&self) -> impl Future<Output = bool> + Send;
 
-    /// What its rooms say for a page of metrics.
+    /// Collects the current values for a metrics page.
     fn metrics_snapshot(&self) -> MetricsSnapshot;
 
-    /// Whether the bearer of a token may read metrics.
+    /// Checks that a bearer token authorizes reading metrics.
     fn may_scrape(
         &self,
         token: &str,
@@ -37,7 +38,7 @@ pub(crate) trait MonitoredNode: Send + Sync + 'static {
     ) -> Result<(), ScrapeError>;
 }
 
-/// A service that answers probes and metrics itself.
+/// Handles probes and metrics, and records request metrics for the inner service.
 pub(crate) struct Router<N, S> {
     node: Arc<N>,
     metrics: Arc<Metrics>,
@@ -46,7 +47,7 @@ pub(crate) struct Router<N, S> {
 }
 
 impl<N: MonitoredNode, S: Service> Router<N, S> {
-    /// Stands in front of `inner`.
+    /// Wraps `inner`.
     pub(crate) fn new(
         node: Arc<N>,
         metrics: Arc<Metrics>,
@@ -61,7 +62,7 @@ impl<N: MonitoredNode, S: Service> Router<N, S> {
         }
     }
 
-    /// The answer to a request that is not for S3.
+    /// Handles a probe or metrics request. Returns `None` for any other.
     fn try_handle(
         &self,
         method: &Method,
@@ -173,7 +174,7 @@ pub(crate) fn probe_response(probe: Probe, view: &HealthView) -> Response<Full<B
 }
 
 fn forbidden(error: ScrapeError) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from("a bearer token of a user is needed\n"));
+    let mut response = Response::new(Full::from("a valid bearer token is required\n"));
     *response.status_mut() = StatusCode::FORBIDDEN;
     if let ScrapeError::InvalidToken(name) = error {
         response.extensions_mut().insert(RequestInfo {

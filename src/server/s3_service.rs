@@ -1,4 +1,4 @@
-//! The S3 door as a service of this port: admission, and what belongs to a connection.
+//! Adapts the S3 handler to the HTTP server: request limits, freezing and load tracking.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::config::Limits;
 use crate::listen::{Caller, Service};
 use crate::metrics::Metrics;
 
-/// Requests served at once, where nobody says otherwise: one for so many bytes of memory, of which a slow download holds a
-/// quarter, and between these bounds.
+/// By default, one concurrent request is allowed per this many bytes of memory, within the bounds
+/// below. A slow download holds a quarter of it.
 const MEMORY_PER_REQUEST: u64 = 8 << 20;
 const REQUESTS_MIN: usize = 4;
 const REQUESTS_MAX: usize = 512;
@@ -34,7 +34,7 @@ pub(crate) fn default_slots(memory: u64) -> usize {
 pub(crate) struct S3Service {
     handler: Arc<S3Handler>,
     metrics: Arc<Metrics>,
-    /// Whether requests have to wait until an operator lets them.
+    /// Whether an operator has frozen the service. Requests wait while this is set.
     frozen: watch::Receiver<bool>,
 }
 
@@ -64,7 +64,7 @@ impl Service for S3Service {
     async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<TrackedBody> {
         let caller = iam_caller(caller);
         if *self.frozen.borrow() {
-            // Whoever can let them go on lives as long as the process.
+            // The sender lives as long as the process.
             let _ = self.frozen.clone().wait_for(|frozen| !frozen).await;
         }
         let load = self.metrics.demand.track_request();
@@ -79,12 +79,12 @@ impl Service for S3Service {
     }
 }
 
-/// Which operation, such as `PutObject`, an answer of the door belongs to.
+/// Returns the S3 operation of a response, such as `PutObject`.
 pub(crate) fn operation(extensions: &Extensions) -> Option<&'static str> {
     extensions.get::<RequestInfo>()?.operation
 }
 
-/// A response body that counts as client demand until it ends.
+/// A response body that counts as client load until it ends.
 pub(crate) struct TrackedBody {
     body: ResponseBody,
     operation: Option<&'static str>,

@@ -1,4 +1,4 @@
-//! What ends or nudges the process: signals, and operators through the admin API.
+//! Stops, restarts and freezes the server on signals and admin requests.
 
 use std::env::args_os;
 use std::io;
@@ -12,7 +12,7 @@ use admin_api::ServiceAction;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, watch};
 
-/// By what operators hold this node up, or end it.
+/// Handle for admin freeze, restart and stop requests.
 #[derive(Default)]
 pub(crate) struct ServiceControl {
     stop: Notify,
@@ -27,7 +27,7 @@ pub(crate) struct ServiceControl {
 }
 
 impl ServiceControl {
-    /// Does what an operator wants with this node.
+    /// Applies an admin action to this node.
     pub(crate) fn apply(&self, action: ServiceAction) {
         match action {
             ServiceAction::Freeze => drop(self.frozen.send_replace(true)),
@@ -49,24 +49,25 @@ impl ServiceControl {
         }
     }
 
-    /// Whether requests of S3 have to wait.
+    /// Subscribes to whether S3 requests are frozen.
     pub(crate) fn frozen(&self) -> watch::Receiver<bool> {
         self.frozen.subscribe()
     }
 
-    /// Whether the process is to begin anew when it has ended.
+    /// Returns whether the process should restart after shutting down.
     pub(crate) fn should_restart(&self) -> bool {
         self.restart.load(Ordering::Relaxed)
             || self.recovering.load(Ordering::Relaxed) && !self.stopping.load(Ordering::Relaxed)
     }
 }
 
-/// Begins anew with the program as it is on the disk now, and the arguments of this process. Returns only if that fails.
+/// Replaces this process with the current binary at `program`, keeping the arguments. Returns only
+/// on failure.
 pub(crate) fn reexec(program: &Path) -> io::Error {
     Command::new(program).args(args_os().skip(1)).exec()
 }
 
-/// Listens for SIGTERM and SIGINT from the moment of its making, and for operators.
+/// Receives SIGTERM, SIGINT and admin stop requests.
 pub(crate) struct StopSignals {
     control: Arc<ServiceControl>,
     terminate: Signal,
@@ -74,7 +75,7 @@ pub(crate) struct StopSignals {
 }
 
 impl StopSignals {
-    /// Takes the signals over.
+    /// Installs the signal handlers.
     pub(crate) fn listen(control: &Arc<ServiceControl>) -> io::Result<Self> {
         Ok(Self {
             control: Arc::clone(control),
@@ -83,8 +84,8 @@ impl StopSignals {
         })
     }
 
-    /// Tells `draining` at the first signal, and `stop` once `leave` is done; returns at the second:
-    /// whoever asks twice does not want to wait.
+    /// Drives a graceful shutdown: sets `draining` at the first signal, and `stop` once `leave`
+    /// completes. Returns at a second signal, which forces the shutdown.
     pub(crate) async fn watch(
         mut self,
         draining: watch::Sender<bool>,
@@ -102,7 +103,7 @@ impl StopSignals {
         if !forced {
             self.next().await;
         }
-        tracing::warn!("stopping at once");
+        tracing::warn!("stopping immediately");
     }
 
     /// Waits for a signal.

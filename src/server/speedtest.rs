@@ -1,4 +1,4 @@
-//! How fast objects, drives and the network are: measured on all nodes at once, and under whatever load there is.
+//! Object, drive and network speed tests. They run on all nodes at once, alongside client traffic.
 
 mod drives;
 mod network;
@@ -20,27 +20,27 @@ use types::NodeId;
 use crate::local_node::LocalNode;
 use crate::node_admin::NodeRequest;
 
-/// How much longer than it should a node may take: what was begun is finished.
+/// Time allowed beyond the test duration, for operations in flight to finish.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(60);
 
-/// What one node does for a measurement.
+/// One node's part of a speed test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum NodeTask {
-    /// To write or read objects.
+    /// Write or read objects.
     Objects(objects::Phase),
-    /// To write and read a file on each of its drives.
+    /// Write and read a file on each local drive.
     Drives(DriveTestParams),
-    /// To have all others send it bytes, for so long.
+    /// Download from all peers for this long.
     Receive(Duration),
-    /// To send so many of them.
+    /// Respond with this many bytes.
     Send(usize),
 }
 
-/// Does it on this node. The answer is a document, or the bytes that were asked for.
+/// Runs a task on this node. Returns JSON, or raw bytes for [`NodeTask::Send`].
 pub(crate) async fn run(node: &LocalNode, task: NodeTask) -> Result<Vec<u8>, String> {
     let encoded = match task {
         NodeTask::Objects(phase) => {
-            // Its bucket was only just made.
+            // The test bucket was just created, possibly through another node.
             node.cluster_state
                 .barrier()
                 .await
@@ -56,15 +56,15 @@ pub(crate) async fn run(node: &LocalNode, task: NodeTask) -> Result<Vec<u8>, Str
     encoded.map_err(|error| error.to_string())
 }
 
-/// What it takes to have all nodes do something at once.
+/// Coordinates a speed test across all nodes.
 pub(crate) struct SpeedTestRunner {
     pub(crate) node: Arc<LocalNode>,
-    /// Where clients reach each of them.
+    /// The client address of each node.
     pub(crate) nodes: BTreeMap<NodeId, String>,
 }
 
 impl SpeedTestRunner {
-    /// Measures, and tells what came of it.
+    /// Runs a test and sends the results as JSON lines.
     pub(crate) async fn run(&self, kind: SpeedTestRequest, sender: &mpsc::Sender<Bytes>) {
         match kind {
             SpeedTestRequest::Objects(params) => objects::measure(self, params, sender).await,
@@ -75,7 +75,7 @@ impl SpeedTestRunner {
         }
     }
 
-    /// Has all nodes do this at the same time, for about so long.
+    /// Runs a task on all nodes concurrently. `time` is its expected duration.
     async fn run_on_all<T: DeserializeOwned>(
         &self,
         time: Duration,
@@ -95,7 +95,7 @@ impl SpeedTestRunner {
                             .call_with_timeout(*node, &request, time + TIMEOUT_MARGIN)
                             .await
                     }
-                    None => Err("nobody knows how to reach it".to_owned()),
+                    None => Err("no connection to the node".to_owned()),
                 };
                 (*node, response)
             }
@@ -106,12 +106,12 @@ impl SpeedTestRunner {
     }
 }
 
-/// Whether somebody still wants to hear it.
+/// Sends a JSON line. Returns whether the client is still connected.
 async fn send_line(sender: &mpsc::Sender<Bytes>, value: Value) -> bool {
     sender.send((value.to_string() + "\n").into()).await.is_ok()
 }
 
-/// So much in a second.
+/// Converts an amount over a duration to a rate per second.
 fn per_second(amount: u64, duration: Duration) -> u64 {
     let rate = u128::from(amount) * 1_000_000 / duration.as_micros().max(1);
     u64::try_from(rate).unwrap_or(u64::MAX)

@@ -1,4 +1,4 @@
-//! A node that may serve: what a start ends with.
+//! The result of startup, and the startup sequence of a single node.
 
 use std::sync::Arc;
 
@@ -16,23 +16,23 @@ use crate::startup::Error;
 use crate::state_init;
 use crate::store_setup::open_store;
 
-/// The rooms of a node, open.
+/// The open components of a node that is ready to serve.
 pub(crate) struct StartedNode {
     pub(crate) topology: Arc<Topology>,
     pub(crate) cluster_state: Arc<ClusterState>,
     pub(crate) store: Arc<Store>,
     pub(crate) node_ca: Arc<CaManager>,
-    /// The root password, if it was made just now.
+    /// The root credential, if this start generated it.
     pub(crate) generated_root: Option<Credential>,
     /// The root credential that this node had stored before this start.
     pub(crate) previous_root: Option<Credential>,
-    /// What binds it to other nodes, if there are any.
+    /// `None` in a single-node deployment.
     pub(crate) cluster_handle: Option<ClusterHandle>,
-    /// What tells the store of the ledger, if nothing does yet.
+    /// Applies cluster state changes to the store. `None` if it is already running.
     pub(crate) follower: Option<StoreSync>,
 }
 
-/// Starts a node that is alone.
+/// Opens the drives, cluster state and store of a single-node deployment.
 pub(crate) async fn start_single_node(config: &Config) -> Result<StartedNode, Error> {
     let task_config = config.clone();
     let topology = spawn_blocking(move || open_single_node(&task_config)).await;

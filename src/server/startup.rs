@@ -1,5 +1,4 @@
-//! Builds the rooms from a configuration, opens the door, and closes everything in order.
-//! The only file that knows every room.
+//! Builds a node from its configuration, serves requests, and shuts the components down in order.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -61,42 +60,44 @@ use crate::{
     degraded, fault_tolerance, node_ca, root_credential, status_log, storage_trace, telemetry, tls,
 };
 
-/// Why a server did not start.
+/// An error that prevented the server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Logs cannot be had as asked for.
+    /// Logging could not be initialized.
     #[error(transparent)]
     Telemetry(#[from] telemetry::Error),
-    /// Certificates cannot be had.
+    /// TLS certificates could not be loaded.
     #[error(transparent)]
     Tls(#[from] tls::Error),
-    /// The port cannot be had.
+    /// The listen address could not be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The drives cannot be had.
+    /// The drives could not be opened.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
-    /// The ledger cannot be had.
+    /// The cluster state could not be opened or does not match the drives.
     #[error(transparent)]
     StateInit(#[from] StateInitError),
-    /// This node is none of those that are named.
+    /// This node is not listed in the drive arguments.
     #[error(transparent)]
     Config(#[from] config::Error),
-    /// The other nodes cannot be joined.
+    /// This node could not join its cluster.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// Codes or hashes do not give what they should on this machine.
-    #[error("the self test of codes and hashes failed: this machine computes wrongly")]
+    /// Erasure coding or hashing gave wrong results on this machine.
+    #[error(
+        "the erasure coding and hashing self-test failed: this machine may have faulty hardware"
+    )]
     SelfTest,
-    /// The system refuses what every process may have.
+    /// An operating system call failed.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
 }
 
-/// Serves until the process is told to stop. Blocks.
-// The runtime is made here and not by the binary, which would be compiled with all of the server in it.
+/// Runs the server until it is stopped. Blocks.
+// The runtime is created here so that the server's futures are not compiled in the binary crate.
 pub(crate) fn serve(config: Config) -> Result<(), Error> {
-    // Where it was started from: an update may have put another one there by the time that it is needed.
+    // Resolve the path now: an update may replace the file before a restart.
     let program = std::env::current_exe()?;
     let control = Arc::<ServiceControl>::default();
     let runtime = Runtime::new()?;
@@ -116,7 +117,7 @@ pub(crate) fn serve(config: Config) -> Result<(), Error> {
 async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error> {
     let log_buffer = LogBuffer::new();
     telemetry::start(&config.output, &log_buffer)?;
-    // First of all: they may be why the start fails, or waits.
+    // Log these first, because they may explain why startup fails or hangs.
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
@@ -132,7 +133,7 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     let listening: Vec<SocketAddr> = listening.collect::<Result<_, _>>()?;
     erasure::self_test().map_err(|_| Error::SelfTest)?;
 
-    // The port is open from here on: other nodes are met while this one starts.
+    // Start listening now: peers must be able to connect during startup.
     let auth_failures = Arc::<AuthFailures>::default();
     let acceptor = peer_acceptor(&config, &interfaces, &auth_failures).await?;
     let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
@@ -156,7 +157,7 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
         () = stop.next() => return Ok(()),
     };
 
-    // Old uploads may be younger by what was set.
+    // Apply the stored settings before maintenance starts, as they may extend the upload expiry.
     let rate =
         effective_config(&config, &started.cluster_state.view().settings.current).maintenance;
     let (rate_tx, rate_limits) = watch::channel(rate);
@@ -202,7 +203,7 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     tokio::select! {
         abandoned = &mut serving => {
             if let Ok(abandoned @ 1..) = abandoned {
-                tracing::warn!(abandoned, "connections were still busy at the end");
+                tracing::warn!(abandoned, "closed busy connections at shutdown");
             }
         }
         () = stop.watch(drain, leave_cluster(started.cluster_handle.as_ref(), &node, &config), stop_tx) => {}
@@ -297,7 +298,7 @@ fn build_node(
     node
 }
 
-/// What happens on this node, for those who follow it or keep it.
+/// Sets up the sources of logs, traces and audit records.
 fn event_sources(
     config: &Config,
     started: &StartedNode,
@@ -331,7 +332,8 @@ fn event_sources(
 async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode, config: &Config) {
     if let Some(cluster_handle) = cluster_handle {
         cluster_handle.hand_over_leases().await;
-        // First, or what is written between heal's end and the news of the withdrawal may need these drives.
+        // Stop remote writes first. Otherwise a write between the end of healing and the withdrawal
+        // could depend on these drives.
         cluster_handle.stop_remote_writes().await;
         node.wait_until_unneeded(config.limits.shutdown_timeout)
             .await;
@@ -341,7 +343,7 @@ async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode,
     }
 }
 
-/// Where other nodes come in, if there are any.
+/// Creates the acceptor for peer connections, unless this is a single node.
 async fn peer_acceptor(
     config: &Config,
     interfaces: &[IpAddr],
@@ -372,7 +374,8 @@ async fn start_node(
 
 type ApiStack = Cors<AdminRouter<Router<LocalNode, S3Service>>>;
 
-/// What clients meet: the admin API, probes, metrics, and S3. Its second part is to follow the settings.
+/// Builds the HTTP service: admin API, health probes, metrics and S3. Also returns the handle that
+/// rebuilds it when settings change.
 fn build_service(
     config: &Config,
     started: &StartedNode,
@@ -399,7 +402,7 @@ fn build_service(
             }
         }
         if let Err(error) = node.sources.sinks.audit.reconfigure(&config.webhooks) {
-            tracing::error!(%error, "a webhook is told nothing by this node");
+            tracing::error!(%error, "failed to configure a webhook");
         }
         let mut tasks = JoinSet::new();
         let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
@@ -443,7 +446,7 @@ fn build_service(
     (observed, reloadable)
 }
 
-/// The directory that knows more users, which is asked about them as long as `watches` live.
+/// Creates the LDAP client, if configured, and spawns its user refresh on `tasks`.
 fn start_ldap(
     providers: &IdentityConfig,
     cluster_state: &Arc<ClusterState>,
@@ -456,7 +459,7 @@ fn start_ldap(
     Some(ldap)
 }
 
-/// Who else says who somebody is, beside a directory.
+/// Collects the configured external identity providers.
 fn identity_providers(
     providers: &IdentityConfig,
     ldap: Option<Arc<LdapProvider>>,
@@ -481,21 +484,21 @@ fn identity_providers(
     }
 }
 
-/// How long the drives may take to write out what only their logs hold.
+/// Time limit for flushing and closing the drives.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What goes on whether or not anybody asks for it.
+/// The node's background work.
 struct BackgroundTasks {
     maintenance: Maintenance,
-    /// Drives that come back, and keys that move.
+    /// Drive probes, usage counting, key jobs, lease renewal and rebalancing.
     tasks: JoinSet<()>,
     usage: watch::Receiver<UsageSnapshot>,
     keyring: Arc<Keyring>,
 }
 
 impl BackgroundTasks {
-    /// Begins to heal, to recount and to scrub, lets drives vote that are rebuilt, and takes back those
-    /// that were away.
+    /// Starts healing, scrubbing, rebuild tracking, drive monitoring and the other background
+    /// tasks.
     fn start(
         config: &Config,
         rate_limits: &MaintenanceConfigWatch,
@@ -601,7 +604,7 @@ impl BackgroundTasks {
     }
 }
 
-/// Leaves the other nodes, stops the ledger and writes out what only the drives' logs hold.
+/// Stops the cluster tasks and Raft, then flushes and closes the drives.
 async fn close(started: StartedNode) {
     started.store.flush_watermarks();
     if let Some(cluster_handle) = started.cluster_handle {
@@ -613,14 +616,14 @@ async fn close(started: StartedNode) {
         topology.close().await;
     };
     if timeout(CLOSE_TIMEOUT, drives).await.is_err() {
-        tracing::warn!("a drive was not closed; its log is replayed at the next start");
-        // To drop a drive is to wait for its threads, and one of them hangs: the process ends
-        // without it.
+        tracing::warn!("timed out closing a drive; its log will be replayed at the next start");
+        // Dropping a drive joins its threads, one of which is hung. Leak it so that the process can
+        // exit.
         std::mem::forget(Arc::clone(topology));
     }
 }
 
-/// How clients are told to connect.
+/// Returns the connection method that the banner shows.
 fn client_transport(certificates: Option<&Certificates>) -> ClientTransport {
     match certificates.map(Certificates::generated_ca_path) {
         None => ClientTransport::Http,
@@ -629,7 +632,7 @@ fn client_transport(certificates: Option<&Certificates>) -> ClientTransport {
     }
 }
 
-/// Prints the banner, warns of plain HTTP, and tells a service manager that waits for it that the start is done.
+/// Logs configuration warnings, notifies the service manager and prints the banner.
 fn announce(
     config: &Config,
     transport: ClientTransport,
@@ -645,7 +648,7 @@ fn announce(
         tracing::warn!("{warning}");
     }
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::warn!(%error, "the service manager was not told that this node is ready");
+        tracing::warn!(%error, "failed to notify the service manager of readiness");
     }
     let sets = &node.topology.sets;
     let root = node.cluster_state.view().root.clone();
@@ -670,15 +673,15 @@ fn announce(
         root_disabled: config.trust.root_disabled,
     };
     io::stdout().write_all(render(config.output.banner, &info).as_bytes())?;
-    // Fixtures of MinIO's container wait for these very letters in its log.
+    // Test fixtures written for MinIO's container wait for this exact text.
     tracing::info!("S3 API: ready");
     Ok(())
 }
 
-/// Below so many open files the log says so: clients may have to wait for a connection.
+/// An open file limit below this is logged, because clients may have to wait for a connection.
 const LOW_FILE_LIMIT: u64 = 4096;
 
-/// Lets this process open as many files as it may: each connection and each drive takes some.
+/// Raises the open file limit to the hard limit.
 fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
@@ -686,17 +689,17 @@ fn raise_file_limit() {
         maximum: limit.maximum,
     };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
     if let Some(files) = limit.maximum.filter(|files| *files < LOW_FILE_LIMIT) {
         tracing::warn!(
             files,
-            "few files may be open at once, and half as many connections"
+            "the open file limit is low; connections are limited to half of it"
         );
     }
 }
 
-/// The addresses of this machine that others may use.
+/// Returns this machine's IP addresses, except link-local ones.
 pub(crate) fn interfaces() -> Vec<IpAddr> {
     let found = if_addrs::get_if_addrs().unwrap_or_default();
     let mut addresses: Vec<IpAddr> = found

@@ -1,5 +1,5 @@
-//! A port that is open before there is anything behind it: probes hear that the node starts, clients
-//! wait a little, and other nodes can already be met.
+//! Handles HTTP requests during startup, when the port is already open for peers. Probes report
+//! that the node is starting, and S3 requests wait briefly.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,10 +20,10 @@ const NOT_INITIALIZED_BODY: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n
     <Code>XMinioServerNotInitialized</Code>\
     <Message>The server is starting. Please try again.</Message></Error>";
 
-/// How long a client's request waits for the start to end: most starts are over sooner.
+/// How long a client request waits for startup, which usually finishes sooner.
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
 
-/// A service that comes up later than its port.
+/// Holds back requests until the real service is installed.
 pub(crate) struct StartupGate<S> {
     service: Arc<OnceLock<S>>,
     open: watch::Sender<bool>,
@@ -39,7 +39,7 @@ impl<S> Clone for StartupGate<S> {
 }
 
 impl<S> StartupGate<S> {
-    /// Nothing is there yet.
+    /// Creates a closed gate.
     pub(crate) fn new() -> Self {
         Self {
             service: Arc::default(),
@@ -47,9 +47,9 @@ impl<S> StartupGate<S> {
         }
     }
 
-    /// From now on requests go to `service`.
+    /// Installs `service` and releases the waiting requests.
     pub(crate) fn open(&self, service: S) {
-        // Only the start opens it, and only once.
+        // Called once, at the end of startup.
         let _ = self.service.set(service);
         self.open.send_replace(true);
     }

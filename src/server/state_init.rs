@@ -1,4 +1,4 @@
-//! The start of intent: the ledger, its seats, the root credential and the leases.
+//! Prepares the cluster state at startup: drive assignments, the root credential and leases.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,35 +21,36 @@ use crate::drive_handle::DriveHandle;
 use crate::rebalance::initial_slot_owners;
 use crate::root_credential;
 
-/// This node's number, as long as there is one.
+/// The node ID in a single-node deployment.
 pub(crate) const SINGLE_NODE_ID: u64 = 1;
 /// Why a drive of an abandoned pool stays offline.
 pub(crate) const ABANDONED: &str = "its pool was abandoned";
-/// How long the ledger may take until it takes changes.
+/// Time limit for Raft to start accepting proposals.
 const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why there is no ledger.
+/// An error in opening the cluster state or matching it to the drives.
 #[derive(Debug, thiserror::Error)]
 pub enum StateInitError {
-    /// The ledger's own reason.
+    /// The cluster state could not be opened.
     #[error(transparent)]
     ClusterState(#[from] cluster_state::Error),
-    /// A change of intent that a start needs was not made.
-    #[error("a start needs a change of intent: {0}")]
+    /// A proposal that startup requires failed.
+    #[error("failed to update the cluster state during startup: {0}")]
     Propose(#[from] ProposeError),
-    /// Keys are spread over the sets: without one, a part of them would be gone.
+    /// The number of erasure sets changed. Keys are hashed to sets, so some would not be found.
     #[error(
-        "this deployment has {known} sets of drives, and those that are named form {configured}"
+        "this deployment has {known} erasure sets, but the configured drives form {configured}"
     )]
     SetCountMismatch {
         /// Sets of the deployment.
         known: usize,
-        /// Sets that are named.
+        /// Sets in the drive arguments.
         configured: usize,
     },
-    /// A pool is not there that may hold something.
+    /// A pool that may hold data is missing from the drive arguments.
     #[error(
-        "pool {0} is in use, and none of its drives are in the directories that are named: list it again, then decommission it or, if it is lost, run `sarsen pool abandon`"
+        "pool {0} is in use, but none of its drives are in the configured directories: list it \
+         again, then decommission it or, if it is lost, run `sarsen pool abandon`"
     )]
     PoolNotConfigured(u16),
     /// A cluster node has no drive outside abandoned pools.
@@ -57,49 +58,52 @@ pub enum StateInitError {
         "this node's pool was abandoned: remove it from the drive list of all nodes, and erase its drives before you add them again"
     )]
     Abandoned,
-    /// Nothing is left of a set: what was stored there would seem never to have been.
-    #[error("pool {pool}, set {set}: none of the drives that are there belongs to it")]
+    /// No original drive of a set remains. Starting would make its objects silently disappear.
+    #[error("pool {pool}, set {set}: none of the set's original drives is present")]
     SetLost {
         /// The pool, from 0.
         pool: u16,
         /// The set, from 0.
         set: u16,
     },
-    /// The ledger does not open with the one that was found.
+    /// The cluster secret does not decrypt the cluster state.
     #[error(
-        "the cluster secret in {0} does not open the ledger: it is that of another deployment, or all copies of the ledger are damaged"
+        "the cluster secret in {0} does not decrypt the cluster state: it belongs to another \
+         deployment, or all copies of the state are damaged"
     )]
     SecretMismatch(String),
-    /// None can be rebuilt.
+    /// Too few drives are up to date to rebuild the others.
     #[error(
-        "most drives have forgotten something: bring back those that have not, or go on with what is left by `sarsen ledger recover --trust-drives`"
+        "a majority of drives is missing acknowledged writes; reattach up-to-date drives, or \
+         accept possible data loss with `sarsen cluster-state recover --accept-stale-drives`"
     )]
     StaleDrives,
     /// The only drive has no intact copy of a block of the cluster state.
     #[error(
-        "the cluster state on the only drive is damaged: run `sarsen ledger recover --trust-drives`"
+        "the cluster state on the only drive is damaged: run `sarsen cluster-state recover \
+         --accept-stale-drives`"
     )]
     StateDamaged,
-    /// A drive does not take what a start must write.
-    #[error("a drive failed at the start: {0}")]
+    /// A write that startup requires failed.
+    #[error("a drive failed during startup: {0}")]
     Drive(#[from] drive::Error),
-    /// The operating system gives no randomness.
+    /// A new pool was rejected, or the random number generator failed.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
 }
 
-/// Intent as a start needs it.
+/// The cluster state of a single node, ready for serving.
 pub(crate) struct InitializedState {
     pub(crate) cluster_state: Arc<ClusterState>,
-    /// This process, which holds all slots.
+    /// The ID of this process, which holds all leases.
     pub(crate) start: StartId,
-    /// The root password, if it was made just now.
+    /// The root credential, if this start generated it.
     pub(crate) generated_root: Option<Credential>,
     /// The root credential before this start.
     pub(crate) previous_root: Option<Credential>,
 }
 
-/// Opens the ledger and brings it to where a start needs it.
+/// Opens and prepares the cluster state of a single-node deployment.
 pub(crate) async fn init_single_node(
     config: &Config,
     topology: &Topology,
@@ -166,7 +170,7 @@ async fn prepare(
     })
 }
 
-/// Says from where the secret came, if that is why the ledger does not open.
+/// Adds the likely cause and remedy to an error from opening the cluster state.
 pub(crate) fn explain_open_error(
     topology: &Topology,
     error: cluster_state::Error,
@@ -182,12 +186,12 @@ pub(crate) fn explain_open_error(
     }
 }
 
-/// Whether too few of this node's drives vote for it to keep a ledger.
+/// Returns whether most local drives are rebuilding, so that the local replica cannot be trusted.
 pub(crate) fn most_drives_rebuilding(topology: &Topology) -> bool {
     2 * rebuilding_drives(topology).len() > topology.local_handles().count()
 }
 
-/// Forms the deployment, or admits the drives that must be rebuilt.
+/// Initializes a new deployment, or activates new pools and admits drives that need a rebuild.
 pub(crate) async fn register_drives(
     cluster_state: &ClusterState,
     topology: &Topology,
@@ -209,7 +213,7 @@ pub(crate) async fn register_drives(
                 slot_owners: initial_slot_owners(topology, &reports),
             })
             .await?;
-        // An earlier start was cut short while it formed the deployment: nothing was ever stored.
+        // These remain from an interrupted first start. No data exists, so they need no rebuild.
         for drive in rebuilding_drives(topology) {
             drive.set_rebuild_state(RebuildState::InSync).await?;
         }
@@ -223,8 +227,10 @@ pub(crate) async fn register_drives(
     Ok(())
 }
 
-/// Compares the pools that are named with those of the deployment. Only one from which all was moved away
-/// may be missing. Says which are new: those that the ledger does not know, or whose drives are all others.
+/// Checks the configured pools against the cluster state, and returns the new ones.
+///
+/// Only decommissioned pools may be omitted. A pool is new if it is unknown, or if it has the
+/// number of a decommissioned pool but none of its drives.
 pub(crate) fn check_pools(
     state: &State,
     topology: &Topology,
@@ -241,7 +247,7 @@ pub(crate) fn check_pools(
     for pool in configured.iter().map(|(pool, _)| *pool) {
         let sets = || topology.sets.iter().filter(|set| set.id.0 == pool);
         let exists = known.iter().any(|(known, _)| *known == pool);
-        // What sits on the seats of other nodes is not known yet.
+        // Only a single node can decide this, because remote drives are not identified yet.
         let is_new = || state.pools.is_decommissioned(pool) && sets().all(|set| is_replaced(&set));
         if !exists || topology.is_single_node() && is_new() {
             added.insert(pool);
@@ -275,8 +281,8 @@ pub(crate) fn check_pools(
     }
 }
 
-/// Begins pools that are new. Nothing was ever stored there: a start that was cut short before the ledger
-/// knew of them does it again.
+/// Activates new pools. Safe to repeat after an interrupted start, as they store nothing until
+/// then.
 async fn activate_pools(
     cluster_state: &ClusterState,
     topology: &Topology,
@@ -294,14 +300,13 @@ async fn activate_pools(
     let used = drives.iter().any(used);
     let drives = drives.iter().map(|drive| drive_entry(&drive.identity()));
     let drives: Vec<PositionedDrive> = drives.collect();
-    tracing::warn!(drives = drives.len(), used, "a pool of drives is added");
+    tracing::warn!(drives = drives.len(), used, "adding pool");
     let change = PoolChange::Expand { drives, used };
     cluster_state.propose(Command::Pools(change)).await?;
     Ok(())
 }
 
-/// Has drives that vote take their seats again where the ledger does not know whose those are: it was restored from
-/// a backup.
+/// Assigns up-to-date drives to positions that a restore from backup left without a drive ID.
 async fn claim_positions(
     cluster_state: &ClusterState,
     topology: &Topology,
@@ -319,7 +324,8 @@ async fn claim_positions(
     Ok(())
 }
 
-/// A drive's seat, unless the ledger has another drive there. One that was restored does not know yet whose the seats are.
+/// Returns the assignment at a drive's position, unless it names another drive. After a restore,
+/// assignments have no drive ID and match any drive.
 fn matching_assignment<'s>(
     state: &'s State,
     identity: &Identity,
@@ -332,12 +338,13 @@ fn matching_assignment<'s>(
     })
 }
 
-/// Whether an operator has this very drive vote as it is.
+/// Returns whether an operator accepted this drive with `--accept-stale-drives`.
 pub(crate) fn is_accepted_stale(state: &State, identity: &Identity) -> bool {
     matching_assignment(state, identity).is_some_and(|assigned| assigned.accept_stale)
 }
 
-/// Has the drives vote that an operator trusts. That is used up for those that are away, too: they may forget more.
+/// Activates the drives that an operator accepted. The acceptance is also consumed for offline
+/// drives, which could lose further writes.
 async fn activate_accepted_drives(
     cluster_state: &ClusterState,
     topology: &Topology,
@@ -355,7 +362,7 @@ async fn activate_accepted_drives(
             .filter(|_| is_accepted_stale(&view, &identity))
             && let Err(error) = accept_stale_drive(&drive).await
         {
-            tracing::error!(drive = %identity.drive, %error, "a drive cannot be taken as it is");
+            tracing::error!(drive = %identity.drive, %error, "failed to accept stale drive");
         }
         let drive = assigned.drive.clone();
         let entry = PositionedDrive {
@@ -369,10 +376,10 @@ async fn activate_accepted_drives(
     Ok(())
 }
 
-/// Sees to it that the drives of this node vote by right: those that do not are admitted, and rebuilt before they
-/// vote. Says on which seats. Those of a pool that has not begun wait for that.
+/// Admits the local drives that need a rebuild, and returns them. Skips pending pools.
 ///
-/// One that joins once more may have lost fences that it stored: its set's members are counted from a new entry on.
+/// A drive that was already rebuilding is admitted again, because it may have lost fences. Each
+/// admission starts a new membership epoch for its set.
 pub(crate) async fn admit(
     cluster_state: &ClusterState,
     topology: &Topology,
@@ -400,8 +407,8 @@ pub(crate) async fn admit(
         }
         tracing::warn!(
             drive = entry.drive,
-            place = entry.index,
-            "a drive takes a seat: it is rebuilt before it votes"
+            index = entry.index,
+            "admitting drive; it counts toward quorum after a rebuild"
         );
         cluster_state
             .propose(Command::AdmitDrive { drive: entry })
@@ -411,7 +418,7 @@ pub(crate) async fn admit(
     Ok(admitted)
 }
 
-/// Whether a drive says that it votes, and the ledger says so of this very drive.
+/// Returns whether both the drive and the cluster state record that it counts toward quorum.
 pub(crate) fn is_quorum_member(state: &State, drive: &LocalDrive) -> bool {
     let entry = drive_entry(&drive.identity());
     let assigned = state.assignments.get(&(entry.pool, entry.set, entry.index));
@@ -419,14 +426,14 @@ pub(crate) fn is_quorum_member(state: &State, drive: &LocalDrive) -> bool {
         && assigned.is_some_and(|assigned| assigned.in_quorum && assigned.drive == entry.drive)
 }
 
-/// The drives that do not vote yet.
+/// Returns the local drives that are being rebuilt.
 pub(crate) fn rebuilding_drives(topology: &Topology) -> Vec<Arc<LocalDrive>> {
     let mut local = topology.open_drives();
     local.retain(|drive| drive.status() == Status::Rebuilding);
     local
 }
 
-/// A drive's seat in the ledger's words.
+/// Converts a drive's identity to the form used in cluster state commands.
 pub(crate) fn drive_entry(identity: &Identity) -> PositionedDrive {
     PositionedDrive {
         pool: identity.pool,

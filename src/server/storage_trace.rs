@@ -1,4 +1,4 @@
-//! What a node does below requests, for traces: its drives' work, and heal's.
+//! Trace events for drive operations and healing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,22 +16,22 @@ use crate::broadcast::Broadcaster;
 use crate::cluster::clock_ms;
 use crate::discovery::Topology;
 
-/// Something that a node did.
+/// A traced internal operation.
 pub(crate) struct TraceEvent {
     pub(crate) kind: TraceKind,
     pub(crate) name: &'static str,
     pub(crate) path: String,
     pub(crate) time: Timestamp,
     pub(crate) duration: Duration,
-    /// What there is to say of it, or why it failed.
+    /// A description of the result, or the error.
     pub(crate) outcome: Result<String, String>,
 }
 
-/// Whoever listens to them.
+/// Broadcasts trace events to subscribers.
 pub(crate) type TraceChannel = Arc<Broadcaster<Arc<TraceEvent>>>;
 
 impl TraceEvent {
-    /// As clients of MinIO's traces read it.
+    /// Formats the event as a MinIO trace entry.
     pub(crate) fn to_trace(&self, node: &str) -> Value {
         json!({
             "type": self.kind as u64,
@@ -74,7 +74,7 @@ impl TraceEvent {
                     Err(format!("{} versions are undecidable", it.undecidable))
                 }
                 Ok(it) => Ok(format!(
-                    "{} of {} versions whole, {} copies written",
+                    "{} of {} versions healthy, {} copies written",
                     it.healthy, it.versions, it.repaired
                 )),
                 Err(error) => Err(error.to_string()),
@@ -83,7 +83,8 @@ impl TraceEvent {
     }
 }
 
-/// Has this node's drives tell their steps, and its heal: each to its own listeners, since drives would drown the other.
+/// Installs tracing on the local drives and on healing, and returns their channels in that order.
+/// They are separate so that frequent drive events cannot displace heal events.
 pub(crate) fn install(
     topology: &Topology,
     store: &Store,
@@ -108,7 +109,7 @@ pub(crate) fn install(
     [drives, heals]
 }
 
-/// Tells of the requests to one drive.
+/// Traces the requests to one drive.
 #[derive(Clone)]
 pub(crate) struct DriveTracer {
     events: TraceChannel,
@@ -116,12 +117,12 @@ pub(crate) struct DriveTracer {
 }
 
 impl DriveTracer {
-    /// Whether anybody listens.
+    /// Returns whether there are subscribers.
     pub(crate) fn is_enabled(&self) -> bool {
         self.events.has_subscribers()
     }
 
-    /// The same answer, which is told when it comes. The request was made at `began`.
+    /// Wraps `reply` so that it publishes an event when it completes.
     pub(crate) fn trace<T: 'static>(
         &self,
         name: &'static str,
@@ -148,7 +149,7 @@ impl DriveTracer {
     }
 }
 
-/// Reads shards, and tells.
+/// A shard reader that traces its reads.
 pub(crate) struct TracedReader(pub(crate) DriveTracer, pub(crate) Box<dyn ShardReader>);
 
 impl ShardReader for TracedReader {

@@ -1,4 +1,4 @@
-//! The store on a node's drives, and on those of others.
+//! Builds the object store over the local and remote drives.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use store::{ForwardTransport, SetConfig, Store};
 use crate::discovery::{SetLayout, Topology};
 use crate::drive_handle::DriveHandle;
 
-/// Opens the store, which knows where all slots are at home. It holds none of them yet.
+/// Opens the store with the current assignment of slots to pools. It holds no leases yet.
 pub(crate) fn open_store(
     topology: &Topology,
     cluster_state: &Arc<ClusterState>,

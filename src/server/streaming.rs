@@ -1,7 +1,7 @@
-//! What happens on all nodes, for one who follows it.
+//! Streams traces and logs from all nodes to an admin client.
 //!
-//! A node hears of others by asking them again and again: what they have to tell waits there for a moment, and whoever is not
-//! asked any more stops to listen.
+//! The node that serves the client long-polls its peers. A peer buffers events between polls, and
+//! unsubscribes when the polls stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -24,38 +24,38 @@ use crate::node_admin_client::NodeAdminClient;
 use crate::request_log::{NodeContext, RequestSinks};
 use crate::storage_trace::{TraceChannel, TraceEvent};
 
-/// How many lines may wait for a client that reads slowly, before it misses some.
+/// Capacity of the queue to the client. Beyond it, the subscriptions lag and may drop events.
 const LINES_MAX: usize = 64;
-/// How long a node may have nothing to tell until it says so.
+/// How long a poll waits for an event before it returns an empty batch.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many bytes of lines travel at once, about.
+/// Approximate size limit of a poll response, in bytes.
 const BATCH_LEN: usize = 512 * 1024;
-/// How long a node listens on behalf of another one that does not ask any more.
+/// How long a peer's feed is retained without a poll.
 const REMOTE_FEED_TTL: Duration = Duration::from_secs(15);
-/// How long to leave a node alone that does not answer.
+/// Delay after a failed poll.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What can be followed on this node.
+/// This node's sources of traces and log lines.
 pub(crate) struct EventSources {
     pub(crate) node_info: NodeContext,
     pub(crate) sinks: Arc<RequestSinks>,
     pub(crate) log_buffer: Arc<LogBuffer>,
-    /// Those of drives, and those of heal.
+    /// Drive traces and heal traces, in that order.
     traces: [TraceChannel; 2],
-    /// On behalf of other nodes, by the numbers that they gave.
+    /// The feeds that peers are polling, by the IDs that they chose.
     remote_feeds: SyncMutex<BTreeMap<u64, RemoteFeed>>,
 }
 
-/// An ear that is lent to another node.
+/// A feed that a peer polls.
 struct RemoteFeed {
     feed: Arc<Mutex<Feed>>,
     last_poll: Instant,
 }
 
-/// What one listener hears of this node, as lines of JSON. To give up waiting for one loses none.
+/// A stream of JSON lines for one subscriber. Waiting for a line is cancel-safe.
 type Feed = BoxStream<'static, Bytes>;
 
-/// What an ear hears, after some events of before, as far as `tell` has something to say of it.
+/// Streams `backlog` and then live events, skipping those for which `render` returns `None`.
 fn event_stream<T: Clone + Send + 'static>(
     (backlog, subscription): (Vec<T>, Subscription<T>),
     render: impl Fn(T) -> Option<Value> + Send + 'static,
@@ -106,7 +106,7 @@ impl EventSources {
         let events = events.map(move |received| match received {
             Received::Event(event) => event,
             Received::Missed(count) => {
-                let reason = format!("{count} events of this node were left out: they came faster than they were read");
+                let reason = format!("dropped {count} events of this node because the client read too slowly");
                 match is_trace {
                     true => node_info.notice(&reason),
                     false => json!({ "node": node_info.node, "level": "WARN", "message": reason, "ConsoleMsg": reason }),
@@ -118,7 +118,7 @@ impl EventSources {
             .boxed()
     }
 
-    /// Listens only where these kinds are to be heard: to tell has its cost.
+    /// Subscribes only to the sources of `kinds`, because tracing slows down the traced operations.
     fn trace(
         &self,
         filter: &StreamRequest,
@@ -157,7 +157,7 @@ impl EventSources {
                 move |event| render(&event),
             ));
         }
-        // Nobody can listen to a start before it is over.
+        // Clients can subscribe only after startup, so startup events are replayed.
         let backlog = if kinds.iter().eq(&[TraceKind::Bootstrap]) {
             usize::MAX
         } else {
@@ -170,7 +170,7 @@ impl EventSources {
         stream::select_all(all).boxed()
     }
 
-    /// What another node's listener heard here since it was asked for last.
+    /// Returns the lines since a peer's previous poll. The first poll creates the feed.
     pub(crate) async fn poll_feed(
         self: &Arc<Self>,
         feed_id: u64,
@@ -200,7 +200,7 @@ impl EventSources {
         batch
     }
 
-    /// Stops to listen once nobody asks any more.
+    /// Removes a feed once it is no longer polled.
     async fn expire_feed(self: Arc<Self>, feed_id: u64) {
         let is_wanted = |remote: &RemoteFeed| remote.last_poll.elapsed() < REMOTE_FEED_TTL;
         while self
@@ -225,7 +225,7 @@ fn matches_filter(
         if kinds.contains(&kind) && (has_failed || !errors_only) && duration >= *min_duration)
 }
 
-/// Follows all nodes that are wanted until nobody takes the lines any more, or this node stops.
+/// Streams events from the selected nodes until the receiver is dropped or this node stops.
 pub(crate) fn stream_events(
     filter: &StreamRequest,
     sources: &Arc<EventSources>,
@@ -272,7 +272,7 @@ pub(crate) fn stream_events(
     lines
 }
 
-/// Goes on as long as somebody takes lines, and this node serves.
+/// Runs `work` until the receiver is dropped or this node starts draining.
 fn spawn_until_closed(
     draining: &watch::Receiver<bool>,
     sender: mpsc::Sender<Bytes>,

@@ -1,4 +1,4 @@
-//! Logs: lines for people or JSON for machines, on standard error.
+//! Sets up logging to standard error, as text or JSON.
 
 use std::io::{IsTerminal, stderr};
 use std::sync::Arc;
@@ -12,23 +12,26 @@ use tracing_subscriber::{Layer, fmt};
 use crate::config::{LogFormat, Output};
 use crate::log_buffer::{LogBuffer, LogBufferLayer};
 
-/// Why logs cannot be had as asked for.
+/// An error in setting up logging.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A filter that is no list of `target=level`.
-    #[error("SARSEN_LOG: {filter:?} is no list such as info,store=debug: {reason}")]
+    /// The filter is not a list of `target=level` directives.
+    #[error(
+        "SARSEN_LOG: invalid filter {filter:?}: {reason}; expected a list such as \
+         info,store=debug"
+    )]
     Filter {
         /// The filter as given.
         filter: String,
         /// What is wrong with it.
         reason: String,
     },
-    /// Somebody else has set up logs in this process.
+    /// This process already has a global subscriber.
     #[error(transparent)]
     AlreadyInitialized(#[from] TryInitError),
 }
 
-/// Sets up logs for the whole process, once. What is printed is in the journal, too, but for lines for debugging.
+/// Installs the global subscriber. Lines at `INFO` and above also go to `log_buffer`.
 pub(crate) fn start(output: &Output, log_buffer: &Arc<LogBuffer>) -> Result<(), Error> {
     let filter = filter(&output.filter)?;
     let logs = match output.format {
@@ -52,10 +55,10 @@ fn filter(text: &str) -> Result<Targets, Error> {
         filter: text.to_owned(),
         reason,
     };
-    // A bare word that is no level would count as a target, and so hide everything else.
+    // A bare word other than a level would be parsed as a target, and hide all other logs.
     let mut words = text.split(',').filter(|part| !part.contains('='));
     if let Some(word) = words.find(|word| word.parse::<LevelFilter>().is_err()) {
-        return Err(invalid(format!("{word:?} is no level")));
+        return Err(invalid(format!("{word:?} is not a log level")));
     }
     let targets: Targets = text
         .parse()
@@ -65,7 +68,7 @@ fn filter(text: &str) -> Result<Targets, Error> {
         true => targets,
         false => targets.with_target("openraft", LevelFilter::OFF),
     };
-    // Whichever lines are logged, they name their request.
+    // Always enable the request span, so that every logged line has its request ID.
     Ok(targets.with_target("iam::request", LevelFilter::ERROR))
 }
 
@@ -93,7 +96,7 @@ mod tests {
         }
         let error = filter("store=loud").unwrap_err().to_string();
         assert!(
-            error.starts_with("SARSEN_LOG: \"store=loud\" is no list"),
+            error.starts_with("SARSEN_LOG: invalid filter \"store=loud\""),
             "{error}"
         );
         assert_eq!(error.lines().count(), 1);

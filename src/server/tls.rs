@@ -1,4 +1,4 @@
-//! TLS for clients: which certificate for which name, and how it changes while the server runs.
+//! TLS for client connections: certificate selection by SNI, and reloading at runtime.
 
 mod acme;
 mod auto;
@@ -33,65 +33,65 @@ use files::{FileStamp, pairs_in_subdirs};
 pub(crate) use trust::{client_config, client_config_with_cert};
 use trust::{client_verifier, covers_name};
 
-/// How often certificate files are looked at.
+/// How often the certificate files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// How many looks lie between two checks that a certificate of our own is good for long enough.
+/// Number of polls between checks of whether the generated certificate needs renewal.
 const POLLS_PER_RENEWAL_CHECK: u32 = 360;
 
-/// Certificates that cannot be had.
+/// A failure to load or generate certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file that cannot be read or written.
     #[error("{}: {reason}", .path.display())]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         reason: io::Error,
     },
-    /// A file without what it should hold.
-    #[error("{}: no PEM of a certificate or key: {reason}", .path.display())]
+    /// A file without a valid PEM certificate or key.
+    #[error("{}: no PEM certificate or key found: {reason}", .path.display())]
     Pem {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The parse error.
         reason: String,
     },
-    /// A key that stays encrypted.
+    /// A private key that cannot be decrypted.
     #[error("{}: cannot decrypt the key: {reason}", .path.display())]
     Encrypted {
-        /// Which.
+        /// The key file.
         path: PathBuf,
-        /// Why.
+        /// The cause or remedy.
         reason: &'static str,
     },
-    /// What `sarsen certs` finds wrong with a file that it can read.
+    /// A file that fails a check of `sarsen certs`.
     #[error("{}: {problem}", .path.display())]
     Invalid {
-        /// Which.
+        /// The file or directory.
         path: PathBuf,
-        /// What.
+        /// The failed check.
         problem: String,
     },
-    /// A key that does not fit its certificate, or that nobody can use.
-    #[error("{} and {} do not go together: {reason}", .certificate.display(), .private_key.display())]
+    /// A key that does not match its certificate, or has an unsupported type.
+    #[error("{} and {} do not match: {reason}", .certificate.display(), .private_key.display())]
     Mismatch {
         /// The certificate's file.
         certificate: PathBuf,
         /// The key's file.
         private_key: PathBuf,
-        /// Why.
+        /// The underlying error.
         reason: rustls::Error,
     },
-    /// A certificate of our own could not be made.
-    #[error("cannot make a certificate: {0}")]
+    /// A certificate could not be generated.
+    #[error("cannot generate a certificate: {0}")]
     Generate(#[from] rcgen::Error),
-    /// What clients show could not be looked at.
-    #[error("cannot check client certificates by {places:?}: {reason}")]
+    /// The verifier for client certificates could not be built.
+    #[error("cannot verify client certificates with the CAs in {places:?}: {reason}")]
     ClientVerifier {
-        /// Where authorities should be.
+        /// The CA files and directories.
         places: Vec<PathBuf>,
-        /// Why.
+        /// The underlying error.
         reason: VerifierBuilderError,
     },
     /// TLS itself could not be set up.
@@ -113,7 +113,7 @@ impl Error {
     }
 }
 
-/// The certificates of a server; files that change are taken up while it runs.
+/// The server's certificates. Changed files are reloaded at runtime.
 #[derive(Debug)]
 pub(crate) struct Certificates {
     source: Source,
@@ -130,20 +130,20 @@ enum Source {
     Generated {
         directory: PathBuf,
         names: Vec<String>,
-        /// Its certificate goes first, once there is one.
+        /// The ACME certificate takes precedence once it has been issued.
         acme: Option<Arc<Renewer>>,
     },
 }
 
 #[derive(Debug, Clone)]
 struct State {
-    /// The pairs that are used, the main one first.
+    /// The certificates in use, the default first.
     loaded: Vec<LoadedCert>,
-    /// Files that were complained about: once is enough.
+    /// File versions that failed to load, so that each error is reported only once.
     rejected: Vec<(CertPair, FileStamp)>,
 }
 
-/// A pair as it was when it last was good.
+/// The last valid version of a certificate and its key.
 #[derive(Debug, Clone)]
 struct LoadedCert {
     origin: (CertPair, FileStamp),
@@ -152,8 +152,9 @@ struct LoadedCert {
 }
 
 impl Certificates {
-    /// Reads what the configuration names, or makes it; none for plain HTTP. `interfaces` are the
-    /// addresses of this machine.
+    /// Loads or generates the configured certificates. Returns `None` for plain HTTP.
+    ///
+    /// `interfaces` are this machine's addresses, which a generated certificate covers.
     pub(crate) fn load(tls: &Tls, interfaces: &[IpAddr]) -> Result<Option<Arc<Self>>, Error> {
         let generated = |directory: &Path, acme| Source::Generated {
             directory: directory.to_owned(),
@@ -196,7 +197,8 @@ impl Certificates {
         })))
     }
 
-    /// The file that clients have to trust, if the certificates are our own.
+    /// Returns the CA certificate that clients must trust, if the server generates its
+    /// certificates.
     pub(crate) fn generated_ca_path(&self) -> Option<PathBuf> {
         match &self.source {
             Source::Files { .. } | Source::Generated { acme: Some(_), .. } => None,
@@ -204,7 +206,8 @@ impl Certificates {
         }
     }
 
-    /// When the first of them expires. One that an ACME server has yet to issue counts as long expired, so that alerts go off.
+    /// Returns the earliest expiry. Until an ACME certificate has been issued, it is the Unix
+    /// epoch, so that alerts fire.
     pub(crate) fn expiry(&self) -> Timestamp {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
         let is_loaded = |pair: CertPair| state.loaded.iter().any(|loaded| loaded.origin.0 == pair);
@@ -213,13 +216,13 @@ impl Certificates {
         first.filter(|_| complete).unwrap_or_default()
     }
 
-    /// Where an ACME server finds the responses to its challenges, if one is asked.
+    /// Returns the handler for ACME challenges, if ACME is configured.
     pub(crate) fn acme_handler(&self) -> Option<Arc<dyn AlpnHandler>> {
         Some(Arc::new(self.source.acme()?.challenges.clone()))
     }
 
-    /// The server's side of TLS with these certificates. Clients may show one of their own that is by an authority in these
-    /// places, if there are any.
+    /// Builds the server's TLS configuration. If `client_ca_paths` is not empty, clients may
+    /// present a certificate issued by one of those CAs.
     pub(crate) fn server_config(
         self: &Arc<Self>,
         client_ca_paths: &[PathBuf],
@@ -237,8 +240,9 @@ impl Certificates {
         Ok(config)
     }
 
-    /// Looks at the files, and takes up what has changed and is good. Answers with how many pairs
-    /// were taken up, and with what was refused for the first time: what was held of it stays.
+    /// Reloads the files that changed. Returns the number of reloaded pairs and any new errors.
+    ///
+    /// If a pair fails to load, its previous version stays in use.
     pub(crate) fn refresh(&self) -> (usize, Vec<Error>) {
         let pairs = match self.source.pairs() {
             Ok(pairs) => pairs,
@@ -284,7 +288,7 @@ impl Certificates {
         (reloaded, errors)
     }
 
-    /// Refreshes from time to time and at each hangup signal, for ever.
+    /// Reloads certificates periodically, after an ACME renewal and on SIGHUP. Never returns.
     pub(crate) async fn run_reload_loop(self: Arc<Self>, mut hangups: Signal) {
         let mut ticks = interval(POLL_INTERVAL);
         let mut count = 0u32;
@@ -308,7 +312,7 @@ impl Certificates {
                 if count.is_multiple_of(POLLS_PER_RENEWAL_CHECK)
                     && let Err(error) = this.source.prepare()
                 {
-                    tracing::error!(%error, "a certificate could not be renewed");
+                    tracing::error!(%error, "failed to renew the generated certificate");
                 }
                 this.refresh()
             });
@@ -316,15 +320,15 @@ impl Certificates {
                 continue;
             };
             for error in errors {
-                tracing::error!(%error, "a certificate was refused; the old one stays");
+                tracing::error!(%error, "failed to reload a certificate; keeping the previous one");
             }
             if reloaded > 0 {
-                tracing::info!(reloaded, "certificates were read again");
+                tracing::info!(reloaded, "reloaded TLS certificates");
             }
         }
     }
 
-    /// The certificate for a name: the first that is valid for it, or else the main one.
+    /// Returns the first certificate that is valid for `name`, or else the default one.
     fn select(&self, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
         let is_match = |loaded: &&LoadedCert| {
@@ -368,7 +372,7 @@ impl Source {
         })
     }
 
-    /// Makes or renews what is our own.
+    /// Generates or renews the certificate, if the server generates its own.
     fn prepare(&self) -> Result<(), Error> {
         match self {
             Self::Files { .. } => Ok(()),
@@ -378,7 +382,7 @@ impl Source {
         }
     }
 
-    /// The pairs that are there now, the main one first.
+    /// Lists the current certificate and key files, the default pair first.
     fn pairs(&self) -> Result<Vec<CertPair>, Error> {
         match self {
             Self::Files {

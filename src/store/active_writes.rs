@@ -1,4 +1,4 @@
-//! Who writes into which bucket: what the deletion of a bucket waits for.
+//! Counts the writes in progress per bucket, so that bucket deletion can wait for them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use types::BucketId;
 
-/// Writes under way, by bucket.
+/// The number of writes in progress, by bucket.
 #[derive(Default)]
 pub(crate) struct ActiveWrites(Mutex<HashMap<BucketId, usize>>);
 
@@ -24,7 +24,7 @@ impl ActiveWrites {
     }
 }
 
-/// A write into a bucket that is under way.
+/// Counts a write to a bucket as in progress until it is dropped.
 pub struct BucketWriteGuard {
     writes: Arc<ActiveWrites>,
     bucket: BucketId,

@@ -1,4 +1,4 @@
-//! Drives that leave their seats and take them again while the store serves.
+//! Admits, fences and reattaches drives while the store is serving.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use crate::leaseholder::Lease;
 use crate::set::ErasureSet;
 use crate::store::Store;
 
-/// Fences that are raised side by side.
+/// How many fences are raised concurrently.
 pub(crate) const FENCE_CONCURRENCY: usize = 128;
 
-/// A request that raises a fence, and asks for nothing.
+/// Returns a request that raises a fence and matches no record.
 pub(crate) fn fence_request(fence: Fence) -> RecordsRequest {
-    let key = ObjectKey::parse("-").expect("a dash is a key");
+    let key = ObjectKey::parse("-").expect("a dash is a valid key");
     RecordsRequest {
         raise_fence: Some(fence),
         slot: fence.slot,
@@ -25,7 +25,8 @@ pub(crate) fn fence_request(fence: Fence) -> RecordsRequest {
     }
 }
 
-/// Raises the fences of some leases on every drive. Says which drives have that of each.
+/// Raises the fences of `leases` on every drive. Returns each lease with the drives that
+/// acknowledged its fence.
 pub(crate) async fn raise_fences(
     set: &Arc<ErasureSet>,
     leases: Vec<Lease>,
@@ -56,9 +57,11 @@ pub(crate) async fn raise_fences(
 }
 
 impl Store {
-    /// A drive of a pool's set takes a seat, by the entry that makes the new membership index: one that is
-    /// empty, or that lost something, is rebuilt under it before it votes (commit rule 10). The grants
-    /// that the ledger made before must have been told by then ([`Store::grant`], [`Store::elsewhere`]).
+    /// Applies a drive admission, whose Raft entry is the set's new membership index.
+    ///
+    /// An empty or damaged drive is rebuilt under this index before it counts toward quorum (commit
+    /// rule 10). All earlier grants must already have been applied with [`Store::grant`] and
+    /// [`Store::observe_remote_grant`].
     pub fn admit_drive(&self, pool: u16, set: u16, membership: Epoch) {
         let set = self.pools.set_index(pool, set);
         if let Some(set) = set.and_then(|set| self.sets.get(set)) {
@@ -66,14 +69,20 @@ impl Store {
         }
     }
 
-    /// Waits until this was told what the ledger knows, where somebody tells it as it comes
-    /// ([`Holders::catch_up`](crate::Holders::catch_up)). `false` if that takes too long.
+    /// Waits until all committed grants and admissions are applied, and returns `false` on timeout.
+    /// See [`ForwardTransport::catch_up`](crate::ForwardTransport::catch_up).
     pub fn catch_up(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move { self.transport.catch_up().await })
     }
 
-    /// Has a drive that was admitted refuse all that is older than its admission, before it is asked
-    /// for anything else: a message from before may still be on its way (commit rule 10).
+    /// Raises all fences of a newly admitted drive to `membership`.
+    ///
+    /// Call it before the drive serves other requests, because messages from before the admission
+    /// may still be in flight (commit rule 10).
+    ///
+    /// # Errors
+    ///
+    /// The drive's error if a fence cannot be raised.
     pub fn fence_admitted_drive<'a>(
         &'a self,
         drive: &'a dyn Drive,
@@ -95,8 +104,8 @@ impl Store {
         })
     }
 
-    /// The highest log position that the drive of a seat is known to have reached: one that comes back
-    /// with less lost something.
+    /// Returns the highest log position that a drive is known to have reached. A drive that returns
+    /// with a lower one has lost acknowledged writes.
     pub fn known_log_position(&self, set: usize, drive_index: usize) -> u64 {
         let Some(set) = self.sets.get(set) else {
             return 0;
@@ -107,7 +116,8 @@ impl Store {
         known.map(|(_, position)| position).max().unwrap_or(0)
     }
 
-    /// A drive of a pool's set lost shard files and kept its rows: a recount is to look for them all.
+    /// Requests a heal scan that checks for every shard file of a set. Used when a drive has lost
+    /// shard files but kept its records.
     pub fn request_full_file_check(&self, pool: u16, set: u16) {
         let set = self.pools.set_index(pool, set);
         if let Some(set) = set.and_then(|set| self.sets.get(set)) {
@@ -115,7 +125,8 @@ impl Store {
         }
     }
 
-    /// A drive sits again in a seat that was empty. What it missed is to be counted.
+    /// Handles the return of an offline drive by requesting a heal scan for the writes that it
+    /// missed.
     pub fn on_drive_reattached(&self, set: usize, drive_index: usize) {
         if let Some(set) = self.sets.get(set) {
             let drive = set.drives.get(drive_index);
@@ -124,7 +135,7 @@ impl Store {
                 drive.map_or(0, |drive| drive.log_positions().0),
             );
             set.merge_peer_log_positions();
-            // However short it was away: the hints of that time may have been given up.
+            // Even after a short outage, heal queue entries from that time may have been dropped.
             set.heal_queue.request_scan();
         }
     }

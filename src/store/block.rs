@@ -1,7 +1,7 @@
-//! One block of an object on its way into shards.
+//! Erasure-codes one block of an object.
 //!
-//! The block's bytes are copied once, from the socket's buffer to the place in which their frame
-//! is written; parity and hashes are computed around them while they are in cache.
+//! The data is copied once, from the socket buffer to its final position in a frame. Parity and
+//! checksums are computed while it is still in the CPU cache.
 
 use bytes::Bytes;
 use erasure::{Codec, FRAME_HEADER_LEN, FrameId, ShardKey};
@@ -9,21 +9,21 @@ use types::Geometry;
 
 use crate::buffers::{ALIGNMENT, Buffer};
 
-/// Where the frames of one stripe lie in its buffer.
+/// The positions of a stripe's frames in its buffer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BlockLayout {
     geometry: Geometry,
     /// Bytes of data.
     len: usize,
     shard_len: usize,
-    /// From one frame to the next.
+    /// The distance between the starts of two frames, in bytes.
     stride: usize,
-    /// What lies before the first.
+    /// The number of bytes before the first frame.
     leading_padding: usize,
 }
 
 impl BlockLayout {
-    /// Frames one right after another.
+    /// Returns a layout without padding between frames.
     pub(crate) fn dense(geometry: Geometry, len: usize) -> Self {
         let shard_len = geometry.shard_len(len);
         Self {
@@ -35,8 +35,8 @@ impl BlockLayout {
         }
     }
 
-    /// Frames that lie in memory as in a file in which they begin at `offset`: a whole block of
-    /// the disk is then one of memory too, and a drive writes it without a copy.
+    /// Returns a layout in which frames have the same alignment in memory as at `offset` in their
+    /// shard files, so that drives can write them without a copy.
     pub(crate) fn aligned(geometry: Geometry, len: usize, offset: u64) -> Self {
         let dense = Self::dense(geometry, len);
         let leading_padding = usize::try_from(offset % ALIGNMENT as u64).unwrap_or(0);
@@ -47,23 +47,23 @@ impl BlockLayout {
         }
     }
 
-    /// How many bytes of buffer that takes.
+    /// Returns the required buffer length in bytes.
     pub(crate) fn buffer_len(&self) -> usize {
         self.geometry.drives() * self.stride
     }
 
-    /// Where a shard's frame begins.
+    /// Returns the buffer offset of a shard's frame.
     fn frame_offset(&self, shard: usize) -> usize {
         shard * self.stride + self.leading_padding
     }
 
-    /// Where a byte of the data, or of its padding, lies.
+    /// Maps an offset in the block's data, or its padding, to a buffer offset.
     fn data_offset(&self, offset: usize) -> usize {
         self.frame_offset(offset / self.shard_len) + FRAME_HEADER_LEN + offset % self.shard_len
     }
 }
 
-/// Room for the frames of one stripe, being filled with its data.
+/// The buffer of one stripe while it is filled with data.
 pub(crate) struct Block {
     buffer: Buffer,
     layout: BlockLayout,
@@ -71,7 +71,7 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    /// An empty block in a buffer of [`Plan::buffer_len`].
+    /// Creates an empty block. `buffer` must have [`BlockLayout::buffer_len`] bytes.
     pub(crate) fn new(buffer: Buffer, layout: BlockLayout) -> Self {
         Self {
             buffer,
@@ -97,7 +97,7 @@ impl Block {
         }
     }
 
-    /// Gives a buffer back that others wait for, and goes on without one.
+    /// Moves the data to the heap and returns the buffer to the pool, if the pool is exhausted.
     pub(crate) fn release_buffer_if_contended(&mut self) {
         if self.buffer.is_pool_exhausted() {
             let end = self.filled.checked_sub(1);
@@ -106,12 +106,12 @@ impl Block {
         }
     }
 
-    /// Whether all bytes of the block are there.
+    /// Returns whether the block has received all its data.
     pub(crate) fn is_full(&self) -> bool {
         self.filled == self.layout.len
     }
 
-    /// Computes parity and hashes.
+    /// Computes the parity shards and frame checksums.
     pub(crate) fn encode(mut self, codec: &Codec, key: &ShardKey, stripe: u64) -> EncodedBlock {
         self.pad();
         let layout = self.layout;
@@ -129,7 +129,7 @@ impl Block {
             let data: Vec<&[u8]> = data.iter().map(|shard| &**shard).collect();
             codec
                 .encode(&data, parity)
-                .expect("shards were cut to one length");
+                .expect("all shards have the same length");
             for (index, (header, shard)) in headers.iter_mut().zip(&shards).enumerate() {
                 let shard_index = u8::try_from(index).expect("a set has at most 16 drives");
                 let id = FrameId {
@@ -146,7 +146,7 @@ impl Block {
         }
     }
 
-    /// The last data shards are padded with zeroes to the common length.
+    /// Pads the last data shards with zeroes to the common length.
     fn pad(&mut self) {
         let layout = self.layout;
         for offset in layout.len..layout.geometry.data() * layout.shard_len {
@@ -165,26 +165,26 @@ pub(crate) struct EncodedBlock {
 }
 
 impl EncodedBlock {
-    /// The frames of a small object, one right after another.
+    /// Returns the concatenated frames. The block must have a dense layout.
     pub(crate) fn to_dense(&self) -> Bytes {
         self.bytes.clone()
     }
 
-    /// The inverse of [`SealedBlock::to_dense`], for a block of so many bytes. `None` if these are not
-    /// as many as its frames have.
+    /// The inverse of [`Self::to_dense`] for a block with `len` bytes of data. Returns `None` if
+    /// `bytes` has the wrong length.
     pub(crate) fn from_dense(geometry: Geometry, len: usize, bytes: Bytes) -> Option<Self> {
         let layout = BlockLayout::dense(geometry, len);
         (bytes.len() == layout.buffer_len()).then_some(Self { bytes, layout })
     }
 
-    /// The frame of one shard.
+    /// Returns the frame of one shard.
     pub(crate) fn frame(&self, shard: usize) -> Bytes {
         let offset = self.layout.frame_offset(shard);
         self.bytes
             .slice(offset..offset + FRAME_HEADER_LEN + self.layout.shard_len)
     }
 
-    /// The block's own bytes, in order, in pieces.
+    /// Returns the block's original data, one chunk per data shard.
     pub(crate) fn data(&self) -> impl Iterator<Item = Bytes> + '_ {
         let BlockLayout { len, shard_len, .. } = self.layout;
         (0..self.layout.geometry.data()).map_while(move |shard| {

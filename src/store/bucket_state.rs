@@ -1,6 +1,7 @@
-//! What a bucket allows at the moment at which a change is ordered.
+//! Checks a bucket's state when the leaseholder sequences a change.
 //!
-//! Whoever sends a change may have looked at its bucket long ago: its body was slow, or its node stood still or was cut off.
+//! The sender's view of the bucket may be stale, because the body was slow or the sending node was
+//! paused or partitioned.
 
 use std::sync::Arc;
 
@@ -14,12 +15,13 @@ use crate::put::Versioning;
 use crate::set::ErasureSet;
 use crate::store::Store;
 
-/// What a change ends with whose bucket went meanwhile.
+/// The error for a change whose bucket was deleted while it was in progress.
 const BUCKET_DELETED: Error = Error::Unavailable(Cause::BucketDeleted);
 
-/// Knows buckets as they are now.
+/// Provides the current state of buckets.
 pub trait BucketStateSource: Send + Sync + 'static {
-    /// The versioning of a bucket; `None` if it takes no change under a lease of that epoch.
+    /// Returns the versioning state of a bucket, or `None` if the bucket accepts no changes under a
+    /// lease of this epoch.
     fn versioning(&self, bucket: BucketId, lease: Epoch) -> Option<Versioning>;
 
     /// Returns the name of a bucket, or `None` if it has been deleted.
@@ -27,7 +29,8 @@ pub trait BucketStateSource: Send + Sync + 'static {
 }
 
 impl Store {
-    /// Has holders ask before they order a change of an object. Told once, before any request.
+    /// Sets the source that the leaseholder consults before it sequences a change to an object.
+    /// Call it once, before the first request.
     pub fn set_bucket_state_source(&self, source: impl BucketStateSource) {
         let source: Arc<dyn BucketStateSource> = Arc::new(source);
         for set in &self.sets {
@@ -52,8 +55,10 @@ impl ErasureSet {
         }
     }
 
-    /// The versioning by which an object is changed, whose turn the caller has. Either of holder and sender may lag, so that
-    /// one counts which keeps more: versioning is never off again, and a version too many is no loss.
+    /// Returns the versioning state that applies to a change. The caller must hold the key's lock.
+    ///
+    /// Either the leaseholder or the sender may have stale state, so the one that retains more data
+    /// wins. Versioning never returns to `Off`, and an extra version loses nothing.
     pub(crate) fn effective_versioning(
         &self,
         loc: &KeyLocation,

@@ -1,8 +1,8 @@
-//! The pool of block buffers: what bounds the memory of all uploads together.
+//! The pool of block buffers, which bounds the total memory of uploads.
 //!
-//! A fresh megabyte costs more in page faults than in hashing, so buffers are kept; and there
-//! are only so many, so that uploads wait for one another instead of for the machine's memory.
-//! They lie on huge pages where the system has them: a drive's direct write pins each page.
+//! Buffers are reused, because the page faults of a fresh megabyte cost more than hashing it. Their
+//! number is limited, so uploads queue instead of exhausting memory. They use huge pages where
+//! available, because direct I/O pins each page.
 
 use std::io;
 use std::sync::Arc;
@@ -14,14 +14,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{Cause, Error};
 
-/// How many buffers there may be. One holds a block with its parity, 2 MiB at two data and two
-/// parity shards.
+/// The maximum number of buffers. Each holds one block with its parity: 2 MiB at 2+2.
 const MAX_BUFFERS: usize = 56;
-/// How many of them are kept while nobody needs them: more than half were needed in a rush only.
+/// The maximum number of idle buffers to retain. Only bursts need more.
 const MAX_IDLE_BUFFERS: usize = 24;
-/// Buffers begin at a multiple of this, so that drives can write from them past the page cache.
+/// The alignment of pooled buffers in bytes, as required for direct I/O.
 pub(crate) const ALIGNMENT: usize = 4096;
-/// A huge page, as x86-64 and most of ARM have it.
+/// The huge page size on x86-64 and most ARM systems.
 const HUGE_PAGE_LEN: usize = 2 << 20;
 
 /// A pool of byte buffers.
@@ -32,7 +31,7 @@ pub(crate) struct BufferPool {
 }
 
 impl BufferPool {
-    /// An empty pool; buffers are made when they are first needed.
+    /// Creates an empty pool. Buffers are allocated on demand.
     pub(crate) fn new() -> Self {
         Self {
             free: Arc::new(Mutex::new(Vec::new())),
@@ -40,7 +39,7 @@ impl BufferPool {
         }
     }
 
-    /// A buffer of `len` bytes of undefined (but initialised) content, once there is one.
+    /// Waits for a buffer of `len` bytes. Its content is initialised but arbitrary.
     pub(crate) async fn acquire(&self, len: usize) -> Result<Buffer, Error> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let permit = permit.map_err(|_| Error::Unavailable(Cause::ShuttingDown))?;
@@ -57,11 +56,11 @@ impl BufferPool {
     }
 }
 
-/// At least `len` bytes of zeros, which take memory once they are written.
+/// Maps at least `len` zero bytes, which use physical memory only once written.
 fn map_pages(len: usize) -> io::Result<MmapMut> {
     let pages = MmapMut::map_anon(len.next_multiple_of(HUGE_PAGE_LEN))?;
-    // Not a last page that is mostly unused: of two megabytes and a bit, the bit would take two more.
-    // What says no to the advice has small pages, which are as good.
+    // Round to the nearest huge page, so that a short remainder does not occupy another 2 MiB. If
+    // the kernel rejects the advice, regular pages work too.
     let huge_len = (len + HUGE_PAGE_LEN / 2) / HUGE_PAGE_LEN * HUGE_PAGE_LEN;
     if huge_len > 0 {
         let _ = pages.advise_range(Advice::HugePage, 0, huge_len);
@@ -71,10 +70,10 @@ fn map_pages(len: usize) -> io::Result<MmapMut> {
 
 type PoolSlot = (Arc<Mutex<Vec<MmapMut>>>, OwnedSemaphorePermit);
 
-/// A buffer on loan; it goes home when the last view of it is gone.
+/// A byte buffer. A pooled one returns to its pool when its last view is dropped.
 pub(crate) struct Buffer {
     memory: Memory,
-    /// What was asked for: the memory may be longer.
+    /// The requested length. The allocation may be larger.
     len: usize,
     pool_slot: Option<PoolSlot>,
 }
@@ -85,7 +84,7 @@ enum Memory {
 }
 
 impl Buffer {
-    /// A buffer of its own, for a small object: not worth a turn in the pool.
+    /// Allocates a buffer on the heap, for small objects and slow uploads.
     pub(crate) fn unpooled(len: usize) -> Self {
         Self {
             memory: Memory::Heap(vec![0; len]),
@@ -94,7 +93,7 @@ impl Buffer {
         }
     }
 
-    /// Whether others wait for this buffer, or the next one would.
+    /// Returns whether this buffer belongs to a pool that has none left.
     pub(crate) fn is_pool_exhausted(&self) -> bool {
         let pool = self
             .pool_slot
@@ -103,7 +102,7 @@ impl Buffer {
         pool.is_some_and(|permits| permits.available_permits() == 0)
     }
 
-    /// Goes on in memory of its own with its first `len` bytes, and sends the pool's home.
+    /// Copies the first `len` bytes to a heap buffer, and returns the original to the pool.
     pub(crate) fn move_to_heap(&mut self, len: usize) {
         let mut heap = Self::unpooled(self.len);
         let pairs = heap.as_mut().iter_mut().zip(self.as_mut());
@@ -111,7 +110,7 @@ impl Buffer {
         *self = heap;
     }
 
-    /// The bytes.
+    /// Returns the content.
     pub(crate) fn as_mut(&mut self) -> &mut [u8] {
         let all = match &mut self.memory {
             Memory::Heap(bytes) => &mut bytes[..],
@@ -120,7 +119,7 @@ impl Buffer {
         all.get_mut(..self.len).unwrap_or_default()
     }
 
-    /// Views of the buffer that may be shared and sliced.
+    /// Converts the buffer into shareable bytes without copying.
     pub(crate) fn freeze(mut self) -> Bytes {
         match &mut self.memory {
             Memory::Heap(bytes) => Bytes::from(std::mem::take(bytes)),
@@ -144,7 +143,7 @@ impl Drop for Buffer {
         let memory = std::mem::replace(&mut self.memory, Memory::Heap(Vec::new()));
         if let (Some((free_list, permit)), Memory::Pages(pages)) = (self.pool_slot.take(), memory) {
             let mut free = free_list.lock();
-            // What is too much is given back outside the lock.
+            // Unmap a surplus buffer only after releasing the lock.
             let _surplus = if free.len() < MAX_IDLE_BUFFERS {
                 free.push(pages);
                 None
@@ -168,7 +167,10 @@ mod tests {
         assert!(first.as_ptr().addr().is_multiple_of(ALIGNMENT));
         let view = first.slice(10..20);
         drop(first);
-        assert!(pool.free.lock().is_empty(), "a view keeps the buffer away");
+        assert!(
+            pool.free.lock().is_empty(),
+            "a view keeps the buffer in use"
+        );
         drop(view);
         assert_eq!(pool.free.lock().len(), 1);
         let mut held = Vec::new();

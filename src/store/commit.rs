@@ -1,5 +1,5 @@
-//! A commit in flight: sent to every drive of the set, acknowledged when W have it, and never
-//! abandoned before (commit rule 4).
+//! Commits a record: sends it to every drive of the set and acknowledges it once W drives have it.
+//! A commit is never abandoned while its lease lasts (commit rule 4).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,37 +31,39 @@ use crate::set::ErasureSet;
 use crate::version_mac::attach_mac;
 use crate::write_set::STALL_TIMEOUT;
 
-/// How long a client waits for W before it hears 503. The commit goes on.
+/// How long a client waits for the write quorum before it receives 503. The commit continues.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long it is tried again within that, where too few drives took it: drives that just went are known
-/// to be gone a second later.
+/// How long a client waits for retries after an attempt has missed the quorum. Drives that have
+/// just failed are reported offline about a second later.
 const RETRY_WINDOW: Duration = Duration::from_secs(4);
-/// How long news of other nodes' drives may take.
+/// How long status changes of remote drives may take to arrive.
 const DRIVE_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const DRIVE_STATUS_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Between two attempts on the drives that refused.
+/// The delay before a record is resent to the drives that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What a write ends with that was ordered, and may be on some drives, when another holder took the
-/// slot: that one's first touch decides.
+/// The lease moved after the write was sequenced. The record may be on some drives, and the new
+/// leaseholder's recovery read decides its outcome.
 const LEASE_LOST_DURING_COMMIT: Error = Error::Unavailable(Cause::FencedDuringCommit);
 
-/// What a commit carries for the drives.
+/// The data that a commit sends to the drives.
 #[derive(Clone)]
 pub(crate) struct CommitPayload {
     pub(crate) record_key: Arc<RecordKey>,
     pub(crate) record: Arc<Record>,
-    /// The frame of each place, for inline rows.
+    /// The frame for each drive, if the shards are inline.
     pub(crate) inline: Vec<Option<Bytes>>,
-    /// The places that have the shard files that the row names, if it takes any to commit it. The
-    /// others get theirs when the commit does not come to its end without them, or by heal.
+    /// The drives that have the shard files which the commit requires, if any. The others receive
+    /// theirs from heal, or earlier if the commit cannot finish without them.
     pub(crate) ready: DriveMask,
 }
 
 impl ErasureSet {
-    /// Orders a change and commits it, by the lease under which it was decided: the end of
-    /// everything that becomes visible. The row's order is the next of the lease, unless that
-    /// issued it already; a birth of zero means that its version is born by it.
+    /// Sequences a record and commits it under the lease in which the change was decided.
+    ///
+    /// This is the last step of every visible change. The record gets the lease's next sequence
+    /// number, unless it already has one from this lease. A `created_seq` of zero means that the
+    /// record creates a new version.
     pub(crate) async fn commit(
         self: &Arc<Self>,
         guard: KeyGuard,
@@ -101,14 +103,14 @@ impl ErasureSet {
         Ok(header)
     }
 
-    /// Gives drives a moment that may just have come and are not known here yet, while too few take a new
-    /// object.
+    /// Waits briefly while too few drives accept new objects, because the return of a drive may not
+    /// have been reported yet.
     pub(crate) async fn wait_for_writable_drives(&self, class: StorageClass) {
         self.poll_drive_status(class, || self.can_write_objects(class))
             .await;
     }
 
-    /// Waits a moment until it is so, unless no news of drives can help.
+    /// Waits briefly for `condition`, unless no change of drive status could satisfy it.
     async fn poll_drive_status(&self, class: StorageClass, condition: impl Fn() -> bool) {
         let deadline = Instant::now() + DRIVE_STATUS_TIMEOUT;
         let may_succeed = || self.can_write_objects(class) || self.drives_may_return();
@@ -117,12 +119,13 @@ impl ErasureSet {
         }
     }
 
-    /// Whether drives are away of which the next news may be good.
+    /// Returns whether writes may become possible because offline drives return.
     fn drives_may_return(&self) -> bool {
         self.offline_count() > 0 && self.write_error(RecordKind::Object) != Error::Full
     }
 
-    /// Like [`Self::may_begin`], but waits briefly for drives that the encoding node already saw.
+    /// Like [`Self::check_committable`], but waits briefly for drives that the encoding node
+    /// already saw.
     async fn wait_until_committable(
         &self,
         header: &RecordHeader,
@@ -164,10 +167,11 @@ impl ErasureSet {
     }
 }
 
-/// A commit that somebody waits for. Dropping it hands it to the set's collector.
+/// A commit that a request is waiting for. Dropping the handle passes an unfinished commit to the
+/// [`BackgroundCommitter`].
 struct CommitHandle(Option<PendingCommit>);
 
-/// A commit on its way.
+/// The state of a commit in flight.
 pub(crate) struct PendingCommit {
     set: Arc<ErasureSet>,
     lease: Lease,
@@ -177,26 +181,27 @@ pub(crate) struct PendingCommit {
     failed: Vec<usize>,
     /// The drives that failed the previous attempt; `None` during the first.
     failed_before: Option<DriveMask>,
-    /// Orders under which it was sent before it was coded anew.
+    /// The sequence numbers of earlier records that this commit has replaced.
     replaced: Vec<SequenceNumber>,
-    /// Whether a drive refused the lease, and nobody looked yet what that means.
+    /// Whether a drive rejected the fence and the rejection has not been handled yet.
     fenced: bool,
     decided: bool,
     /// Held until the commit is decided.
     guard: Option<KeyGuard>,
 }
 
-/// Where commits go that nobody waits for any more.
+/// Passes commits to the [`BackgroundCommitter`].
 pub(crate) type CommitSender = UnboundedSender<PendingCommit>;
 
-/// How a commit stands.
+/// The outcome of one commit attempt.
 enum CommitState {
     Committed,
     NoQuorum,
     LeaseLost,
 }
 
-/// Sends a row that is committed already, and waits for all answers, whatever they say. Says how many drives took it.
+/// Sends a record under its existing sequence number and waits for all responses, without retries.
+/// Returns the number of drives that stored it.
 pub(crate) async fn replicate_record(
     set: &Arc<ErasureSet>,
     lease: Lease,
@@ -208,7 +213,8 @@ pub(crate) async fn replicate_record(
 }
 
 impl CommitHandle {
-    /// Waits until W drives have it. Whatever comes of the caller, the commit goes on.
+    /// Waits until W drives have the record. The commit continues if this times out or is
+    /// cancelled.
     async fn wait_for_quorum(mut self) -> Result<(), Error> {
         let Some(pending) = self.0.as_mut() else {
             return Ok(());
@@ -233,14 +239,15 @@ impl Drop for CommitHandle {
             pending.close();
         } else {
             let sender = pending.set.background_commits.clone();
-            // A collector that is gone means that the process stops: the next one decides.
+            // The channel closes only during shutdown. The next leaseholder then decides the
+            // outcome.
             let _ = sender.send(pending);
         }
     }
 }
 
 impl PendingCommit {
-    /// Sends a row to all drives.
+    /// Starts a commit by sending the record to all ready drives.
     fn send(
         set: &Arc<ErasureSet>,
         guard: Option<KeyGuard>,
@@ -293,7 +300,7 @@ impl PendingCommit {
                 return CommitState::Committed;
             }
             if self.fenced {
-                // Who waits for this may go meanwhile: then the next one begins here.
+                // Cancel-safe: `fenced` stays set, so the next caller resumes here.
                 let Some(refreshed) = self.set.handle_fenced(self.lease).await else {
                     self.on_lease_lost();
                     return CommitState::LeaseLost;
@@ -349,8 +356,8 @@ impl PendingCommit {
         is_write_quorum(header, healthy.union(self.tally.acknowledged()))
     }
 
-    /// Sends it to all drives under a higher fence. What was acknowledged under the older one counts
-    /// no more: the drive may have been replaced since (way 7).
+    /// Resends the record to all drives under `lease`. Earlier acknowledgements are discarded,
+    /// because a drive may have been replaced since (counterexample 7).
     fn restart(&mut self, lease: Lease) {
         self.lease = lease;
         self.fenced = false;
@@ -369,12 +376,12 @@ impl PendingCommit {
 
     fn on_error(&mut self, drive_index: usize, error: &drive::Error) {
         if matches!(error, drive::Error::SequenceConflict(_)) {
-            tracing::error!(drive_index, %error, "two holders share an epoch");
+            tracing::error!(drive_index, %error, "protocol violation: two leaseholders used the same epoch");
         } else if matches!(error, drive::Error::Offline(_)) {
-            // Told once, by whoever found it so.
-            tracing::debug!(drive_index, %error, "a drive did not take a commit");
+            // Offline drives are logged once, where the failure is detected.
+            tracing::debug!(drive_index, %error, "failed to commit record on drive");
         } else {
-            tracing::warn!(drive_index, %error, "a drive did not take a commit");
+            tracing::warn!(drive_index, %error, "failed to commit record on drive");
         }
         if matches!(error, drive::Error::NotStaged(_)) {
             self.payload.ready.remove(drive_index);
@@ -394,7 +401,8 @@ impl PendingCommit {
                 .leaseholder
                 .mark_committed(slot, self.payload.record.header.seq);
             for seq in self.replaced.drain(..) {
-                // Nothing of it counts any more, wherever it is.
+                // The replaced record is obsolete on every drive and must not hold back the
+                // watermarks.
                 self.set.leaseholder.mark_committed(slot, seq);
                 self.set.leaseholder.mark_fully_replicated(slot, seq);
             }
@@ -403,7 +411,8 @@ impl PendingCommit {
         }
     }
 
-    /// Some drives may have failed, or got no shard file. One that has not answered yet has its shard as soon as it can be read.
+    /// Tracks the version as possibly under-replicated if some drives failed or have no shard file.
+    /// Drives that have not responded yet are assumed to store their shard.
     fn track_replication(&self) {
         if !self.failed.is_empty() {
             let replicas =
@@ -417,7 +426,7 @@ impl PendingCommit {
         }
     }
 
-    /// The slot is another's: its first touch finishes or voids what this commit left behind.
+    /// Ends the commit. The new leaseholder's recovery read completes or voids its records.
     fn on_lease_lost(&mut self) {
         self.decided = true;
         self.failed.clear();
@@ -425,7 +434,8 @@ impl PendingCommit {
         self.guard = None;
     }
 
-    /// Decides, with another attempt where drives just went: the rest may do.
+    /// Waits for the outcome and retries within [`RETRY_WINDOW`], because the remaining drives may
+    /// suffice after a failure.
     async fn await_with_retries(&mut self) -> CommitState {
         let mut deadline = None;
         loop {
@@ -452,7 +462,8 @@ impl PendingCommit {
         if failed_before.is_some() || self.can_reach_quorum() {
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        // The drives that are asked again may be those that cannot tell.
+        // Check the lease locally, because the drives to retry may be unable to report a newer
+        // fence.
         if self.set.leaseholder.lease(self.lease.fence.slot) != Ok(self.lease) {
             self.fenced = true;
             return;
@@ -468,15 +479,19 @@ impl PendingCommit {
         }
         match self.rebuild_missing_files().await {
             Ok(()) => {}
-            // It can never reach W, and would keep the key for ever. The lease goes before the turn does (way 11):
-            // the first touch under the next one decides.
+            // The record can never reach W and would block the key forever. Release the lease
+            // before the lock (counterexample 11), so that the next lease's recovery read decides.
             Err(Error::Damaged) => {
-                tracing::warn!("a commit has lost its shard files: its lease is given up");
+                tracing::warn!(
+                    "staged shard files of a pending commit are lost; releasing the lease"
+                );
                 self.set.leaseholder.release_lease(self.lease);
                 self.fenced = true;
                 return;
             }
-            Err(error) => tracing::warn!(%error, "a commit lacks shard files"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to rebuild shard files for a pending commit")
+            }
         }
         if !self.can_reach_quorum() && self.change_write_set() {
             return;
@@ -529,7 +544,8 @@ impl PendingCommit {
         true
     }
 
-    /// Follows the commit to its end: W, then every drive that can still have it.
+    /// Retries until W drives have the record or the lease ends, then waits for the remaining
+    /// drives.
     async fn finish(mut self) {
         loop {
             match self.await_attempt().await {
@@ -552,7 +568,7 @@ impl PendingCommit {
         self.close();
     }
 
-    /// Waits for the answers that are still to come.
+    /// Waits for all outstanding responses.
     async fn drain_responses(&mut self) {
         while !self.responses.is_empty() {
             for (drive_index, response) in self.responses.next(usize::MAX).await {
@@ -564,8 +580,10 @@ impl PendingCommit {
         }
     }
 
-    /// Writes shard files on the places that lack theirs. A drive that had its own may be gone for
-    /// good, and a commit that has begun must be able to end. [`Error::Damaged`] if too few are left for that.
+    /// Rebuilds the shard files of the drives that lack them.
+    ///
+    /// A drive that staged its file may have failed permanently, and a started commit must be able
+    /// to finish. Fails with [`Error::Damaged`] if too few files remain.
     async fn rebuild_missing_files(&mut self) -> Result<(), Error> {
         let CommitPayload {
             record_key,
@@ -583,8 +601,8 @@ impl PendingCommit {
             .iter()
             .filter(|drive_index| !self.set.is_offline(*drive_index));
         if readable.count() < needed && (record.header.adds_shards() || ready.len() < needed) {
-            // Those that did not answer may still have theirs.
-            // A record that can never commit must not block its key until they return.
+            // Drives that did not respond may still have their files. However, a record that can
+            // never commit must not block its key until they return.
             let is_void = !is_write_quorum(&record.header, DriveMask::all(self.set.len()))
                 && self.set.can_write_objects(record.header.class);
             let may_finish = ready.len() >= needed && !is_void;
@@ -601,7 +619,7 @@ impl PendingCommit {
         Ok(())
     }
 
-    /// Every drive has answered: all have it, or heal is told who does not.
+    /// After the last response, marks the record as fully replicated or queues its key for heal.
     fn close(&self) {
         let (slot, seq) = (self.lease.fence.slot, self.payload.record.header.seq);
         if self.failed.is_empty() {
@@ -615,7 +633,8 @@ impl PendingCommit {
     }
 }
 
-/// Takes over the commits that nobody waits for. Ends when the set is gone.
+/// A task that finishes the commits for which no request is waiting. It ends when the set is
+/// dropped.
 pub(crate) struct BackgroundCommitter {
     incoming: tokio::sync::mpsc::UnboundedReceiver<PendingCommit>,
     running: FuturesUnordered<Pin<Box<dyn Future<Output = ()> + Send>>>,

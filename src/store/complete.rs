@@ -1,4 +1,4 @@
-//! The completion of an upload: its parts become an object.
+//! `CompleteMultipartUpload`: commits an object that references the parts of an upload.
 
 use std::sync::Arc;
 
@@ -20,25 +20,31 @@ use crate::set::ErasureSet;
 use crate::store::Store;
 use crate::upload::{ResolvedUpload, Upload, UploadState, close_upload};
 
-/// The completion of an upload.
+/// The parameters for completing a multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompleteParams {
     /// The bucket's versioning.
     pub versioning: Versioning,
-    /// What must hold of the current version.
+    /// The conditions on the current version.
     pub preconditions: Preconditions,
-    /// The parts, in order, as they were found. The others go.
+    /// The object's parts in order, as the store returned them. All other parts are discarded.
     pub parts: Vec<Part>,
-    /// The object's entity tag.
+    /// The object's ETag.
     pub etag: Etag,
     /// The object's checksum.
     pub checksum: Option<Checksum>,
-    /// Now, for people.
+    /// Wall-clock time reported as Last-Modified. Not used for ordering.
     pub now: Timestamp,
 }
 
 impl Store {
-    /// Completes an upload.
+    /// Completes a multipart upload.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NoSuchUpload`] if the upload is not open.
+    /// - [`Error::InvalidPart`] if a part is missing or was replaced.
+    /// - Otherwise as [`Self::put`].
     pub fn complete_upload<'a>(
         &'a self,
         bucket: BucketId,
@@ -62,8 +68,12 @@ impl Store {
         })
     }
 
-    /// What became of an upload that is no longer open: the version with this tag, if it was
-    /// completed so. For a client that did not hear the answer and asks again.
+    /// Returns the version with this ETag that a completed upload produced. This lets a client
+    /// retry a completion whose response was lost.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchUpload`] if there is no such version, or [`Error::Unavailable`].
     pub fn find_completed_upload<'a>(
         &'a self,
         bucket: BucketId,
@@ -90,7 +100,7 @@ impl Store {
 }
 
 impl ErasureSet {
-    /// Completes an upload.
+    /// Completes an upload. This process must be the leaseholder.
     pub(crate) async fn complete_upload(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,
@@ -99,8 +109,8 @@ impl ErasureSet {
         let guard = self.leaseholder.lock(&upload_loc.upload.record_key).await?;
         let resolved = match self.upload_state(upload_loc, &guard).await? {
             UploadState::Open(resolved) => resolved,
-            // It became an object, and a crash came before its end was noted. Whoever asks for
-            // what became of it finds it so.
+            // An earlier attempt committed the object but crashed before closing the upload.
+            // `find_completed_upload` returns that object.
             UploadState::Completed(resolved) => {
                 close_upload(
                     self,
@@ -130,13 +140,14 @@ impl ErasureSet {
         if let Err(error) =
             close_upload(self, upload_loc, guard, &resolved, referenced, params.now).await
         {
-            // The object is there. Whoever finds the upload finds it completed.
-            tracing::warn!(%error, "the end of an upload could not be noted");
+            // The object is committed, and later requests will find the upload completed.
+            tracing::warn!(%error, "failed to close completed multipart upload");
         }
         Ok(written)
     }
 
-    /// The version with this tag that an upload became, if it did.
+    /// Returns the version with this ETag that the upload produced, and closes the upload if
+    /// necessary.
     pub(crate) async fn find_completed_upload(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,
@@ -166,7 +177,7 @@ impl ErasureSet {
         })
     }
 
-    /// Marks the upload: from now on there may be a version that was completed from it.
+    /// Records in the upload that an object version may exist for it from now on.
     async fn mark_completing(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,
@@ -190,7 +201,8 @@ impl ErasureSet {
         Ok(resolved)
     }
 
-    /// Commits the object. Its commit holds the upload until it is decided, client or not.
+    /// Commits the object. The commit keeps the upload locked until it is decided, even if the
+    /// client disconnects.
     async fn commit_object(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,

@@ -1,4 +1,4 @@
-//! What the store counts, for metrics, and what it tells of heal, for traces.
+//! Counters for metrics, and heal events for traces.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -12,19 +12,19 @@ use types::RecordHeader;
 use crate::error::Error;
 use crate::heal::KeyHealReport;
 
-/// One look of heal at a register.
+/// A finished heal attempt on one record key.
 pub struct HealEvent<'a> {
-    /// At which.
+    /// The key that was examined.
     pub record_key: &'a RecordKey,
-    /// How long it took, with what was mended.
+    /// The time taken, including repairs.
     pub duration: Duration,
-    /// What came of it.
+    /// The result of the attempt.
     pub result: &'a Result<KeyHealReport, Error>,
 }
 
 type HealObserver = Box<dyn Fn(&HealEvent<'_>) + Send + Sync>;
 
-/// Counters of a store, since its start.
+/// Cumulative counters since the store was created.
 #[derive(Default)]
 pub struct Counters {
     bad_shards: AtomicU64,
@@ -40,17 +40,17 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Shards or frames that were missing, short, foreign or flipped when they were read.
+    /// Shards or frames that reads found missing, truncated, misplaced or corrupt.
     pub fn bad_shards(&self) -> u64 {
         self.bad_shards.load(Ordering::Relaxed)
     }
 
-    /// Rows and shards written again on drives that lacked them.
+    /// Records and shards that heal has rewritten.
     pub fn repaired(&self) -> u64 {
         self.repaired.load(Ordering::Relaxed)
     }
 
-    /// Rows found with fewer good shards than needed, all drives having answered.
+    /// Heal attempts that found a version with too few valid shards to be reconstructed.
     pub fn unrecoverable(&self) -> u64 {
         self.unrecoverable.load(Ordering::Relaxed)
     }
@@ -93,7 +93,7 @@ impl Counters {
         std::mem::take(&mut self.unreported_moves.lock())
     }
 
-    /// Tells the first who asks for it of every visit from now on.
+    /// Registers a callback for all later heal events. Only the first call has an effect.
     pub fn set_heal_observer(&self, observer: impl Fn(&HealEvent<'_>) + Send + Sync + 'static) {
         self.heal_observer.get_or_init(|| Box::new(observer));
     }

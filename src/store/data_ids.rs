@@ -1,15 +1,18 @@
-//! Data ids.
+//! Generates data IDs.
 
 use parking_lot::Mutex;
 use types::DataId;
 
 use crate::error::{Cause, Error};
 
-/// So many files in a row share their directories.
+/// How many consecutive shard files share their directories.
 const IDS_PER_BATCH: usize = 64;
 
-/// Random ids. The first byte and the last one choose where a file is kept and where it is staged. Each of these directories
-/// is written once for all files that are synced together, so those two bytes stay the same for a while.
+/// Generates random data IDs.
+///
+/// The first and last byte of an ID select the file's final and staging directories. A directory is
+/// written once for all files that are synced together, so these two bytes stay constant for a
+/// batch of IDs.
 #[derive(Default)]
 pub(crate) struct DataIdGenerator(Mutex<Batch>);
 
@@ -20,14 +23,14 @@ struct Batch {
 }
 
 impl DataIdGenerator {
-    /// For bytes that get no file.
+    /// Returns an ID for data that has no shard file.
     pub(crate) fn next_inline() -> Result<DataId, Error> {
         let mut bytes = [0; 16];
         getrandom::fill(&mut bytes).map_err(|_| Error::Unavailable(Cause::RandomSourceFailed))?;
         Ok(DataId::from_bytes(bytes))
     }
 
-    /// For bytes that do.
+    /// Returns an ID for data that is stored in shard files.
     pub(crate) fn next_file(&self) -> Result<DataId, Error> {
         let mut bytes = Self::next_inline()?.to_bytes();
         let [first, .., last] = &mut bytes;

@@ -1,4 +1,5 @@
-//! Deleting: a marker in a versioned bucket, a tombstone for a version that is to be gone.
+//! `DeleteObject`: writes a delete marker in a versioned bucket, or a tombstone that removes a
+//! version.
 
 use std::sync::Arc;
 
@@ -20,31 +21,33 @@ use crate::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
 use crate::rewrite::shardless_payload;
 use crate::set::ErasureSet;
 
-/// A deletion.
+/// The parameters of a deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteParams {
     /// The bucket's versioning.
     pub versioning: Versioning,
-    /// The version to be gone; without one, what deleting means in that bucket.
+    /// The version to remove. If `None`, the bucket's versioning determines the effect.
     pub version: Option<VersionId>,
-    /// What must hold of the version it meets.
+    /// The conditions on the affected version.
     pub preconditions: Preconditions,
-    /// Now, for people.
+    /// Wall-clock time reported as Last-Modified. Not used for ordering.
     pub now: Timestamp,
 }
 
-/// What a deletion did.
+/// The result of a deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeleteOutput {
-    /// The version that was made (a marker) or taken away.
+    /// The ID of the created delete marker or the removed version.
     pub version: Option<VersionId>,
     /// Whether that is, or was, a delete marker.
     pub marker: bool,
 }
 
 impl ErasureSet {
-    /// Deletes an object or one version of it. Deleting what is not there succeeds, as in S3, and
-    /// nothing that was begun before shows itself afterwards.
+    /// Deletes an object or one of its versions.
+    ///
+    /// Deleting a missing object succeeds, as in S3, and no earlier interrupted write can appear
+    /// afterwards.
     pub(crate) async fn delete(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -119,10 +122,11 @@ impl ErasureSet {
         })
     }
 
-    /// What all drives have of a null version that a read quorum has not. Nothing newer may be
-    /// written that a put which was cut off would be older than: it may be on drives that no read
-    /// quorum met, and be finished by a later touch. `false` if not all answer soon; then what is decided
-    /// tells where in the history a tombstone has its place.
+    /// Checks all drives for a null version that a read quorum does not have.
+    ///
+    /// An interrupted put may exist only outside that quorum. Unless a newer record supersedes it,
+    /// a later recovery read could complete it. Returns `false` if not all drives respond in time.
+    /// The caller must then write a tombstone, whose predecessor comes from the returned history.
     async fn confirm_absent(
         self: &Arc<Self>,
         guard: &KeyGuard,
@@ -160,7 +164,7 @@ impl ErasureSet {
         Ok((recovered, false))
     }
 
-    /// Orders and commits a row without bytes.
+    /// Sequences and commits a record without shards.
     pub(crate) async fn commit_shardless(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -193,7 +197,7 @@ impl ErasureSet {
         )
     }
 
-    /// What takes a version away.
+    /// Returns the header of a tombstone for the version `target`.
     pub(crate) fn tombstone_header(&self, target: &RecordHeader, now: Timestamp) -> RecordHeader {
         self.shardless_header(
             RecordKind::Tombstone,
@@ -204,7 +208,8 @@ impl ErasureSet {
         )
     }
 
-    /// A head without bytes. A birth of zero means: born by this row.
+    /// Returns the header of a record without shards. A `created_seq` of zero creates a new
+    /// version.
     pub(crate) fn shardless_header(
         &self,
         kind: RecordKind,

@@ -1,4 +1,4 @@
-//! MD5 and CRC-64/NVME of a body: the one off the path of its bytes, the other on it.
+//! Computes the MD5 of a body on worker threads, and its CRC-64/NVME inline.
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest as Crc};
@@ -7,21 +7,21 @@ use erasure::Md5;
 use crate::error::{Cause, Error};
 use crate::md5::{Md5Pool, Md5Stream};
 
-/// MD5 of a document.
+/// Returns the MD5 of `bytes`.
 pub fn md5_of(bytes: &[u8]) -> [u8; 16] {
     let mut md5 = Md5::new();
     md5.update(bytes);
     md5.finalize()
 }
 
-/// The digests of one body as it comes in.
+/// The running digests of one body.
 pub(crate) struct Digests {
     md5: Md5Stream,
     crc: Crc,
 }
 
 impl Digests {
-    /// MD5 and CRC of a small body, at once. The MD5 is of other bytes, if `summed` are some.
+    /// Returns the MD5 and CRC of a small body. The MD5 covers `md5_input` instead, if given.
     pub(crate) fn compute(chunks: &[Bytes], md5_input: Option<&[Bytes]>) -> ([u8; 16], u64) {
         let mut md5 = Md5::new();
         let mut crc = Crc::new(CrcAlgorithm::Crc64Nvme);
@@ -34,7 +34,7 @@ impl Digests {
         (md5.finalize(), crc.finalize())
     }
 
-    /// Digests of nothing yet.
+    /// Starts the digests of a new body.
     pub(crate) fn new(pool: &Md5Pool) -> Self {
         Self {
             md5: pool.stream(),
@@ -42,7 +42,8 @@ impl Digests {
         }
     }
 
-    /// Takes in more bytes; waits while the hash is too far behind. The MD5 is of other bytes, if `summed` are some.
+    /// Adds data, and waits if MD5 hashing has fallen behind. The MD5 covers `md5_input` instead,
+    /// if given.
     pub(crate) async fn update(
         &mut self,
         chunks: Vec<Bytes>,
@@ -57,7 +58,7 @@ impl Digests {
         }
     }
 
-    /// MD5 and CRC of everything.
+    /// Returns the final MD5 and CRC.
     pub(crate) async fn finish(self) -> Result<([u8; 16], u64), Error> {
         let md5 = self.md5.finish().await;
         let md5 = md5.ok_or(Error::Unavailable(Cause::HashFailed))?;

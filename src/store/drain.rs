@@ -1,4 +1,4 @@
-//! Waiting until nobody writes into a bucket: here, and wherever its keys are held.
+//! Waits on all nodes for the writes to a bucket to finish.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,15 +19,20 @@ use crate::wire::{decode_message, encode_message};
 /// How long the deletion of a bucket waits for writes into it.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Between two rounds of questions to other processes.
+/// The delay between two rounds of requests to the other nodes.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What it ends with that goes on too long.
 const DRAIN_TIMED_OUT: Error = Error::Unavailable(Cause::BucketBusy);
 
 impl Store {
-    /// Waits until no write into the bucket is under way, through whatever process: none that was
-    /// announced, none that goes on without its client, and none of an older holder of any slot.
+    /// Waits until no node has a write to the bucket in progress.
+    ///
+    /// This covers registered writes, commits that continue without their client, and commits from
+    /// earlier leaseholders.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if that cannot be confirmed for all slots in time.
     pub fn drain(&self, bucket: BucketId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let deadline = Instant::now() + DRAIN_TIMEOUT;
@@ -49,14 +54,14 @@ impl Store {
                 if Instant::now() > deadline {
                     return Err(DRAIN_TIMED_OUT);
                 }
-                // Somebody did not answer, or a slot is between two holders.
+                // A node did not respond, or a slot is changing its leaseholder.
                 sleep(RETRY_DELAY).await;
             }
         })
     }
 
-    /// The same for this process alone. Says which slots it holds: no older holder of theirs can commit
-    /// anything any more.
+    /// Drains the writes of this process. Returns the held slots in which no earlier leaseholder
+    /// can commit any more.
     pub(crate) async fn drain_local(&self, bucket: BucketId) -> Result<SlotMask, Error> {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         let mut held = SlotMask::all();
@@ -84,8 +89,8 @@ impl Store {
     }
 }
 
-/// Raises the fences of all slots that are held, unless that was done: on so many drives that an older
-/// holder finds no write quorum. Says of which slots it is done.
+/// Raises the fence of each held slot on enough drives to deny earlier leaseholders a write quorum,
+/// unless that was already done. Returns the fenced slots.
 async fn fence_earlier_leaseholders(set: &Arc<ErasureSet>) -> SlotMask {
     let raised = |lease: &Lease| set.leaseholder.is_fence_raised(lease);
     let mut unfenced = set.leaseholder.leases();

@@ -1,52 +1,53 @@
-//! Why the store did not do what was asked.
+//! Error types of the store.
 
 use types::{BucketId, NameError, Timestamp, VersionId};
 
-/// What a request ends with when it does not succeed.
+/// An error returned by a store operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// There is no such object: a read quorum says so.
+    /// A read quorum confirmed that the object does not exist.
     #[error("no such key")]
     NoSuchKey,
-    /// The version asked for, or the newest one, is a delete marker.
+    /// The requested version, or the current one, is a delete marker.
     #[error("the version is a delete marker")]
     DeleteMarker {
-        /// The marker's version id.
+        /// The version ID of the marker.
         version: VersionId,
-        /// When it was made.
+        /// The creation time of the marker.
         modified: Timestamp,
     },
-    /// There is no such version.
+    /// The requested version does not exist.
     #[error("no such version")]
     NoSuchVersion,
-    /// There is no such upload.
+    /// The multipart upload does not exist, or was completed or aborted.
     #[error("no such upload")]
     NoSuchUpload,
-    /// A part that an upload is to be completed with is missing, or another one by now.
-    #[error("part {0} is not there or is another one")]
+    /// A part listed in a completion request is missing or has been replaced.
+    #[error("part {0} is missing or has been replaced")]
     InvalidPart(u16),
-    /// What the request expected of the current version does not hold.
+    /// A precondition on the current version does not hold.
     #[error("a precondition failed")]
     PreconditionFailed,
-    /// Too few drives answered, or a commit is still undecided. Nothing is known; ask again.
+    /// Too few drives responded, or a commit is still pending. The request can be retried. A write
+    /// that fails with this error may still take effect.
     #[error("unavailable: {0}")]
     Unavailable(Cause),
-    /// The object's bytes cannot be read back whole from the shards that are left.
-    #[error("fewer good shards than needed")]
+    /// The object cannot be reconstructed from its remaining shards, or its metadata is corrupt.
+    #[error("not enough valid shards")]
     Damaged,
-    /// No space left on enough drives.
-    #[error("full")]
+    /// Too few drives have free space.
+    #[error("not enough free space on the drives")]
     Full,
-    /// The body ended before, or went on after, the length that was announced.
-    #[error("the body has {got} bytes of {want}")]
+    /// The body is shorter or longer than its declared length.
+    #[error("body length mismatch: received {got} bytes, expected {want}")]
     BodyLength {
-        /// Bytes that came.
+        /// Bytes received.
         got: u64,
-        /// Bytes announced.
+        /// Bytes declared.
         want: u64,
     },
-    /// A stored name breaks the rules of names: damage.
-    #[error("a stored name is damaged in bucket {0:?}")]
+    /// A stored name fails validation, which indicates corruption.
+    #[error("corrupt object name in bucket {0:?}")]
     CorruptName(BucketId),
 }
 
@@ -165,12 +166,12 @@ impl From<NameError> for Error {
     }
 }
 
-/// How a write with a body ended badly: by the store, or by the body itself.
+/// An error from a write that streams a request body.
 #[derive(Debug)]
 pub enum WriteError<E> {
-    /// The store's reason.
+    /// The store failed.
     Store(Error),
-    /// The body's own reason: broken off, wrong digest, bad signature.
+    /// The body failed, for example because it was truncated or had a wrong digest or signature.
     Body(E),
 }
 

@@ -1,4 +1,4 @@
-//! The way of errands: to the holder of a slot and back, and what it does there.
+//! Forwards operations to a slot's leaseholder, and executes those that other nodes forward.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,23 +22,24 @@ use crate::store::Store;
 use crate::transport::ForwardError;
 use crate::wire::{DecodeError, decode_message, encode_message};
 
-/// How long an errand looks for its holder: a take-over takes up to three seconds.
+/// How long a request is retried until a leaseholder accepts it. A failover takes up to three
+/// seconds.
 const LEASEHOLDER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two attempts.
+/// The delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// An answer to another question.
+/// A message could not be decoded, or a response does not match its request.
 pub(crate) const UNEXPECTED_MESSAGE: Error = Error::Unavailable(Cause::InvalidResponse);
-/// What a write ends with whose bytes are on drives of a pool in which its key is not, or no more.
+/// The write's shards were staged in a pool that does not own the key.
 const WRONG_POOL: Error = Error::Unavailable(Cause::KeyMigrated);
-/// What was asked may have been done.
+/// The outcome is unknown: the request may have been executed.
 const NO_RESPONSE: Error = Error::Unavailable(Cause::LeaseholderUnreachable);
 
-/// What an errand comes back with.
+/// The result of a forwarded request.
 type ForwardResult = Result<ForwardedResponse, Error>;
 
 impl ForwardedResponse {
-    /// The version that was written.
+    /// Extracts the result of a write, and fails on any other response.
     pub(crate) fn into_put_output(self) -> Result<PutOutput, Error> {
         match self {
             Self::Written(written) => Ok(written),
@@ -48,21 +49,20 @@ impl ForwardedResponse {
 }
 
 impl ErasureSet {
-    /// Whether an attempt made here counts. It does not if the slot turned out to be another's before
-    /// anything was ordered: then that one is asked (rule 9).
+    /// Returns whether the result of a local attempt is final. It is not if the lease moved before
+    /// anything was sequenced: the request must then be forwarded (rule 9).
     pub(crate) fn is_final_result<T>(&self, slot: Slot, result: &Result<T, Error>) -> bool {
         let not_sequenced = result.as_ref().err().is_some_and(is_lease_error);
         !not_sequenced || self.leaseholder.holds(slot)
     }
 
-    /// Has the holder of the register's slot say or mend what this set has of it, wherever that holder is
-    /// by now.
+    /// Runs a read or heal operation on this set, locally or on the slot's current leaseholder.
     pub(crate) fn dispatch<'a>(
         self: &'a Arc<Self>,
         loc: &'a KeyLocation,
         op: KeyOp,
     ) -> Pin<Box<dyn Future<Output = ForwardResult> + Send + 'a>> {
-        // In a box: what is done there may need another errand.
+        // Boxed because of recursion: an operation may dispatch another.
         Box::pin(async move {
             let (request, deadline) = (self.encode_request(loc, &op), RetryDeadline::new());
             loop {
@@ -77,7 +77,7 @@ impl ErasureSet {
         })
     }
 
-    /// Something to be done to a register, in this set, by the holder of its slot.
+    /// Encodes an operation on a key of this set.
     fn encode_request(&self, loc: &KeyLocation, op: &KeyOp) -> Bytes {
         encode_message(&ForwardedRequest::KeyOp {
             set: self.global_id,
@@ -90,17 +90,25 @@ impl ErasureSet {
         match self.transport.send(slot, request).await {
             Ok(response) => decode_message(response).unwrap_or(Err(UNEXPECTED_MESSAGE)),
             Err(ForwardError::NotExecuted(reason)) => {
-                tracing::debug!(slot = slot.number(), reason, "an errand was not taken");
+                tracing::debug!(
+                    slot = slot.number(),
+                    reason,
+                    "forwarded request was not accepted"
+                );
                 Err(NOT_LEASEHOLDER)
             }
             Err(ForwardError::OutcomeUnknown(reason)) => {
-                tracing::warn!(slot = slot.number(), reason, "an errand has no answer");
+                tracing::warn!(
+                    slot = slot.number(),
+                    reason,
+                    "forwarded request received no response; outcome is unknown"
+                );
                 Err(NO_RESPONSE)
             }
         }
     }
 
-    /// Does what only the holder may, by the lease that this process has.
+    /// Executes an operation under this process's lease.
     async fn execute(self: &Arc<Self>, record_key: &Arc<RecordKey>, op: &KeyOp) -> ForwardResult {
         let located = locate_record(self.deployment, record_key);
         let (bucket, key, location) = located.ok_or(Error::Damaged)?;
@@ -169,7 +177,7 @@ impl ErasureSet {
     }
 }
 
-/// Until when an errand is sent again that was not ordered (rule 9): there may be another holder soon.
+/// The deadline for resending a request that was definitely not sequenced (rule 9).
 struct RetryDeadline(Instant);
 
 impl RetryDeadline {
@@ -177,7 +185,7 @@ impl RetryDeadline {
         Self(Instant::now() + LEASEHOLDER_TIMEOUT)
     }
 
-    /// Whether to try again after that answer; waits a little before.
+    /// Returns whether to retry after `response`, and sleeps first if so.
     async fn wait_for_retry(&self, response: &ForwardResult) -> bool {
         let not_sequenced = response.as_ref().err().is_some_and(is_lease_error);
         let retry = not_sequenced && Instant::now() < self.0;
@@ -189,8 +197,8 @@ impl RetryDeadline {
 }
 
 impl Store {
-    /// Has the holder of a key's slot change the key, wherever both are by now. `set` is where the sender
-    /// takes the key to be.
+    /// Runs a change on the key's current leaseholder, in whichever set owns the key. `set` is
+    /// where the caller expects the key to be.
     pub(crate) fn dispatch<'a>(
         &'a self,
         set: &'a Arc<ErasureSet>,
@@ -199,7 +207,7 @@ impl Store {
     ) -> BoxFuture<'a, ForwardResult> {
         Box::pin(async move {
             let (request, deadline) = (set.encode_request(loc, &op), RetryDeadline::new());
-            // Who deletes the bucket waits for it.
+            // Makes bucket deletion wait for this write.
             let _guard =
                 written_bucket(&loc.record_key, &op).map(|bucket| self.start_bucket_write(bucket));
             loop {
@@ -214,7 +222,8 @@ impl Store {
         })
     }
 
-    /// Takes in an errand that another process's store sent by its [`Holders`](crate::Holders).
+    /// Decodes a request that another node sent through its
+    /// [`ForwardTransport`](crate::ForwardTransport).
     pub fn decode_forwarded(&self, request: Bytes) -> IncomingRequest {
         let request = decode_message(request);
         let bucket = match &request {
@@ -225,9 +234,9 @@ impl Store {
         IncomingRequest { request, guard }
     }
 
-    /// Does an errand.
+    /// Executes a forwarded request and returns the encoded response or error.
     pub fn handle_forwarded(&self, incoming: IncomingRequest) -> BoxFuture<'_, Bytes> {
-        // Boxed, to be compiled here and not by whoever calls.
+        // Boxed so that the future is compiled in this crate and not in the caller's.
         Box::pin(self.process_forwarded(incoming))
     }
 
@@ -256,12 +265,12 @@ impl Store {
                 Ok(ForwardedResponse::ScanCoverage(self.coverage_for_peers()))
             }
             Err(_) => {
-                tracing::warn!("an errand that makes no sense here");
+                tracing::warn!("failed to decode forwarded request");
                 Err(UNEXPECTED_MESSAGE)
             }
         };
         let error = response.as_ref().err().map(tracing::field::display);
-        tracing::debug!(error, "an errand is answered");
+        tracing::debug!(error, "handled forwarded request");
         encode_message(&response)
     }
 
@@ -288,21 +297,22 @@ impl Store {
     }
 }
 
-/// An errand that arrived. A bucket into which it puts something was entered for it
-/// ([`Store::enter`]).
+/// A decoded request from another node. If it adds data to a bucket, it holds the guard from
+/// [`Store::start_bucket_write`].
 pub struct IncomingRequest {
     request: Result<ForwardedRequest, DecodeError>,
     guard: Option<BucketWriteGuard>,
 }
 
 impl IncomingRequest {
-    /// Whether it drains a bucket. Whoever has it answered sees to it first that no new write begins there.
+    /// Returns whether the request drains a bucket. Before handling it, the caller must ensure that
+    /// no new write to that bucket can start.
     pub fn is_drain(&self) -> bool {
         matches!(self.request, Ok(ForwardedRequest::Drain(_)))
     }
 
-    /// The bucket into which it would put something. Whoever has it answered looks first whether that still
-    /// lives: its sender may have looked long ago.
+    /// Returns the bucket to which the request may add data. Before handling it, the caller must
+    /// check that the bucket still exists, because the sender's view may be stale.
     pub fn bucket(&self) -> Option<BucketId> {
         self.guard.as_ref().map(BucketWriteGuard::bucket)
     }

@@ -1,4 +1,4 @@
-//! Reading an object: rows from a read quorum, then k good shards.
+//! `GetObject`: reads records from a read quorum, then data from k valid shards.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -26,35 +26,38 @@ use crate::set::{DriveResponses, ErasureSet};
 use crate::shards::{ExtentReader, ShardReaders, Verification};
 use crate::version_mac;
 
-/// Stripes read at once for a client, the one it waits for among them.
+/// How many stripes are read concurrently for one body, including the one that the client is
+/// waiting for.
 const READ_AHEAD: usize = 2;
-/// With more bodies than this on their way each reads only what it sends: the others keep the
-/// drives busy, and memory stays bounded.
+/// Read-ahead is disabled above this many concurrent bodies. They keep the drives busy anyway, and
+/// memory stays bounded.
 const MAX_READ_AHEAD_BODIES: usize = 16;
-/// Bodies read by threads of their own, at most: each holds some ten blocks.
+/// The maximum number of bodies that are read on dedicated threads. Each buffers about ten blocks.
 const MAX_OFFLOADED_BODIES: usize = 8;
-/// Shorter ranges are sent before a thread of their own has begun to read.
+/// Ranges below this many bytes would be sent before a dedicated thread had started.
 const MIN_OFFLOAD_LEN: u64 = 4 << 20;
 
-/// A version that was found, and the way to its bytes.
+/// An object version whose data can be streamed.
 pub struct StoredVersion {
-    /// Its head.
+    /// The header of its record.
     pub header: RecordHeader,
-    /// Everything else.
+    /// Its metadata.
     pub metadata: ObjectMetadata,
-    /// The head by which drives are asked for more: callers may unveil the entity tag of theirs.
+    /// The unmodified header, for further drive requests. Callers may decrypt the ETag in `header`.
     stored_header: RecordHeader,
     set: Arc<ErasureSet>,
     loc: KeyLocation,
-    /// The frames of an inline object, by place, as far as they came with the answers.
+    /// The inline frames that arrived with the records, by drive index.
     frames: Vec<Option<Bytes>>,
-    /// They hold the files of the first range that is read, which may be unlisted by a second try.
+    /// Keeps the files of the first streamed range alive, because they may be unreferenced by the
+    /// time of a retry.
     readers: OnceLock<ShardReaders>,
-    /// Whether it may be looked up again. Not by a holder that has the key's turn: it would wait for itself.
+    /// Whether the version may be looked up again. False if the caller may hold the key's lock,
+    /// because the lookup would deadlock.
     may_look_up: bool,
 }
 
-/// Where a read decision leads.
+/// The next step of a quorum read.
 enum ReadStep {
     Return(Option<RecordHeader>),
     Requery(usize),
@@ -63,7 +66,7 @@ enum ReadStep {
 }
 
 impl ErasureSet {
-    /// Finds a version: the current one, or the one named. Delete markers are errors here.
+    /// Looks up `version`, or the current version. A delete marker is returned as an error.
     pub(crate) async fn find(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -81,7 +84,8 @@ impl ErasureSet {
                 });
             }
             match self.load_record(loc, &header, &responses).await {
-                // Replaced after it was found, it has lost its row and not damaged it.
+                // The record may be missing because it was just replaced. Report damage only if the
+                // same record fails twice.
                 Err(Error::Damaged) if retried != Some(header.seq) => retried = Some(header.seq),
                 record => break (header, responses, record?),
             }
@@ -92,7 +96,7 @@ impl ErasureSet {
         {
             tracing::error!(
                 object = self.object_name(&loc.record_key),
-                "an encrypted version is not what was written"
+                "encrypted version failed authentication"
             );
             return Err(Error::Damaged);
         }
@@ -108,7 +112,8 @@ impl ErasureSet {
         })
     }
 
-    /// The decided row of what is wanted, by rule 7, with the holder's help where it is needed.
+    /// Reads the header of the selected version under rule 7, and falls back to the leaseholder if
+    /// the responses are inconclusive.
     pub(crate) async fn read_version(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -161,7 +166,7 @@ impl ErasureSet {
         }
     }
 
-    /// Asks one drive once more. `None` if that does not decide.
+    /// Queries one drive again. Returns `None` if the read is still undecided.
     async fn requery(
         &self,
         request: &RecordsRequest,
@@ -181,7 +186,7 @@ impl ErasureSet {
         }
     }
 
-    /// What the holder, under its fence, finds to be true (rule 5).
+    /// Resolves a read with a fenced read on the leaseholder (rule 5).
     async fn read_via_leaseholder(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -201,7 +206,7 @@ impl ErasureSet {
         }
     }
 
-    /// The same, if this process is the holder.
+    /// Resolves a read with a fenced read. This process must be the leaseholder.
     pub(crate) async fn read_version_fenced(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -213,7 +218,8 @@ impl ErasureSet {
         Ok(current.map(|header| (header, recovered.responses)))
     }
 
-    /// The whole row of a head that was decided.
+    /// Returns the full record for a header, from `responses` if possible and otherwise from the
+    /// drives.
     pub(crate) async fn load_record(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -228,13 +234,13 @@ impl ErasureSet {
         fetch_record(self, &loc.record_key, loc.slot, header).await
     }
 
-    /// Begins to read shard files: they stay as long as they are read.
+    /// Opens a reader on each drive. The files are not deleted while the readers exist.
     fn open_readers(&self, files: &Arc<[DataId]>) -> ShardReaders {
         let open = |drive: &Arc<dyn Drive>| drive.read_shards(Arc::clone(files));
         self.drives.iter().map(open).collect()
     }
 
-    /// The way to an extent's shard files.
+    /// Returns a reader for an extent's shard files.
     pub(crate) fn extent_reader(
         self: &Arc<Self>,
         record_key: &Arc<RecordKey>,
@@ -267,7 +273,7 @@ impl ErasureSet {
     }
 }
 
-/// What it is when the version that was asked for is not there.
+/// Returns the error for a requested version that does not exist.
 pub(crate) fn not_found_error(version: Option<VersionId>) -> Error {
     match version {
         None => Error::NoSuchKey,
@@ -275,7 +281,7 @@ pub(crate) fn not_found_error(version: Option<VersionId>) -> Error {
     }
 }
 
-/// The rows that decide a version.
+/// Returns the selector for `version`, or for the current version.
 pub(crate) fn selector_for(version: Option<VersionId>) -> VersionSelector {
     match version {
         None => VersionSelector::Latest,
@@ -284,14 +290,14 @@ pub(crate) fn selector_for(version: Option<VersionId>) -> VersionSelector {
     }
 }
 
-/// The inline frames that came with the answers, by place.
+/// Returns the inline frames in `responses`, by drive index.
 fn inline_frames(header: &RecordHeader, responses: &DriveResponses) -> Vec<Option<Bytes>> {
     let frame = |drive_index| responses.replica(drive_index, header)?.inline.clone();
     (0..responses.records.len()).map(frame).collect()
 }
 
 impl StoredVersion {
-    /// A version whose row was read already; its bytes are asked of the drives.
+    /// Creates the handle for a version whose record has already been read.
     pub(crate) fn new(
         set: &Arc<ErasureSet>,
         key_ref: &inline::KeyRef,
@@ -316,13 +322,14 @@ impl StoredVersion {
         self
     }
 
-    /// The bytes of a range, streamed. What was found is read to its end, even if it is replaced or
-    /// deleted meanwhile. An error ends the stream: the body is then short.
+    /// Streams a byte range, even if the version is replaced or deleted during the read. After an
+    /// error item, the body is incomplete.
     pub fn stream(self, range: ByteRange) -> impl Stream<Item = Result<Bytes, Error>> + Send {
         Arc::new(self).stream_with(range, Verification::FrameChecksums)
     }
 
-    /// The same, with this proof. A later range must lie within the first.
+    /// Like [`Self::stream`], with a choice of verification. The ranges of later calls must lie
+    /// within that of the first.
     pub fn stream_with(
         self: Arc<Self>,
         range: ByteRange,
@@ -358,7 +365,7 @@ impl StoredVersion {
         })
     }
 
-    /// The bytes of a range, if they came with the rows. They are not proven: that is left to the caller.
+    /// Returns a byte range if its data arrived inline with the records. The caller must verify it.
     pub fn unverified_inline_data(&self, range: ByteRange) -> Option<Vec<Bytes>> {
         match &self.metadata.extents[..] {
             [extent] if extent.data_location == DataLocation::Inline => Some(slice(
@@ -369,7 +376,7 @@ impl StoredVersion {
         }
     }
 
-    /// The bytes of a range within one extent.
+    /// Streams a range within one extent.
     fn stream_extent(
         self: Arc<Self>,
         readers: ShardReaders,
@@ -424,9 +431,9 @@ impl StoredVersion {
                     crc.update(chunk);
                     *seen += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
                 }
-                // The last block is held back if the whole does not add up.
+                // Withhold the last block on a mismatch, so that the client sees a truncated body.
                 if *seen == extent.size && crc.finalize() != extent.crc {
-                    tracing::error!(data = %extent.data, "frames are good but the object's checksum is not");
+                    tracing::error!(data = %extent.data, "object checksum mismatch although all frames are valid");
                     return Err(Error::Damaged);
                 }
             }
@@ -452,8 +459,8 @@ impl StoredVersion {
     }
 }
 
-/// The shards that an extent is read from. A version that is coded anew meanwhile (decision 0006) has other ones, and
-/// the old ones stay only on drives that have kept them open since.
+/// Reads an extent, and switches to the new shards if the version is re-encoded during the read
+/// (decision 0006). The old files survive only on drives that have kept them open.
 struct ExtentSource {
     version: Arc<StoredVersion>,
     extent: Extent,
@@ -464,13 +471,14 @@ impl ExtentSource {
     async fn read(self: Arc<Self>, mut span: StripeSpan) -> Result<Vec<Bytes>, Error> {
         loop {
             let shards = self.shards.lock().clone();
-            // A stripe has the same bytes under every code.
+            // A stripe covers the same data in every geometry.
             span.shard_len = shards.layout.shard_len(span.stripe);
             let error = match shards.read(&span).await {
                 Err(error) => error,
                 read => return read,
             };
-            // In a task: a read that is ahead stands still with its client, and a lookup may have the key's turn.
+            // Spawn the lookup. It may take the key's lock, and a read-ahead future is not polled
+            // while its client stalls.
             let source = Arc::clone(&self);
             let current = async move { source.reopen(shards.verification).await };
             let current = tokio::spawn(current.in_current_span());
@@ -485,7 +493,7 @@ impl ExtentSource {
         }
     }
 
-    /// The shards that the same bytes have now.
+    /// Looks up the version again and returns a reader for the current shards of the same data.
     async fn reopen(&self, verification: Verification) -> Option<ExtentReader> {
         let (set, original) = (&self.version.set, &self.version.stored_header);
         let loc = self.version.may_look_up.then_some(&self.version.loc)?;
@@ -493,7 +501,7 @@ impl ExtentSource {
         let fingerprint = |extent: &Extent| (extent.number, extent.size, extent.crc);
         let mut extents = current.metadata.extents.iter();
         let extent = extents.find(|extent| fingerprint(extent) == fingerprint(&self.extent))?;
-        // A null version that was overwritten has another birth.
+        // An overwritten null version has another `created_seq`.
         let is_same = current.header.created_seq == original.created_seq
             && extent.data_location == DataLocation::File;
         is_same.then(|| ExtentReader {
@@ -503,7 +511,7 @@ impl ExtentSource {
     }
 }
 
-/// A body on its way, counted until it is sent or given up.
+/// Counts a response body as active until it is dropped.
 struct ActiveRead(Arc<ErasureSet>);
 
 impl ActiveRead {
@@ -512,7 +520,7 @@ impl ActiveRead {
         Self(Arc::clone(set))
     }
 
-    /// How many stripes to read at once.
+    /// Returns how many stripes to read concurrently.
     fn read_ahead(&self) -> usize {
         match self.0.active_reads.load(Ordering::Relaxed) {
             ..=MAX_READ_AHEAD_BODIES => READ_AHEAD,
@@ -520,8 +528,8 @@ impl ActiveRead {
         }
     }
 
-    /// Whether each body has a core to be read on and one to be sent on, and one is left: else reading apart is dearer, and
-    /// no faster.
+    /// Returns whether there are two cores per body, for reading and sending, plus a spare one.
+    /// With fewer, a dedicated thread costs more and is no faster.
     fn has_spare_core(&self) -> bool {
         let bodies = self.0.active_reads.load(Ordering::Relaxed);
         2 * bodies < Handle::current().metrics().num_workers() && bodies <= MAX_OFFLOADED_BODIES
@@ -534,7 +542,7 @@ impl Drop for ActiveRead {
     }
 }
 
-/// The part of some pieces that a range covers.
+/// Returns the parts of `chunks` that lie within `range`.
 fn slice(chunks: Vec<Bytes>, range: ByteRange) -> Vec<Bytes> {
     let mut start = 0;
     let mut out = Vec::with_capacity(chunks.len());

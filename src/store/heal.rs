@@ -1,9 +1,11 @@
-//! Making a register whole again: the holder's commit of the same order (commit rule 11), and
-//! taking away what the rules let go (rules 6 and 8).
+//! Heals one record key: rewrites missing records and shards under their existing sequence numbers
+//! (commit rule 11), and discards obsolete records (rules 6 and 8).
 //!
-//! Heal decides in the register's turn. To read and write shards may take minutes, so it gives the turn up when a client waits,
-//! and goes on: its commits are of rows that were decided under the same lease, and to a drive they are messages that came
-//! late. It discards only in turn, and believes a loss only in turn: a version that was replaced meanwhile lacks shards, too.
+//! Heal decides the key's state under its lock. Reading and writing shards can take minutes, so
+//! heal releases the lock when a client waits, and continues without it. That is safe, because its
+//! records were decided under the same lease and look like delayed messages to a drive. It discards
+//! records and reports a loss only while it holds the lock: a concurrently replaced version also
+//! lacks shards.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -42,49 +44,49 @@ use crate::rewrite::{fetch_record, first_extent, rebuild_payload, recommit};
 use crate::set::{DriveResponses, ErasureSet};
 use crate::unhealed::UnhealedState;
 
-/// So long a client waits for heal.
+/// How often heal checks whether a client is waiting for the key's lock.
 const YIELD_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How closely heal looks.
+/// How thoroughly heal checks a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HealDepth {
-    /// Every drive has the row, and a file of its name.
+    /// Check that every drive has the record and its shard files.
     Records,
-    /// Every shard is read and verified.
+    /// Read and verify every shard.
     Shards,
 }
 
-/// What heal does about what it finds.
+/// Whether heal repairs what it finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HealMode {
     Repair,
-    /// No more than a read would: a dry run.
+    /// Only report, and change no more than a read would.
     DryRun,
 }
 
-/// What heal found of one register.
+/// The result of healing one record key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyHealReport {
-    /// Versions, tombstones among them, when last counted.
+    /// The number of versions in the last round, including tombstones.
     pub versions: u64,
-    /// Those of them that were on all drives, and good.
+    /// Versions that are intact on all drives.
     pub healthy: u64,
-    /// Those of them with fewer good shards than needed, even if all offline drives return.
+    /// Versions with too few valid shards, even if all offline drives return.
     pub lost: u64,
     /// Interrupted writes whose outcome depends on offline drives.
     pub undecidable: u64,
-    /// Copies written again.
+    /// Replicas that were rewritten.
     pub repaired: u64,
     /// Tombstones collected from all drives.
     pub collected: u64,
-    /// Void and replaced rows taken away, by drive.
+    /// Void and superseded records that were removed, counted once per drive.
     pub discarded: u64,
-    /// The drives that were not known to hold every version at first.
+    /// The drives that were not known to have every version before the repair.
     pub stale_before: DriveMask,
-    /// The drives that are not known to hold every version, or what is left of it.
+    /// The drives that are not known to have every version, or what remains of a lost one.
     pub stale: DriveMask,
-    /// Whether every drive answered, every version is whole, and nothing that was never
-    /// committed is left on any drive.
+    /// Whether every drive responded, every version is healthy, and no drive has an uncommitted
+    /// record.
     pub clean: bool,
 }
 
@@ -99,7 +101,7 @@ impl KeyHealReport {
         self.stale = self.stale.union(repair.stale);
     }
 
-    /// Nothing is known yet of a register on so many drives.
+    /// Returns the initial report, in which all drives count as stale.
     fn unknown(drives: usize) -> Self {
         Self {
             versions: 0,
@@ -116,25 +118,25 @@ impl KeyHealReport {
     }
 }
 
-/// Tombstones of one key that go in one entry of a drive's log, which has a longest length.
+/// The maximum number of tombstones per discard, because a drive's log entries are limited in size.
 const TOMBSTONE_BATCH_LEN: usize = 256;
-/// Each round does one kind of thing; the last one only counts.
+/// Each round performs one kind of action, and the last one only verifies.
 const MAX_ROUNDS: usize = 6;
 
-/// A register that is looked at.
+/// The key that is being healed.
 pub(crate) struct HealTarget<'a> {
     pub(crate) set: &'a Arc<ErasureSet>,
     pub(crate) key_ref: KeyRef,
     depth: HealDepth,
     pub(crate) mode: HealMode,
-    /// Whether a drive had one of its rows, and no file for it.
+    /// Whether a drive had a record without its shard file.
     file_missing: AtomicBool,
     /// The damaged versions that the last round found.
     pub(crate) damaged: Mutex<Vec<DamagedVersion>>,
 }
 
-/// Looks at all of a register on all drives, writes again what some drive lacks, takes away what
-/// may go, and counts again.
+/// Checks a key on all drives, rewrites what is missing, discards obsolete records and verifies the
+/// result.
 pub(crate) async fn heal(
     set: &Arc<ErasureSet>,
     record_key: &Arc<RecordKey>,
@@ -159,7 +161,7 @@ pub(crate) async fn heal_and_report(
     };
     let unhealed_state = set.unhealed.get(record_key.as_bytes());
     let is_unrepaired = unhealed_state == Some(UnhealedState::Unrepaired);
-    // What waits for a drive that is away is not read by each recount until then.
+    // While a drive is offline, do not reread a merely suspected key in every heal scan.
     let needs_verification =
         is_unrepaired || (unhealed_state.is_some() && set.offline_count() == 0);
     let depth = if needs_verification {
@@ -182,7 +184,7 @@ pub(crate) async fn heal_and_report(
     damaged.retain(|_| report.is_ok());
     let file_missing = target.file_missing.into_inner();
     if file_missing && !is_unrepaired {
-        // It may not be the only one.
+        // Other files may be missing too.
         set.request_full_file_check();
     }
     if depth == HealDepth::Shards || !damaged.is_empty() || file_missing {
@@ -195,7 +197,7 @@ pub(crate) async fn heal_and_report(
         let (object, version) = (set.object_name(record_key), damage.header.version);
         match damage.kind {
             DamageKind::Lost => {
-                tracing::error!(object, %version, "version is lost: too few good shards are left");
+                tracing::error!(object, %version, "version is lost: not enough valid shards");
             }
             DamageKind::Undecidable => {
                 tracing::warn!(object, %version, "version is undecidable while drives are offline");
@@ -210,10 +212,10 @@ pub(crate) async fn heal_and_report(
     Ok((report?, damaged))
 }
 
-/// What heal ends with that gave way before it knew how the register is.
+/// Heal released the lock to a client before it had determined the key's state.
 const YIELDED_TO_CLIENT: Error = Error::Unavailable(Cause::HealPreempted);
 
-/// Waits for something; `None` once a client has waited long enough.
+/// Awaits `work`, or returns `None` if it is slow and a client is waiting for the lock.
 async fn cancel_if_contended<T>(guard: &KeyGuard, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     loop {
@@ -225,7 +227,8 @@ async fn cancel_if_contended<T>(guard: &KeyGuard, work: impl Future<Output = T>)
     }
 }
 
-/// Does something to its end, and gives the turn up meanwhile if a client has waited long enough.
+/// Runs `work` to completion, but releases the lock if it is slow and a client is waiting. Returns
+/// the guard if it is still held.
 async fn unlock_if_contended<T>(
     guard: KeyGuard,
     work: impl Future<Output = T>,
@@ -238,26 +241,29 @@ async fn unlock_if_contended<T>(
     (work.await, None)
 }
 
-/// How a round ended.
+/// The outcome of one heal round.
 enum RoundOutcome {
     Done,
-    /// Something was done, or is in doubt. With the turn, unless that was given up.
+    /// Something changed or is uncertain. Contains the guard unless the lock was released.
     Continue(Option<KeyGuard>),
 }
 
-/// Whether a drive could read all that it holds of a register.
+/// Returns whether a drive could read all of its records of a key.
 fn all_records_intact(records: &DriveRecords) -> bool {
     records.iter().all(|response| response.record.is_some())
 }
 
-/// Whether every drive answered, and could.
+/// Returns whether every drive responded and could read all of its records.
 fn all_responses_intact(responses: &DriveResponses) -> bool {
     let mut by_drive = responses.records.iter();
     by_drive.all(|records| records.as_ref().is_some_and(all_records_intact))
 }
 
-/// Whether a null version was replaced by a row of an older birth, and is still there. It may never have been committed, and
-/// comes first in a drive's index: under a floor it would pass for the current one.
+/// Returns whether a drive still has a null version that a record with a lower `created_seq`
+/// superseded.
+///
+/// That version may never have committed, yet it sorts first in the drive's index. Below a commit
+/// floor it would be mistaken for the current version.
 fn is_shadowed(votes: &QuorumResponses, history: &History) -> bool {
     let mut headers = history.versions.iter().map(|version| version.header);
     let null = headers.find(|header| header.version == VersionId::Null);
@@ -291,7 +297,7 @@ impl HealTarget<'_> {
                 }
             };
             let round = self.run_round(guard, &mut unreadable, &mut report).await?;
-            // Nothing is counted while a commit is finished.
+            // A round that completes an interrupted commit counts no versions.
             if report.versions > 0 {
                 report.stale_before = *stale_before.get_or_insert(report.stale);
             }
@@ -322,7 +328,7 @@ impl HealTarget<'_> {
             .await
     }
 
-    /// A part of an upload that is over is a leftover, and not to be healed.
+    /// Removes the key instead of healing it, if it is a part of a closed upload.
     async fn clean_up_if_orphan(&self, guard: &KeyGuard) -> Result<Option<KeyHealReport>, Error> {
         let KeyRef { record_key, slot } = &self.key_ref;
         let Some(upload) = record_key.upload_of_part() else {
@@ -354,7 +360,8 @@ impl HealTarget<'_> {
         Ok(Some(report))
     }
 
-    /// Looks, and does what is most urgent. `spoilt` are rows that cannot be finished.
+    /// Reads the key from all drives and performs the most urgent action. `unreadable` collects the
+    /// records that cannot be completed.
     async fn run_round(
         &self,
         guard: KeyGuard,
@@ -380,7 +387,7 @@ impl HealTarget<'_> {
                 tracing::error!(
                     ?seq,
                     object = self.object_name(),
-                    "two holders share an epoch"
+                    "protocol violation: two leaseholders used the same epoch"
                 );
                 return Err(Error::Unavailable(Cause::ConflictingRecords));
             }
@@ -396,7 +403,7 @@ impl HealTarget<'_> {
             votes: &votes,
         };
         let repaired = unlock_if_contended(guard, self.repair(&round, &mut history, report)).await;
-        // What drives lack that are away, no other round brings them.
+        // Another round cannot help offline drives.
         let online_drives_healthy = !report.is_damaged()
             && report
                 .stale
@@ -418,8 +425,8 @@ impl HealTarget<'_> {
         })
     }
 
-    /// Takes out of the answers the rows of which a drive has no more than the head: it told that
-    /// they were committed there, and lacks them all the same.
+    /// Removes from the votes the records of which only the header is readable. Such a record is
+    /// evidence of a commit, but its drive still needs a new copy.
     fn exclude_corrupt_records(&self, responses: &mut DriveResponses) {
         for (drive_index, records) in responses.records.iter().enumerate() {
             let Some(records) = records
@@ -428,7 +435,11 @@ impl HealTarget<'_> {
             else {
                 continue;
             };
-            tracing::warn!(drive_index, object = self.object_name(), "damaged row");
+            tracing::warn!(
+                drive_index,
+                object = self.object_name(),
+                "record is corrupt"
+            );
             let intact = records.iter().filter(|response| response.record.is_some());
             let intact = intact.cloned().collect();
             let replicas = self.set.replica_records(self.key_ref.slot, &intact);
@@ -436,7 +447,7 @@ impl HealTarget<'_> {
         }
     }
 
-    /// Raises and reads everything on every drive.
+    /// Performs a fenced read of all versions on every drive.
     async fn fenced_read_all(
         &self,
         guard: &KeyGuard,
@@ -471,13 +482,13 @@ impl HealTarget<'_> {
                     set.handle_fenced(lease).await;
                     return Err(FENCED);
                 }
-                // It has nothing to read there: that is no vote, but it gets a copy again.
+                // The drive does not count toward quorum, but it receives a new copy.
                 Err(drive::Error::Corrupt(reason)) => {
                     tracing::warn!(
                         drive_index,
                         reason,
                         object = self.object_name(),
-                        "damaged row"
+                        "record is corrupt"
                     );
                     responses.votes.add_rebuilding(drive_index, Vec::new());
                 }
@@ -487,8 +498,10 @@ impl HealTarget<'_> {
         Ok(responses)
     }
 
-    /// Counts the versions, and writes again what some drive lacks of them. Each success counts
-    /// for itself. Removes the versions from `history` whose older records must be retained.
+    /// Counts the versions and rewrites missing replicas, each independently of the others. Returns
+    /// whether any was rewritten.
+    ///
+    /// Removes the versions from `history` whose older records must be retained.
     async fn repair(
         &self,
         round: &RepairRound<'_>,
@@ -505,7 +518,8 @@ impl HealTarget<'_> {
         report.stale = DriveMask::all(self.set.len()).without(responses.readable());
         let before = report.repaired;
         *history = self.repair_versions(round, history, report).await?;
-        // A drive that joins does not vote with what was taken away while it was gone.
+        // A rebuilding drive must not count toward quorum while it has records that were removed
+        // during its absence.
         let leftovers = quorum::discardable_records(&responses.votes, history);
         let leftovers = leftovers.iter().map(|it| it.drive_index);
         report.stale = report.stale.union(leftovers.collect());
@@ -550,7 +564,8 @@ impl HealTarget<'_> {
             } => {
                 repair.stale = stale.intersection(targets);
                 if self.mode == HealMode::Repair && !repair.stale.is_empty() {
-                    // A file whose row is gone is nothing that a drive lets a row refer to.
+                    // A drive does not let a new record reference a file whose record is gone, so
+                    // stale drives get new files.
                     let drive_indices = (sources.without(stale), repair.stale);
                     let (set, budget) = (self.set, Some(&self.set.repair_budget));
                     let payload =
@@ -573,7 +588,8 @@ impl HealTarget<'_> {
         Ok(repair)
     }
 
-    /// Takes away collectable tombstones, then void and replaced rows.
+    /// Removes collectable tombstones, or else void and superseded records. Returns whether another
+    /// round is needed.
     async fn discard(
         &self,
         lease: Lease,
@@ -581,15 +597,17 @@ impl HealTarget<'_> {
         history: &History,
         report: &mut KeyHealReport,
     ) -> bool {
-        // The bytes of parts may live on in an object: who completes or aborts removes parts.
-        // A list that looked too early in one home of a key needs to see that it left the other.
+        // Parts are left to the upload's cleanup, because an object may reference their files.
+        // Migrating keys keep their tombstones: a listing that scanned one set too early must see
+        // that the key has left the other.
         let is_migrating = self.set.migrating_slots.read().contains(self.key_ref.slot);
         if self.key_ref.record_key.space() != KeySpace::Parts && !is_migrating {
             let all: Vec<usize> = (0..self.set.len()).collect();
             let collectable = quorum::collectable_tombstones(votes, &history.versions, lease.epoch);
             for batch in collectable.chunks(TOMBSTONE_BATCH_LEN) {
                 if self.discard_on(lease.fence, &all, &batch.concat()).await < all.len() {
-                    // What a drive keeps of them the next look finds void, or spreads and collects again.
+                    // The next heal finds the remaining copies void, or replicates and collects
+                    // them again.
                     report.clean = false;
                     return false;
                 }
@@ -610,7 +628,8 @@ impl HealTarget<'_> {
         discarded > 0
     }
 
-    /// Discards rows on some drives, in one entry each. Says how many did.
+    /// Discards records on the given drives, in one log entry each. Returns the number of drives
+    /// that succeeded.
     async fn discard_on(
         &self,
         fence: Fence,
@@ -637,7 +656,7 @@ impl HealTarget<'_> {
         succeeded.into_iter().filter(|succeeded| *succeeded).count()
     }
 
-    /// The state of a row's shards, by place; empty for rows without any.
+    /// Returns the state of a record's shards by drive index. Empty for a record without shards.
     async fn check_shards(
         &self,
         header: &RecordHeader,
@@ -663,7 +682,8 @@ impl HealTarget<'_> {
         Ok(self.check_inline_shards(&extent, header, responses).await)
     }
 
-    /// Tells files that are gone under their rows from those with a flipped bit, which comes alone.
+    /// Distinguishes missing shard files from corrupt ones. Files tend to disappear in bulk,
+    /// whereas bit rot is isolated.
     async fn detect_missing_files(
         &self,
         header: &RecordHeader,
@@ -686,7 +706,7 @@ impl HealTarget<'_> {
         }
     }
 
-    /// The state of the shard files of an extent, by place.
+    /// Returns the state of an extent's shard files by drive index.
     pub(crate) async fn check_file_shards(
         &self,
         extent: &Extent,
@@ -713,7 +733,8 @@ impl HealTarget<'_> {
         join_all((0..self.set.len()).map(state)).await
     }
 
-    /// The state of the frames of an inline row, by place. Those that did not come with a long history are asked for.
+    /// Returns the state of an inline record's frames by drive index. Fetches the frames that the
+    /// response for a long history omitted.
     async fn check_inline_shards(
         &self,
         extent: &Extent,

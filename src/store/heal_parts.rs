@@ -1,5 +1,5 @@
-//! Healing a version that is made of parts. Each part was committed on its own, perhaps under
-//! another code than the next, and lacks something elsewhere than the next.
+//! Heals multipart versions. Each part was committed separately, so parts can differ in their
+//! geometry and in the drives that lack them.
 
 use quorum::{DecidedRecord, DriveMask, HealPlan, ShardHealth};
 use types::{DataLocation, Geometry};
@@ -12,18 +12,18 @@ use crate::metadata::ObjectMetadata;
 use crate::rewrite::{fetch_record, rebuild_shard_files};
 use crate::set::DriveResponses;
 
-/// What was found of a version, and done about it.
+/// The result of checking and repairing one version.
 #[derive(Default)]
 pub(crate) struct VersionRepair {
-    /// All drives have its row, and a good shard of each part.
+    /// All drives have the record and a valid shard of each part.
     pub(crate) healthy: bool,
     /// Some part has fewer good shards than needed, even if all offline drives return.
     pub(crate) lost: bool,
     /// Too few shards are readable now, but offline drives may hold enough.
     pub(crate) unavailable: bool,
-    /// Copies written again.
+    /// The number of replicas that were rewritten.
     pub(crate) repaired: u64,
-    /// The drives that lack the row, or what could be had of its parts.
+    /// The drives that lack the record or a recoverable part.
     pub(crate) stale: DriveMask,
 }
 
@@ -43,8 +43,8 @@ pub(crate) fn too_few_valid_shards(shards: &[ShardHealth], geometry: Geometry) -
 }
 
 impl HealTarget<'_> {
-    /// Looks at the row and at every part. Writes files again where they are lacking, then the
-    /// row, which takes them in.
+    /// Checks the record and every part. Stages the missing files, then commits the record so that
+    /// the drives adopt them.
     pub(crate) async fn heal_parts(
         &self,
         lease: Lease,
@@ -65,7 +65,8 @@ impl HealTarget<'_> {
             _ => DriveMask::NONE,
         };
         let mut ready = without_record;
-        // A drive that gets the row while it lacks a part would look whole to the next recount.
+        // A drive that received the record while lacking a part would look healthy to the next heal
+        // scan.
         let mut incomplete = DriveMask::NONE;
         let files = metadata.extents.iter();
         for extent in files.filter(|extent| extent.data_location == DataLocation::File) {

@@ -1,7 +1,7 @@
-//! What heal should look at first: registers of which some drive is known to lack something.
+//! The queue of keys that are known to need healing.
 //!
-//! The list may overflow or be lost with the process: a recount finds again which rows a drive lacks, and
-//! `unhealed` keeps which shards are bad.
+//! The queue can overflow and does not survive a restart. A heal scan rediscovers missing records,
+//! and the `unhealed` module persists the keys with bad shards.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -13,20 +13,20 @@ use types::Slot;
 
 use crate::heal::HealDepth;
 
-/// More than that is better found by a recount.
+/// Beyond this many keys, a heal scan is more efficient.
 const MAX_QUEUE_LEN: usize = 10_000;
 
 #[derive(Default)]
 struct Inner {
     queue: VecDeque<(Arc<RecordKey>, Slot)>,
-    /// What is in the queue, and how closely to look.
+    /// The heal depth of each queued key.
     depths: HashMap<Arc<RecordKey>, HealDepth>,
-    /// How many are seen to now.
+    /// The number of keys that are being healed.
     in_progress: usize,
     scan_requested: bool,
 }
 
-/// A register that is seen to: it counts among the hints as long as this lives.
+/// A key taken from the queue. It counts as in progress until it is dropped.
 pub(crate) struct QueuedHeal<'h> {
     queue: &'h HealQueue,
     pub(crate) record_key: Arc<RecordKey>,
@@ -47,7 +47,8 @@ pub(crate) struct HealQueue {
 }
 
 impl HealQueue {
-    /// Notes a register, unless it is noted already.
+    /// Queues a key, or raises its depth if it is already queued. Requests a heal scan if the queue
+    /// is full.
     pub(crate) fn push(&self, record_key: &Arc<RecordKey>, slot: Slot, depth: HealDepth) {
         let mut inner = self.inner.lock();
         let has_capacity = inner.queue.len() < MAX_QUEUE_LEN;
@@ -63,12 +64,12 @@ impl HealQueue {
         self.wake();
     }
 
-    /// Has heal look whether there is something to do.
+    /// Wakes the heal worker.
     pub(crate) fn wake(&self) {
         self.notify.notify_one();
     }
 
-    /// The next register, and how closely to look at it.
+    /// Takes the next key and its heal depth.
     pub(crate) fn pop(&self) -> Option<(QueuedHeal<'_>, HealDepth)> {
         let mut inner = self.inner.lock();
         let (record_key, slot) = inner.queue.pop_front()?;
@@ -85,34 +86,34 @@ impl HealQueue {
         Some((entry, depth))
     }
 
-    /// A hint was given up: only a recount finds what it was about.
+    /// Requests a heal scan, for work that the queue does not track.
     pub(crate) fn request_scan(&self) {
         self.inner.lock().scan_requested = true;
     }
 
-    /// Whether hints were lost since this was last asked: a recount is due.
+    /// Returns whether a heal scan was requested, and clears the request.
     pub(crate) fn take_scan_request(&self) -> bool {
         std::mem::take(&mut self.inner.lock().scan_requested)
     }
 
-    /// How many wait, or are seen to.
+    /// Returns the number of keys that are queued or in progress.
     pub(crate) fn len(&self) -> usize {
         let inner = self.inner.lock();
         inner.queue.len() + inner.in_progress
     }
 
-    /// Whether something is noted that was neither healed nor recounted.
+    /// Returns whether a key is queued or in progress, or a heal scan is requested.
     pub(crate) fn has_pending_work(&self) -> bool {
         let inner = self.inner.lock();
         inner.scan_requested || inner.in_progress > 0 || !inner.queue.is_empty()
     }
 
-    /// Whether any waits.
+    /// Returns whether any key is queued.
     pub(crate) fn has_queued(&self) -> bool {
         !self.inner.lock().queue.is_empty()
     }
 
-    /// Waits until something is noted.
+    /// Waits for [`Self::push`] or [`Self::wake`].
     pub(crate) async fn notified(&self) {
         self.notify.notified().await;
     }
@@ -143,9 +144,9 @@ mod tests {
         assert_eq!(
             (&first.record_key, depth),
             (&record_key(0), HealDepth::Shards),
-            "the deeper one"
+            "the greater depth wins"
         );
-        assert_eq!(queue.len(), MAX_QUEUE_LEN, "one is seen to");
+        assert_eq!(queue.len(), MAX_QUEUE_LEN, "a key in progress still counts");
         drop(first);
         queue.push(&record_key(0), Slot::new(0), HealDepth::Records);
         assert_eq!(queue.len(), MAX_QUEUE_LEN);

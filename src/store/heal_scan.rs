@@ -1,11 +1,11 @@
-//! A walk over everything that is stored: recount and scrub.
+//! The heal scan and the scrub, which visit every stored key.
 //!
-//! A recount looks at the rows of every register on all drives. Where all hold the same, nothing
-//! is asked further, but for a [`Sample`] of files; everything else is healed. When all drives were heard to the
-//! end, drives are told from which epoch on there is anything to settle: what is older is whole everywhere.
+//! A heal scan compares the records of each key on all drives and heals the keys that differ. Of
+//! the consistent keys, only a [`FileSampler`]'s selection is checked for shard files. If all
+//! drives were scanned to the end, they receive a commit floor per slot: all records from earlier
+//! epochs are committed and on every drive.
 //!
-//! All that is said of the slots that this process holds. Registers of others are passed by: their
-//! holders walk, too.
+//! A scan covers only the slots that this process holds. Other leaseholders run their own.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -26,37 +26,37 @@ use crate::set::{ErasureSet, QuorumRole};
 use crate::slots::SlotMask;
 use crate::union_scan::{DriveContent, KeyReplicas, UnionScan};
 
-/// Registers that are looked at in one step while all drives agree.
+/// The maximum number of keys compared in one step.
 const MAX_KEYS_PER_STEP: usize = 512;
-/// Registers that are healed side by side: their commits share the drives' batches.
+/// How many keys are healed concurrently, so that they share the drives' group commits.
 const HEAL_CONCURRENCY: usize = 16;
 
-/// What a walk has found so far.
+/// The statistics of a heal scan or scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScanStats {
-    /// Registers seen, of slots that this process holds.
+    /// Record keys found in the slots that this process holds.
     pub keys: u64,
-    /// Those of them that were looked at on all drives, because drives differ or shards are read.
+    /// Keys that were passed to heal, for example because the drives differ.
     pub examined: u64,
-    /// Copies written again.
+    /// Replicas that were rewritten.
     pub repaired: u64,
     /// Tombstones collected.
     pub collected: u64,
-    /// Void and replaced rows taken away.
+    /// Void and superseded records that were removed.
     pub discarded: u64,
     /// Versions with fewer good shards than needed, even if all offline drives return.
     pub lost: u64,
     /// Interrupted writes whose outcome depends on offline drives.
     pub undecidable: u64,
-    /// Registers that are not whole on all drives after all, the lost ones among them.
+    /// Keys that are still not healthy on all drives, including lost ones.
     pub unhealed: u64,
-    /// Whether the walk began at the beginning, came to the end, and heard all drives throughout.
+    /// Whether the scan covered all keys on all drives, from start to end.
     pub complete: bool,
 }
 
 impl ScanStats {
-    /// Whether everything is whole: counted to the end, and nothing was found to repair. A walk
-    /// that repaired something is followed by another one before anybody says "healed".
+    /// Returns whether the scan was complete and found nothing to repair. After a repair, another
+    /// scan must confirm that the store is healed.
     pub fn is_healed(&self) -> bool {
         self.complete && self.repaired == 0 && self.unhealed == 0
     }
@@ -71,54 +71,54 @@ impl ScanStats {
     }
 }
 
-/// A drive's place among all sets.
+/// A drive that a heal scan found to be up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerifiedDrive {
-    /// The set, from 0.
+    /// The index of its set among all sets.
     pub set: usize,
-    /// The place in the set, from 0.
+    /// Its index in the set.
     pub drive_index: usize,
-    /// The set's membership index that the walk began with: what it found is true of the drives that
+    /// The set's membership index when the scan started. The result applies only to drives that
     /// were admitted by then.
     pub membership: Epoch,
 }
 
-/// A walk over all sets.
+/// An incremental heal scan or scrub of all sets.
 pub struct HealScan {
     deployment: DeploymentId,
     sets: Vec<Arc<ErasureSet>>,
     depth: HealDepth,
-    /// The set at hand.
+    /// The index of the current set.
     set: usize,
     progress: Option<SetProgress>,
     stats: ScanStats,
     keys_visited: u64,
     verified_drives: Vec<VerifiedDrive>,
     coverage: Arc<ScanCoverage>,
-    /// Whether all went well so far.
+    /// Whether no key or drive has been skipped so far.
     gapless: bool,
-    /// The sets that must be heard to the end: in the others nothing can be.
+    /// The sets that must be scanned completely. The others cannot contain data.
     required_sets: HashSet<usize>,
     start_key: Vec<u8>,
 }
 
-/// The walk over one set.
+/// The state of the scan of one set.
 struct SetProgress {
     union: UnionScan,
-    /// The leases under which the walk began, and the drives that refuse what is older.
+    /// The leases held when the scan started, each with the drives that acknowledged its fence.
     leases: Vec<(Lease, DriveMask)>,
     membership: Epoch,
     /// The drives that are not known to hold everything seen so far.
     stale: DriveMask,
-    /// Slots with registers that are not clean.
+    /// The slots with keys that are not clean.
     unclean: HashSet<Slot>,
-    /// The files that are looked for, unless all are.
+    /// Selects the files to check. `None` if all are checked.
     sample: Option<FileSampler>,
     from_start: bool,
 }
 
 impl SetProgress {
-    /// Whether to look for the files of a register, though its rows agree.
+    /// Returns whether to check the shard files of a key whose records are consistent.
     fn should_check_files(&mut self, set: &ErasureSet, replicas: &KeyReplicas) -> bool {
         if !replicas
             .headers()
@@ -128,7 +128,8 @@ impl SetProgress {
         }
         match &mut self.sample {
             Some(sample) if !set.full_file_check.is_requested() => {
-                // Nothing is called healed while a drive is away.
+                // Sampling is pointless while a drive is offline, since the store cannot be
+                // reported as healed.
                 !replicas.by_drive.contains(&DriveContent::Offline) && sample.sample_next()
             }
             _ => true,
@@ -137,8 +138,8 @@ impl SetProgress {
 }
 
 impl HealScan {
-    /// A walk from the beginning, or from a [`Walk::position`] of an earlier one. It is complete if the sets
-    /// were heard to the end that are needed, by their numbers.
+    /// Creates a scan that starts at the beginning, or at the [`Self::position`] of an earlier
+    /// scan.
     pub(crate) fn new(
         deployment: DeploymentId,
         (sets, required_sets): (&[Arc<ErasureSet>], HashSet<usize>),
@@ -167,25 +168,27 @@ impl HealScan {
         }
     }
 
-    /// What was found so far.
+    /// Returns the statistics so far.
     pub fn stats(&self) -> ScanStats {
         self.stats
     }
 
-    /// How many registers it came by, whoever holds their slots.
+    /// Returns the number of keys visited, including those in other nodes' slots.
     pub fn keys_visited(&self) -> u64 {
         self.keys_visited
     }
 
-    /// The drives that hold everything a read quorum knows of: after a recount from the beginning,
-    /// one that joins may vote (commit rule 10). What cannot be decided, or not be put on a
-    /// drive, keeps it out. Only a process that holds all slots can say so alone: what several found
-    /// together, [`Store::sound`](crate::Store::sound) tells.
+    /// Returns the drives that have every record known to a read quorum.
+    ///
+    /// A rebuilding drive among them may count toward quorum (commit rule 10). A record that cannot
+    /// be decided or written to a drive excludes that drive. The result is empty unless the scan
+    /// started at the beginning and this process holds all slots.
+    /// [`Store::verified_drives`](crate::Store::verified_drives) combines the results of all nodes.
     pub fn verified_drives(&self) -> &[VerifiedDrive] {
         &self.verified_drives
     }
 
-    /// Where to go on after a restart; opaque.
+    /// Returns an opaque position from which to resume after a restart.
     pub fn position(&self) -> Vec<u8> {
         let set = u16::try_from(self.set).unwrap_or(u16::MAX).to_be_bytes();
         let key = self
@@ -197,7 +200,7 @@ impl HealScan {
         [set.as_slice(), key].concat()
     }
 
-    /// Looks at a few more registers. `false` at the end.
+    /// Processes the next batch of keys. Returns `false` at the end.
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Some(set) = self.sets.get(self.set).cloned() else {
@@ -237,7 +240,7 @@ impl HealScan {
             for ((slot, report), parsed) in join_all(heals).await.into_iter().zip(&suspects) {
                 self.stats.examined += 1;
                 match report {
-                    // Its holder by now looks at it.
+                    // The lease has moved, so the new leaseholder scans the key.
                     Err(_) if slot.is_some_and(|slot| !set.leaseholder.holds(slot)) => {}
                     Ok(report) => {
                         self.stats.add_report(&report);
@@ -248,7 +251,7 @@ impl HealScan {
                     }
                     Err(error) => {
                         let object = parsed.as_ref().map(|(it, _)| set.object_name(it));
-                        tracing::warn!(object, %error, "a key could not be healed");
+                        tracing::warn!(object, %error, "failed to heal key");
                         progress.stale = DriveMask::all(set.len());
                         self.stats.unhealed += 1;
                         progress.unclean.extend(slot);
@@ -286,7 +289,7 @@ impl HealScan {
         }
     }
 
-    /// The end of a set: what was found whole is settled.
+    /// Finishes the scan of a set and sends commit floors for its healthy slots.
     fn finish_set(&mut self, set: &Arc<ErasureSet>, progress: &SetProgress) {
         let is_complete = progress.union.is_complete() && progress.from_start;
         self.gapless &= is_complete || !self.required_sets.contains(&self.set);
@@ -307,7 +310,8 @@ impl HealScan {
         if !is_complete || self.depth != HealDepth::Records {
             return;
         }
-        // Most of what was fragile is whole by now, also in slots that have moved on: no probe is to wait for a look at it.
+        // Most under-replicated keys are healed by now, even in slots whose lease has moved.
+        // Recheck them now, so that a later health probe need not wait for it.
         set.prioritize_heal(|_| true);
         let all = DriveMask::all(set.len());
         let clean = progress.leases.iter().filter(is_current);
@@ -332,7 +336,8 @@ impl HealScan {
         }
     }
 
-    /// Notes the drives that hold everything of these slots, if enough that vote were heard to the end.
+    /// Records the drives that are up to date for `slots`, provided that a read quorum was scanned
+    /// completely.
     fn record_verified_drives(
         &mut self,
         set: &ErasureSet,
@@ -366,18 +371,18 @@ impl HealScan {
         self.coverage.replace(&self.sets, number, entries.collect());
     }
 
-    /// Whether a register needs a look of all drives at once.
+    /// Returns whether a key must be passed to heal.
     fn needs_heal(&self, set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
         let is_listed = || set.unhealed.get(&replicas.record_key).is_some();
         if self.depth == HealDepth::Shards || !replicas.is_consistent() || is_listed() {
             return true;
         }
-        // Its upload may be over.
+        // A part may belong to a closed upload.
         let space = replicas.record_key.get(RecordKey::PREFIX_LEN - 1);
         if space == Some(&KeySpace::Parts.code()) {
             return true;
         }
-        // A drive takes such a row whether or not it has all of the parts.
+        // A drive accepts a multipart record even if it lacks some of the parts.
         if replicas
             .headers()
             .any(|header| header.location == DataLocation::Parts)

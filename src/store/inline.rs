@@ -1,4 +1,4 @@
-//! Objects whose shards ride in the rows.
+//! Reads inline objects, whose shards are stored in their records.
 
 use std::sync::Arc;
 
@@ -14,13 +14,14 @@ use crate::metadata::Extent;
 use crate::set::ErasureSet;
 use crate::shards::missing_shards_error;
 
-/// Of which register.
+/// A record key and its slot.
 pub(crate) struct KeyRef {
     pub(crate) record_key: Arc<RecordKey>,
     pub(crate) slot: Slot,
 }
 
-/// The good shards of an inline row, by shard, from frames by place.
+/// Verifies `frames` (by drive index) and stores the valid ones in `shards` (by shard index).
+/// Returns whether any frame was corrupt.
 pub(crate) fn verify_frames(
     set: &ErasureSet,
     extent: &Extent,
@@ -53,7 +54,7 @@ pub(crate) fn verify_frames(
     saw_corruption
 }
 
-/// Whether what a drive holds in a row is its shard.
+/// Checks whether `frame` is the valid shard of this drive.
 pub(crate) fn shard_state(
     set: &ErasureSet,
     extent: &Extent,
@@ -71,18 +72,18 @@ pub(crate) fn shard_state(
     }
 }
 
-/// What became of the shards of an inline row.
+/// The shards collected for an inline record.
 pub(crate) struct InlineShards {
-    /// The good ones, by shard.
+    /// The valid shards, by shard index.
     pub(crate) shards: Vec<Option<Bytes>>,
-    /// Whether any frame was bad.
+    /// Whether any frame was corrupt.
     saw_corruption: bool,
-    /// Whether a drive that may have a good one did not answer.
+    /// Whether a drive that may have a valid shard did not respond.
     unknown: bool,
 }
 
 impl InlineShards {
-    /// The shards, the `lost` ones among them made from any k of the others.
+    /// Reconstructs the `lost` shards from any k others, and returns all shards.
     pub(crate) fn reconstruct(
         mut self,
         set: &ErasureSet,
@@ -97,7 +98,7 @@ impl InlineShards {
     }
 }
 
-/// All good shards of an inline row, asking all drives for frames until `enough`.
+/// Collects valid shards from `frames`, and then from the drives, until `enough` holds.
 pub(crate) async fn gather(
     set: &ErasureSet,
     key_ref: &KeyRef,
@@ -131,7 +132,7 @@ pub(crate) async fn gather(
     }
 }
 
-/// The data shards as they came, if all of them did.
+/// Returns the data shards without verifying them, or `None` if any is missing.
 pub(crate) fn unverified_data_shards(
     extent: &Extent,
     frames: &[Option<Bytes>],
@@ -153,7 +154,7 @@ pub(crate) fn unverified_data_shards(
     (0..extent.geometry.data()).map(shard).collect()
 }
 
-/// The bytes of an inline object, in pieces.
+/// Reads and verifies the data of an inline object, as consecutive chunks.
 pub(crate) async fn read(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
@@ -191,7 +192,7 @@ pub(crate) async fn read(
     Ok(chunks)
 }
 
-/// Fills in shards that are lost, from any k that are there.
+/// Reconstructs the `lost` shards from any k others.
 fn rebuild(
     set: &ErasureSet,
     extent: &Extent,

@@ -1,4 +1,4 @@
-//! A key as each drive has it, for people who look into what ails it.
+//! Dumps each drive's records of a key, for diagnostics.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -12,17 +12,22 @@ use crate::location::KeyLocation;
 use crate::metadata::ObjectMetadata;
 use crate::store::Store;
 
-/// What one drive has of a key.
+/// One drive's records of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveInspection {
-    /// The number of its set among all, and its place there.
+    /// The index of the set among all sets, and the drive index.
     pub drive: (usize, usize),
-    /// Its rows, in words; no bytes of the object. Or why it does not say.
+    /// A description of each record, without object data, or the drive's error.
     pub records: Result<Vec<String>, String>,
 }
 
 impl Store {
-    /// What every drive has of a key. It decides nothing, and heals nothing.
+    /// Returns every drive's records of a key, without recovering or healing anything.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if this node lacks the key's pool. Drive errors are part of the
+    /// result.
     pub fn inspect<'a>(
         &'a self,
         bucket: BucketId,
@@ -60,18 +65,18 @@ impl Store {
 
 fn describe(record: &DriveRecord) -> String {
     let status = if record.committed {
-        "settled"
+        "committed"
     } else {
-        "not known to be settled"
+        "not marked committed"
     };
     let mut text = format!("{status}\n{:#?}\n", record.header);
-    // To write to a string cannot fail.
+    // Writing to a string cannot fail.
     let _ = match &record.record {
         Some(full) => match ObjectMetadata::decode(&full.metadata) {
             Ok(metadata) => writeln!(text, "files: {:?}\n{metadata:#?}", full.files),
             Err(error) => writeln!(text, "{error}"),
         },
-        None => writeln!(text, "the rest of the row is damaged, or was replaced"),
+        None => writeln!(text, "the record's metadata is corrupt or was superseded"),
     };
     if let Some(inline) = &record.inline {
         let _ = writeln!(text, "inline frame: {} bytes", inline.len());

@@ -1,4 +1,4 @@
-//! One change at a time per register (commit rule 4).
+//! Per-key locks that allow one change at a time to a record key (commit rule 4).
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,9 +13,10 @@ use tokio::time::Instant;
 use crate::error::{Cause, Error};
 
 const SHARDS: usize = 64;
-/// How long a request waits for its turn before it hears 503.
+/// How long a request waits for a lock before it fails with 503.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The lock of one key. The counts include both the owner and the waiters.
 struct LockEntry {
     since: Instant,
     semaphore: Arc<Semaphore>,
@@ -23,18 +24,18 @@ struct LockEntry {
     clients: usize,
 }
 
-/// For whom a register is entered.
+/// The kind of task that requests a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LockPriority {
-    /// Somebody who wants an answer.
+    /// A client request.
     Client,
-    /// Heal, which gives way to clients, and not to heal of what belongs to the same register.
+    /// Heal, which yields to waiting clients but not to other heals.
     Heal,
 }
 
 type Shard = Mutex<HashMap<Arc<RecordKey>, LockEntry>>;
 
-/// The registers in use and who waits for them.
+/// A sharded table of the locks that are held or awaited.
 pub(crate) struct KeyLocks(Arc<[Shard; SHARDS]>);
 
 impl KeyLocks {
@@ -44,7 +45,7 @@ impl KeyLocks {
         )))
     }
 
-    /// Whether somebody changes, or waits to change, a register that begins so.
+    /// Returns whether a lock is held or awaited on any record key with this prefix.
     pub(crate) fn is_prefix_locked(&self, prefix: &[u8]) -> bool {
         let has_prefix = |record_key: &Arc<RecordKey>| record_key.as_bytes().starts_with(prefix);
         self.0
@@ -52,7 +53,8 @@ impl KeyLocks {
             .any(|shard| shard.lock().keys().any(has_prefix))
     }
 
-    /// The registers that clients change, or wait to change, and since when.
+    /// Returns the keys whose locks clients hold or await, with the time at which each was first
+    /// locked.
     pub(crate) fn client_locks(&self) -> Vec<(Arc<RecordKey>, Instant)> {
         let shards = self.0.iter().map(|shard| shard.lock());
         let client_entries = |locks: MutexGuard<'_, HashMap<Arc<RecordKey>, LockEntry>>| {
@@ -63,8 +65,10 @@ impl KeyLocks {
         shards.flat_map(client_entries).collect()
     }
 
-    /// Waits until nobody else changes the register, within bounds: a commit may stay in flight
-    /// as long as its drives are away.
+    /// Acquires the lock of `record_key`.
+    ///
+    /// The wait is limited to [`LOCK_TIMEOUT`], because a commit can stay pending for as long as
+    /// its drives are offline.
     pub(crate) async fn lock(
         &self,
         record_key: &Arc<RecordKey>,
@@ -104,8 +108,8 @@ impl KeyLocks {
     }
 }
 
-/// The right to change one register; gives way to the next when its last clone is dropped. A
-/// commit in flight keeps one until it is decided.
+/// Holds the lock of one record key until the last clone is dropped. A pending commit keeps a clone
+/// until its outcome is decided.
 #[derive(Clone)]
 pub(crate) struct KeyGuard {
     inner: Arc<GuardInner>,
@@ -113,7 +117,7 @@ pub(crate) struct KeyGuard {
 }
 
 impl KeyGuard {
-    /// Whether a client waits for it, beside who has it.
+    /// Returns whether a client other than the owner is waiting for the lock.
     pub(crate) fn has_waiting_client(&self) -> bool {
         let inner = &self.inner;
         let own = usize::from(inner.priority == LockPriority::Client);
@@ -124,7 +128,7 @@ impl KeyGuard {
         })
     }
 
-    /// The same right, which holds another one as long as itself.
+    /// Returns a guard that also keeps `outer` locked for its own lifetime.
     pub(crate) fn with_outer(self, outer: &Self) -> Self {
         Self {
             _outer: Some(Arc::clone(&outer.inner)),
@@ -172,7 +176,7 @@ mod tests {
         let mut other = Box::pin(locks.lock(&record_key, LockPriority::Heal));
         let mut second = Box::pin(locks.lock(&record_key, LockPriority::Client));
         assert!(futures_util::poll!(&mut other).is_pending());
-        assert!(!first.has_waiting_client(), "by heal alone");
+        assert!(!first.has_waiting_client(), "only heal is waiting");
         assert!(futures_util::poll!(&mut second).is_pending());
         assert!(first.has_waiting_client());
         assert_eq!(locks.client_locks(), [(record_key.clone(), Instant::now())]);

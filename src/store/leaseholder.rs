@@ -1,5 +1,5 @@
-//! The holder of a set's slots: it orders changes, one at a time per register, and remembers
-//! what is settled.
+//! The leaseholder state of one erasure set: leases, sequence numbers, key locks and commit
+//! watermarks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,37 +13,40 @@ use types::{Epoch, SequenceNumber, Slot};
 use crate::error::{Cause, Error};
 use crate::key_locks::{KeyGuard, KeyLocks, LockPriority};
 
-/// What a change ends with that came to a process without the lease. It was not ordered.
+/// The request reached a process that does not hold the lease. No change was sequenced.
 pub(crate) const NOT_LEASEHOLDER: Error = Error::Unavailable(Cause::NotLeaseholder);
-/// What a change ends with whose lease was replaced meanwhile. It was not ordered.
+/// The lease was replaced during the request. No change was sequenced.
 pub(crate) const LEASE_LOST: Error = Error::Unavailable(Cause::LeaseLost);
-/// What a request ends with whose fence a drive refused. It was not ordered.
+/// A drive rejected the request's fence. No change was sequenced.
 pub(crate) const FENCED: Error = Error::Unavailable(Cause::Fenced);
 
-/// Whether an error means that nothing was ordered, and that another process may be the one to ask.
+/// Returns whether an error guarantees that no change was sequenced, so that the request can be
+/// routed to another leaseholder (rule 9).
 pub(crate) fn is_lease_error(error: &Error) -> bool {
     [NOT_LEASEHOLDER, LEASE_LOST, FENCED].contains(error)
 }
 
-/// By what right a change is decided and made. A decision holds as long as its lease: under a new
-/// grant others may have had the slot in between.
+/// The lease under which a change is decided and committed.
+///
+/// A decision is valid only for its lease: before a new grant, another process may have held the
+/// slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Lease {
-    /// What drives are shown.
+    /// The fence sent with every drive request.
     pub(crate) fence: Fence,
-    /// The grant.
+    /// The epoch of the grant.
     pub(crate) epoch: Epoch,
 }
 
-/// What became of the orders of a lease.
+/// The state of a lease that this process holds.
 struct LeaseState {
     sequencer: Sequencer,
     epoch: Epoch,
-    /// Whether its marks moved since the drives were told.
+    /// Whether the watermarks have advanced since they were last sent.
     dirty: bool,
-    /// Whether enough drives refuse whatever is older.
+    /// Whether a read quorum of drives rejects older fences.
     fence_raised: bool,
-    /// The fence under which a recount found the whole slot on all drives.
+    /// The fence under which a heal scan found the slot healthy on all drives.
     verified_fence: Epoch,
 }
 
@@ -53,17 +56,17 @@ impl LeaseState {
     }
 }
 
-/// What is known of a slot.
+/// The local view of one slot.
 #[derive(Default)]
 struct SlotState {
-    /// The newest grant heard of, to whomever. What is not newer gives no lease: the same one again,
-    /// after a drive refused it, would issue its orders twice (way 10).
+    /// The latest known grant to any process. Only a newer grant creates a lease: reusing one that
+    /// a drive has rejected would issue its sequence numbers twice (counterexample 10).
     latest_grant: Epoch,
-    /// Whether that was to this process.
+    /// Whether the latest grant was to this process.
     granted_locally: bool,
     /// The lease, if this process has it.
     held: Option<LeaseState>,
-    /// Changes under way by that lease which no other one may take up.
+    /// The number of running changes that must not continue under a newer lease.
     pins: usize,
 }
 
@@ -86,7 +89,7 @@ impl Leaseholder {
         }
     }
 
-    /// Takes up a lease. An older one of the same slot is given up with it.
+    /// Applies a grant to this process, replacing any older lease on the slot.
     pub(crate) fn grant(&self, slot: Slot, epoch: Epoch) {
         let state = LeaseState {
             sequencer: Sequencer::new(epoch),
@@ -98,8 +101,8 @@ impl Leaseholder {
         self.apply_grant(slot, epoch, Some(state));
     }
 
-    /// Another process was granted the slot. An older lease is given up; what is in flight under it ends
-    /// by the drives' fences.
+    /// Applies a grant to another process and releases any older lease. The drives' fences stop the
+    /// commits that are still pending under it.
     pub(crate) fn observe_remote_grant(&self, slot: Slot, epoch: Epoch) {
         self.apply_grant(slot, epoch, None);
     }
@@ -112,12 +115,14 @@ impl Leaseholder {
         if epoch > state.latest_grant {
             state.latest_grant = epoch;
             state.granted_locally = held.is_some();
-            // It is asked for again as soon as what is bound to the older one has ended.
+            // A pinned slot drops the grant. A new one is requested once the pinned changes have
+            // finished.
             state.held = held.filter(|_| state.pins == 0);
         }
     }
 
-    /// Binds a change to the lease that this process has; `false` if it has none.
+    /// Keeps newer leases on the slot from taking effect until [`Self::unpin`]. Returns `false` if
+    /// this process has no lease.
     pub(crate) fn pin(&self, slot: Slot) -> bool {
         let state = self.slots.get(slot.index()).map(|state| state.lock());
         let Some(mut state) = state.filter(|state| state.held.is_some()) else {
@@ -127,73 +132,81 @@ impl Leaseholder {
         true
     }
 
-    /// Ends what [`Self::bind`] began.
+    /// Undoes one [`Self::pin`].
     pub(crate) fn unpin(&self, slot: Slot) {
         if let Some(state) = self.slots.get(slot.index()) {
             state.lock().pins -= 1;
         }
     }
 
-    /// The last order of a lease.
+    /// Returns the last sequence number issued under a lease.
     pub(crate) fn last_seq(&self, lease: Lease) -> Result<SequenceNumber, Error> {
         self.with_lease(lease.fence.slot, lease.epoch, |held| held.sequencer.last())
             .ok_or(LEASE_LOST)
     }
 
-    /// Issues nothing up to this order any more: a key comes from another set where it was issued.
+    /// Ensures that later sequence numbers exceed `seq`, which another set issued for a migrating
+    /// key.
     pub(crate) fn advance_past(&self, lease: Lease, seq: SequenceNumber) {
         let slot = lease.fence.slot;
         self.with_lease(slot, lease.epoch, |held| held.sequencer.skip_to(seq));
     }
 
-    /// The registers that clients change here, or wait to change, and since when.
+    /// Returns the keys whose locks clients hold or await, with the time at which each was first
+    /// locked.
     pub(crate) fn client_locks(&self) -> Vec<(Arc<RecordKey>, Instant)> {
         self.locks.client_locks()
     }
 
-    /// Whether this process has the lease on a slot, as far as it knows.
+    /// Returns whether this process holds the slot's lease, according to its local state.
     pub(crate) fn holds(&self, slot: Slot) -> bool {
         let state = self.slots.get(slot.index());
         state.is_some_and(|state| state.lock().held.is_some())
     }
 
-    /// The set's membership index: the newest admission of a drive.
+    /// Returns the set's membership index, the epoch of the latest drive admission.
     pub(crate) fn membership(&self) -> Epoch {
         Epoch::from_u64(self.membership.load(Ordering::SeqCst))
     }
 
-    /// A drive took a seat: all that follows carries a fence of at least that (commit rule 10). Grants
-    /// that the ledger made before must be known by then: the fence of a lease that is over would grow.
+    /// Applies a drive admission: all later requests carry a fence of at least `membership` (commit
+    /// rule 10).
+    ///
+    /// Earlier grants must be applied first, or this would raise the fence of a superseded lease.
     pub(crate) fn admit(&self, membership: Epoch) {
         self.membership
             .fetch_max(membership.as_u64(), Ordering::SeqCst);
     }
 
-    /// A drive refused the lease. The same one under a higher fence, if a drive took a seat since;
-    /// else somebody else holds the slot.
+    /// Handles a drive's rejection of the lease's fence.
+    ///
+    /// Returns the same lease with a higher fence if a drive was admitted since. Otherwise another
+    /// process holds the slot, and the lease is released.
     pub(crate) fn handle_fenced(&self, lease: Lease) -> Option<Lease> {
         let current = self.lease(lease.fence.slot).ok();
         let refreshed =
             current.filter(|current| current.epoch == lease.epoch && current.fence != lease.fence);
         if refreshed.is_none() && self.release_lease(lease) {
             let slot = lease.fence.slot.number();
-            tracing::warn!(slot, "deposed: another holder has the slot");
+            tracing::warn!(slot, "lost slot lease to a newer leaseholder");
         }
         refreshed
     }
 
-    /// Orders nothing under a lease any more. Says whether it was still held.
+    /// Releases a lease, so that nothing more is sequenced under it. Returns whether it was still
+    /// held.
     pub(crate) fn release_lease(&self, lease: Lease) -> bool {
         let state = self.slots.get(lease.fence.slot.index());
         let is_same = |held: &mut LeaseState| held.epoch == lease.epoch;
         state.is_some_and(|state| state.lock().held.take_if(is_same).is_some())
     }
 
-    /// The lease on a slot.
+    /// Returns the lease on a slot, or [`NOT_LEASEHOLDER`].
     pub(crate) fn lease(&self, slot: Slot) -> Result<Lease, Error> {
         let state = self.slots.get(slot.index()).ok_or(NOT_LEASEHOLDER)?.lock();
         let epoch = state.held.as_ref().ok_or(NOT_LEASEHOLDER)?.epoch;
-        // Within the lock: the index of a later admission is no fence for a lease that is over by then.
+        // Read the membership index under the lock, so that a later admission cannot raise the
+        // fence of a lease that has ended by then.
         let fence = Fence {
             slot,
             epoch: epoch.max(self.membership()),
@@ -201,8 +214,8 @@ impl Leaseholder {
         Ok(Lease { fence, epoch })
     }
 
-    /// The fence of the newest grant heard of, to whomever. Nobody older is shut out by it who is not
-    /// replaced already.
+    /// Returns the fence of the latest known grant to any process. Raising it is always safe,
+    /// because it only rejects leaseholders that are already superseded.
     pub(crate) fn latest_fence(&self, slot: Slot) -> Fence {
         let state = self.slots.get(slot.index()).map(|state| state.lock());
         let latest = state.map_or(Epoch::default(), |state| state.latest_grant);
@@ -212,26 +225,26 @@ impl Leaseholder {
         }
     }
 
-    /// The leases that this process has.
+    /// Returns all leases that this process holds.
     pub(crate) fn leases(&self) -> Vec<Lease> {
         let slots = (0..Slot::COUNT).map(Slot::new);
         slots.filter_map(|slot| self.lease(slot).ok()).collect()
     }
 
-    /// Enough drives refuse whatever is older than this lease: no older holder can commit any more.
+    /// Records that a read quorum has this lease's fence, so no earlier leaseholder can commit.
     pub(crate) fn mark_fence_raised(&self, lease: Lease) {
         self.with_lease(lease.fence.slot, lease.epoch, |held| {
             held.fence_raised = true
         });
     }
 
-    /// Whether that is known of a lease.
+    /// Returns whether [`Self::mark_fence_raised`] was called for this lease.
     pub(crate) fn is_fence_raised(&self, lease: &Lease) -> bool {
         self.with_lease(lease.fence.slot, lease.epoch, |held| held.fence_raised)
             .unwrap_or(false)
     }
 
-    /// A recount that began under this lease found the whole slot on all drives.
+    /// Records that a heal scan that started under this lease found the slot healthy on all drives.
     pub(crate) fn mark_verified(&self, lease: Lease) {
         let verified = lease.fence.epoch;
         self.with_lease(lease.fence.slot, lease.epoch, |held| {
@@ -239,16 +252,16 @@ impl Leaseholder {
         });
     }
 
-    /// Whether this process has slots that no recount found whole since they were granted: what the holder
-    /// before had noted, or had in flight, may be amiss there.
+    /// Returns whether any held slot is unverified under its current fence. The previous
+    /// leaseholder may have left queued heals or pending commits there.
     pub(crate) fn is_heal_scan_due(&self) -> bool {
         let membership = self.membership();
         let due = |held: &LeaseState| !held.is_verified(membership);
         self.any_slot(|state| state.held.as_ref().is_some_and(due))
     }
 
-    /// Whether a recount found every slot whole that was granted to this process. One that drives refused
-    /// to it is nobody's until the next grant, and nobody knows how it fares.
+    /// Returns whether a heal scan has verified every slot granted to this process. A slot whose
+    /// lease was lost has no leaseholder until the next grant, and counts as unverified.
     pub(crate) fn all_slots_verified(&self) -> bool {
         let membership = self.membership();
         let verified = |held: &LeaseState| held.is_verified(membership);
@@ -259,38 +272,37 @@ impl Leaseholder {
         self.slots.iter().any(|state| predicate(&state.lock()))
     }
 
-    /// The next order of a lease, if that is still the slot's.
+    /// Issues the next sequence number of a lease, or fails with [`LEASE_LOST`].
     pub(crate) fn next_seq(&self, lease: Lease) -> Result<SequenceNumber, Error> {
         self.with_lease(lease.fence.slot, lease.epoch, |held| held.sequencer.issue())
             .ok_or(LEASE_LOST)
     }
 
-    /// An order is on W drives, or will never be anywhere.
+    /// Records that `seq` is on W drives, or is obsolete.
     pub(crate) fn mark_committed(&self, slot: Slot, seq: SequenceNumber) {
         self.with_lease(slot, seq.epoch, |lease| lease.sequencer.mark_committed(seq));
         self.mark_dirty(slot, seq.epoch);
     }
 
-    /// An order is on all drives, or will never be anywhere.
+    /// Records that `seq` is on all drives, or is obsolete.
     pub(crate) fn mark_fully_replicated(&self, slot: Slot, seq: SequenceNumber) {
         self.with_lease(slot, seq.epoch, |lease| lease.sequencer.mark_complete(seq));
         self.mark_dirty(slot, seq.epoch);
     }
 
-    /// Whether this process knows that the order is on W drives.
+    /// Returns whether this process knows that `seq` is on W drives.
     pub(crate) fn is_committed(&self, slot: Slot, seq: SequenceNumber) -> bool {
         self.with_lease(slot, seq.epoch, |lease| lease.sequencer.is_committed(seq))
             .unwrap_or(false)
     }
 
-    /// Waits for the right to change a register. All parts of an upload change under the right
-    /// to change the upload.
+    /// Locks a record key for a client. The parts of an upload share the upload's lock.
     pub(crate) async fn lock(&self, record_key: &Arc<RecordKey>) -> Result<KeyGuard, Error> {
         self.lock_with_priority(record_key, LockPriority::Client)
             .await
     }
 
-    /// See [`Self::enter`].
+    /// Like [`Self::lock`], with an explicit priority.
     pub(crate) async fn lock_with_priority(
         &self,
         record_key: &Arc<RecordKey>,
@@ -302,12 +314,12 @@ impl Leaseholder {
         }
     }
 
-    /// Whether a change of a register that begins so is under way.
+    /// Returns whether a lock is held or awaited on any record key with this prefix.
     pub(crate) fn is_prefix_locked(&self, prefix: &[u8]) -> bool {
         self.locks.is_prefix_locked(prefix)
     }
 
-    /// The marks that moved since they were last taken.
+    /// Returns the commit watermarks that have advanced since the last call.
     pub(crate) fn take_watermarks(&self) -> Vec<CommitWatermark> {
         let slots = std::mem::take(&mut *self.dirty.lock());
         let mark = |slot: Slot| {

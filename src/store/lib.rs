@@ -1,7 +1,31 @@
-//! The object store: stage anywhere, commit through the slot's holder, drives enforce.
+//! The erasure-coded object store: objects, versions, multipart uploads, heal and pool migration.
 //!
-//! Decisions are `quorum`'s; this room asks drives, carries bytes and keeps commits going. It
-//! must not know gRPC, Raft, users or the wire of S3; leases are given to it.
+//! Any node encodes and stages the shards of a write. The leaseholder of the key's slot then checks
+//! the preconditions, assigns a sequence number and commits the record to the drives. The `quorum`
+//! crate makes the protocol's decisions, and this crate performs the I/O. It does not depend on
+//! gRPC, Raft, IAM or the S3 wire format: leases are supplied through [`Store::grant`].
+//!
+//! Comments cite the rules and counterexamples of `docs/internals/commit-protocol.md` and use its
+//! notation: k data shards, write quorum W.
+//!
+//! # Invariants
+//!
+//! - Each key is linearizable and has at most one commit in flight.
+//! - A write is acknowledged only when W drives have synced it.
+//! - A commit that has started continues even if its client disconnects.
+//! - Drives reject requests from earlier leaseholders.
+//!
+//! # Example
+//!
+//! ```
+//! use store::{Error, Store};
+//! use types::{BucketId, ObjectKey};
+//!
+//! async fn object_size(store: &Store, bucket: BucketId, key: &ObjectKey) -> Result<u64, Error> {
+//!     let current = store.find(bucket, key, None).await?;
+//!     Ok(current.header.size)
+//! }
+//! ```
 
 mod active_writes;
 mod admission;

@@ -1,6 +1,7 @@
-//! Lists: ordered scans of a read quorum of each set, merged; no state between pages.
+//! `ListObjects`: merges ordered scans from a read quorum of each set. No state is kept between
+//! pages.
 //!
-//! What a list shows of a key is its [`View`]: the current object, or every version.
+//! A [`ListView`] determines what is returned for a key: the current object, or every version.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::location::KeyLocation;
 use crate::scan::SetScan;
 use crate::set::ErasureSet;
 
-/// What to list.
+/// The parameters of an object listing.
 #[derive(Debug, Clone)]
 pub struct ListRequest {
     /// The bucket.
@@ -23,13 +24,13 @@ pub struct ListRequest {
     pub prefix: String,
     /// Only keys after this one.
     pub after: Option<String>,
-    /// Common prefixes end with this.
+    /// The delimiter at which keys are grouped into common prefixes.
     pub delimiter: Option<String>,
-    /// At most so many keys and common prefixes.
+    /// The maximum number of keys and common prefixes.
     pub max_entries: usize,
 }
 
-/// One thing in a list, in the order of names.
+/// An entry of an object listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListItem {
     /// An object.
@@ -39,7 +40,7 @@ pub enum ListItem {
 }
 
 impl ListItem {
-    /// The key or prefix.
+    /// Returns the key or prefix.
     pub fn name(&self) -> &str {
         match self {
             Self::Key(name, _) | Self::Prefix(name) => name,
@@ -47,35 +48,35 @@ impl ListItem {
     }
 }
 
-/// A page of a list.
+/// A page of an object listing.
 #[derive(Debug, Clone, Default)]
 pub struct ListPage {
-    /// What there is, in order.
+    /// The entries, sorted by name.
     pub entries: Vec<ListItem>,
-    /// Whether there is more.
+    /// Whether more entries follow.
     pub truncated: bool,
 }
 
-/// What a list shows of a key.
+/// Determines what a listing returns for each key.
 pub(crate) trait ListView {
-    /// What there is to show.
+    /// The result for one key.
     type Item: Send;
 
-    /// The rows that decide it.
+    /// The records that the scan must read.
     const SELECTOR: VersionSelector;
 
-    /// Decides a key from the scans of a set's drives, by place.
+    /// Decides a key from the scan results of a set, given by drive index.
     fn decide<'a, I>(drives: usize, responses: &[Option<I>]) -> ListDecision<Self::Item>
     where
         I: Iterator<Item = (&'a RecordHeader, bool)> + Clone;
 
-    /// Reads a key of which the scans do not tell.
+    /// Reads a key for which the scans are inconclusive.
     fn read_key(
         set: &Arc<ErasureSet>,
         loc: &KeyLocation,
     ) -> impl Future<Output = Result<Option<Self::Item>, Error>> + Send;
 
-    /// What there is to show of a key that two sets have, because it is being moved.
+    /// Combines the results for a migrating key that two sets have.
     fn merge(one: Self::Item, other: Self::Item) -> Self::Item;
 }
 
@@ -110,23 +111,23 @@ impl ListView for CurrentView {
     }
 }
 
-/// Where a list begins.
+/// Where a listing starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ListStart {
-    /// Behind the key that the request names.
+    /// After the marker key.
     AfterMarker,
-    /// With it: only some of it was shown.
+    /// At the marker key, because the previous page had only some of its versions.
     AtMarker,
 }
 
-/// The scan that a request means.
+/// Converts a listing request into an index scan.
 fn build_scan(request: &ListRequest, list_start: ListStart, selector: VersionSelector) -> Scan {
     let prefix = RecordKey::prefix(request.bucket, KeySpace::Objects, &request.prefix);
     let start = match &request.after {
         Some(after) if *after >= request.prefix => {
             let mut start = RecordKey::prefix(request.bucket, KeySpace::Objects, after);
             if list_start == ListStart::AfterMarker {
-                // The register of the key itself ends with NUL, so this is just past it.
+                // The marker's record key ends with NUL, so this is just past it.
                 start.push(1);
             }
             start
@@ -146,7 +147,7 @@ fn build_scan(request: &ListRequest, list_start: ListStart, selector: VersionSel
     }
 }
 
-/// The smallest index key past everything that begins with `prefix`.
+/// Returns the smallest index key above all keys that begin with `prefix`.
 pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
     while prefix.pop_if(|byte| *byte == u8::MAX).is_some() {}
     if let Some(last) = prefix.last_mut() {
@@ -155,7 +156,7 @@ pub(crate) fn prefix_end(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix
 }
 
-/// The next thing of a list, as its view shows it.
+/// A key with its [`ListView::Item`], or a common prefix.
 pub(crate) enum MergeItem<T> {
     Key(String, T),
     Prefix(String),
@@ -169,18 +170,18 @@ impl<T> MergeItem<T> {
     }
 }
 
-/// One set's part of a list: what it would show, in order.
+/// The ordered listing of one set.
 struct SetListing<V: ListView> {
     scan: SetScan,
     locator: KeyLocator,
     peeked: Option<MergeItem<V::Item>>,
 }
 
-/// How a list finds the keys of which the scans do not tell.
+/// Locates the keys that a listing must read individually.
 #[derive(Clone)]
 pub(crate) struct KeyLocator {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
-    /// The old home of a key and its new one, if its slot is on the move. None if no slot is.
+    /// Returns the source and target sets of a migrating key. `None` if no slot is migrating.
     pub(crate) migration_sets: Option<Arc<MigrationSetsFn>>,
 }
 
@@ -202,7 +203,7 @@ impl<V: ListView> SetListing<V> {
         Ok(listing)
     }
 
-    /// Moves to the next thing that this set shows.
+    /// Loads the set's next entry into `peeked`.
     async fn advance(&mut self, request: &ListRequest) -> Result<(), Error> {
         self.peeked = None;
         while let Some(entry) = self.scan.next::<V>().await? {
@@ -214,7 +215,7 @@ impl<V: ListView> SetListing<V> {
                 }
             };
             let item = match item {
-                // The current version is the last to leave.
+                // A migration removes the current version last, so the other set need not be read.
                 Some(item) if V::SELECTOR == VersionSelector::Latest => Some(item),
                 local => {
                     let migrated = self.read_migrating_key(request, &entry.key).await?;
@@ -259,8 +260,11 @@ impl<V: ListView> SetListing<V> {
         V::read_key(set, &KeyLocation::without_rotation(record_key, slot)).await
     }
 
-    /// What is gone here may have been moved after its other home was looked at. It leaves a new home, too, if the slot
-    /// turned back and its earlier mover has not heard of that; and then it may have been brought back since.
+    /// Reads a migrating key from the sets to which it may have moved.
+    ///
+    /// A key that is deleted here may have moved after the scan of the other set passed it. It can
+    /// also leave the target set, if the migration was reversed and the previous leaseholder has
+    /// not learned that yet, and may then have been moved back.
     async fn read_migrating_key(
         &self,
         request: &ListRequest,
@@ -288,7 +292,7 @@ fn common_prefix<'a>(request: &ListRequest, key: &'a str) -> Option<&'a str> {
     key.get(..end)
 }
 
-/// A list over all sets, in order.
+/// The ordered listing of all sets.
 pub(crate) struct MergedListing<'a, V: ListView> {
     request: &'a ListRequest,
     listings: Vec<SetListing<V>>,
@@ -311,7 +315,7 @@ impl<'a, V: ListView> MergedListing<'a, V> {
         })
     }
 
-    /// The next key or common prefix. `None` at the end.
+    /// Returns the next key or common prefix, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<MergeItem<V::Item>>, Error> {
         loop {
             let items = self
@@ -346,7 +350,7 @@ impl<'a, V: ListView> MergedListing<'a, V> {
         }
     }
 
-    /// A common prefix that ends at or before the marker was shown on an earlier page.
+    /// Returns whether `next` is a common prefix that contains or precedes the marker.
     fn was_on_earlier_page(&self, next: &MergeItem<V::Item>) -> bool {
         let (MergeItem::Prefix(prefix), Some(after)) = (next, &self.request.after) else {
             return false;
@@ -355,7 +359,7 @@ impl<'a, V: ListView> MergedListing<'a, V> {
     }
 }
 
-/// Lists over all sets.
+/// Returns one page of the current objects in `sets`.
 pub(crate) async fn list(
     sets: &[Arc<ErasureSet>],
     locator: &KeyLocator,

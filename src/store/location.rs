@@ -1,4 +1,4 @@
-//! Where a register lives.
+//! Maps record keys to their slot and shard rotation.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use drive::RecordKey;
 use placement::Location;
 use types::{BucketId, DeploymentId, Geometry, ObjectKey, SequenceNumber, Slot};
 
-/// The bucket and the key in a register's name, and where they live. `None` if it is damaged.
+/// Returns the bucket, object key and placement of a record key, or `None` if it is corrupt.
 pub(crate) fn locate_record(
     deployment: DeploymentId,
     record_key: &RecordKey,
@@ -17,10 +17,10 @@ pub(crate) fn locate_record(
     Some((bucket, key, location))
 }
 
-/// Where an upload is, with its parts and the object that it is to become.
+/// The locations of a multipart upload, its parts and its target object.
 #[derive(Debug, Clone)]
 pub(crate) struct UploadLocation {
-    /// Its id: the order of its creation.
+    /// The upload ID, which is the sequence number at which the upload was created.
     pub(crate) id: SequenceNumber,
     pub(crate) upload: KeyLocation,
     pub(crate) object: KeyLocation,
@@ -30,7 +30,7 @@ pub(crate) struct UploadLocation {
 }
 
 impl UploadLocation {
-    /// The spot of an upload whose object is located there.
+    /// Returns the location of upload `id` for the object at `location`.
     pub(crate) fn new(
         bucket: BucketId,
         key: &ObjectKey,
@@ -47,7 +47,7 @@ impl UploadLocation {
         }
     }
 
-    /// The spot of the upload whose register this is.
+    /// Returns the location of the upload with this record key, or `None` if the key is corrupt.
     pub(crate) fn from_record_key(
         deployment: DeploymentId,
         record_key: &RecordKey,
@@ -57,24 +57,24 @@ impl UploadLocation {
         Some(Self::new(bucket, &key, location, id))
     }
 
-    /// The spot of another upload of the same object.
+    /// Returns the location of another upload to the same object.
     pub(crate) fn with_id(&self, id: SequenceNumber) -> Self {
         Self::new(self.bucket, &self.key, self.location, id)
     }
 
-    /// The spot of one of its parts.
+    /// Returns the location of part `number`.
     pub(crate) fn part(&self, number: u16) -> KeyLocation {
         let record_key = RecordKey::part(self.bucket, &self.key, self.id, number);
         KeyLocation::new(record_key, &self.location, number)
     }
 
-    /// The prefix of the registers of its parts.
+    /// Returns the prefix shared by the record keys of all parts.
     pub(crate) fn parts_prefix(&self) -> Vec<u8> {
         RecordKey::upload_parts_prefix(self.bucket, &self.key, self.id)
     }
 }
 
-/// A register with its slot and rotation.
+/// A record key with its slot and shard rotation.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyLocation {
     pub(crate) record_key: Arc<RecordKey>,
@@ -85,7 +85,7 @@ pub(crate) struct KeyLocation {
 }
 
 impl KeyLocation {
-    /// The spot of a register whose object is located there.
+    /// Returns the location of a record key that belongs to the object at `location`.
     pub(crate) fn new(record_key: RecordKey, location: &Location, part: u16) -> Self {
         Self {
             record_key: Arc::new(record_key),
@@ -95,7 +95,7 @@ impl KeyLocation {
         }
     }
 
-    /// A spot whose rotation does not matter: for questions about rows alone.
+    /// Returns a location with rotation 0, for operations that do not place shards.
     pub(crate) fn without_rotation(record_key: Arc<RecordKey>, slot: Slot) -> Self {
         Self {
             record_key,
@@ -105,12 +105,12 @@ impl KeyLocation {
         }
     }
 
-    /// The rotation of shards over the drives of a set.
+    /// Returns the rotation of shards over the drives of a set.
     pub(crate) fn rotation(&self, geometry: Geometry) -> u8 {
         u8::try_from(usize::from(self.rotation) % geometry.drives()).unwrap_or(0)
     }
 
-    /// The places of a set, those with data shards first.
+    /// Returns the set's drive indices in shard order, so that data shards come first.
     pub(crate) fn drives_in_shard_order(&self, geometry: Geometry) -> Vec<usize> {
         let rotation = u16::from(self.rotation(geometry));
         (0..geometry.drives())

@@ -23,9 +23,9 @@ use crate::set::DriveResponses;
 /// The input of one round of repairs.
 pub(crate) struct RepairRound<'a> {
     pub(crate) lease: Lease,
-    /// The responses. Their ballot omits records whose metadata is damaged.
+    /// The responses. Their votes omit records whose metadata is damaged.
     pub(crate) responses: &'a DriveResponses,
-    /// The ballot from which the history was decided.
+    /// The votes from which the history was decided.
     pub(crate) votes: &'a QuorumResponses,
 }
 
@@ -196,7 +196,8 @@ impl HealTarget<'_> {
         })
     }
 
-    /// A drive that missed a change of tags has its frame in the row before, which goes once the new one is there.
+    /// Returns a drive's inline frame from any record with the same data. A drive that missed a
+    /// metadata update has it only in the older record, which is dropped once the new one arrives.
     async fn find_inline_frame(
         &self,
         responses: &DriveResponses,

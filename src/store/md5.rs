@@ -1,8 +1,8 @@
-//! MD5 of many uploads at once.
+//! Multi-buffer MD5 for concurrent uploads.
 //!
-//! One MD5 is a chain that no machine makes faster; sixteen of them side by side cost little
-//! more than one. So threads take whatever streams wait, and advance them in step; a stream that
-//! has more waits again at once, so that the lanes stay full and no chain waits for its upload.
+//! A single MD5 is inherently serial, but sixteen in SIMD lanes cost little more than one. Worker
+//! threads therefore hash batches of streams in lockstep. A stream with more blocks is requeued
+//! immediately, which keeps the lanes full.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,29 +16,29 @@ use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Blocks of one stream that may wait: what it takes that its chain never does.
+/// How many blocks a stream may queue. Two are enough to keep the hasher busy.
 const MAX_QUEUED_BLOCKS: u32 = 2;
 
-/// How long a block waits, at most, for others to be hashed with, while its upload goes on.
+/// How long a block waits for a batch to fill while its upload can continue.
 const BATCH_DELAY: Duration = Duration::from_millis(16);
-/// The same for a block whose upload waits for its hash. The shards are on their way to the disk
-/// meanwhile, which takes about as long.
+/// Replaces [`BATCH_DELAY`] when an upload is blocked on its hash. Writing its shards, which
+/// happens concurrently, takes about as long.
 const URGENT_BATCH_DELAY: Duration = Duration::from_millis(4);
 
-/// Threads that hash: with two, a lone upload's neighbour does not wait for its whole block.
+/// The number of worker threads. With two, a second upload need not wait for the first one's block.
 const THREADS: usize = 2;
 
-/// Where long bodies are hashed, off the async threads.
+/// The worker threads that hash large bodies outside the async runtime.
 pub(crate) struct Md5Pool {
     queue: Arc<Queue>,
     threads: usize,
 }
 
-/// The hash of one body in the making.
+/// The running MD5 of one body.
 pub(crate) struct Md5Stream {
     queue: Arc<Queue>,
     stream: Arc<Stream>,
-    /// There is no thread for it: each block is hashed as it comes.
+    /// Whether blocks are hashed by the caller, because there are no worker threads.
     hash_inline: bool,
 }
 
@@ -50,21 +50,22 @@ struct Queue {
 
 #[derive(Default)]
 struct QueueState {
-    /// Each stream at most once: a thread takes one block of it, and then puts it back.
+    /// Contains each stream at most once. A worker hashes one block and then requeues the stream.
     streams: VecDeque<Arc<Stream>>,
-    /// Since when the first of them waits.
+    /// When the oldest queued stream started waiting.
     since: Option<Instant>,
-    /// Since when an upload waits for one of them.
+    /// When an upload became blocked on a queued stream.
     urgent_since: Option<Instant>,
-    /// Streams that are not finished.
+    /// The number of unfinished streams.
     active_streams: usize,
     closed: bool,
 }
 
 impl QueueState {
-    /// How long what waits may go on waiting before one more thread hashes; `None` if nothing
-    /// waits. Few streams are shared out over the threads. More gather, so that they fill the
-    /// lanes of one thread: sixteen side by side cost what two cost one after the other.
+    /// Returns how long to wait before hashing the next batch, or `None` if the queue is empty.
+    ///
+    /// A few streams are spread over the threads immediately. More are batched to fill one thread's
+    /// lanes, because sixteen in parallel cost as much as two in sequence.
     fn batch_delay(&self) -> Option<Duration> {
         if self.streams.is_empty() {
             return None;
@@ -88,7 +89,7 @@ impl QueueState {
         }
     }
 
-    /// What a thread takes at once.
+    /// Removes the streams that one thread hashes together.
     fn take_batch(&mut self) -> Vec<Arc<Stream>> {
         let limit = if self.active_streams <= THREADS {
             1
@@ -104,7 +105,7 @@ impl QueueState {
 }
 
 impl Queue {
-    /// An upload waits for its hash from now on.
+    /// Shortens the batch delay, because an upload is blocked on its hash.
     fn mark_urgent(&self) {
         let mut state = self.state.lock();
         if !state.streams.is_empty() {
@@ -116,7 +117,7 @@ impl Queue {
 
 struct Stream {
     progress: Mutex<Progress>,
-    /// For blocks that wait. Closed if the hash is lost.
+    /// Limits the queued blocks. Closed if hashing panicked.
     capacity: Arc<Semaphore>,
 }
 
@@ -124,17 +125,17 @@ struct Progress {
     /// `None` while a thread advances it.
     state: Option<Md5>,
     blocks: VecDeque<Block>,
-    /// Whether it waits in the queue or is in a thread's hands.
+    /// Whether the stream is queued or being hashed.
     scheduled: bool,
 }
 
 struct Block {
     chunks: Vec<Bytes>,
-    /// Given back once the block is hashed.
+    /// Released once the block is hashed.
     _permit: OwnedSemaphorePermit,
 }
 
-/// A block in a thread's hands.
+/// A block that is being hashed.
 struct Job {
     stream: Arc<Stream>,
     state: Md5,
@@ -142,8 +143,8 @@ struct Job {
 }
 
 impl Md5Pool {
-    /// Starts the threads; they end when this is dropped. A runtime that has one thread has no other
-    /// work to keep apart from hashing: there it is done in place.
+    /// Starts the worker threads, which end when the pool is dropped. On a current-thread runtime,
+    /// none are started and hashing runs inline.
     pub(crate) fn new() -> Self {
         let queue = Arc::new(Queue::default());
         let threads = match Handle::current().runtime_flavor() {
@@ -152,16 +153,16 @@ impl Md5Pool {
         };
         for _ in 0..threads {
             let queue = Arc::clone(&queue);
-            // Without its thread an upload would wait for ever; there is no service without it.
+            // Panic on failure: without workers, uploads would hang forever.
             thread::Builder::new()
                 .name("store-md5".to_owned())
                 .spawn(move || run_worker(&queue))
-                .expect("a process can start a thread");
+                .expect("failed to spawn MD5 thread");
         }
         Self { queue, threads }
     }
 
-    /// The hash of nothing yet.
+    /// Starts the hash of a new body.
     pub(crate) fn stream(&self) -> Md5Stream {
         let progress = Progress {
             state: Some(Md5::new()),
@@ -182,8 +183,7 @@ impl Md5Pool {
 }
 
 impl Md5Stream {
-    /// Takes in a block's bytes; waits while too many wait before them. `false` if the hash is
-    /// lost.
+    /// Queues a block, and waits if the stream's queue is full. Returns `false` if hashing failed.
     pub(crate) async fn update(&mut self, chunks: Vec<Bytes>) -> bool {
         let Ok(permit) = Arc::clone(&self.stream.capacity).acquire_owned().await else {
             return false;
@@ -212,10 +212,10 @@ impl Md5Stream {
         true
     }
 
-    /// The hash of everything; `None` if it is lost.
+    /// Returns the final hash, or `None` if hashing failed.
     pub(crate) async fn finish(self) -> Option<[u8; 16]> {
         self.queue.mark_urgent();
-        // All room is free once every block is hashed.
+        // All permits are available once every block is hashed.
         let _all = self
             .stream
             .capacity
@@ -259,7 +259,7 @@ fn run_worker(queue: &Queue) {
     }
 }
 
-/// Hashes a block of each of these streams. Those that have more wait again.
+/// Hashes one block of each stream, and requeues the streams that have more.
 fn advance(queue: &Queue, streams: Vec<Arc<Stream>>) {
     let mut jobs: Vec<Job> = streams.into_iter().filter_map(take_job).collect();
     let requeued: Vec<Arc<Stream>> = match catch_unwind(AssertUnwindSafe(|| hash(&mut jobs))) {
@@ -273,7 +273,7 @@ fn advance(queue: &Queue, streams: Vec<Arc<Stream>>) {
     queue.state.lock().push(requeued);
 }
 
-/// The next block of a stream.
+/// Takes a stream's hash state and next block.
 fn take_job(stream: Arc<Stream>) -> Option<Job> {
     let (state, block) = {
         let mut progress = stream.progress.lock();
@@ -286,7 +286,7 @@ fn take_job(stream: Arc<Stream>) -> Option<Job> {
     })
 }
 
-/// Leaves the hash with its stream, which comes back if it has more to do.
+/// Stores the hash state back in its stream, and returns the stream if it has more blocks.
 fn finish_job(job: Job) -> Option<Arc<Stream>> {
     let more = {
         let mut progress = job.stream.progress.lock();
@@ -294,12 +294,13 @@ fn finish_job(job: Job) -> Option<Arc<Stream>> {
         progress.scheduled = !progress.blocks.is_empty();
         progress.scheduled
     };
-    // Only now does its room tell that the block is hashed.
+    // Release the permit only after the state is stored, because it signals that the block is
+    // hashed.
     drop(job.block);
     more.then_some(job.stream)
 }
 
-/// Advances all jobs in step.
+/// Hashes all jobs in lockstep.
 fn hash(jobs: &mut [Job]) {
     let jobs = jobs.iter_mut();
     Md5::update_many(jobs.map(|job| (&mut job.state, &job.block.chunks[..])));

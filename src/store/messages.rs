@@ -1,5 +1,4 @@
-//! Errands: work that only the holder of a key's slot may do, as data that travels to it, and what
-//! comes of it.
+//! The requests that a store forwards to other nodes, and their responses.
 
 use std::sync::Arc;
 
@@ -27,50 +26,51 @@ use crate::slots::SlotMask;
 use crate::upload::NewUpload;
 use crate::wire::{DecodeError, Reader, Wire, fields, variants};
 
-/// What one process asks of another.
+/// A request from the store of another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ForwardedRequest {
-    /// Something to be done to a register by the holder of its slot.
+    /// Run an operation on the leaseholder of a key.
     KeyOp {
-        /// The set that the sender means, in words that all processes know: who finds the key elsewhere does nothing.
+        /// The global ID of the set that the sender chose. A write with staged files is rejected if
+        /// the key is in another set.
         set: usize,
         record_key: Arc<RecordKey>,
         op: KeyOp,
     },
-    /// To wait until no write into the bucket is under way.
+    /// Wait until no write to the bucket is in progress.
     Drain(BucketId),
-    /// To tell what recounts found.
+    /// Report which drives and slots the node's heal scans have verified.
     GetScanCoverage,
     /// List the objects that heal could not repair, starting at this index key.
     ListSuspects(Bytes),
 }
 
-/// What only a holder may do to a register.
+/// An operation that only the key's leaseholder may perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KeyOp {
-    /// Order an object's version, and commit it.
+    /// Sequence and commit an object version.
     Put(Box<StagedVersion>),
     /// Delete an object or a version of it.
     Delete(DeleteParams),
-    /// Change what a version says of itself.
+    /// Update the metadata of a version.
     UpdateMetadata(Option<VersionId>, MetadataUpdate),
-    /// Begin an upload that is to become this object.
+    /// Create a multipart upload for this object.
     CreateUpload(Box<NewUpload>),
-    /// Order a part of this upload.
+    /// Sequence and commit a part of this upload.
     PutPart(Box<StagedVersion>),
     /// Complete this upload.
     CompleteUpload(Box<CompleteParams>),
-    /// Say what became of this upload: the version with that tag.
+    /// Find the version with this ETag that the upload produced.
     FindCompleted(Etag, Timestamp),
-    /// Give this upload up.
+    /// Abort this upload.
     AbortUpload(Timestamp),
-    /// Decide what is current, or a version (rule 5).
+    /// Resolve the selected version with a fenced read (rule 5).
     ReadVersion(VersionSelector),
-    /// Decide the whole history.
+    /// Resolve all versions with a fenced read.
     ReadHistory,
-    /// Heal it.
+    /// Heal the key.
     Heal(HealDepth),
-    /// Say what heal would find.
+    /// Report what heal would find.
     HealDryRun(HealDepth),
     /// List its damaged versions.
     FindDamage(HealDepth),
@@ -78,7 +78,7 @@ pub(crate) enum KeyOp {
     ResolveDamage(Box<Resolution>),
 }
 
-/// A version whose bytes are safe on drives, or ride along, and that has no order yet.
+/// A version that has no sequence number yet. Its shards are staged on drives or carried inline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StagedVersion {
     versioning: Versioning,
@@ -88,13 +88,13 @@ pub(crate) struct StagedVersion {
     now: Timestamp,
     metadata: ObjectMetadata,
     data_location: DataLocation,
-    /// The places that have staged its shard file.
+    /// The drives that have staged their shard file.
     ready: DriveMask,
-    /// The frames of an inline object, one after another.
+    /// The concatenated frames of an inline object.
     frames: Option<Bytes>,
 }
 
-/// What comes of an errand.
+/// The successful response to a [`ForwardedRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ForwardedResponse {
     Done,
@@ -105,7 +105,8 @@ pub(crate) enum ForwardedResponse {
     Current(Option<RecordHeader>),
     History(Vec<RecordHeader>),
     Healed(KeyHealReport),
-    /// No older holder of these slots can commit any more, and nobody writes into the bucket.
+    /// No earlier leaseholder of these slots can commit, and the node has no write to the bucket in
+    /// progress.
     Drained(SlotMask),
     ScanCoverage(Vec<DriveCoverage>),
     Suspects(Vec<Arc<RecordKey>>),
@@ -113,7 +114,7 @@ pub(crate) enum ForwardedResponse {
 }
 
 impl KeyOp {
-    /// Whether it asks for what one set has of a register, and not for the key wherever it is.
+    /// Returns whether the operation applies to the given set, even if the key has migrated.
     pub(crate) fn targets_specific_set(&self) -> bool {
         matches!(
             self,
@@ -125,12 +126,13 @@ impl KeyOp {
         )
     }
 
-    /// Whether it can be done in no other set than the one that its sender meant.
+    /// Returns whether the operation has shard files in the sender's set, and so cannot run in
+    /// another.
     pub(crate) fn has_staged_files(&self) -> bool {
         matches!(self, Self::Put(staged) | Self::PutPart(staged) if staged.has_staged_files())
     }
 
-    /// Whether it may put something into a bucket, be it a delete marker.
+    /// Returns whether the operation may add anything to a bucket, including a delete marker.
     pub(crate) fn may_add_data(&self) -> bool {
         match self {
             Self::Put(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CompleteUpload(_) => {
@@ -159,7 +161,7 @@ impl StagedVersion {
         })
     }
 
-    /// What it changes.
+    /// Returns the parameters of the write.
     pub(crate) fn change(&self) -> WriteParams<'_> {
         WriteParams {
             versioning: self.versioning,
@@ -171,7 +173,7 @@ impl StagedVersion {
         }
     }
 
-    /// Its bytes. Fails if its frames are not what its extent says.
+    /// Returns the staged data. Fails if the frames do not match the extent.
     pub(crate) fn content(&self) -> Result<StagedData, Error> {
         let extent = match self.metadata.extents.as_slice() {
             [extent] if extent.size <= INLINE_MAX => Some(extent),
@@ -195,12 +197,12 @@ impl StagedVersion {
         })
     }
 
-    /// Whether its bytes are on drives of the set that its sender meant.
+    /// Returns whether the shards are staged as files in the sender's set.
     fn has_staged_files(&self) -> bool {
         self.data_location == DataLocation::File
     }
 
-    /// The number of the part that it is.
+    /// Returns the part number.
     pub(crate) fn part_number(&self) -> Result<u16, Error> {
         let extent = self.metadata.extents.first();
         extent.map(|extent| extent.number).ok_or(Error::Damaged)
@@ -314,7 +316,7 @@ impl<T: Wire> Wire for Box<T> {
     }
 }
 
-/// As it is kept on drives.
+/// Reuses the on-disk encoding.
 impl Wire for Extent {
     fn put(&self, out: &mut Vec<u8>) {
         let extents = vec![self.clone()];
@@ -333,7 +335,7 @@ impl Wire for Extent {
     }
 }
 
-/// As it is kept on drives.
+/// Reuses the on-disk encoding.
 impl Wire for Checksum {
     fn put(&self, out: &mut Vec<u8>) {
         let checksums = vec![self.clone()];

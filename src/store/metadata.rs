@@ -1,8 +1,8 @@
-//! What a version keeps besides its head: the tail of its row, as bytes and as a struct.
+//! The metadata part of a version record, and its binary encoding.
 //!
-//! Layout, all integers little endian: `version (1) ‖ sections`, a section being
-//! `tag (1) ‖ length (4) ‖ content`. Texts are `length (4) ‖ UTF-8`. A reader skips sections it
-//! does not know, so that a newer release may add some; a section cut short is damage.
+//! The layout is `format version (1) ‖ sections`, where a section is `tag (1) ‖ length (4) ‖
+//! content` and a string is `length (4) ‖ UTF-8`. Integers are little endian. The decoder skips
+//! unknown sections, so that newer releases can add some. A truncated section is corruption.
 
 use bytes::Bytes;
 use crypto::{EncryptedPart, EnvelopeContext, Salt, VersionMacTag};
@@ -47,14 +47,14 @@ impl ChecksumKind {
     }
 }
 
-/// A checksum that a client sent or asked for, kept to be given back.
+/// A checksum that a client sent or requested, stored to be returned on reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checksum {
     /// The algorithm.
     pub kind: ChecksumKind,
-    /// Whether it is a checksum of the parts' checksums, and of how many (`COMPOSITE`).
+    /// The number of parts, if this is a checksum of the parts' checksums (`COMPOSITE`).
     pub composite: Option<u16>,
-    /// The raw sum.
+    /// The raw checksum bytes.
     pub sum: Vec<u8>,
 }
 
@@ -67,52 +67,52 @@ pub enum ChecksumForm {
     FullObject,
 }
 
-/// The checksum that an upload asks of its parts.
+/// The checksum that a multipart upload requires on each part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChecksumRequirement {
     /// The algorithm.
     pub kind: ChecksumKind,
-    /// What the object's is to be.
+    /// How the checksum of the completed object is computed.
     pub form: ChecksumForm,
 }
 
-/// One run of bytes with its own frames: a whole object, or one part of a multipart object.
+/// A separately erasure-coded byte range: a single-part object, or one part of a multipart object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Extent {
-    /// The part number; 0 for an object that was written whole.
+    /// The part number, or 0 for a single-part object.
     pub number: u16,
-    /// Bytes.
+    /// The stored size in bytes, including encryption overhead.
     pub size: u64,
-    /// The attempt that wrote them.
+    /// The ID of the write attempt that produced the shards.
     pub data: DataId,
-    /// Their code.
+    /// The number of data and parity shards.
     pub geometry: Geometry,
-    /// `shard = (place in set + rotation) mod N`.
+    /// `shard = (drive index + rotation) mod N`.
     pub rotation: u8,
-    /// Inline frame or shard file.
+    /// Whether the shards are inline or in files.
     pub data_location: DataLocation,
     /// CRC-64/NVME of the bytes, checked on every full read.
     pub crc: u64,
     /// MD5 of the bytes.
     pub md5: [u8; 16],
-    /// The part's own checksum, if the upload asked for one.
+    /// The part's checksum, if the upload requires one.
     pub checksum: Option<Checksum>,
-    /// If the bytes came encrypted: the salt of their key.
+    /// The key-derivation salt, if the data is encrypted.
     pub salt: Option<Salt>,
 }
 
 impl Extent {
-    /// What it is to whoever decrypts it.
+    /// Returns the parameters needed to decrypt this extent.
     pub fn to_segment(&self) -> EncryptedPart {
         EncryptedPart {
             number: self.number,
             size: self.plain_size(),
-            // Without one no key fits.
+            // A missing salt yields the wrong key, so decryption fails.
             salt: self.salt.unwrap_or_default(),
         }
     }
 
-    /// How many bytes clients see: encrypted ones are longer.
+    /// Returns the plaintext size in bytes.
     pub fn plain_size(&self) -> u64 {
         match self.salt {
             None => self.size,
@@ -121,36 +121,36 @@ impl Extent {
     }
 }
 
-/// Everything a version keeps besides its head.
+/// Everything that a version record stores apart from its header.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ObjectMetadata {
-    /// Headers given back as they came: `content-type`, `cache-control`, ….
+    /// HTTP headers that are returned unchanged, such as `content-type` and `cache-control`.
     pub headers: Vec<(String, String)>,
     /// User metadata, names without `x-amz-meta-`.
     pub user: Vec<(String, String)>,
-    /// Tags.
+    /// Object tags.
     pub tags: Vec<(String, String)>,
     /// Checksums of the whole object.
     pub checksums: Vec<Checksum>,
-    /// Where the bytes are: none for empty objects, one for those written whole.
+    /// The object's data: no extent if it is empty, otherwise one per part.
     pub extents: Vec<Extent>,
-    /// If the bytes come encrypted: the envelope of their key, which the store does not open.
+    /// The encrypted data key, if the object is encrypted. The store never decrypts it.
     pub envelope: Option<Vec<u8>>,
-    /// What ties the envelope to this version; filled in by the store.
+    /// The MAC that binds the envelope to this version. Set by the store.
     pub version_mac: Option<VersionMacTag>,
-    /// Of an upload: the checksum that its parts bring.
+    /// For uploads: the checksum that each part must carry.
     pub required_checksum: Option<ChecksumRequirement>,
-    /// Of an object: the upload that it was completed from. Of an upload: itself, once its
-    /// completion was begun.
+    /// For objects: the ID of the upload that produced it. For uploads: its own ID, once completion
+    /// has started.
     pub upload: Option<SequenceNumber>,
-    /// Of an upload: whether clients must present the authentication tag of its ID. False for
+    /// For uploads: whether clients must present the authentication tag of the upload ID. False for
     /// uploads that earlier builds created.
     pub has_tagged_id: bool,
 }
 
-/// A tail that cannot be read.
+/// The metadata of a record cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a version's properties are damaged")]
+#[error("object metadata is corrupt")]
 pub struct MetadataDecodeError;
 
 const FORMAT: u8 = 1;
@@ -166,12 +166,12 @@ const VERSION_MAC: u8 = 9;
 /// An empty section.
 const TAGGED_ID: u8 = 10;
 
-/// What follows an extent.
+/// Flags for the optional fields at the end of an extent.
 const HAS_CHECKSUM: u8 = 1;
 const HAS_SALT: u8 = 2;
 
 impl ObjectMetadata {
-    /// The bytes of a row's tail.
+    /// Encodes the metadata for storage in a record.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(192 + self.envelope.as_ref().map_or(0, Vec::len));
         out.push(FORMAT);
@@ -225,27 +225,32 @@ impl ObjectMetadata {
         out.into()
     }
 
-    /// What the envelope of such a version is bound to.
+    /// Returns the context that this version's envelope is bound to.
     pub fn encryption_context(
         &self,
         deployment: DeploymentId,
         bucket: BucketId,
         key: &ObjectKey,
     ) -> EnvelopeContext {
-        // No header has an empty name: so metadata cannot pass for one.
+        // No header has an empty name, so an empty pair keeps user metadata from being mistaken for
+        // headers.
         let separator = Default::default();
         let pairs = self.headers.iter().chain([&separator]).chain(&self.user);
         EnvelopeContext::new(deployment, bucket, key, pairs)
     }
 
-    /// The shard files that the bytes are in.
+    /// Returns the IDs of the shard files that hold the data.
     pub(crate) fn files(&self) -> impl Iterator<Item = DataId> + '_ {
         let files = self.extents.iter();
         let files = files.filter(|extent| extent.data_location == DataLocation::File);
         files.map(|extent| extent.data)
     }
 
-    /// Reads a row's tail.
+    /// Decodes the metadata of a record.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the format version is unknown or a section is truncated or invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, MetadataDecodeError> {
         let mut input = Decoder(bytes);
         if input.byte()? != FORMAT {
@@ -477,7 +482,8 @@ mod tests {
     #[test]
     fn truncated_metadata_is_rejected() {
         let bytes = sample().encode();
-        // A cut at a section's border looks like fewer sections: the drive's hash covers that.
+        // Truncation at a section boundary looks like fewer sections. The drive's checksum detects
+        // that case.
         let decodable = (1..bytes.len())
             .filter(|len| ObjectMetadata::decode(&bytes[..*len]).is_ok())
             .count();

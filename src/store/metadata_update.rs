@@ -1,5 +1,5 @@
-//! Changing what a version says of itself, its bytes untouched: a new order of the same birth and
-//! the same data (`docs/internals/design.md`, section 3).
+//! Updates the metadata of a version. The new record has a new sequence number, but the same
+//! `created_seq` and data (`docs/internals/design.md`, section 3).
 
 use std::sync::Arc;
 
@@ -22,12 +22,13 @@ use crate::reencode::{needs_reencoding, reencode_in_place};
 use crate::rewrite::{check_extents_readable, rebuild_payload};
 use crate::set::{DriveResponses, ErasureSet, HEDGE_DELAY};
 
-/// What changes about a version.
+/// A change to the metadata of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MetadataUpdate {
-    /// It has these tags.
+    /// Replace the tags.
     Tags(Vec<(String, String)>),
-    /// It has a new envelope, if it still has the old one: a null version may be another object by now.
+    /// Replace the envelope if it is still `old`. A null version may have been overwritten since it
+    /// was read.
     Envelope { old: Bytes, new: Bytes },
 }
 
@@ -49,7 +50,7 @@ impl MetadataUpdate {
     }
 }
 
-/// Returns the head for an update of a committed record. Inline shards are stored with each
+/// Returns the header for an update of a committed record. Inline shards are stored with each
 /// record, but shard files stay on a drive that misses the update.
 fn reusing_files(header: &RecordHeader) -> RecordHeader {
     let write_set = match header.location {
@@ -63,7 +64,7 @@ fn reusing_files(header: &RecordHeader) -> RecordHeader {
 }
 
 impl ErasureSet {
-    /// Changes the current version, or the one named. Says which it was.
+    /// Updates `version`, or the current version, and returns its version ID.
     pub(crate) async fn update_metadata(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -72,7 +73,8 @@ impl ErasureSet {
     ) -> Result<VersionId, Error> {
         let guard = self.leaseholder.lock(&loc.record_key).await?;
         if loc.record_key.space() == KeySpace::Uploads {
-            // A completion that was cut off has the old envelope: it shows now, when objects are still to be seen to, or never.
+            // An interrupted completion carries the old envelope. Reading all drives ensures that
+            // its object appears now, while objects are still to be re-wrapped, or never.
             let upload_loc = UploadLocation::from_record_key(self.deployment, &loc.record_key)
                 .ok_or(Error::Damaged)?;
             self.upload_state_with(&upload_loc, &guard, WaitFor::All)
@@ -116,7 +118,7 @@ impl ErasureSet {
         Ok(header.version)
     }
 
-    /// A version that was decided, to be committed under a new order.
+    /// Returns the payload that commits an existing version under a new sequence number.
     pub(crate) async fn prepare_recommit(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -158,7 +160,7 @@ impl ErasureSet {
         let present = match header.location {
             DataLocation::Inline => DriveMask::NONE,
             DataLocation::File => self.drives_with_file(&key_ref, update, metadata).await,
-            // There are none, or a drive takes the row without waiting for its files.
+            // The record has no files, or drives accept it without them.
             DataLocation::None | DataLocation::Parts => all,
         };
         if present.len() >= update.write_quorum() {
@@ -176,7 +178,8 @@ impl ErasureSet {
         Ok(payload)
     }
 
-    /// The places that have their shard file. Once W have, the rest is not waited for.
+    /// Returns the drives that have their shard file. Once W are found, waits only briefly for the
+    /// rest.
     async fn drives_with_file(
         self: &Arc<Self>,
         key_ref: &KeyRef,

@@ -1,9 +1,9 @@
-//! Keys whose slot is on the move from one pool to another (decision 0010).
+//! Determines which set owns a key while its slot migrates between pools (decision 0010).
 //!
-//! Such a key has two sets and lives in one of them: in the old one as long as that has anything living
-//! of it. Before its holder changes it, one of both is made the only one that has, or will ever show,
-//! anything of the key. To move it is such a change, too: copies of all versions first, and nothing is
-//! taken away before all of them are there. So whatever a crash leaves, the set that has more is right.
+//! Such a key has a source and a target set, and belongs to the source for as long as that has a
+//! live version. Before the leaseholder changes the key, it ensures that only one set has, or can
+//! ever reveal, any version. Moving the key is such a change: all versions are copied before any is
+//! deleted. After a crash, the set with more versions is therefore authoritative.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -28,19 +28,19 @@ use crate::store::Store;
 
 const NO_SET: Error = Error::Unavailable(Cause::NoSuchSet);
 
-/// The right to change a key here and now, in a set that its slot does not leave.
+/// Allows this process to change a key whose slot is not migrating.
 pub(crate) struct LocalWritePermit {
     _pin: Option<LeasePin>,
 }
 
-/// The right to change a key in the set that it is in.
+/// Allows this process to change a key in the set that owns it.
 pub(crate) struct KeyWritePermit {
     pub(crate) set: Arc<ErasureSet>,
     _pins: Vec<LeasePin>,
     _guard: Option<KeyGuard>,
 }
 
-/// A key and its two sets.
+/// A migrating key with its source and target sets.
 #[derive(Clone)]
 pub(crate) struct KeyMigration {
     pub(crate) source: Arc<ErasureSet>,
@@ -51,8 +51,8 @@ pub(crate) struct KeyMigration {
 }
 
 impl Store {
-    /// The sets in which a key may be, in the order in which to look: the second one only while its slot
-    /// is on the move.
+    /// Returns the sets that may contain a key, in lookup order. The second is the target of a
+    /// migration.
     pub(crate) fn candidate_sets(
         &self,
         location: &placement::Location,
@@ -64,7 +64,8 @@ impl Store {
         }
     }
 
-    /// The set that a key is in, as far as can be told without its holder.
+    /// Returns the set that probably owns a key. During a migration, the leaseholder makes the
+    /// final choice.
     pub(crate) async fn probable_set(
         &self,
         bucket: BucketId,
@@ -80,7 +81,8 @@ impl Store {
             if source.listed_current(&loc).await?.is_some() {
                 return Ok::<_, Error>(true);
             }
-            // As the holder will choose: bytes that are staged in the other set are refused.
+            // Mirror the leaseholder's choice, because it rejects shards that were staged in the
+            // other set.
             Ok(
                 is_pinned_by_upload(source, target, bucket, key, loc.slot).await?
                     && target.listed_current(&loc).await?.is_none(),
@@ -89,7 +91,8 @@ impl Store {
         Ok(if is_in_source.await? { source } else { target })
     }
 
-    /// The right to change a key in this set, if it is there by the lease that this process has, and stays.
+    /// Returns a permit if this process holds the slot, and the slot belongs to the pool of `set`
+    /// and is not migrating.
     pub(crate) fn try_local_write(
         &self,
         set: &Arc<ErasureSet>,
@@ -106,11 +109,13 @@ impl Store {
             pool: set.pool,
             migrating_from: None,
         };
-        // A change of homes is told before the grant that comes with it, and that one waits for this.
+        // A new pool assignment is applied before its grant, and the pin keeps that grant from
+        // taking effect.
         (self.pools.slot_pool(slot) == owner).then_some(LocalWritePermit { _pin: Some(pin) })
     }
 
-    /// The right to change a key wherever it is, by the lease that this process has.
+    /// Determines the set that owns a key and returns a permit to change it. This process must be
+    /// the leaseholder.
     pub(crate) async fn acquire_write_permit(
         &self,
         bucket: BucketId,
@@ -147,7 +152,7 @@ impl Store {
         .await
     }
 
-    /// The right to change or move a key whose slot is on the move.
+    /// Locks a migrating key and pins the lease in both sets.
     pub(crate) async fn lock_migration(
         &self,
         migration: &KeyMigration,
@@ -172,7 +177,7 @@ impl Store {
         }
     }
 
-    /// How lists find the keys of a bucket of which the scans do not tell.
+    /// Returns the locator for a listing of `bucket`.
     pub(crate) fn key_locator(&self, bucket: BucketId) -> KeyLocator {
         let deployment = self.deployment;
         let sets = self.pools.is_migrating().then(|| self.sets.clone());
@@ -195,8 +200,10 @@ impl Store {
     }
 }
 
-/// Whether the newest open upload to a key is in its old home. A begin that was cut off may show at any time, also after
-/// the key went on in the other set: but whatever was begun there since is newer.
+/// Returns whether the key's newest open upload is in the source set.
+///
+/// An interrupted upload creation can appear at any time, even after the key has moved. Any upload
+/// created in the other set since then is newer.
 async fn is_pinned_by_upload(
     source: &Arc<ErasureSet>,
     target: &Arc<ErasureSet>,
@@ -208,7 +215,7 @@ async fn is_pinned_by_upload(
     Ok(in_source.is_some() && in_source > newest_upload(target, bucket, key, slot).await?)
 }
 
-/// The id of the newest upload to the key that is open in a set.
+/// Returns the ID of the key's newest open upload in a set.
 pub(crate) async fn newest_upload(
     set: &Arc<ErasureSet>,
     bucket: BucketId,
@@ -243,13 +250,13 @@ pub(crate) async fn newest_upload(
     Ok(newest)
 }
 
-/// One of a key's two sets, and what it says of the key under the fence of its holder.
+/// One of a migrating key's two sets, locked and with the result of a fenced read.
 pub(crate) struct MigrationSide<'a> {
     pub(crate) set: &'a Arc<ErasureSet>,
     loc: &'a KeyLocation,
     pub(crate) guard: KeyGuard,
     pub(crate) recovered: RecoveredKey,
-    /// Whether all drives were heard: what none of them has will never be anywhere.
+    /// Whether all drives responded. If so, a record that none of them has can never appear later.
     pub(crate) all_responded: bool,
 }
 
@@ -258,15 +265,16 @@ impl KeyMigration {
         KeyLocation::new(RecordKey::object(self.bucket, &self.key), &self.location, 0)
     }
 
-    /// Makes one of both sets the only one that has anything of the key, now or later, and says which.
+    /// Ensures that only one set has, or can later reveal, versions of the key, and returns that
+    /// set.
     async fn resolve_owner(&self) -> Result<&Arc<ErasureSet>, Error> {
         let loc = self.key_location();
         let (source, target) = self.read_both(&loc).await?;
         self.choose_owner(&source, &target).await
     }
 
-    /// Hears both sets. From then on no older holder can change the key in either of them, and what is
-    /// ordered in one is newer than what was ordered in the other.
+    /// Performs a fenced read of both sets. Afterwards no earlier leaseholder can change the key in
+    /// either, and new sequence numbers in each exceed those already issued in the other.
     pub(crate) async fn read_both<'a>(
         &'a self,
         loc: &'a KeyLocation,
@@ -278,6 +286,7 @@ impl KeyMigration {
         Ok((source, target))
     }
 
+    /// Selects the set that owns the key, and purges the key from the other.
     pub(crate) async fn choose_owner(
         &self,
         source: &MigrationSide<'_>,
@@ -289,7 +298,8 @@ impl KeyMigration {
         };
         let source_has = |header: &RecordHeader| in_source.iter().any(|other| same(header, other));
         let created_seq = source.max_created_seq().max(target.max_created_seq());
-        // If the slot has turned back, its old home may hide a copy that an earlier lease began.
+        // If the migration was reversed, the source may have an unseen partial copy from an earlier
+        // lease.
         let mut copied = target.all_versions();
         copied.retain(|header| {
             !in_target.is_empty() && header.created_seq.epoch != source.recovered.lease.epoch
@@ -300,7 +310,8 @@ impl KeyMigration {
                 target.advance_past(source)?;
                 return Ok(&self.target);
             }
-            // If the old home lacks something it was being emptied.
+            // If the source lacks a version that the target has, deletion from the source had
+            // started.
             (false, _) => in_target.iter().all(source_has),
             (true, true) => {
                 let (key, slot) = (&self.key, self.location.slot);
@@ -317,11 +328,12 @@ impl KeyMigration {
             return Err(UNDECIDABLE);
         }
         if source_wins {
-            // With all copies made, a mover may have begun to take the versions away.
+            // All versions were copied, so an earlier leaseholder may have started to delete them.
             if in_target.len() == in_source.len() {
                 source.recommit_versions(&in_source).await?;
             }
-            // Only an upload keeps the key here: no write that was cut off may show, and draw it away.
+            // Only an upload keeps the key in the source. An interrupted write must not appear in
+            // the target and make that the owner.
             if in_source.is_empty() && !target.all_responded {
                 source.write_barrier(source.max_created_seq()).await?;
                 target.advance_past(source)?;
@@ -361,20 +373,20 @@ impl<'a> MigrationSide<'a> {
         })
     }
 
-    /// The versions that it knows, the newest first, with those that are gone.
+    /// Returns all versions, newest first, including tombstones.
     fn all_versions(&self) -> Vec<RecordHeader> {
         let versions = self.recovered.history.versions.iter();
         versions.map(|version| version.header).collect()
     }
 
-    /// Those that are not gone.
+    /// Returns the versions that are not tombstones.
     pub(crate) fn live_versions(&self) -> Vec<RecordHeader> {
         let mut known = self.all_versions();
         known.retain(|header| header.kind != RecordKind::Tombstone);
         known
     }
 
-    /// The newest birth that it knows.
+    /// Returns the highest known `created_seq`.
     pub(crate) fn max_created_seq(&self) -> SequenceNumber {
         let created = self
             .all_versions()
@@ -386,8 +398,11 @@ impl<'a> MigrationSide<'a> {
             .unwrap_or(SequenceNumber::ZERO)
     }
 
-    /// Goes on behind what the other side has ordered. Each set counts for itself, and a bar names births of both: it
-    /// would vouch for a row that was cut off here, if that had the order of a birth there.
+    /// Advances this set's sequence past the last number that `other` issued.
+    ///
+    /// The sets count independently, and a barrier may name a version of either as its predecessor.
+    /// If an interrupted record here had the same number, the barrier would wrongly prove it
+    /// committed.
     pub(crate) fn advance_past(&self, other: &MigrationSide<'_>) -> Result<(), Error> {
         let last = other.set.leaseholder.last_seq(other.recovered.lease)?;
         self.set
@@ -396,7 +411,8 @@ impl<'a> MigrationSide<'a> {
         Ok(())
     }
 
-    /// Sees to it that no tombstone on drives that were not heard will ever take these versions away.
+    /// Commits the versions again unless all drives responded, so that no tombstone on an unread
+    /// drive can delete them later.
     async fn recommit_versions(&self, versions: &[RecordHeader]) -> Result<(), Error> {
         let (responses, lease) = (&self.recovered.responses, self.recovered.lease);
         for header in versions.iter().filter(|_| !self.all_responded) {
@@ -409,15 +425,18 @@ impl<'a> MigrationSide<'a> {
         Ok(())
     }
 
-    /// Sees to it that nothing of the key will ever show here. Of what drives that were not heard may have,
-    /// the versions among `known` are taken away, and whatever was born since `born` is shut out.
+    /// Ensures that no version of the key can appear in this set.
+    ///
+    /// If some drives did not respond, this also deletes the `known` versions that they may have,
+    /// and voids all versions created after `created_seq`.
     pub(crate) async fn purge(
         &self,
         known: &[RecordHeader],
         created_seq: Option<SequenceNumber>,
     ) -> Result<(), Error> {
         let hidden = if self.all_responded { &[] } else { known };
-        // In one order: if this is cut off, a hidden version must not be left without those that are newer.
+        // Delete both kinds in one sorted pass, so that an interruption never leaves a hidden
+        // version without the newer ones.
         let mut versions = [hidden, &self.live_versions()].concat();
         versions.sort_by_key(|header| Reverse(header.created_seq));
         self.delete_versions(&versions).await?;
@@ -427,10 +446,11 @@ impl<'a> MigrationSide<'a> {
         }
     }
 
-    /// Shuts out whatever was born since then, unless all drives say that nothing was.
+    /// Voids all unseen versions created after `created_seq`. Does nothing if all drives responded.
     pub(crate) async fn write_barrier(&self, created_seq: SequenceNumber) -> Result<(), Error> {
         if !self.all_responded {
-            // Named by its birth, a version shuts out all that were born between its predecessor and itself.
+            // A version with its own ID voids all versions created between its predecessor and
+            // itself.
             let (version, zero) = (
                 VersionId::Versioned(SequenceNumber::ZERO),
                 SequenceNumber::ZERO,
@@ -445,7 +465,7 @@ impl<'a> MigrationSide<'a> {
         Ok(())
     }
 
-    /// Takes versions away, the oldest first: what is current stays so to the end.
+    /// Deletes versions oldest first, so that the current version stays current until the end.
     pub(crate) async fn delete_versions(&self, versions: &[RecordHeader]) -> Result<(), Error> {
         for header in versions.iter().rev() {
             self.commit(self.set.tombstone_header(header, header.modified))

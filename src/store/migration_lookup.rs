@@ -1,8 +1,10 @@
-//! Reading while slots may move between pools (decision 0010). What is found is true wherever it is; that something is
-//! not there counts only if this process knew where to look.
+//! Reads and listings while slots may migrate between pools (decision 0010).
 //!
-//! To move a slot is to grant it anew, and before a key is made or moved elsewhere that grant is known to the drives of
-//! the set where it was: they refuse an older one.
+//! A positive result is valid whichever set it comes from. A negative result is valid only if this
+//! process's pool map was current.
+//!
+//! Migrating a slot involves a new grant, and the drives of the source set learn its fence before
+//! any key is created in or moved to the target. A rejected fence thus reveals a stale map.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +21,9 @@ use crate::leaseholder::FENCED;
 use crate::set::{DriveResponses, ErasureSet};
 use crate::store::Store;
 
-/// How often something is looked for while slots move.
+/// How many times a lookup is attempted while the pool map changes.
 const MAX_ATTEMPTS: usize = 20;
-/// How long a list waits for a ledger that may have no majority.
+/// How long a listing waits to catch up with the cluster state, which may lack a Raft majority.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 const POOL_MAP_UNSTABLE: Error = Error::Unavailable(Cause::MigrationInProgress);
 const MISSING_POOL: Error = Error::Unavailable(Cause::PoolNotConfigured);
@@ -38,7 +40,8 @@ async fn confirm_fence(set: &Arc<ErasureSet>, fence: Fence) -> Result<(), Error>
 }
 
 impl Store {
-    /// Looks for something of a key in the sets where that can be.
+    /// Runs `lookup` on the sets that may contain a key. Returns a not-found error only after
+    /// confirming that the pool map was current.
     pub(crate) async fn lookup_across_pools<'a, T, F>(
         &'a self,
         location: &Location,
@@ -47,7 +50,7 @@ impl Store {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        // A process has the pools with which it started.
+        // The configured pools never change while a process runs.
         if self.pools.is_single() {
             let (set, _) = self.candidate_sets(location)?;
             return lookup(set).await;
@@ -67,7 +70,8 @@ impl Store {
                 };
                 fences.push((set, fence));
             }
-            // Until its fences are raised, a slot that turned back may have a mover who goes the other way, between the two looks.
+            // Until the fences are raised, the previous leaseholder of a reversed migration can
+            // move the key the other way between the two lookups.
             let current: Vec<Fence> = fences.iter().map(|(_, fence)| *fence).collect();
             let is_one_way = target.is_none() || current == raised;
             match self.confirm_fences(&fences).await {
@@ -80,7 +84,7 @@ impl Store {
         Err(POOL_MAP_UNSTABLE)
     }
 
-    /// Lists the sets where anything can be.
+    /// Runs `list` on all sets in use, and retries if the pool map was stale.
     pub(crate) async fn list_across_pools<T, F>(
         &self,
         list: impl Fn(Vec<Arc<ErasureSet>>) -> F,
@@ -103,7 +107,8 @@ impl Store {
         Err(POOL_MAP_UNSTABLE)
     }
 
-    /// One question to the ledger, or without an answer one for each slot to the drives.
+    /// Confirms the pool map by catching up with the cluster state or, failing that, by checking
+    /// each slot's fence on the drives.
     async fn confirm_pool_map(&self) -> Result<(), Error> {
         if self.pools.is_single()
             || timeout(CATCH_UP_TIMEOUT, self.transport.catch_up()).await == Ok(true)

@@ -1,4 +1,4 @@
-//! Making the items of a stream on a thread of its own.
+//! Polls a stream on a dedicated thread.
 
 use std::pin::pin;
 
@@ -8,13 +8,14 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
-/// Items that are made and wait to be taken. Either side that finds none, or no room, sleeps; the
-/// more fit between, the longer each runs.
+/// How many items are buffered. A larger buffer lets producer and consumer run longer between
+/// sleeps.
 const CHANNEL_CAPACITY: usize = 8;
 
-/// The same items in the same order, made while those before are used. A task cannot do that: one
-/// that another wakes stays on that other's thread, and runs when it has nothing to do. The thread
-/// ends with the stream.
+/// Polls `items` on its own thread, so that producing and consuming run in parallel.
+///
+/// A task would not achieve this: tokio keeps a woken task on the waker's thread and runs it when
+/// that thread is idle. The thread ends when the stream ends or is dropped.
 pub(crate) fn poll_on_thread<T: Send + 'static>(
     items: impl Stream<Item = T> + Send + 'static,
 ) -> impl Stream<Item = T> + Send {
@@ -42,7 +43,7 @@ pub(crate) fn poll_on_thread<T: Send + 'static>(
             if let Some(item) = receiver.recv().await {
                 return Some((item, (receiver, thread)));
             }
-            // Its panic is ours: what ended early must not look whole.
+            // Propagate a panic, so that a truncated stream does not look complete.
             if let Err(error) = (&mut thread).await
                 && let Ok(panic) = error.try_into_panic()
             {
@@ -77,7 +78,7 @@ mod tests {
         let mut items = pin!(poll_on_thread(source));
         assert_eq!(items.next().await, Some(0));
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        // Taken, waiting, and in the maker's hand.
+        // One item consumed, a full channel, and one item that the producer is sending.
         assert!(counted.len() <= 1 + CHANNEL_CAPACITY + 1);
     }
 

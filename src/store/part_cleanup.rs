@@ -1,6 +1,7 @@
-//! Taking away what is left of the parts of an upload that is over.
+//! Removes the parts of a completed or aborted upload.
 //!
-//! A sweep goes by one fence. Under a later one, a mover may have put the same parts there again, for an object.
+//! A cleanup uses one fence throughout. Under a later fence, a pool migration may have written the
+//! same parts again for an object.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,31 +23,31 @@ use crate::location::UploadLocation;
 use crate::scan::SetScan;
 use crate::set::ErasureSet;
 
-/// Rows of a page of a scan.
+/// The page size of a scan, in records.
 const SCAN_PAGE_LEN: usize = 1_000;
-/// Parts that are swept side by side: their discards share the drives' batches.
+/// How many parts are discarded concurrently, so that they share the drives' group commits.
 const CLEANUP_CONCURRENCY: usize = 16;
 
-/// So often, and after such pauses, drives are asked again that have not got the object yet.
+/// How many times the drives are polled while some still lack the object's record.
 const MAX_POLLS: usize = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The error of a sweep that must wait for an offline drive.
+/// The error of a cleanup that must wait for an offline drive.
 pub(crate) const NOT_ALL_RESPOND: Error = Error::Unavailable(Cause::NotAllDrivesResponded);
 
-/// The files of parts that the object lists, which must stay.
+/// The part files that the object references, and that must therefore be kept.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ReferencedParts {
-    /// None: no object was made.
+    /// None, because no object was created.
     Nothing,
-    /// Those of the version that was born then.
+    /// Those of the version with this `created_seq`.
     OfVersion(SequenceNumber),
-    /// Only the object's rows tell. A row that never counted may still be on its way from an
-    /// older holder to some drive, and be finished: so all drives must tell, under the fence.
+    /// They must be read from the object's records. This needs a fenced read of all drives, because
+    /// an uncommitted record from an earlier leaseholder may still reach a drive and be completed.
     Unknown,
 }
 
-/// The files that must stay, and which of them each drive lists by a row of the object.
+/// The files that the object references, in total and on each drive.
 #[derive(Default)]
 struct FileReferences {
     files: BTreeSet<DataId>,
@@ -54,8 +55,11 @@ struct FileReferences {
 }
 
 impl FileReferences {
-    /// Whether a drive may do without the row of a part. A file that no row of its own drive lists is an orphan there, and the
-    /// object is acknowledged by fewer drives than it takes to read it: those that are full take no object, but any discard.
+    /// Returns whether a drive may discard the record of a part.
+    ///
+    /// A drive treats a file that none of its own records references as an orphan. The object's
+    /// record may be on fewer drives than a read needs, because full drives reject objects but
+    /// accept discards.
     fn can_discard(&self, drive_index: usize, part: &DriveRecord) -> bool {
         let data = &part.header.data_id;
         let drive_files = self.by_drive.get(drive_index);
@@ -64,18 +68,18 @@ impl FileReferences {
     }
 }
 
-/// What is known of a part's register after its rows were discarded.
+/// The result of discarding the records of a part.
 pub(crate) struct CleanupResult {
-    /// Whether all drives answered, and discarded what they were told to.
+    /// Whether all drives responded and all discards succeeded.
     pub(crate) done: bool,
-    /// Whether some drive keeps its row until it has the object's.
+    /// Whether any drive keeps the part's record until it has the object's.
     pub(crate) retained: bool,
     /// Whether all drives had the part.
     on_all_drives: bool,
 }
 
-/// Sweeps all parts of an upload that is over. What is left to do after a failure or a crash is
-/// found by a recount. `_pass` keeps everybody else off the parts meanwhile.
+/// Removes all parts of a closed upload while `_guard` keeps them locked. A heal scan finishes the
+/// work after a failure or crash.
 pub(crate) async fn clean_up_parts(
     set: Arc<ErasureSet>,
     upload_loc: UploadLocation,
@@ -83,7 +87,7 @@ pub(crate) async fn clean_up_parts(
     referenced: ReferencedParts,
 ) {
     if let Err(error) = try_clean_up_parts(&set, &upload_loc, referenced).await {
-        tracing::info!(%error, "parts of an upload are left to the recount");
+        tracing::info!(%error, "failed to clean up upload parts; deferring to heal scan");
         set.heal_queue.request_scan();
     }
 }
@@ -123,7 +127,7 @@ async fn try_clean_up_parts(
         .iter()
         .any(|(_, cleanup)| !cleanup.on_all_drives || cleanup.retained)
     {
-        // The object has gaps where its parts had, or lacks its row.
+        // Some drives lack the object's record or the shards of a part.
         set.heal_queue
             .push(&upload_loc.object.record_key, slot, HealDepth::Records);
     }
@@ -133,7 +137,7 @@ async fn try_clean_up_parts(
     Ok(())
 }
 
-/// Sweeps one part of an upload that is over.
+/// Removes one leftover part of a closed upload.
 pub(crate) async fn clean_up_orphan_part(
     set: &Arc<ErasureSet>,
     record_key: &Arc<RecordKey>,
@@ -150,8 +154,10 @@ pub(crate) async fn clean_up_orphan_part(
     Ok(cleanup)
 }
 
-/// Every file that some row of the object lists on some drive. All drives must tell: one that
-/// told will take nothing more from an older holder.
+/// Returns every file that any record of the object references on any drive.
+///
+/// All drives must respond, because only a fenced drive rejects late commits from an earlier
+/// leaseholder.
 async fn read_references(
     set: &Arc<ErasureSet>,
     object: &Arc<RecordKey>,
@@ -160,7 +166,8 @@ async fn read_references(
     let mut references = FileReferences::default();
     for records in fenced_read_all(set, object, fence, VersionSelector::All).await {
         let records = records.ok_or(NOT_ALL_RESPOND)?;
-        // A damaged row could list any of them. A recount looks at heads alone, and would not see it.
+        // A corrupt record could reference any file. Queue it for heal, because a heal scan
+        // compares only headers and would miss it.
         if records.iter().any(|response| response.record.is_none()) {
             set.heal_queue.push(object, fence.slot, HealDepth::Records);
             return Err(Error::Damaged);
@@ -172,7 +179,8 @@ async fn read_references(
     Ok(references)
 }
 
-/// What each drive lists of an object that was just committed. The last ones may be a moment behind.
+/// Returns the references of a just-committed object, after waiting briefly for the slowest drives
+/// to store it.
 async fn wait_for_references(
     set: &Arc<ErasureSet>,
     object: &Arc<RecordKey>,
@@ -189,7 +197,7 @@ async fn wait_for_references(
             ReferencedParts::Unknown => Vec::new(),
         };
         let known = || responses.iter().flatten().map(referenced_files);
-        // A version that none has was replaced, or is damaged.
+        // If no drive has the version, it was replaced or is damaged.
         let (references, is_consistent) = match known().find(|files| !files.is_empty()) {
             Some(files) => {
                 let drive_files = |records: &Option<DriveRecords>| {
@@ -225,8 +233,7 @@ fn referenced_files(records: &DriveRecords) -> BTreeSet<DataId> {
         .collect()
 }
 
-/// The rows of a register on each drive, raised to a fence; `None` for drives that
-/// do not answer.
+/// Performs a fenced read of a key on every drive. Drives that fail yield `None`.
 async fn fenced_read_all(
     set: &Arc<ErasureSet>,
     record_key: &Arc<RecordKey>,

@@ -1,4 +1,4 @@
-//! The parts of an upload.
+//! Writes and lists the parts of a multipart upload.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,41 +26,45 @@ use crate::set::ErasureSet;
 use crate::store::Store;
 use crate::upload::UploadState;
 
-/// Rows of a page of a scan.
+/// The page size of a scan, in records.
 const SCAN_PAGE_LEN: usize = 1_000;
-/// Rows that are read side by side.
+/// How many records are read concurrently.
 const READ_CONCURRENCY: usize = 16;
 
-/// The writing of a part.
+/// The parameters of a part write.
 pub struct PutPartParams {
-    /// Its number.
+    /// The part number.
     pub number: u16,
-    /// The announced length.
+    /// The declared body length in bytes.
     pub size: u64,
     /// The upload's storage class.
     pub class: StorageClass,
-    /// Now, for people.
+    /// Wall-clock time reported as Last-Modified. Not used for ordering.
     pub now: Timestamp,
 }
 
-/// A part that is there.
+/// An uploaded part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
     /// When it was written.
     pub modified: Timestamp,
-    /// Its number, its bytes, and what is known of them.
+    /// Its number, size, checksums and data location.
     pub extent: Extent,
 }
 
 impl Part {
-    /// Its entity tag.
+    /// Returns the part's ETag.
     pub fn etag(&self) -> Etag {
         Etag::Md5(self.extent.md5)
     }
 }
 
 impl Store {
-    /// Writes a part, or writes it anew: the last one that was acknowledged counts.
+    /// Writes a part, replacing any earlier one with the same number (S3 `UploadPart`).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchUpload`] if the upload is not open; otherwise as [`Self::put`].
     pub async fn put_part<B: Body>(
         &self,
         bucket: BucketId,
@@ -100,7 +104,12 @@ impl Store {
         Ok(part)
     }
 
-    /// The parts of an upload behind a number, at most so many.
+    /// Returns up to `max_parts` parts with numbers above `after` (S3 `ListParts`). The result is
+    /// empty for an unknown upload.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] without a read quorum.
     pub fn list_parts<'a>(
         &'a self,
         bucket: BucketId,
@@ -170,7 +179,7 @@ impl Store {
 }
 
 impl ErasureSet {
-    /// Orders a part of an upload that is open.
+    /// Commits a part if its upload is still open.
     pub(crate) fn commit_part<'a>(
         self: &'a Arc<Self>,
         upload_loc: &'a UploadLocation,
@@ -180,7 +189,8 @@ impl ErasureSet {
     ) -> BoxFuture<'a, Result<PutOutput, Error>> {
         Box::pin(async move {
             let guard = self.leaseholder.lock(&upload_loc.upload.record_key).await?;
-            // A completion that was cut off may list the files that this part replaces: it is finished now, or never.
+            // An interrupted completion may reference the files that this part replaces. Reading
+            // all drives ensures that it is completed now or never.
             let UploadState::Open(resolved) = self
                 .upload_state_with(upload_loc, &guard, WaitFor::All)
                 .await?
@@ -198,8 +208,10 @@ impl ErasureSet {
         })
     }
 
-    /// Where the bytes of these parts are now, for a version that is to list them in this turn. Any commit of a part may
-    /// have coded it anew, and then its first files are gone. Fails if a part is missing, or has other bytes by now.
+    /// Returns the current extents of the `requested` parts. They stay valid while `guard` is held.
+    ///
+    /// Any commit of a part may have re-encoded it and removed its original files. Fails with
+    /// [`Error::InvalidPart`] if a part is missing or its content has changed.
     pub(crate) async fn current_extents(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,
@@ -244,8 +256,10 @@ impl ErasureSet {
         Ok(extents)
     }
 
-    /// The heads of the parts behind a number, by number. Who has the upload's turn must show it: a part in doubt is decided
-    /// in that turn.
+    /// Returns the headers of the parts with numbers above `after`, in order.
+    ///
+    /// A caller that holds the upload's lock must pass its guard, because undecided parts are
+    /// recovered under that lock.
     async fn part_headers(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,

@@ -1,4 +1,4 @@
-//! The pools of a deployment, and which set a key lives in (decision 0010).
+//! Maps keys to pools and erasure sets (decision 0010).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,32 +11,32 @@ use crate::error::Error;
 use crate::leaseholder::NOT_LEASEHOLDER;
 use crate::set::ErasureSet;
 
-/// Where the keys of a slot are.
+/// The pool assignment of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SlotPool {
-    /// The pool in which they live, and those that are new begin.
+    /// The pool that owns the slot and receives its new keys.
     pub pool: u16,
-    /// The pool in which some still are, while the slot is on the move.
+    /// The pool that still has some of its keys during a migration.
     pub migrating_from: Option<u16>,
 }
 
-/// Where a key is, by the number of its set.
+/// The indices of the sets that may contain a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeySets {
     Stable(usize),
-    /// In one of two sets.
+    /// The key is in one of two sets.
     Migrating {
         source: usize,
         target: usize,
     },
 }
 
-/// Which sets form which pool, and which pool is the home of which slot.
+/// The sets of each pool and the pool of each slot.
 #[derive(Clone)]
 pub(crate) struct PoolMap {
-    /// The numbers of each pool's sets.
+    /// The range of set indices of each pool.
     sets: Arc<[Range<usize>]>,
-    /// By slot. What it does not reach is at home in the first pool.
+    /// Indexed by slot. Slots beyond its length belong to the first pool.
     slot_pools: Arc<[SlotPool]>,
 }
 
@@ -48,13 +48,13 @@ impl PoolMap {
             .unwrap_or_default()
     }
 
-    /// Whether anything can be in a pool.
+    /// Returns whether a pool can contain data.
     pub(crate) fn is_used(&self, pool: u16) -> bool {
         let uses = |owner: &SlotPool| owner.pool == pool || owner.migrating_from == Some(pool);
         self.slot_pools.iter().any(uses) || self.slot_pools.is_empty() && pool == 0
     }
 
-    /// Whether this process was started with all pools in which anything can be.
+    /// Returns whether this process was started with every pool that can contain data.
     pub(crate) fn has_all_pools(&self) -> bool {
         let has = |pool: u16| {
             self.sets
@@ -66,7 +66,7 @@ impl PoolMap {
             .all(|owner| has(owner.pool) && owner.migrating_from.is_none_or(has))
     }
 
-    /// Where a key is.
+    /// Returns the sets that may contain a key, or `None` if this process lacks one of their pools.
     pub(crate) fn key_sets(&self, location: &Location) -> Option<KeySets> {
         let owner = self.slot_pool(location.slot);
         let target = self.set_in_pool(owner.pool, location)?;
@@ -79,18 +79,19 @@ impl PoolMap {
         })
     }
 
-    /// The number of the set of a pool that a key falls into.
+    /// Returns the index of the set that a key maps to within a pool.
     fn set_in_pool(&self, pool: u16, location: &Location) -> Option<usize> {
         let sets = self.sets.get(usize::from(pool))?;
         Some(sets.start + location.set(sets.len())).filter(|set| sets.contains(set))
     }
 }
 
-/// The map as it is now.
+/// The current [`PoolMap`].
 pub(crate) struct Pools(RwLock<PoolMap>);
 
 impl Pools {
-    /// The pools of these sets, which are told pool by pool. All slots are at home in the first one.
+    /// Creates the map for `sets`, which must be grouped by pool. All slots start in the first
+    /// pool.
     pub(crate) fn new(sets: &[Arc<ErasureSet>]) -> Self {
         let mut pools: Vec<Range<usize>> = Vec::new();
         for (number, set) in sets.iter().enumerate() {
@@ -109,7 +110,7 @@ impl Pools {
         }))
     }
 
-    /// Says whether that is news.
+    /// Replaces the slot assignments and returns whether they changed.
     pub(crate) fn set_slot_pools(&self, slot_pools: &[SlotPool]) -> bool {
         let changed = *self.0.read().slot_pools != *slot_pools;
         if changed {
@@ -122,19 +123,19 @@ impl Pools {
         self.0.read().clone()
     }
 
-    /// Whether that is still the map.
+    /// Returns whether the assignments are unchanged since the snapshot `map`.
     pub(crate) fn is_current(&self, map: &PoolMap) -> bool {
         Arc::ptr_eq(&self.0.read().slot_pools, &map.slot_pools)
     }
 
-    /// Those of all sets in which anything can be.
+    /// Returns the sets that can contain data.
     pub(crate) fn sets_in_use(&self, sets: &[Arc<ErasureSet>]) -> Vec<Arc<ErasureSet>> {
         let map = self.0.read();
         let used = sets.iter().filter(|set| map.is_used(set.pool));
         used.cloned().collect()
     }
 
-    /// Whether there is but one.
+    /// Returns whether there is only one pool.
     pub(crate) fn is_single(&self) -> bool {
         self.0.read().sets.len() < 2
     }
@@ -143,7 +144,7 @@ impl Pools {
         self.0.read().slot_pool(slot)
     }
 
-    /// Whether any slot is on the move.
+    /// Returns whether any slot is migrating.
     pub(crate) fn is_migrating(&self) -> bool {
         self.0
             .read()
@@ -152,12 +153,12 @@ impl Pools {
             .any(|owner| owner.migrating_from.is_some())
     }
 
-    /// Where a key is.
+    /// Returns the sets that may contain a key.
     pub(crate) fn key_sets(&self, location: &Location) -> Option<KeySets> {
         self.0.read().key_sets(location)
     }
 
-    /// The number of a pool's set.
+    /// Converts a set's number within its pool into its index among all sets.
     pub(crate) fn set_index(&self, pool: u16, set: u16) -> Option<usize> {
         let map = self.0.read();
         let sets = map.sets.get(usize::from(pool))?;
@@ -165,8 +166,8 @@ impl Pools {
     }
 }
 
-/// A change of a key by the lease that this process has on its slot. As long as this lives no other
-/// lease is taken up there: in between another process could have moved the key.
+/// Keeps newer leases on a slot from taking effect while a change runs. Between two leases, another
+/// process could have migrated the key.
 pub(crate) struct LeasePin {
     set: Arc<ErasureSet>,
     slot: Slot,

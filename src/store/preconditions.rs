@@ -1,15 +1,15 @@
-//! What a request expects of the version it meets: data, so that it can travel to the holder.
+//! Preconditions of conditional writes, as plain data that can be forwarded to the leaseholder.
 
 use types::{RecordHeader, RecordKind};
 
 use crate::error::Error;
 
-/// Entity tags to compare with.
+/// The ETags in an `If-Match` or `If-None-Match` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EtagPattern {
     /// `*`: any version.
     Any,
-    /// One of these, without quotes.
+    /// Any of these ETags, given without quotes.
     OneOf(Vec<String>),
 }
 
@@ -25,20 +25,25 @@ impl EtagPattern {
     }
 }
 
-/// What must hold of the current version for a change to proceed (RFC 9110, section 13; S3's
-/// conditional writes).
+/// The condition that the current version must meet for a change to proceed (RFC 9110, section 13;
+/// S3 conditional writes).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Preconditions {
-    /// Nothing.
+    /// No condition.
     Unconditional,
-    /// `If-Match`: there is a version, with one of these tags. Without one: no such key.
+    /// `If-Match`: the object exists and its ETag matches.
     IfMatch(EtagPattern),
-    /// `If-None-Match`: there is none, or none with these tags.
+    /// `If-None-Match`: the object does not exist, or its ETag does not match.
     IfNoneMatch(EtagPattern),
 }
 
 impl Preconditions {
-    /// Checks against the current version; a delete marker counts as none.
+    /// Evaluates the condition against the current version. A delete marker counts as absent.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NoSuchKey`] for `If-Match` if the object does not exist.
+    /// - [`Error::PreconditionFailed`] if the condition fails otherwise.
     pub fn check(&self, current: Option<&RecordHeader>) -> Result<(), Error> {
         let current = current.filter(|header| header.kind == RecordKind::Object);
         match (self, current) {

@@ -1,4 +1,4 @@
-//! Writing an object: stage or carry along, then order, then commit.
+//! `PutObject`: stages the shards, or inlines a small object, then commits through the leaseholder.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -33,47 +33,55 @@ use crate::recovery::{WaitFor, recover_key_presuming};
 use crate::set::ErasureSet;
 use crate::stragglers::WaitBudget;
 
-/// Objects up to this many bytes ride in the commit itself.
+/// The maximum size in bytes of an inline object, whose shards are sent with the commit.
 pub const INLINE_MAX: u64 = 128 << 10;
-/// A client that takes longer to send a block has no buffer of the pool meanwhile, if others need it:
-/// some dozen slow uploads would keep everybody from writing.
+/// A client that takes longer than this to send a block loses its pooled buffer if the pool is
+/// exhausted. Otherwise a few dozen slow uploads could block all writes.
 const SLOW_BLOCK_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// The bytes of one write, and what becomes of them.
+/// The streamed body of a write.
 pub trait Body: Send {
-    /// Why a body breaks off.
+    /// The error from reading or validating the body.
     type Error: Send;
 
-    /// The next bytes, or `None` at the end.
+    /// Returns the next chunk, or `None` at the end.
     fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Self::Error>> + Send;
 
-    /// If the bytes come encrypted: the salt of their key, which is kept beside them. Random, and never the same twice.
+    /// Returns the key-derivation salt if the data is encrypted. It is stored with the data, and
+    /// must be random and unique.
     fn salt(&self) -> Option<Salt> {
         None
     }
 
-    /// What the entity tag is to be the MD5 of, if that is not what [`next`](Self::next) gives: all since it was asked last.
+    /// Returns the data to hash for the ETag that has accumulated since the last call, or `None` to
+    /// hash the output of [`next`](Self::next).
     fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
         None
     }
 
-    /// The entity tag as it is to be kept, by that MD5.
+    /// Returns the ETag to store for this MD5.
     fn etag(&self, md5: [u8; 16]) -> Etag {
         Etag::Md5(md5)
     }
 
-    /// When the last byte came, once it has, if that is later than the write began. A version is dated by it: else a slow one
-    /// would look older than those that it replaces.
+    /// Returns when the last byte arrived, if that was after the write started.
+    ///
+    /// It becomes the version's modification time. Otherwise a slow upload would look older than
+    /// the versions that it replaces.
     fn finished_at(&self) -> Option<Timestamp> {
         None
     }
 
-    /// Called after the last byte: checks what was announced (digests, signatures, trailers) and
-    /// says what the version keeps. Extents are filled in by the store.
+    /// Validates the body after its last byte and returns the metadata to store. The store fills in
+    /// the extents.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a declared digest, signature or trailer does not match.
     fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, Self::Error>;
 }
 
-/// All of it at hand, and nothing announced.
+/// An in-memory body without metadata or declared digests.
 impl Body for Bytes {
     type Error = Infallible;
 
@@ -87,56 +95,56 @@ impl Body for Bytes {
     }
 }
 
-/// A bucket's versioning, as far as a write minds, by how much it keeps.
+/// A bucket's versioning state, ordered by how much data it retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Versioning {
-    /// Never switched on: a write replaces everything older.
+    /// Never enabled: a write replaces all older data.
     Off,
     /// A write replaces the null version.
     Suspended,
-    /// Each write makes a version.
+    /// Each write creates a version.
     Enabled,
 }
 
-/// A write.
+/// The parameters of an object write.
 pub struct PutParams {
     /// The bucket's versioning.
     pub versioning: Versioning,
-    /// What must hold of the current version.
+    /// The conditions on the current version.
     pub preconditions: Preconditions,
-    /// The announced length.
+    /// The declared body length in bytes.
     pub size: u64,
     /// The storage class.
     pub class: StorageClass,
-    /// Now, for people.
+    /// Wall-clock time reported as Last-Modified. Not used for ordering.
     pub now: Timestamp,
 }
 
-/// What a write made.
+/// The result of a successful write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutOutput {
-    /// The version.
+    /// The ID of the new version.
     pub version: VersionId,
-    /// Its entity tag.
+    /// Its ETag.
     pub etag: Etag,
-    /// Its order.
+    /// Its sequence number.
     pub seq: SequenceNumber,
     /// Its checksums.
     pub checksums: Vec<Checksum>,
 }
 
-/// Bytes that are safe on drives, or in hand, and not yet visible.
+/// Encoded data that is staged on drives or held in memory, and not yet committed.
 pub(crate) struct StagedData {
     pub(crate) data_location: DataLocation,
     pub(crate) etag: Etag,
     /// The frames of an inline object, by shard.
     pub(crate) frames: Option<EncodedBlock>,
-    /// Which places have the shard file.
+    /// The drives that have their shard file.
     pub(crate) ready: DriveMask,
 }
 
 impl ErasureSet {
-    /// Takes in a body: encodes it, and stages its shards unless they ride along.
+    /// Reads and encodes a body, and stages its shard files unless it is inlined.
     pub(crate) async fn stage_body<B: Body>(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -148,7 +156,7 @@ impl ErasureSet {
         let geometry = self.geometry(class);
         let is_small = size == 0 || size <= INLINE_MAX && loc.part == 0;
         let data = match (is_small, body.salt()) {
-            // As random as an id, and no secret: each draw is a call of the kernel.
+            // The salt is random and not secret, so using it as the ID saves a system call.
             (true, Some(salt)) => DataId::from_bytes(salt),
             (true, None) => DataIdGenerator::next_inline()?,
             (false, _) => self.data_ids.next_file()?,
@@ -191,7 +199,7 @@ impl ErasureSet {
             ready,
         };
         metadata.extents.clear();
-        // An empty part is a part all the same.
+        // An empty part still needs an extent.
         metadata
             .extents
             .extend((size > 0 || loc.part > 0).then_some(extent));
@@ -249,8 +257,8 @@ impl ErasureSet {
             let mut block = Block::new(buffer, block_layout);
             fill_block(&mut block, body, &mut remainder, extent.size).await?;
             slow = started.elapsed() >= SLOW_BLOCK_THRESHOLD;
-            // Here and now: the block is in this core's cache, and handing it to another thread
-            // costs more than coding it.
+            // Encode on this thread: the block is in this core's cache, and a handoff would cost
+            // more than the encoding.
             let encoded = block.encode(&codec, key, stripe);
             digests
                 .update(encoded.data().collect(), body.take_md5_input())
@@ -275,7 +283,7 @@ impl ErasureSet {
         Ok((ready, md5, crc))
     }
 
-    /// Orders a row and commits it: the only way in which a client's change becomes visible.
+    /// Locks the key, checks the preconditions and commits a new version.
     pub(crate) fn commit_version<'a>(
         self: &'a Arc<Self>,
         loc: &'a KeyLocation,
@@ -290,7 +298,8 @@ impl ErasureSet {
         })
     }
 
-    /// The same for whoever has the right to change the register, by this lease and no other.
+    /// Like [`Self::commit_version`], for a caller that holds the key's lock. Fails if `lease` is
+    /// no longer current.
     pub(crate) async fn commit_version_locked(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -363,7 +372,7 @@ impl ErasureSet {
         })
     }
 
-    /// The head of a new version, before it is ordered.
+    /// Returns the header of a new version, without sequence numbers.
     fn new_header(
         &self,
         loc: &KeyLocation,
@@ -395,7 +404,7 @@ impl ErasureSet {
         }
     }
 
-    /// The frame for each place of the set.
+    /// Returns the inline frame for each drive of the set.
     pub(crate) fn frames_by_drive(
         &self,
         header: &RecordHeader,
@@ -409,7 +418,7 @@ impl ErasureSet {
     }
 }
 
-/// What a write changes besides the bytes.
+/// The parameters of a write, apart from its data.
 #[derive(Clone, Copy)]
 pub(crate) struct WriteParams<'a> {
     pub(crate) versioning: Versioning,
@@ -420,7 +429,7 @@ pub(crate) struct WriteParams<'a> {
     pub(crate) metadata: &'a ObjectMetadata,
 }
 
-/// Fills a block from a body. `left_over` keeps what a piece had beyond the block.
+/// Fills a block from a body. `remainder` carries excess bytes over to the next block.
 async fn fill_block<B: Body>(
     block: &mut Block,
     body: &mut B,
@@ -446,7 +455,8 @@ async fn fill_block<B: Body>(
     }
 }
 
-/// The next piece of a body. If it is not there when the block is `due`, nobody waits for its buffer.
+/// Returns the body's next chunk. Once `deadline` passes, the block's pooled buffer is released if
+/// other uploads need it.
 async fn next_chunk<B: Body>(
     block: &mut Block,
     body: &mut B,
@@ -475,14 +485,14 @@ async fn expect_end<B: Body>(
     Ok(())
 }
 
-/// The shard files of one extent, being written on every place that can.
+/// Writes the shard files of one extent to all available drives.
 struct ShardWriters {
     writers: Vec<Option<Box<dyn ShardStager>>>,
     shards: Vec<usize>,
     needed: usize,
     set: Arc<ErasureSet>,
     budget: WaitBudget,
-    /// Whether a drive turned out full. Its status tells so a moment later.
+    /// Whether a drive reported that it is full. Its status reflects that only after a delay.
     full: AtomicBool,
 }
 
@@ -529,8 +539,8 @@ impl ShardWriters {
         self.writers.iter().flatten().count()
     }
 
-    /// Appends a stripe's frames. A drive that fails, or keeps the others waiting, is cut; the
-    /// rest must suffice.
+    /// Appends a stripe's frames. Drives that fail or stall are dropped from the upload, which
+    /// fails if too few remain.
     async fn append(&mut self, encoded: EncodedBlock) -> Result<(), Error> {
         let frames = self.shards.iter().map(|shard| encoded.frame(*shard));
         let ops = self.writers.iter_mut().zip(frames);
@@ -553,7 +563,7 @@ impl ShardWriters {
         Ok(())
     }
 
-    /// Syncs all files. Says which places have theirs.
+    /// Syncs all files and returns the drives that succeeded.
     async fn finish(mut self) -> Result<DriveMask, Error> {
         let full = &self.full;
         let finish = |stage: Option<Box<dyn ShardStager>>| async move {
@@ -572,7 +582,7 @@ impl ShardWriters {
     }
 }
 
-/// Appends to one drive's file, unless that was cut out of the upload.
+/// Appends to one drive's file, unless the drive was dropped from the upload.
 async fn append(stage: &mut Option<Box<dyn ShardStager>>, frame: Bytes, full: &AtomicBool) -> bool {
     match stage {
         Some(writer) => check_result(writer.append(frame).await, full),
@@ -580,16 +590,17 @@ async fn append(stage: &mut Option<Box<dyn ShardStager>>, frame: Bytes, full: &A
     }
 }
 
-/// Whether a drive did its part; else it is cut.
+/// Returns whether a drive operation succeeded. Logs a failure, and sets `full` if that was the
+/// cause.
 fn check_result<T>(result: Result<T, drive::Error>, full: &AtomicBool) -> bool {
     if let Err(error) = &result {
-        tracing::warn!(%error, "a drive is cut out of an upload");
+        tracing::warn!(%error, "failed to write shard file; dropping drive from upload");
         full.fetch_or(*error == drive::Error::Full, Ordering::Relaxed);
     }
     result.is_ok()
 }
 
-/// Why too few drives took the bytes.
+/// Returns the error to report when too few drives stored their shards.
 fn staging_error(full: &AtomicBool) -> Error {
     match full.load(Ordering::Relaxed) {
         true => Error::Full,

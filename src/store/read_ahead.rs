@@ -1,7 +1,8 @@
-//! Shard files that upkeep reads from their beginning to their end.
+//! Read-ahead for shard files that heal and scrub read sequentially.
 //!
-//! It reads past the page cache: a scrub is to see what the disk has, and nobody wants these bytes again. Then nothing reads
-//! ahead for it, and frames are too short for a disk that seeks: several are read at once.
+//! These reads bypass the page cache, because a scrub must verify what is on disk and the data is
+//! not reused. That disables the kernel's read-ahead. Single frames are too short for a spinning
+//! disk, so several are read at once.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,12 +16,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::shards::{ExtentReader, ShardReaders};
 
-/// As many frames are read at once as it takes to have so many bytes.
+/// The size of one read in bytes, before it is rounded up to whole frames.
 const WINDOW_LEN: usize = 1 << 20;
-/// Runs that a [`Room`] has in memory.
+/// How many windows a [`BufferBudget`] allows in memory.
 const MAX_WINDOWS: usize = 32;
 
-/// Memory for runs, and the queue of who waits for it.
+/// Limits the memory used for read-ahead.
 pub(crate) struct BufferBudget(Arc<Semaphore>);
 
 impl BufferBudget {
@@ -30,7 +31,7 @@ impl BufferBudget {
 }
 
 impl ExtentReader {
-    /// The same, for who reads all stripes in their order, once there is room.
+    /// Enables read-ahead for a sequential read of all stripes. Waits until `budget` has capacity.
     pub(crate) async fn with_read_ahead(mut self, budget: &BufferBudget) -> Self {
         let (file_len, drives) = (self.layout.file_len(), self.readers.len());
         let windows = (file_len.min(WINDOW_LEN as u64) * drives as u64).div_ceil(WINDOW_LEN as u64);
@@ -47,7 +48,7 @@ impl ExtentReader {
     }
 }
 
-/// Reads the file of one place.
+/// Reads one drive's shard file with read-ahead.
 struct ReadAheadReader {
     readers: ShardReaders,
     drive_index: usize,
@@ -56,7 +57,8 @@ struct ReadAheadReader {
     _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-/// Frames that were asked for last. A stripe that did without them leaves them on their way for the next one.
+/// The most recently requested range of frames. If a stripe completes without it, the read
+/// continues and serves the next stripe.
 #[derive(Clone)]
 struct Window {
     range: Range<u64>,
@@ -74,7 +76,7 @@ impl ReadAheadReader {
         }
     }
 
-    /// The run that has a frame.
+    /// Returns the window that contains `frame`, and starts a read if necessary.
     fn window_for(&self, frame: ShardRead) -> Window {
         let (start, end) = (frame.offset, frame.offset + frame.len as u64);
         let covers = |window: &&Window| window.range.start <= start && end <= window.range.end;
@@ -90,7 +92,7 @@ impl ReadAheadReader {
             bytes: read_direct(&self.readers, self.drive_index, ShardRead { len, ..frame })
                 .shared(),
         };
-        // It ends though nobody waits for it any more: until then its drive cannot be closed.
+        // Complete the read even if it is no longer awaited: the drive cannot close before it ends.
         tokio::spawn(window.bytes.clone());
         last.insert(window).clone()
     }
@@ -107,8 +109,8 @@ impl ShardReader for ReadAheadReader {
                 Ok(bytes) if bytes.len() >= pos + frame.len => {
                     Ok(bytes.slice(pos..pos + frame.len))
                 }
-                Ok(_) => Err(Error::Corrupt("a drive sent less than was asked for")),
-                // A bad sector is to cost its own frame, and no other.
+                Ok(_) => Err(Error::Corrupt("drive returned a short read")),
+                // Retry the frame alone, so that a bad sector affects only its own frame.
                 Err(Error::Corrupt(_) | Error::Io(_)) if has_other_frames => {
                     read_direct(&readers, drive_index, frame).await
                 }
@@ -139,7 +141,8 @@ mod tests {
     const FRAME_LEN: usize = 300 << 10;
     const FILE_LEN: u64 = 9 * FRAME_LEN as u64 + 5;
 
-    /// A file whose bytes tell their frame, with a bad sector in the sixth. Notes how many frames each read had.
+    /// A file in which each byte is its frame number, with a bad sector in the sixth frame. Records
+    /// the number of frames in each read.
     struct FakeFile(Arc<Mutex<Vec<usize>>>);
 
     impl ShardReader for FakeFile {

@@ -1,4 +1,5 @@
-//! What the holder finds when it touches a register: commit rules 3 and 5.
+//! The leaseholder's fenced read, which determines the committed state of a key (commit rules 3 and
+//! 5).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +26,9 @@ pub(crate) fn lacks_shards(error: &Error) -> bool {
     [missing_shards_error(false), missing_shards_error(true)].contains(error)
 }
 
-/// A register as the holder found it, under its fence.
+/// The state of a key as determined by a fenced read.
 pub(crate) struct RecoveredKey {
-    /// By what right it was found so. What is ordered on it is ordered by the same.
+    /// The lease of the read. Any change based on it must be sequenced under the same lease.
     pub(crate) lease: Lease,
     pub(crate) history: History,
     pub(crate) responses: DriveResponses,
@@ -51,11 +52,12 @@ impl RecoveredKey {
     }
 }
 
-/// More rounds than a history can need: each finishes at least one row.
+/// A limit that no history should reach, since each round completes at least one record.
 const MAX_ROUNDS: usize = 16;
 
-/// Raises and reads until every row that matters is decided. `pass` proves that no commit of
-/// this process is in flight on the register.
+/// Repeats fenced reads until every relevant record is decided, and completes interrupted commits.
+///
+/// `guard` proves that this process has no pending commit on the key.
 pub(crate) async fn recover_key(
     set: &Arc<ErasureSet>,
     guard: &KeyGuard,
@@ -69,25 +71,25 @@ pub(crate) async fn recover_key(
     Ok(recovered)
 }
 
-/// Who must be heard before something is decided.
+/// The drives that must respond before a fenced read is decided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WaitFor {
-    /// A read quorum. A row that was never committed may be on another drive, and be finished
-    /// by a later touch.
+    /// A read quorum. An uncommitted record may exist on another drive, and a later recovery read
+    /// may complete it.
     Quorum,
-    /// Every drive: what none of them has will never be anywhere.
+    /// All drives. A record that none of them has can never appear later.
     All,
-    /// The same for those who know what to do without that: they wait for no drive that is slow.
+    /// All drives, within a short timeout. For callers that have a fallback.
     AllWithTimeout,
 }
 
-/// So long all drives are waited for where that is not needed.
+/// The timeout of [`WaitFor::AllWithTimeout`].
 const ALL_DRIVES_TIMEOUT: Duration = Duration::from_millis(500);
-/// And so long if one of them was slow lately.
+/// Replaces [`ALL_DRIVES_TIMEOUT`] if any drive was recently slow.
 const KNOWN_SLOW_TIMEOUT: Duration = Duration::from_millis(10);
 
 impl WaitFor {
-    /// Waits for what drives are asked as long as these voices are worth it. Nothing hangs on a question that is given up.
+    /// Awaits `query` with this mode's timeout, if any. Cancelling a read is safe.
     async fn wait<T>(
         self,
         set: &ErasureSet,
@@ -107,8 +109,8 @@ impl WaitFor {
     }
 }
 
-/// Like [`decide`], but an undecidable record is presumed committed instead of failing the call.
-/// The caller may supersede the records in [`History::presumed`], but must not rely on them.
+/// Like [`recover_key`], but an undecidable record is presumed committed instead of failing the
+/// call. The caller may supersede the presumed records of the history, but must not rely on them.
 pub(crate) async fn recover_key_presuming(
     set: &Arc<ErasureSet>,
     guard: &KeyGuard,
@@ -122,7 +124,7 @@ pub(crate) async fn recover_key_presuming(
         WaitFor::All | WaitFor::AllWithTimeout => set.len(),
     };
     let mut selector = requested;
-    // Rows that are seen on enough drives to be finished, and cannot be: what is there is damaged.
+    // Records that are on enough drives to be completed, but have too few readable shards.
     let mut unreadable = Vec::new();
     let mut rounds = 0;
     while rounds < MAX_ROUNDS + unreadable.len() {
@@ -145,7 +147,7 @@ pub(crate) async fn recover_key_presuming(
             }
             _ if responses.votes.responded().len() < min_responses => None,
             RecoveryDecision::Wait => None,
-            // Other drives may have it too, and then there is nothing to finish.
+            // The pending drives may have the record too, which would prove it committed.
             RecoveryDecision::Recommit { .. } if !responses.votes.pending().is_empty() => None,
             decided => Some(decided),
         };
@@ -161,7 +163,7 @@ pub(crate) async fn recover_key_presuming(
                 if !history.presumed.is_empty() && !set.unhealed.is_unrepaired(record_key) {
                     set.heal_queue.push(record_key, slot, HealDepth::Shards);
                 }
-                // Of a wider history that was asked for in doubt, only what was wanted counts.
+                // The read may have been widened, so keep only the requested versions.
                 let is_requested =
                     |version: &quorum::DecidedRecord| matches_selector(requested, &version.header);
                 history.versions.retain(is_requested);
@@ -184,7 +186,7 @@ pub(crate) async fn recover_key_presuming(
                 tracing::error!(
                     ?seq,
                     object = set.object_name(record_key),
-                    "two holders share an epoch"
+                    "protocol violation: two leaseholders used the same epoch"
                 );
                 return Err(Error::Unavailable(Cause::ConflictingRecords));
             }
@@ -221,7 +223,7 @@ fn matches_selector(selector: VersionSelector, header: &RecordHeader) -> bool {
     }
 }
 
-/// What part of a history a request is about.
+/// Converts a drive's version selector into that of the `quorum` crate.
 pub(crate) fn quorum_scope(selector: VersionSelector) -> quorum::VersionSelector {
     match selector {
         VersionSelector::Latest => quorum::VersionSelector::Current,

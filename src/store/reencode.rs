@@ -1,9 +1,9 @@
-//! Finishing a row for which too few drives are left: the same bytes under a code with more parity.
+//! Re-encodes a version with another geometry.
 //!
-//! Drives may go while a commit is on its way, or after it was acknowledged and before anybody told them
-//! so. Those that are left have shards enough to read the version, and are too few to commit it as it is.
-//! A row that is finished gets a new order anyway (decision 0002), and with that it may get another code:
-//! one for as many drives as there are (decision 0006), or for those of another pool (0010).
+//! Drives can fail during a commit, or before an acknowledged record is marked committed. The
+//! remaining drives may then have enough shards to read the version but be too few to commit it. A
+//! completed record gets a new sequence number anyway (decision 0002), so it can also get a
+//! geometry that suits the remaining drives (decision 0006) or another pool (decision 0010).
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::put::{Body, StagedData, WriteParams};
 use crate::rewrite::{fetch_record, first_extent};
 use crate::set::ErasureSet;
 
-/// The bytes of a version that is there, as the body of a write.
+/// Adapts the data of a stored version to the body of a write.
 struct StoredBody(BoxStream<'static, Result<Bytes, Error>>);
 
 impl Body for StoredBody {
@@ -38,13 +38,13 @@ impl Body for StoredBody {
     }
 }
 
-/// Whether fewer drives take a row than its code needs, and another code might do.
+/// Returns whether too few drives are healthy for the record's geometry, but enough for another.
 pub(crate) fn needs_reencoding(set: &ErasureSet, header: &RecordHeader) -> bool {
     header.adds_shards() && set.needs_reencoding(header.geometry, header.class)
 }
 
 impl ErasureSet {
-    /// The bytes of an extent under the code of a new object.
+    /// Encodes and stages an extent's data with the geometry that a new object would get.
     pub(crate) async fn reencode_extent(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -64,14 +64,14 @@ impl ErasureSet {
             .next()
             .ok_or(Error::Damaged)?;
         extent.checksum.clone_from(&old.checksum);
-        // It may be that of what was encrypted.
+        // Keep the original MD5, which may be that of the plaintext.
         extent.md5 = old.md5;
         extent.salt = old.salt;
         Ok((content, extent))
     }
 
-    /// An inline object coded anew, where the process that coded it saw more drives than there are, or
-    /// those of another set.
+    /// Re-encodes an inline object if its sender encoded it for more healthy drives than there are,
+    /// or for a set of another size.
     pub(crate) async fn reencode_inline_if_needed(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -96,7 +96,7 @@ impl ErasureSet {
     }
 }
 
-/// The same version with its bytes coded anew for the drives that are there. It has no order yet.
+/// Re-encodes a version for the healthy drives of its set. The result has no sequence number yet.
 pub(crate) async fn reencode_in_place(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
@@ -105,7 +105,7 @@ pub(crate) async fn reencode_in_place(
     fetch_and_reencode(set, set, key_ref, header).await
 }
 
-/// A version of one set with its bytes coded for the drives of another, or anew for its own.
+/// Reads a version from `from` and re-encodes it for `set`, which may be the same set.
 pub(crate) async fn fetch_and_reencode(
     from: &Arc<ErasureSet>,
     set: &Arc<ErasureSet>,

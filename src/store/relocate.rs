@@ -1,4 +1,4 @@
-//! Moving keys out of the old homes of their slots (decision 0010).
+//! Moves the keys of migrating slots from their source pool to their target pool (decision 0010).
 
 mod lost;
 
@@ -34,51 +34,51 @@ use crate::set::ErasureSet;
 use crate::store::Store;
 use crate::union_scan::{KeyReplicas, UnionScan};
 
-/// Keys that are moved side by side.
+/// How many keys are moved concurrently.
 const MOVE_CONCURRENCY: usize = 8;
 
-/// What a pass over the old homes did.
+/// The result of one migration pass.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MigrationPassStats {
     /// Keys that were moved.
     pub moved: u64,
-    /// Keys that could not be, or not yet: the next pass tries again.
+    /// Keys that could not be moved yet. The next pass retries them.
     pub remaining: u64,
-    /// Slots of which nothing is left in their old home, and the grant under which that was found: their
-    /// move has ended.
+    /// The slots that have no keys left in their source pool, each with the lease epoch under which
+    /// that was verified.
     pub finished_slots: Vec<(Slot, Epoch)>,
 }
 
-/// What became of a key in its old home.
+/// The result of an attempt to move a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MoveOutcome {
-    /// Nothing of it was there, as all drives say.
+    /// All drives of the source set confirm that the key is absent.
     Absent,
-    /// It was moved.
+    /// The key was moved.
     Moved,
-    /// Something of it is there, or may be.
+    /// The source set still has, or may have, some of the key.
     Remaining,
 }
 
-/// What one pass found of one set: the slots of which it saw nothing alive.
+/// The slots in which a pass found no live key, with their lease epochs.
 type EmptySlots = BTreeMap<Slot, Epoch>;
 
-/// Says whether a pass is to go on.
+/// Returns whether a pass should continue.
 type ContinueFn<'a> = &'a (dyn Fn() -> bool + Sync);
 
 impl Store {
-    /// Whether any slot is on the move.
+    /// Returns whether any slot is migrating.
     pub fn is_migrating(&self) -> bool {
         self.pools.is_migrating()
     }
 
-    /// Moves keys out of the old homes of the slots that this process holds: one pass over all of them, as long as it
-    /// is wanted.
+    /// Makes one pass over the migrating slots that this process holds, and moves their keys. Stops
+    /// early if `should_continue` returns `false`.
     pub fn run_migration_pass<'a>(
         &'a self,
         should_continue: ContinueFn<'a>,
     ) -> BoxFuture<'a, MigrationPassStats> {
-        // Boxed, to be compiled here and not by whoever calls.
+        // Boxed so that the future is compiled in this crate and not in the caller's.
         Box::pin(self.migrate_sets(should_continue))
     }
 
@@ -109,7 +109,7 @@ impl Store {
         stats
     }
 
-    /// Moves all that is in one set and has to leave it.
+    /// Moves the outgoing keys of one set, and returns the slots that were already empty.
     async fn migrate_set(
         &self,
         set: &Arc<ErasureSet>,
@@ -138,7 +138,8 @@ impl Store {
             {
                 match (record_key.space(), replicas.is_deleted()) {
                     (KeySpace::Objects, _) => batch.push(migration),
-                    // The walk is no snapshot: an upload may have become an object, or kept one here, behind it.
+                    // The scan is not a snapshot. After it passed the object's key, the upload may
+                    // have created an object or kept one in this set.
                     (KeySpace::Uploads, true)
                         if self.is_absent_from_source(&migration).await != Ok(true) =>
                     {
@@ -146,7 +147,8 @@ impl Store {
                     }
                     (_, true) => {}
                     (_, false) => {
-                        // What belongs to an upload holds its slot here until the upload ends.
+                        // An upload's records keep the slot's migration open until the upload is
+                        // closed.
                         empty_slots.remove(&migration.location.slot);
                         self.clean_up_upload(&migration, Arc::new(record_key), &replicas)
                             .await;
@@ -160,7 +162,7 @@ impl Store {
                 let started = Instant::now();
                 let outcome = batch.iter().map(|migration| self.move_key(migration));
                 let outcome = join_all(outcome).await;
-                // Half of the time is for clients.
+                // Limit the duty cycle to 50%, to leave capacity for clients.
                 sleep(started.elapsed()).await;
                 for (migration, outcome) in batch.drain(..).zip(outcome) {
                     stats.moved += u64::from(outcome == MoveOutcome::Moved);
@@ -182,7 +184,7 @@ impl Store {
         empty_slots
     }
 
-    /// The way of a register's key, if that has to leave a set.
+    /// Returns the migration of a record's key, if this process must move it out of `set`.
     fn migration_for(&self, set: &ErasureSet, record_key: &RecordKey) -> Option<KeyMigration> {
         let (bucket, key, location) = locate_record(self.deployment, record_key)?;
         let (slot, (source, target)) = (location.slot, self.candidate_sets(&location).ok()?);
@@ -197,9 +199,11 @@ impl Store {
         })
     }
 
-    /// Sees to what would keep a slot in its old home for good. Rows on which drives differ are noted for heal; stray parts
-    /// that all have are left to the recount. An upload whose begin was cut off and showed only after its key had left is
-    /// given up: nobody was told of it. What fails is tried in the next pass.
+    /// Resolves upload records that would block a slot's migration forever.
+    ///
+    /// Inconsistent records are queued for heal. Orphaned parts that all drives have are left to
+    /// the heal scan. An upload whose interrupted creation appeared only after its key had moved is
+    /// aborted, since no client received its ID. The next pass retries failures.
     async fn clean_up_upload(
         &self,
         migration: &KeyMigration,
@@ -228,8 +232,11 @@ impl Store {
         Some(())
     }
 
-    /// Whether a key has neither a version nor an open upload in its old home, so that all changes go to the new one. A
-    /// quorum tells: what older holders left on other drives, the walk has seen.
+    /// Returns whether the source set has neither a version nor an open upload of the key, so that
+    /// all changes go to the target.
+    ///
+    /// A read quorum suffices, because the scan has seen what earlier leaseholders left on the
+    /// other drives.
     async fn is_absent_from_source(&self, migration: &KeyMigration) -> Result<bool, Error> {
         let _lock = self.lock_migration(migration).await?;
         let (source, loc) = (&migration.source, migration.key_location());
@@ -258,7 +265,7 @@ impl Store {
                 let object = migration
                     .source
                     .object_name(&migration.key_location().record_key);
-                tracing::warn!(object, %error, "a key is not moved to its new pool yet");
+                tracing::warn!(object, %error, "failed to move key to its target pool; will retry");
                 MoveOutcome::Remaining
             }
         }
@@ -271,20 +278,22 @@ impl Store {
     }
 }
 
-/// Whether a slot has to leave a set.
+/// Returns whether the lease's slot is migrating out of `set`.
 fn is_outgoing(set: &ErasureSet, lease: &Lease) -> bool {
     set.outgoing_slots.read().contains(lease.fence.slot)
 }
 
-/// A version whose bytes are in the new home already, and the parts that it is made of.
+/// A copy of a version that is staged in the target set but not yet committed.
 struct StagedCopy {
     payload: CommitPayload,
     parts: Option<CopiedParts>,
     lost: Option<LostCopy>,
 }
 
-/// Parts that were copied, and that no version lists yet. Heal would take them for what an upload left behind: it is
-/// kept off by their turn, and another holder by the lease. What is not listed in the end is swept.
+/// Copied parts that no version references yet.
+///
+/// Heal would remove them as orphans. The upload's lock prevents that locally, and the lease check
+/// detects another leaseholder. Parts that are still unreferenced are cleaned up on drop.
 struct CopiedParts {
     set: Arc<ErasureSet>,
     upload_loc: UploadLocation,
@@ -296,7 +305,8 @@ impl Drop for CopiedParts {
     fn drop(&mut self) {
         let (set, upload_loc) = (Arc::clone(&self.set), self.upload_loc.clone());
         tokio::spawn(async move {
-            // In a turn of its own: a commit that lists them may still be on its way.
+            // Acquire the lock again, because a commit that references the parts may still be
+            // pending.
             match set.leaseholder.lock(&upload_loc.upload.record_key).await {
                 Ok(guard) => clean_up_parts(set, upload_loc, guard, ReferencedParts::Unknown).await,
                 Err(_) => set.heal_queue.request_scan(),
@@ -305,17 +315,18 @@ impl Drop for CopiedParts {
     }
 }
 
-/// By the order that the version's row has in the old home.
+/// Staged copies, by the sequence number of the record in the source set.
 type StagedCopies = HashMap<SequenceNumber, StagedCopy>;
 
 impl KeyMigration {
-    /// Copies the bytes of large versions. Nobody waits for that: what is changed meanwhile was copied in
-    /// vain.
+    /// Stages copies of the large versions without locking the key. A copy is wasted if its version
+    /// changes meanwhile.
     async fn copy_large(&self) -> Result<StagedCopies, Error> {
         let mut copies = self.copy_lost().await?;
         let mut large = self.source.read_history(&self.key_location()).await?;
         large.retain(|header| is_large(header) && !copies.contains_key(&header.seq));
-        // An upload may keep its key here for days, and each pass would copy all of it.
+        // An open upload can keep the key in the source for days, and each pass would copy it
+        // again.
         let upload = newest_upload(&self.source, self.bucket, &self.key, self.location.slot);
         if large.is_empty() || upload.await?.is_some() {
             return Ok(copies);
@@ -326,7 +337,8 @@ impl KeyMigration {
         Ok(copies)
     }
 
-    /// Moves the key, unless it was moved, or has to stay. The caller has the right to change it.
+    /// Moves all versions, unless the key has already moved or must stay. The caller holds the
+    /// migration lock.
     async fn move_versions(&self, mut copies: StagedCopies) -> Result<MoveOutcome, Error> {
         let loc = self.key_location();
         let (source, target) = self.read_both(&loc).await?;
@@ -372,7 +384,7 @@ impl KeyMigration {
         Ok(MoveOutcome::Moved)
     }
 
-    /// Commits a copy in the new home.
+    /// Commits a staged copy in the target set.
     async fn commit_copy(&self, target: &MigrationSide<'_>, copy: StagedCopy) -> Result<(), Error> {
         let mut payload = copy.payload;
         let record = Arc::make_mut(&mut payload.record);
@@ -390,7 +402,7 @@ impl KeyMigration {
         Ok(())
     }
 
-    /// A version as the new home is to commit it. Its bytes are safe there, or ride along.
+    /// Re-encodes a version for the target set, and stages its shards unless they are inline.
     async fn stage_copy(
         &self,
         header: &RecordHeader,
@@ -438,8 +450,8 @@ impl KeyMigration {
         })
     }
 
-    /// Copies the parts of a version, each as a part: so each is on its own W before the version refers to
-    /// it.
+    /// Commits each part of a version in the target set, so that it has its own write quorum before
+    /// the version references it.
     async fn copy_parts(
         &self,
         key_ref: &KeyRef,
@@ -517,15 +529,16 @@ impl KeyMigration {
     }
 }
 
-/// Whether the bytes of a version are copied before its key is held.
+/// Returns whether a version's data is copied before its key is locked.
 fn is_large(header: &RecordHeader) -> bool {
     matches!(header.location, DataLocation::File | DataLocation::Parts)
 }
 
-/// What a copy names as its predecessor: nothing that its new home knows of was born in between.
+/// Returns the predecessor for a copy, such that no version known to the target set was created
+/// between the two.
 fn predecessor(header: &RecordHeader, known: &[quorum::DecidedRecord]) -> SequenceNumber {
     if header.version == VersionId::Null && header.prev == SequenceNumber::ZERO {
-        // It was written without a look, and shuts out nothing.
+        // A blind put has no predecessor and voids no version.
         return SequenceNumber::ZERO;
     }
     let created = known.iter().map(|version| version.header.created_seq);

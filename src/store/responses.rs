@@ -1,7 +1,7 @@
-//! Answers of several drives to one request, whose task is woken once for all that it waits for.
+//! Waits for responses from several drives with a single task wakeup.
 //!
-//! To wake a task costs about as much as to write a page. One that waits for three drives of four
-//! has nothing to do when the first answers.
+//! Waking a task costs about as much as writing a page. A task that needs three of four responses
+//! has nothing to do when the first one arrives.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use drive::{DriveFuture, Error};
 use futures_util::task::AtomicWaker;
 use tokio::task::coop::unconstrained;
 
-/// What drives were asked and have not answered yet, by place.
+/// The outstanding drive requests of one operation.
 pub(crate) struct PendingResponses<T> {
     pending: Vec<(usize, DriveFuture<T>)>,
     waker: Arc<BatchWaker>,
 }
 
-/// An answer and the place of its drive.
+/// A drive index and that drive's response.
 pub(crate) type IndexedResponse<T> = (usize, Result<T, Error>);
 
-/// Rings for the task once enough of its replies have stirred.
+/// A waker that wakes the task only after `threshold` wakeups.
 #[derive(Default)]
 struct BatchWaker {
     wakeups: AtomicUsize,
@@ -35,7 +35,8 @@ impl Wake for BatchWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // In one order with the stores of `poll`: one of both sees the other's.
+        // `SeqCst` orders this with the stores in `poll`, so at least one side sees the other's
+        // write.
         let wakeups = self.wakeups.fetch_add(1, Ordering::SeqCst) + 1;
         if wakeups >= self.threshold.load(Ordering::SeqCst) {
             self.task.wake();
@@ -63,16 +64,19 @@ impl<T> PendingResponses<T> {
             .collect()
     }
 
-    /// Whether nothing is awaited.
+    /// Returns whether no request is outstanding.
     pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
-    /// What has been answered by the time that `enough` of the replies have stirred, or all of
-    /// them: at least one answer, none if none is awaited. Who needs more calls again.
+    /// Returns the responses that are ready. If none is, sleeps until there have been `threshold`
+    /// wakeups, capped at the number of outstanding requests.
     ///
-    /// A reply that must be polled several times stirs as often. It may wait for others meanwhile,
-    /// but never for good: without `enough` that stir there are not as many answers either.
+    /// The result is empty only if no request is outstanding. It may be shorter than `threshold`,
+    /// so callers must loop.
+    ///
+    /// A future that needs several polls may be delayed until others wake. That cannot cause a
+    /// deadlock: without `threshold` wakeups, there would not be that many responses either.
     pub(crate) async fn next(&mut self, threshold: usize) -> Vec<IndexedResponse<T>> {
         let waker = Waker::from(Arc::clone(&self.waker));
         std::future::poll_fn(|context| self.poll(threshold, &waker, context)).await
@@ -91,8 +95,9 @@ impl<T> PendingResponses<T> {
             let mut batch_context = Context::from_waker(waker);
             let mut responses = Vec::new();
             self.pending.retain_mut(|(drive_index, reply)| {
-                // A task that did much in one turn is told of no answer, and woken for all those it
-                // was not told of together: that would be one stir.
+                // Opt out of tokio's cooperative budget. When it is exhausted, ready futures return
+                // `Pending` and their wakeups are merged into one, which would stay below the
+                // threshold.
                 let mut reply = unconstrained(reply.as_mut());
                 match Pin::new(&mut reply).poll(&mut batch_context) {
                     Poll::Ready(response) => {
@@ -122,7 +127,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether a task was woken since it was polled.
+    /// Records whether the task was woken since its last poll.
     #[derive(Default)]
     struct WakeFlag(AtomicBool);
 
@@ -176,9 +181,9 @@ mod tests {
         assert_eq!(task.poll(&mut responses, 3), None);
         for drive_index in [2, 0] {
             drives[drive_index].take().unwrap().send(1).unwrap();
-            assert!(!task.is_woken(), "{drive_index} is not enough");
+            assert!(!task.is_woken(), "woken too early by drive {drive_index}");
         }
-        // A failure is an answer, too.
+        // An error also counts as a response.
         drives[3] = None;
         assert!(task.is_woken());
         assert_eq!(task.poll(&mut responses, 3), Some(vec![0, 2, 3]));
@@ -198,7 +203,6 @@ mod tests {
         assert_eq!(task.poll(&mut responses, 2), Some(vec![1]));
     }
 
-    /// Fails if a task that has used up its turn waits for answers that have come.
     #[tokio::test]
     async fn receives_responses_with_exhausted_coop_budget() {
         let (mut responses, drives) = pending_responses(4);
@@ -217,7 +221,7 @@ mod tests {
         assert_eq!(received.map(|received| received.len()), Ok(4));
     }
 
-    /// Fails if a stir between the poll of a reply and the bell's setting is lost.
+    /// Detects a lost wakeup between polling a future and storing the threshold.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn no_wakeup_is_lost_under_concurrency() {
         for round in 0..2_000 {

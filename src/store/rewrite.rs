@@ -1,4 +1,4 @@
-//! Writing rows and shards again where they are lacking: the same bytes.
+//! Reconstructs missing records and shards with their original geometry.
 
 use std::sync::Arc;
 
@@ -22,14 +22,15 @@ use crate::reencode::{needs_reencoding, reencode_in_place};
 use crate::set::ErasureSet;
 use crate::shards::missing_shards_error;
 
-/// Parts whose files are looked for side by side.
+/// How many parts are checked for their shard files concurrently.
 const PART_CHECK_CONCURRENCY: usize = 16;
 
-/// Commits a row again until W drives have it (rule 3b): all as it was, but for the next order of
-/// this lease if it has one of an older lease. Under its old order it would stay below what a
-/// holder in between ordered after it had found the row void, and that could still be finished
-/// after this one was shown (way 14). `holders` are known to have it. It is a commit in flight
-/// like any other (rule 4).
+/// Completes an interrupted commit by sending its record until W drives have it (rules 3b and 4).
+/// The drives in `sources` are known to have the record.
+///
+/// A record from an older lease gets a new sequence number. Under its old one it would sort below a
+/// record from an intermediate leaseholder that had considered it void, and that record could still
+/// be completed after this one was served (counterexample 14).
 pub(crate) async fn recommit(
     set: &Arc<ErasureSet>,
     guard: &KeyGuard,
@@ -53,7 +54,8 @@ pub(crate) async fn recommit(
         check_extents_readable(set, &key_ref, header).await?;
     }
     if header.location == DataLocation::Parts {
-        // The row goes everywhere, parts are where they were committed.
+        // The record goes to all drives, but parts stay where they were committed. Heal fills the
+        // gaps.
         set.heal_queue.push(record_key, slot, HealDepth::Records);
     }
     let all = DriveMask::all(set.len());
@@ -67,8 +69,10 @@ pub(crate) async fn recommit(
     Ok(())
 }
 
-/// Fails unless each part of a version has as many shard files as it takes to read it. While a completion was cut off and
-/// its row was not seen, a part may have been written or coded anew: the files that the row lists are gone then.
+/// Fails unless every extent of a version has enough shard files to be read.
+///
+/// While the record of an interrupted completion went unseen, a part may have been replaced or
+/// re-encoded. The files that the record references are then gone.
 pub(crate) async fn check_extents_readable(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
@@ -90,7 +94,7 @@ pub(crate) async fn check_extents_readable(
         .await
 }
 
-/// A row as it was first committed, from any drive that has it.
+/// Reads a full record from any drive that has an intact copy.
 pub(crate) async fn fetch_record(
     set: &Arc<ErasureSet>,
     record_key: &Arc<RecordKey>,
@@ -112,7 +116,7 @@ pub(crate) async fn fetch_record(
     Err(missing_shards_error(unknown))
 }
 
-/// A row without bytes, to be committed on these places.
+/// Returns the payload of a record without shards, to be committed on the `ready` drives.
 pub(crate) fn shardless_payload(
     set: &ErasureSet,
     record_key: &Arc<RecordKey>,
@@ -132,7 +136,8 @@ pub(crate) fn shardless_payload(
     }
 }
 
-/// Rebuilds what `stale` places lack from `sources`: the same row, to be committed on them.
+/// Reconstructs the shards of the `stale` drives from `sources`, and returns the payload that
+/// commits the same record on them.
 pub(crate) async fn rebuild_payload(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
@@ -141,7 +146,8 @@ pub(crate) async fn rebuild_payload(
     budget: Option<&BufferBudget>,
 ) -> Result<CommitPayload, Error> {
     if header.kind == RecordKind::Tombstone {
-        // Its head is all there is to it: that does though every copy is damaged.
+        // A tombstone consists only of its header, so it can be rebuilt even if every copy is
+        // damaged.
         let empty = ObjectMetadata::default();
         return Ok(shardless_payload(
             set,
@@ -175,13 +181,13 @@ pub(crate) async fn rebuild_payload(
     })
 }
 
-/// What a row with bytes of its own says of them.
+/// Returns the extent of a single-part record.
 pub(crate) fn first_extent(record: &Record) -> Result<Extent, Error> {
     let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
     metadata.extents.into_iter().next().ok_or(Error::Damaged)
 }
 
-/// Every place's frame of an inline row.
+/// Returns the frame of an inline record for every drive.
 async fn rebuild_inline_frames(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
@@ -216,8 +222,9 @@ fn encode_frame(key: &ShardKey, extent: &Extent, stripe: u64, index: usize, shar
     frame.freeze()
 }
 
-/// Writes the shard files of an extent again on some places. Says which of them have theirs. Upkeep brings a
-/// room to read through the others; a commit waits for none.
+/// Rebuilds an extent's shard files on `targets`, and returns the drives that succeeded.
+///
+/// Heal passes a `budget` for read-ahead. Commits pass none, so that they never wait for it.
 pub(crate) async fn rebuild_shard_files(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,

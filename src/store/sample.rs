@@ -1,20 +1,21 @@
-//! Which shard files a recount looks for.
+//! Selects the shard files whose existence a heal scan checks.
 //!
-//! Rows say nothing of files that were removed behind a drive's back, and to look for every file costs a seek each, at every
-//! start. Files that vanish do so in numbers, by `rm`, `fsck` or a careless copy. So a recount looks for a sample, and
-//! for all of them once one is missing. A single file among many is left to a read or the scrub.
+//! Records do not reveal files that were removed externally, and checking every file would cost one
+//! seek each at every start. Files usually disappear in bulk, through `rm`, `fsck` or an incomplete
+//! copy. A heal scan therefore checks a sample, and all files once one is missing. An isolated
+//! missing file is left to a read or the scrub.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// So many are looked for each time that their number doubles: 1,400 of 10⁸.
+/// How many files are sampled each time their number doubles: about 1,400 of 10⁸ in total.
 const SAMPLES_PER_DOUBLING: u64 = 64;
 
-/// Why the recounts of a set are to look for all files.
+/// Tracks whether a set's next heal scan must check all files.
 #[derive(Default)]
 pub(crate) struct FullFileCheck {
-    /// One was missed since a recount began last.
+    /// A file was found missing since the last scan started.
     requested: AtomicBool,
-    /// The last search did not hear all drives, or did not have its slots throughout.
+    /// The last full check missed a drive or lost a lease.
     unfinished: AtomicBool,
 }
 
@@ -27,7 +28,8 @@ impl FullFileCheck {
         self.requested.load(Ordering::Relaxed)
     }
 
-    /// Whether the recount that begins is one. It is not repeated while a drive is away, which may be for days.
+    /// Returns whether the scan that starts now must check all files. An unfinished check is not
+    /// repeated while a drive is offline, which can last for days.
     pub(crate) fn take_due(&self, all_online: bool) -> bool {
         let retry = all_online && self.unfinished.swap(false, Ordering::Relaxed);
         self.requested.swap(false, Ordering::Relaxed) || retry
@@ -38,14 +40,14 @@ impl FullFileCheck {
     }
 }
 
-/// The choice of one recount in one set.
+/// The sampling state of one scan of one set.
 #[derive(Default)]
 pub(crate) struct FileSampler {
     seen: u64,
 }
 
 impl FileSampler {
-    /// Whether the next of the registers that have files is among the chosen. All of the first 127 are.
+    /// Returns whether to check the next key that has files. The first 127 are always checked.
     pub(crate) fn sample_next(&mut self) -> bool {
         self.seen += 1;
         let doublings = (self.seen / SAMPLES_PER_DOUBLING)

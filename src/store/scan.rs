@@ -1,4 +1,4 @@
-//! Ordered scans of a read quorum of a set, merged register by register.
+//! Merges ordered index scans from a read quorum of a set, key by key.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use crate::set::{ErasureSet, HEDGE_DELAY};
 pub(crate) struct Cursor {
     pub(crate) drive_index: usize,
     pub(crate) page: ScanPage,
-    /// The next row of the page.
+    /// The index of the next record in the page.
     pub(crate) offset: usize,
 }
 
 impl Cursor {
-    /// The register at hand.
+    /// Returns the current record key.
     pub(crate) fn record_key(&self) -> Option<&[u8]> {
         let record = self.page.records.get(self.offset)?;
         let from = usize::try_from(record.record_key.start).ok()?;
@@ -30,12 +30,12 @@ impl Cursor {
             .get(from..usize::try_from(record.record_key.end).ok()?)
     }
 
-    /// Whether the page is used up.
+    /// Returns whether the page has been consumed.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.offset >= self.page.records.len()
     }
 
-    /// The rows of the register at hand, and past them.
+    /// Returns the index just past the last record of the current key.
     pub(crate) fn group_end(&self) -> usize {
         let Some(first) = self.page.records.get(self.offset) else {
             return self.offset;
@@ -50,10 +50,10 @@ impl Cursor {
     }
 }
 
-/// A cursor, and the place of a drive that is asked for its next page.
+/// A cursor index, and the index of the drive that is queried for its next page.
 type PageRequest = (usize, usize);
 
-/// A list that needs more pages than it thought asks for longer ones, up to so many rows.
+/// The page size, in records, doubles with each refill up to this limit.
 const MAX_GROWN_PAGE_LEN: usize = 1_000;
 
 const NO_READ_QUORUM: Error = Error::Unavailable(Cause::ReadQuorum);
@@ -62,13 +62,14 @@ const NO_READ_QUORUM: Error = Error::Unavailable(Cause::ReadQuorum);
 pub(crate) struct SetScan {
     pub(crate) set: Arc<ErasureSet>,
     cursors: Vec<Cursor>,
-    /// The cursors whose drive may have skipped names behind the register that was shown last.
+    /// The cursors whose drives may have skipped the keys that share a common prefix with the last
+    /// returned key.
     skipping_cursors: Vec<usize>,
     spare_drives: Vec<usize>,
     scan: Scan,
 }
 
-/// A register with the rows of each drive, decided.
+/// A record key and the listing decision for it.
 pub(crate) struct ScanEntry<T> {
     pub(crate) record_key: Vec<u8>,
     pub(crate) key: String,
@@ -94,7 +95,7 @@ impl SetScan {
         }
         set.stragglers.sort_slow_last(&mut voters);
         let mut spare_drives = voters.split_off(needed);
-        // The last one is asked first.
+        // Spares are popped from the end.
         spare_drives.reverse();
         let mut this = Self {
             set: Arc::clone(set),
@@ -119,7 +120,7 @@ impl SetScan {
         Ok(this)
     }
 
-    /// Fetches the next page of every cursor that is used up and not at its end.
+    /// Fetches the next page for every exhausted cursor that has one.
     async fn refill(&mut self) -> Result<(), Error> {
         loop {
             let due = |(_, cursor): &(usize, &Cursor)| {
@@ -139,13 +140,12 @@ impl SetScan {
         }
     }
 
-    /// Fetches a page for each of these cursors. Where a drive fails, or has the rest wait for it, another one goes on
-    /// from the same place.
+    /// Fetches a page for each cursor in `due`. If a drive fails or stalls, a spare drive continues
+    /// from the same position.
     async fn fetch(&mut self, mut due: Vec<usize>) -> Result<(), Error> {
         let to_request = |cursor_index: &usize| {
             Some((*cursor_index, self.cursors.get(*cursor_index)?.drive_index))
         };
-        // Who was asked for which cursor, and has not answered.
         let mut in_flight: Vec<PageRequest> = due.iter().filter_map(to_request).collect();
         let mut running: FuturesUnordered<_> = in_flight
             .iter()
@@ -158,7 +158,7 @@ impl SetScan {
             };
             let cursor_to_retry = match response {
                 Ok(None) => return Err(NO_READ_QUORUM),
-                // Another one was faster.
+                // Another drive has already supplied this page.
                 Ok(Some((request, _))) if !in_flight.contains(&request) => continue,
                 Ok(Some((request, Ok(page)))) => {
                     self.accept_page(&mut in_flight, request, page);
@@ -166,7 +166,7 @@ impl SetScan {
                     continue;
                 }
                 Ok(Some(((cursor_index, to_request), Err(error)))) => {
-                    tracing::warn!(to_request, %error, "a drive dropped out of a list");
+                    tracing::warn!(to_request, %error, "drive failed during listing");
                     in_flight.retain(|request| *request != (cursor_index, to_request));
                     if is_rule_disabled(ProtocolRule::NoPartialListing) {
                         self.accept_page(
@@ -197,7 +197,7 @@ impl SetScan {
         Ok(())
     }
 
-    /// Asks a drive for the next page of a cursor.
+    /// Requests a cursor's next page from a drive.
     fn request_page(
         &self,
         request: PageRequest,
@@ -214,7 +214,7 @@ impl SetScan {
         async move { (request, scan_voting_drive(&set, request.1, scan).await) }
     }
 
-    /// A cursor has its next page, from that drive. The others that were asked for it may serve elsewhere.
+    /// Installs a cursor's next page. Other drives that were queried for it become spares again.
     fn accept_page(
         &mut self,
         in_flight: &mut Vec<PageRequest>,
@@ -239,7 +239,7 @@ impl SetScan {
         self.spare_drives.splice(0..0, others);
     }
 
-    /// Goes on from an index key, for every drive.
+    /// Advances all cursors to the index key `start`.
     pub(crate) async fn seek(&mut self, start: &[u8]) -> Result<(), Error> {
         for cursor in &mut self.cursors {
             while cursor
@@ -258,8 +258,11 @@ impl SetScan {
         self.refill().await
     }
 
-    /// Reads again from an index key, right behind the last register, the drives that took that for one to be shown: what they
-    /// skipped matters after all.
+    /// Rescans from `start`, just after the last returned key, on the drives that considered that
+    /// key visible.
+    ///
+    /// Those drives skipped the rest of its common prefix, which matters if the key turned out to
+    /// be hidden.
     pub(crate) async fn rewind(&mut self, start: &[u8]) -> Result<(), Error> {
         let cursors = self.cursors.iter_mut().enumerate();
         for (_, cursor) in
@@ -274,7 +277,7 @@ impl SetScan {
         self.refill().await
     }
 
-    /// The next register, decided by rule 7. `None` at the end.
+    /// Returns the next key with its decision under rule 7, or `None` at the end.
     pub(crate) async fn next<V: ListView>(&mut self) -> Result<Option<ScanEntry<V::Item>>, Error> {
         self.refill().await?;
         let Some(first) = self
@@ -314,7 +317,7 @@ impl SetScan {
         self.skipping_cursors.clear();
         for (cursor_index, cursor) in self.cursors.iter_mut().enumerate() {
             if cursor.record_key() == Some(first.as_slice()) {
-                // Settled or not: it may have become so while the drive looked.
+                // Ignore the commit mark, which may have changed while the drive was scanning.
                 let newest = cursor.page.records.get(cursor.offset);
                 let is_visible =
                     newest.is_some_and(|record| self.scan.selector.is_listed(&record.header));
@@ -332,7 +335,8 @@ impl SetScan {
     }
 }
 
-/// A page that counts as a vote: a list may outlast the drive with which it began (way 5).
+/// Reads a page, and fails unless it counts toward quorum: a drive can be replaced during a listing
+/// (counterexample 5).
 async fn scan_voting_drive(
     set: &ErasureSet,
     drive_index: usize,
@@ -343,7 +347,7 @@ async fn scan_voting_drive(
     let page = drive.scan(scan).await?;
     match set.counts_toward_quorum(drive_index, role) {
         true => Ok(page),
-        false => Err(drive::Error::Offline("it joins".into())),
+        false => Err(drive::Error::Offline("drive is rebuilding".into())),
     }
 }
 

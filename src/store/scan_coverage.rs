@@ -1,4 +1,4 @@
-//! What the recounts of all processes found together: each looks only at the slots that it holds.
+//! Combines the heal scan results of all nodes, each of which scans only its own slots.
 
 use std::sync::Arc;
 
@@ -14,32 +14,32 @@ use crate::slots::SlotMask;
 use crate::store::Store;
 use crate::wire::{decode_message, encode_message};
 
-/// A seat whose drive has everything of some slots.
+/// The slots for which a drive is up to date.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DriveCoverage {
     pub(crate) drive: VerifiedDrive,
     pub(crate) slots: SlotMask,
 }
 
-/// What the last recount of this process found of each set.
+/// The results of this process's last heal scan of each set.
 #[derive(Default)]
 pub(crate) struct ScanCoverage(Mutex<Vec<CoverageEntry>>);
 
-/// A share, and how far the drive's log was by then.
+/// A drive's coverage, with its ID and log position at that time.
 struct CoverageEntry {
     coverage: DriveCoverage,
     drive_id: DriveId,
     log_position: u64,
 }
 
-/// Which drive has a seat, and how far its log is.
+/// Returns the ID and log position of the drive that is currently at this position.
 fn drive_state(sets: &[Arc<ErasureSet>], verified: &VerifiedDrive) -> Option<(DriveId, u64)> {
     let drive = sets.get(verified.set)?.drives.get(verified.drive_index)?;
     Some((drive.identity().drive, drive.log_positions().0))
 }
 
 impl ScanCoverage {
-    /// Notes what a recount of a set found, in place of what the one before did.
+    /// Replaces a set's results with those of a new scan.
     pub(crate) fn replace(
         &self,
         sets: &[Arc<ErasureSet>],
@@ -62,8 +62,8 @@ impl ScanCoverage {
 }
 
 impl Store {
-    /// What the recounts of this process found, as far as it is still true: a drive that is another one,
-    /// or has less than it had, is to be looked at again.
+    /// Returns the local results that are still valid. A drive that was replaced or rolled back
+    /// must be scanned again.
     pub(crate) fn local_coverage(&self) -> Vec<DriveCoverage> {
         let found = self.scan_coverage.0.lock();
         let is_valid = |found: &&CoverageEntry| {
@@ -76,7 +76,7 @@ impl Store {
         valid.map(|found| found.coverage.clone()).collect()
     }
 
-    /// The same for other processes.
+    /// Like [`Self::local_coverage`], with global set IDs.
     pub(crate) fn coverage_for_peers(&self) -> Vec<DriveCoverage> {
         let mut coverages = self.local_coverage();
         for coverage in &mut coverages {
@@ -86,13 +86,16 @@ impl Store {
         coverages
     }
 
-    /// The number here of a set that another process names.
+    /// Converts a global set ID into the local set index.
     pub(crate) fn local_set_index(&self, set: usize) -> Option<usize> {
         self.sets.iter().position(|known| known.global_id == set)
     }
 
-    /// The seats whose drives hold everything, as the last recounts of all processes found it: one that
-    /// joins may vote (commit rule 10). Who does not answer is left out, and with it what only it knows.
+    /// Returns the drives that are up to date for all slots, according to the last heal scans of
+    /// all nodes.
+    ///
+    /// A rebuilding drive among them may count toward quorum (commit rule 10). Nodes that do not
+    /// respond contribute no slots.
     pub fn verified_drives(&self) -> BoxFuture<'_, Vec<VerifiedDrive>> {
         Box::pin(async move {
             let mut coverages = self.local_coverage();
@@ -117,8 +120,8 @@ impl Store {
     }
 }
 
-/// The seats of which all slots are covered. Every later write to a slot has a quorum of its own, so it
-/// does not matter who holds the slot by now.
+/// Returns the drives whose combined coverage includes all slots. Lease changes since the scans do
+/// not matter, because every later write has its own quorum.
 fn fully_covered(coverages: Vec<DriveCoverage>) -> Vec<VerifiedDrive> {
     let mut merged: Vec<DriveCoverage> = Vec::new();
     for coverage in coverages {
@@ -155,7 +158,7 @@ mod tests {
         assert_eq!(
             fully_covered(coverages.clone()),
             [],
-            "that was the drive before"
+            "coverage of the previous drive does not count"
         );
         coverages.push(coverage(5, 400..Slot::COUNT));
         assert_eq!(fully_covered(coverages), [verified(5)]);

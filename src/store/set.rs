@@ -1,4 +1,4 @@
-//! One erasure set: its drives, and how they are asked.
+//! An erasure set, and hedged quorum reads from its drives.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -37,24 +37,25 @@ use crate::under_replicated::UnderReplicated;
 use crate::unhealed::UnhealedKeys;
 use crate::write_set::{Exclusions, group_by_node};
 
-/// Another drive is asked when those asked so far leave this much silence.
+/// How long a read waits for any response before it queries an additional drive.
 pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(80);
 
-/// What a set is made of.
+/// The configuration of an erasure set.
 pub struct SetConfig {
-    /// The deployment.
+    /// The deployment ID.
     pub deployment: DeploymentId,
-    /// The pool that it belongs to. Pools are numbered from 0, and may differ in everything.
+    /// The zero-based pool number. Pools may differ in set size and geometry.
     pub pool: u16,
-    /// The drives, by place. One that is missing is a drive that is offline.
+    /// The drives, by drive index. A missing drive is represented by one that reports itself
+    /// offline.
     pub drives: Vec<Arc<dyn Drive>>,
     /// The node of each drive, in the same order. May be empty if all are on one node.
     pub nodes: Vec<NodeId>,
-    /// The code of `STANDARD` objects.
+    /// The geometry of `STANDARD` objects.
     pub standard: Geometry,
-    /// The code of `REDUCED_REDUNDANCY` objects.
+    /// The geometry of `REDUCED_REDUNDANCY` objects.
     pub reduced: Geometry,
-    /// The set's membership index.
+    /// The set's membership index: the epoch of the latest drive admission (commit rule 10).
     pub membership: Epoch,
 }
 
@@ -62,17 +63,19 @@ pub struct SetConfig {
 pub(crate) struct ErasureSet {
     pub(crate) deployment: DeploymentId,
     pub(crate) pool: u16,
-    /// Its number among the sets of all pools.
+    /// The index of the set among this process's sets.
     pub(crate) number: usize,
-    /// Its number in other processes' words: the pool, and the set within it. They may know other pools.
+    /// The set's ID in messages between nodes: `pool << 16 | index in pool`. `number` is
+    /// unsuitable, because nodes may be configured with different pools.
     pub(crate) global_id: usize,
     pub(crate) drives: Vec<Arc<dyn Drive>>,
     /// The drives, grouped by node.
     pub(crate) nodes: Vec<DriveMask>,
     pub(crate) exclusions: Exclusions,
-    /// The code that it began with. What goes by this holds for any other, too, or is a guess at what is fastest.
+    /// The standard geometry at startup. It may be outdated, so use it only for values that all
+    /// geometries of the set share, or as a performance hint.
     pub(crate) standard: Geometry,
-    /// The codes of new objects.
+    /// The geometries of new objects.
     pub(crate) classes: parking_lot::RwLock<StorageClasses>,
     pub(crate) leaseholder: Leaseholder,
     pub(crate) buffers: BufferPool,
@@ -85,27 +88,28 @@ pub(crate) struct ErasureSet {
     pub(crate) unmovable_since: parking_lot::Mutex<HashMap<Arc<RecordKey>, Instant>>,
     pub(crate) full_file_check: FullFileCheck,
     pub(crate) stragglers: Stragglers,
-    /// For heals that write shard files again, and for those that verify them: neither waits for the other.
+    /// Read-ahead memory for repairs. Verification has its own budget, so that neither waits for
+    /// the other.
     pub(crate) repair_budget: BufferBudget,
     pub(crate) verify_budget: BufferBudget,
     pub(crate) counters: Arc<Counters>,
     pub(crate) background_commits: CommitSender,
     pub(crate) version_mac: OnceLock<Arc<VersionMac>>,
     pub(crate) bucket_state: OnceLock<Arc<dyn BucketStateSource>>,
-    /// The way to the holders of other slots.
+    /// The transport to the leaseholders of other slots.
     pub(crate) transport: Arc<dyn ForwardTransport>,
-    /// The slots on the move whose old home this is.
+    /// The slots that are migrating out of this set's pool.
     pub(crate) outgoing_slots: parking_lot::RwLock<SlotMask>,
-    /// All slots on the move.
+    /// All migrating slots.
     pub(crate) migrating_slots: parking_lot::RwLock<SlotMask>,
-    /// Bodies that are being read and sent.
+    /// The number of response bodies that are being streamed.
     pub(crate) active_reads: AtomicUsize,
     /// The highest log position that each drive acknowledged.
     log_positions: Vec<AtomicU64>,
     codecs: parking_lot::Mutex<Vec<Codec>>,
 }
 
-/// What all sets share.
+/// Resources that all sets of a store share.
 pub(crate) struct SharedResources {
     pub(crate) buffers: BufferPool,
     pub(crate) md5: Arc<Md5Pool>,
@@ -113,27 +117,27 @@ pub(crate) struct SharedResources {
     pub(crate) transport: Arc<dyn ForwardTransport>,
 }
 
-/// What the answer of a drive is worth.
+/// Whether a drive's response counts toward the read quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QuorumRole {
-    /// A vote.
+    /// The response counts.
     Voting,
-    /// No vote: it joins.
+    /// The response does not count, because the drive is or may be rebuilding.
     Rebuilding,
 }
 
-/// What the drives said so far.
+/// The responses received so far for one record read.
 pub(crate) struct DriveResponses {
-    /// As votes.
+    /// The responses in the form that the quorum rules use.
     pub(crate) votes: QuorumResponses,
-    /// In full, by place.
+    /// The full responses, by drive index.
     pub(crate) records: Vec<Option<DriveRecords>>,
     /// Whether a drive failed because of a damaged record.
     pub(crate) saw_corruption: bool,
 }
 
 impl DriveResponses {
-    /// Nobody said anything.
+    /// Creates an empty collection for a set with this many drives.
     pub(crate) fn new(drives: usize) -> Self {
         Self {
             votes: QuorumResponses::new(drives),
@@ -149,7 +153,7 @@ impl DriveResponses {
         self.votes.responded().iter().filter(has_records).collect()
     }
 
-    /// What a drive answered of one row, in a history of any length.
+    /// Returns a drive's copy of a record. Uses binary search, because histories can be long.
     pub(crate) fn replica(
         &self,
         drive_index: usize,
@@ -215,23 +219,23 @@ impl ErasureSet {
         set
     }
 
-    /// Asks for a recount that looks for every shard file, and not for a sample.
+    /// Requests a heal scan that checks for every shard file instead of a sample.
     pub(crate) fn request_full_file_check(&self) {
         self.full_file_check.request();
         self.heal_queue.request_scan();
     }
 
-    /// How many drives the set has.
+    /// Returns the number of drives.
     pub(crate) fn len(&self) -> usize {
         self.drives.len()
     }
 
-    /// How many drives take new bytes.
+    /// Returns the number of drives that accept new objects.
     pub(crate) fn writable_count(&self) -> usize {
         self.writable_drives(RecordKind::Object).len()
     }
 
-    /// The drives that take a row: a full one takes what makes room.
+    /// Returns the drives that accept a record of this kind. Full drives still accept deletions.
     pub(crate) fn writable_drives(&self, kind: RecordKind) -> DriveMask {
         let accepts = |drive: &Arc<dyn Drive>| match drive.status() {
             Status::Online | Status::Rebuilding => true,
@@ -244,7 +248,7 @@ impl ErasureSet {
             .collect()
     }
 
-    /// Why too few drives take a row.
+    /// Returns the error to report when too few drives accept a record of this kind.
     pub(crate) fn write_error(&self, kind: RecordKind) -> Error {
         let full = |drive: &Arc<dyn Drive>| drive.status() == Status::Full;
         if kind == RecordKind::Object && self.drives.iter().any(full) {
@@ -254,20 +258,20 @@ impl ErasureSet {
         }
     }
 
-    /// How many drives answer nothing.
+    /// Returns the number of offline drives.
     pub(crate) fn offline_count(&self) -> usize {
         (0..self.len())
             .filter(|drive_index| self.is_offline(*drive_index))
             .count()
     }
 
-    /// Whether the drive at a place answers nothing.
+    /// Returns whether a drive is offline.
     pub(crate) fn is_offline(&self, drive_index: usize) -> bool {
         let status = self.drives.get(drive_index).map(|drive| drive.status());
         matches!(status, Some(Status::Offline(_)))
     }
 
-    /// The codec of a geometry.
+    /// Returns the cached codec for a geometry.
     pub(crate) fn codec(&self, geometry: Geometry) -> Codec {
         let mut codecs = self.codecs.lock();
         if let Some(codec) = codecs.iter().find(|codec| codec.geometry() == geometry) {
@@ -278,21 +282,24 @@ impl ErasureSet {
         codec
     }
 
-    /// A drive refused the lease. The same one under a higher fence, if a drive took a seat since; else
-    /// somebody else holds the slot. Which of both, the ledger knows.
+    /// Handles a drive's rejection of the lease's fence, after catching up with the cluster state.
+    ///
+    /// Returns the same lease with a higher fence if the cause was a drive admission, or `None` if
+    /// the lease is lost.
     pub(crate) async fn handle_fenced(&self, lease: Lease) -> Option<Lease> {
         self.transport.catch_up().await;
         self.leaseholder.handle_fenced(lease)
     }
 
-    /// Notes what a drive acknowledged.
+    /// Records a log position that a drive has acknowledged.
     pub(crate) fn record_log_position(&self, drive_index: usize, position: u64) {
         if let Some(known) = self.log_positions.get(drive_index) {
             known.fetch_max(position, Ordering::Relaxed);
         }
     }
 
-    /// Notes what the drives remember of each other: the one that remembers may be the next to go.
+    /// Merges the log positions that the drives store about each other, so that they stay known if
+    /// the drive that stores them fails.
     pub(crate) fn merge_peer_log_positions(&self) {
         for (drive_index, position) in self.drives.iter().flat_map(|drive| drive.log_positions().1)
         {
@@ -300,7 +307,7 @@ impl ErasureSet {
         }
     }
 
-    /// What is known of every drive's log, by place.
+    /// Returns the highest known log position of each drive, with its drive index.
     pub(crate) fn log_positions(&self) -> Vec<(u8, u64)> {
         let known = self
             .log_positions
@@ -312,8 +319,11 @@ impl ErasureSet {
             .collect()
     }
 
-    /// Asks drives for rows, `first` of them at once and in the order of `places`, then one more
-    /// whenever one fails, stalls, or all have answered and `decide` still wants more.
+    /// Reads records from drives until `decide` returns a result.
+    ///
+    /// Queries the first `initial` drives of `drive_indices` concurrently, with stragglers moved to
+    /// the end. More are added when a drive fails or stalls, or when all have responded without a
+    /// decision.
     pub(crate) async fn query_drives<T>(
         &self,
         request: &RecordsRequest,
@@ -326,7 +336,7 @@ impl ErasureSet {
         self.stragglers.sort_slow_last(&mut query_order);
         let mut remaining = query_order.iter().copied();
         let mut running = FuturesUnordered::new();
-        // Those that had been asked when the first more was.
+        // The drives that had been queried when the first hedged request was sent.
         let mut hedged = DriveMask::NONE;
         let query = |drive_index| self.query_drive(request, drive_index);
         running.extend(remaining.by_ref().take(initial).map(query));
@@ -352,7 +362,7 @@ impl ErasureSet {
                 }
                 Some((_, _, Err(drive::Error::Fenced { .. }))) => return Err(FENCED),
                 Some((drive_index, _, Err(error))) => {
-                    tracing::debug!(drive_index, %error, "drive did not answer");
+                    tracing::debug!(drive_index, %error, "failed to read records from drive");
                     if matches!(error, drive::Error::Corrupt(_)) {
                         responses.saw_corruption = true;
                         self.report_corruption(&request.record_key, request.slot);
@@ -381,7 +391,7 @@ impl ErasureSet {
         }
     }
 
-    /// Asks one drive, and notes what its answer is worth at that time.
+    /// Queries one drive, and also returns its quorum role at the time of the request.
     async fn query_drive(
         &self,
         request: &RecordsRequest,
@@ -395,8 +405,10 @@ impl ErasureSet {
         (drive_index, role, records)
     }
 
-    /// The copies of a row, as drives answer: all are asked at once, so that none holds up the
-    /// rest. A drive without one says whether that is sure.
+    /// Streams each drive's copy of a record as it arrives.
+    ///
+    /// All drives are queried concurrently, so that a slow one delays no other. An error item tells
+    /// whether the copy is definitely missing or its state is unknown.
     pub(crate) fn fetch_replicas(
         &self,
         record_key: &Arc<RecordKey>,
@@ -435,8 +447,10 @@ impl ErasureSet {
         })
     }
 
-    /// What an answer would be worth that is asked for now. A seat that is empty may be taken before it
-    /// is asked, by a drive that joins.
+    /// Returns a drive's quorum role for a request sent now.
+    ///
+    /// An offline drive is treated as rebuilding, because a replacement may be attached before the
+    /// request arrives.
     pub(crate) fn quorum_role(&self, drive_index: usize) -> QuorumRole {
         match self.drives.get(drive_index).map(|drive| drive.status()) {
             Some(Status::Rebuilding | Status::Offline(_)) => QuorumRole::Rebuilding,
@@ -444,8 +458,10 @@ impl ErasureSet {
         }
     }
 
-    /// Whether an answer is a vote, by what it was worth when it was asked for, too: a drive that was rebuilt
-    /// since may have given it before.
+    /// Returns whether a response counts toward the read quorum.
+    ///
+    /// The role at request time matters too: a drive that has finished rebuilding since may have
+    /// responded before it did.
     pub(crate) fn counts_toward_quorum(
         &self,
         drive_index: usize,
@@ -456,7 +472,7 @@ impl ErasureSet {
             && drive.is_some_and(|drive| drive.status() != Status::Rebuilding)
     }
 
-    /// Counts one answer. What the holder knows to be settled is settled at any epoch.
+    /// Adds one drive's response to `responses`.
     pub(crate) fn add_response(
         &self,
         request: &RecordsRequest,
@@ -474,7 +490,8 @@ impl ErasureSet {
         }
     }
 
-    /// Rows as the commit rules see them.
+    /// Converts records for the quorum rules. A record counts as committed if the drive has marked
+    /// it or the local leaseholder knows that it committed.
     pub(crate) fn replica_records(
         &self,
         slot: types::Slot,

@@ -1,4 +1,4 @@
-//! Reading the bytes of an extent back from whatever good shards there are.
+//! Reads an extent from its shard files, and reconstructs missing or corrupt shards.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use types::{DataId, Geometry, Slot};
 use crate::error::{Cause, Error};
 use crate::set::{ErasureSet, HEDGE_DELAY};
 
-/// The shards of one run of bytes: where they are and how they are checked.
+/// Reads and verifies the shards of one extent.
 #[derive(Clone)]
 pub(crate) struct ExtentReader {
     pub(crate) set: Arc<ErasureSet>,
@@ -28,28 +28,29 @@ pub(crate) struct ExtentReader {
     pub(crate) verification: Verification,
 }
 
-/// What shows that bytes are the right ones.
+/// How the integrity of data is verified on a read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Verification {
-    /// The hashes of their frames.
+    /// The store verifies the checksum of each frame.
     FrameChecksums,
-    /// Whoever reads authenticates every byte, and comes back for the other proof if one is wrong (decision 0017).
+    /// The caller authenticates every byte, and rereads with frame checksums if that fails
+    /// (decision 0017).
     ByCaller,
 }
 
-/// Who reads an object's shard files, by place. The files stay as long as this does.
+/// The readers of an object's shard files, by drive index. They keep the files from being deleted.
 pub(crate) type ShardReaders = Arc<[Box<dyn ShardReader>]>;
 
-/// A stripe's shards as far as they were read and found good, by shard index.
+/// The valid shards of a stripe that have been read so far, by shard index.
 type StripeShards = Vec<Option<Bytes>>;
 
 impl ExtentReader {
-    /// The place in the set that holds a shard.
+    /// Returns the index of the drive that stores a shard.
     pub(crate) fn drive_of(&self, shard: usize) -> usize {
         placement::drive_of(u16::from(self.rotation), shard, self.geometry.drives())
     }
 
-    /// The bytes of a span, in order, in pieces.
+    /// Reads the data of a span, as consecutive chunks.
     pub(crate) async fn read(&self, span: &StripeSpan) -> Result<Vec<Bytes>, Error> {
         let wanted: Vec<usize> = span.shards().collect();
         let has =
@@ -69,7 +70,8 @@ impl ExtentReader {
         wanted.iter().map(chunk).collect()
     }
 
-    /// Every shard of a stripe named by `wanted`, rebuilt from any k, of `sources` if they do.
+    /// Returns the `wanted` shards of a stripe, reconstructed from any k shards. `sources` are
+    /// tried first.
     pub(crate) async fn rebuild_stripe(
         &self,
         stripe: u64,
@@ -88,7 +90,7 @@ impl ExtentReader {
             .collect()
     }
 
-    /// Whether a drive's shard file is there and as long as it should be.
+    /// Checks that a drive's shard file exists and is not truncated.
     pub(crate) async fn check_file(&self, drive_index: usize) -> ShardHealth {
         let Some(reader) = self.readers.get(drive_index) else {
             return ShardHealth::Unknown;
@@ -108,7 +110,7 @@ impl ExtentReader {
         }
     }
 
-    /// Fails unless k drives have their shard file. The others are not waited for.
+    /// Fails unless k drives have their shard file. Does not wait for the others.
     pub(crate) async fn check_readable(&self) -> Result<(), Error> {
         let drive_indices = 0..self.geometry.drives();
         let mut states: FuturesUnordered<_> = drive_indices
@@ -124,7 +126,7 @@ impl ExtentReader {
         Ok(())
     }
 
-    /// Whether a drive's whole shard file is there and good.
+    /// Reads a drive's entire shard file and verifies every frame.
     pub(crate) async fn verify(&self, drive_index: usize) -> ShardHealth {
         let shard = placement::shard_on(
             u16::from(self.rotation),
@@ -139,8 +141,8 @@ impl ExtentReader {
         ShardHealth::Good
     }
 
-    /// What to read first for these: themselves, or any k where the drives of some are slow and
-    /// those of k others are not.
+    /// Returns the shards to read first: `wanted`, or k shards on fast drives if a wanted one is on
+    /// a slow drive.
     fn preferred_shards(&self, wanted: &[usize]) -> Vec<usize> {
         let slow = |shard: &usize| self.set.stragglers.is_slow(self.drive_of(*shard));
         if !wanted.iter().any(slow) {
@@ -156,8 +158,8 @@ impl ExtentReader {
         fast
     }
 
-    /// Reads shards side by side, `first` ones and one more for each that is bad or stalls, until
-    /// `enough` or any k are there.
+    /// Reads shards concurrently until `enough` holds or k are available. Starts with `first`, and
+    /// adds more when a read fails or stalls.
     async fn fetch(
         &self,
         stripe: u64,
@@ -176,7 +178,7 @@ impl ExtentReader {
         let mut pending: DriveMask = first.iter().map(|shard| self.drive_of(*shard)).collect();
         let mut overtaken = DriveMask::NONE;
         while !done(&found) {
-            // Some of `first` may be all that is wanted, and still too few to rebuild from.
+            // `first` may have fewer than k shards, so reconstruction can need several more.
             let shortfall = self.geometry.data() - found.iter().flatten().count();
             match tokio::time::timeout(HEDGE_DELAY, reads.next()).await {
                 Ok(Some((shard, Ok(bytes)))) => {
@@ -205,7 +207,7 @@ impl ExtentReader {
         Ok(found)
     }
 
-    /// One good shard. A bad one is counted and noted for heal.
+    /// Like [`Self::read_shard`], but counts a bad shard and queues the key for heal.
     async fn read_shard_and_report(&self, stripe: u64, shard: usize) -> Result<Bytes, ShardHealth> {
         let result = self.read_shard(stripe, shard).await;
         if matches!(result, Err(ShardHealth::Bad)) {
@@ -214,7 +216,7 @@ impl ExtentReader {
         result
     }
 
-    /// One good shard, or what is known of it instead.
+    /// Reads and verifies one shard. The error tells whether it is bad or its state is unknown.
     async fn read_shard(&self, stripe: u64, shard: usize) -> Result<Bytes, ShardHealth> {
         let reader = self.readers.get(self.drive_of(shard));
         let reader = reader.ok_or(ShardHealth::Unknown)?;
@@ -225,15 +227,17 @@ impl ExtentReader {
             direct: false,
         };
         let frame = reader.read(read).await.map_err(|error| {
-            tracing::debug!(%error, shard, "shard not read");
+            tracing::debug!(%error, shard, "failed to read shard");
             shard_state_from_error(&error)
         })?;
         self.verify_frame(stripe, shard, &frame)
             .ok_or(ShardHealth::Bad)
     }
 
-    /// The shard in a frame, if that is the right one and good. Checked here and now: the bytes
-    /// were just read, and handing them to another thread costs more than hashing them.
+    /// Verifies a frame's identity and content, and returns its shard.
+    ///
+    /// This runs on the current thread: the data is still in cache, and a handoff would cost more
+    /// than hashing it.
     fn verify_frame(&self, stripe: u64, shard: usize, frame: &Bytes) -> Option<Bytes> {
         let id = FrameId {
             stripe,
@@ -248,7 +252,7 @@ impl ExtentReader {
         is_good.then(|| frame.slice(FRAME_HEADER_LEN..))
     }
 
-    /// Adds those of the wanted shards that were not found.
+    /// Reconstructs the `wanted` shards that are missing from `found`.
     fn rebuild_missing(
         &self,
         stripe: u64,
@@ -268,7 +272,7 @@ impl ExtentReader {
     }
 }
 
-/// Fills in shards that are lost, from any k that are there.
+/// Reconstructs the `lost` shards from any k others.
 pub(crate) fn rebuild(
     codec: &Codec,
     shard_len: usize,
@@ -289,7 +293,7 @@ pub(crate) fn rebuild(
     Ok(())
 }
 
-/// What a failed read says of the shard: only what is positively not there is bad.
+/// Classifies a read error. A shard is bad only if it is definitely missing or corrupt.
 pub(crate) fn shard_state_from_error(error: &drive::Error) -> ShardHealth {
     match error {
         _ if is_rule_disabled(ProtocolRule::RepairCorruption) => ShardHealth::Unknown,
@@ -298,8 +302,8 @@ pub(crate) fn shard_state_from_error(error: &drive::Error) -> ShardHealth {
     }
 }
 
-/// Why bytes cannot be had from too few good shards: where a drive did not answer, they are not
-/// known to be lost.
+/// Returns the error for too few valid shards. If the state of any shard is `unknown`, the data is
+/// reported as unavailable and not as lost.
 pub(crate) fn missing_shards_error(unknown: bool) -> Error {
     if unknown {
         Error::Unavailable(Cause::ReadQuorum)

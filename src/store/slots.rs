@@ -1,4 +1,4 @@
-//! Some of the slots.
+//! A bit set of slots.
 
 use types::Slot;
 
@@ -9,20 +9,20 @@ const WORDS: usize = 16;
 pub(crate) struct SlotMask([u64; WORDS]);
 
 impl SlotMask {
-    /// How many bytes [`Slots::to_bytes`] makes.
+    /// The length of the encoding, in bytes.
     pub(crate) const LEN: usize = WORDS * 8;
 
-    /// Every slot.
+    /// Returns the set of all slots.
     pub(crate) fn all() -> Self {
         (0..Slot::COUNT).map(Slot::new).collect()
     }
 
-    /// Whether these are all.
+    /// Returns whether the set contains every slot.
     pub(crate) fn is_all(&self) -> bool {
         *self == Self::all()
     }
 
-    /// The slots in either.
+    /// Returns the union.
     pub(crate) fn or(mut self, other: Self) -> Self {
         for (word, other_word) in self.0.iter_mut().zip(other.0) {
             *word |= other_word;
@@ -30,13 +30,13 @@ impl SlotMask {
         self
     }
 
-    /// Whether a slot is among them.
+    /// Returns whether the set contains `slot`.
     pub(crate) fn contains(&self, slot: Slot) -> bool {
         let word = self.0.get(slot.index() / 64);
         word.is_some_and(|word| word & (1 << (slot.index() % 64)) != 0)
     }
 
-    /// The slots in both.
+    /// Returns the intersection.
     pub(crate) fn and(mut self, other: Self) -> Self {
         for (word, other_word) in self.0.iter_mut().zip(other.0) {
             *word &= other_word;

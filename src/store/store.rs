@@ -1,4 +1,4 @@
-//! The object store: the sets of all pools, and the operations on objects.
+//! [`Store`]: the erasure sets of all pools, and the entry points for object operations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,30 +36,35 @@ use crate::set::{ErasureSet, SetConfig, SharedResources};
 use crate::transport::ForwardTransport;
 use crate::versions::{VersionsPage, VersionsRequest, list_versions};
 
-/// How long heal waits after the holder of a register could not be reached.
+/// How long heal waits before it retries a key whose leaseholder was unreachable.
 const HEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How often drives are told what is settled.
+/// How often commit watermarks are sent to the drives.
 const WATERMARK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The object store of a node.
 pub struct Store {
     pub(crate) deployment: DeploymentId,
-    /// Pool by pool.
+    /// All erasure sets, grouped by pool.
     pub(crate) sets: Vec<Arc<ErasureSet>>,
     pub(crate) pools: Pools,
-    /// Who changes or moves a key whose slot is on the move.
+    /// Serialises changes to a key with its migration to another pool.
     pub(crate) migration_locks: KeyLocks,
     pub(crate) active_writes: Arc<ActiveWrites>,
     pub(crate) transport: Arc<dyn ForwardTransport>,
-    /// What the recounts of this process found.
+    /// The results of this process's heal scans.
     pub(crate) scan_coverage: Arc<ScanCoverage>,
     counters: Arc<Counters>,
 }
 
 impl Store {
-    /// A store on these sets, pool by pool, and the way to those of other processes that share them. Must
-    /// be called within a tokio runtime: it finishes commits and settles orders in tasks of its own, until
-    /// it is dropped. Until it is told more ([`Self::set_homes`]), all keys are in the first pool.
+    /// Creates a store on `sets`, which must be grouped by pool.
+    ///
+    /// All keys map to the first pool until [`Self::set_slot_pools`] is called.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside a tokio runtime. Background tasks finish commits and send commit watermarks
+    /// until the store is dropped.
     pub fn new(
         deployment: DeploymentId,
         sets: Vec<SetConfig>,
@@ -74,7 +79,8 @@ impl Store {
         };
         let mut sets_per_pool: BTreeMap<u16, usize> = BTreeMap::new();
         let start = |(number, config): (usize, SetConfig)| {
-            // Only commits in flight come here, and none begins while too few drives answer (rule 4).
+            // The channel needs no bound: it only carries pending commits, and no commit starts
+            // while too few drives are healthy (rule 4).
             let (background_commits, incoming) = tokio::sync::mpsc::unbounded_channel();
             let index_in_pool = sets_per_pool.entry(config.pool).or_default();
             let global_id = (usize::from(config.pool) << 16) | *index_in_pool;
@@ -103,7 +109,7 @@ impl Store {
         }
     }
 
-    /// Has encrypted versions bound and checked from now on. Told once, before any request.
+    /// Enables authentication of encrypted versions. Call it once, before the first request.
     pub fn set_version_mac(&self, version_mac: VersionMac) {
         let version_mac = Arc::new(version_mac);
         for set in &self.sets {
@@ -111,8 +117,10 @@ impl Store {
         }
     }
 
-    /// Takes note of the home of each slot. It is told before any key lives there, and before the grants
-    /// that come with a change of it.
+    /// Sets the owning pool of each slot.
+    ///
+    /// Call it before any key is stored in that pool, and before applying the lease grants that
+    /// accompany a change.
     pub fn set_slot_pools(&self, slot_pools: &[SlotPool]) {
         if !self.pools.set_slot_pools(slot_pools) {
             return;
@@ -127,62 +135,72 @@ impl Store {
         }
     }
 
-    /// Takes up the lease on a slot. What is not newer than everything told of the slot before changes
-    /// nothing: all of the ledger's leases may be told again.
+    /// Applies a lease grant to this process.
+    ///
+    /// A grant is ignored unless it is newer than all known grants of the slot, so replaying the
+    /// leases in the cluster state is safe.
     pub fn grant(&self, slot: Slot, epoch: Epoch) {
         for set in &self.sets {
             set.leaseholder.grant(slot, epoch);
         }
     }
 
-    /// Another process holds a slot since then. An older lease of this one is given up.
+    /// Records that another process was granted the slot at `epoch`, and releases any older local
+    /// lease.
     pub fn observe_remote_grant(&self, slot: Slot, epoch: Epoch) {
         for set in &self.sets {
             set.leaseholder.observe_remote_grant(slot, epoch);
         }
     }
 
-    /// Which deployment this is.
+    /// Returns the deployment ID.
     pub fn deployment(&self) -> DeploymentId {
         self.deployment
     }
 
-    /// Whether this process holds a slot, as far as it knows. If the ledger says so and this does not, a
-    /// drive refused the lease: it needs a new grant.
+    /// Returns whether this process holds the slot's lease, according to its local state.
+    ///
+    /// If the cluster state assigns the slot to this process but this returns `false`, the lease
+    /// was rejected by a drive or released, and a new grant is needed.
     pub fn holds_lease(&self, slot: Slot) -> bool {
         self.sets.iter().all(|set| set.leaseholder.holds(slot))
     }
 
-    /// What was counted since the start.
+    /// Returns the store's counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// How many registers wait for heal, or are being healed.
+    /// Returns the number of keys that are queued for heal or being healed.
     pub fn heal_queue_len(&self) -> usize {
         self.sets.iter().map(|set| set.heal_queue.len()).sum()
     }
 
-    /// Whether something is known to be amiss, whatever the last recount said, or not known to be whole.
+    /// Returns whether heal work is pending, a drive is offline or a slot is unverified, regardless
+    /// of the result of the last heal scan.
     pub fn is_degraded(&self) -> bool {
         let is_degraded =
             |set: &Arc<ErasureSet>| set.heal_queue.has_pending_work() || set.offline_count() > 0;
         self.pools.sets_in_use(&self.sets).iter().any(is_degraded) || !self.all_slots_verified()
     }
 
-    /// Whether recounts found every slot whole that was granted to this process. What the holder before had
-    /// noted for heal, or had in flight, may be amiss until then.
+    /// Returns whether a heal scan has found every slot healthy since it was granted to this
+    /// process.
+    ///
+    /// Until then, keys that the previous leaseholder had queued for heal or was committing may be
+    /// degraded.
     pub fn all_slots_verified(&self) -> bool {
         let used = self.pools.sets_in_use(&self.sets);
         used.iter().all(|set| set.leaseholder.all_slots_verified())
     }
 
-    /// Whether anything can be in a pool. One that has not begun or was emptied has no part in how all are.
+    /// Returns whether a pool can contain data. Pending and decommissioned pools do not affect
+    /// cluster health.
     pub fn is_pool_in_use(&self, pool: u16) -> bool {
         self.pools.snapshot().is_used(pool)
     }
 
-    /// New objects get these codes in all sets of a pool.
+    /// Sets the erasure geometries of new objects for all sets of a pool.
     pub fn set_classes(&self, pool: u16, classes: placement::StorageClasses) {
         for set in &self.sets {
             if set.pool == pool {
@@ -191,13 +209,13 @@ impl Store {
         }
     }
 
-    /// The codes of new objects in a pool.
+    /// Returns the erasure geometries of new objects in a pool.
     pub fn classes(&self, pool: u16) -> Option<placement::StorageClasses> {
         let set = self.sets.iter().find(|set| set.pool == pool)?;
         Some(*set.classes.read())
     }
 
-    /// Whether every set that is used has enough drives to write.
+    /// Returns whether every set in use has enough healthy drives for a write.
     pub fn is_writable(&self) -> bool {
         let accepts_writes =
             |set: &Arc<ErasureSet>| set.can_write_objects(types::StorageClass::Standard);
@@ -209,7 +227,8 @@ impl Store {
                 .all(accepts_writes)
     }
 
-    /// Where an object is, as far as can be told without its holder.
+    /// Returns an object's location and its probable set. During a migration, the leaseholder makes
+    /// the final choice.
     pub(crate) async fn locate_object(
         &self,
         bucket: BucketId,
@@ -220,14 +239,21 @@ impl Store {
         Ok((loc, self.probable_set(bucket, key, location).await?))
     }
 
-    /// Announces a write into a bucket. The caller then looks whether the bucket still lives, and
-    /// keeps the pass until its write is answered.
+    /// Registers a write to a bucket, so that bucket deletion waits for it.
+    ///
+    /// The caller must then check that the bucket still exists, and keep the guard until the write
+    /// has finished.
     pub fn start_bucket_write(&self, bucket: BucketId) -> BucketWriteGuard {
         self.active_writes.start(bucket)
     }
 
-    /// Fails if what a write expects of the current version does not hold now. It is for the write
-    /// itself to decide; this may spare somebody a body in vain.
+    /// Checks a write's preconditions early, to avoid receiving a body that would be rejected.
+    ///
+    /// The result is advisory: the write checks them again under the key's lock.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Preconditions::check`], or [`Error::Unavailable`] without a read quorum.
     pub fn check_preconditions<'a>(
         &'a self,
         bucket: BucketId,
@@ -252,7 +278,14 @@ impl Store {
         })
     }
 
-    /// Writes an object.
+    /// Writes an object (S3 `PutObject`). It is durable on a write quorum when this returns.
+    ///
+    /// # Errors
+    ///
+    /// - The body's own error, or [`Error::BodyLength`].
+    /// - Those of [`Preconditions::check`].
+    /// - [`Error::Full`] or [`Error::Unavailable`] if too few drives accept the write. It may still
+    ///   take effect.
     pub async fn put<B: Body>(
         &self,
         bucket: BucketId,
@@ -280,7 +313,14 @@ impl Store {
         Ok(self.dispatch(set, &loc, op).await?.into_put_output()?)
     }
 
-    /// Finds the current version of an object, or a named one.
+    /// Looks up a version of an object, or the current one if `version` is `None`.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NoSuchKey`] or [`Error::NoSuchVersion`] if it does not exist.
+    /// - [`Error::DeleteMarker`] if it is a delete marker.
+    /// - [`Error::Damaged`] if its metadata is corrupt.
+    /// - [`Error::Unavailable`] if too few drives respond.
     pub fn find<'a>(
         &'a self,
         bucket: BucketId,
@@ -295,7 +335,11 @@ impl Store {
         })
     }
 
-    /// Deletes an object, or one version of it.
+    /// Deletes an object or one version of it (S3 `DeleteObject`). Deleting a missing one succeeds.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Preconditions::check`], or [`Error::Unavailable`] without a quorum.
     pub fn delete<'a>(
         &'a self,
         bucket: BucketId,
@@ -320,7 +364,11 @@ impl Store {
         })
     }
 
-    /// Replaces the tags of the current version, or of a named one. Says which it was.
+    /// Replaces the tags of `version`, or of the current version, and returns its version ID.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::find`], or [`Error::Full`].
     pub fn set_tags<'a>(
         &'a self,
         bucket: BucketId,
@@ -334,7 +382,11 @@ impl Store {
         })
     }
 
-    /// Replaces the envelope of a version. Fails with [`Error::PreconditionFailed`] if it has another one than `old`.
+    /// Replaces the envelope of a version without rewriting its data.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::PreconditionFailed`] if its envelope is not `old`; otherwise as [`Self::set_tags`].
     pub fn rewrap<'a>(
         &'a self,
         bucket: BucketId,
@@ -355,7 +407,8 @@ impl Store {
         })
     }
 
-    /// The same for an upload that is open: the object that it becomes has the new envelope.
+    /// Like [`Self::rewrap`], for an open multipart upload. The completed object gets the new
+    /// envelope.
     pub fn rewrap_upload<'a>(
         &'a self,
         bucket: BucketId,
@@ -394,7 +447,11 @@ impl Store {
         }
     }
 
-    /// Lists current objects.
+    /// Returns a page of current objects (S3 `ListObjects`).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if any set lacks a read quorum.
     pub fn list<'a>(&'a self, request: &'a ListRequest) -> BoxFuture<'a, Result<ListPage, Error>> {
         Box::pin(async move {
             self.list_across_pools(|sets| async move {
@@ -404,7 +461,11 @@ impl Store {
         })
     }
 
-    /// Lists versions and delete markers.
+    /// Returns a page of versions and delete markers (S3 `ListObjectVersions`).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if any set lacks a read quorum.
     pub fn list_versions<'a>(
         &'a self,
         request: &'a VersionsRequest,
@@ -417,7 +478,12 @@ impl Store {
         })
     }
 
-    /// Heals one object.
+    /// Heals all versions of one object.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if the leaseholder or a read quorum is unreachable, or if heal
+    /// yielded to a client.
     pub fn heal<'a>(
         &'a self,
         bucket: BucketId,
@@ -430,7 +496,7 @@ impl Store {
         })
     }
 
-    /// Says what [`Self::heal`] would find, and mends nothing.
+    /// Reports what [`Self::heal`] would find, without repairing it.
     pub fn heal_dry_run<'a>(
         &'a self,
         bucket: BucketId,
@@ -443,7 +509,7 @@ impl Store {
         })
     }
 
-    /// Waits until reads or writes have noted something for heal.
+    /// Waits until a key is queued for heal.
     pub fn wait_for_heal_work(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let has_work = |set: &Arc<ErasureSet>| {
@@ -459,8 +525,8 @@ impl Store {
         })
     }
 
-    /// Heals one register that was noted; `None` if there is none. What cannot be made whole now
-    /// is left to a recount.
+    /// Heals the next queued key, or returns `None` if the queue is empty. A key that cannot be
+    /// fully healed now is left to a heal scan.
     pub fn heal_next(&self) -> BoxFuture<'_, Option<Result<KeyHealReport, Error>>> {
         Box::pin(async move {
             for set in &self.sets {
@@ -473,7 +539,7 @@ impl Store {
                     let QueuedHeal {
                         record_key, slot, ..
                     } = &hint;
-                    // A drive that is away lacks a row, and will lack it until it is back.
+                    // An offline drive cannot receive its missing record until it returns.
                     if depth == HealDepth::Records && set.offline_count() > 0 {
                         set.heal_queue.request_scan();
                         continue;
@@ -486,7 +552,8 @@ impl Store {
                     match &report {
                         Ok(report) if report.clean => {}
                         Err(error) if is_remote && *error != Error::Damaged => {
-                            // A recount here would not look at it.
+                            // Requeue it, because the local heal scan skips the slots of other
+                            // nodes.
                             tokio::time::sleep(HEAL_RETRY_DELAY).await;
                             set.heal_queue.push(record_key, *slot, depth);
                         }
@@ -499,8 +566,9 @@ impl Store {
         })
     }
 
-    /// Whether something may be amiss that only a recount finds; forgets what was noted of it. A slot that
-    /// was granted needs one, and a drive that joins until it votes.
+    /// Returns whether a heal scan is needed, and clears explicit requests for one.
+    ///
+    /// A scan is also needed after a lease grant and for as long as a drive is rebuilding.
     pub fn take_heal_scan_due(&self) -> bool {
         let due = self
             .sets
@@ -512,12 +580,13 @@ impl Store {
         due || drives.any(|drive| drive.status() == Status::Rebuilding)
     }
 
-    /// How many drives answer nothing.
+    /// Returns the number of offline drives.
     pub fn offline_drive_count(&self) -> usize {
         self.sets.iter().map(|set| set.offline_count()).sum()
     }
 
-    /// The keys that clients change through this process, or wait to change, and for how long they have done so.
+    /// Returns the keys whose locks clients hold or await on this process, with the age of each
+    /// lock.
     pub fn locked_keys(&self) -> Vec<(BucketId, ObjectKey, Duration)> {
         let locked = self
             .sets
@@ -530,31 +599,33 @@ impl Store {
         locked.filter_map(key).collect()
     }
 
-    /// How far the logs of all drives are, together: as long as it stays, nothing was written.
+    /// Returns the wrapping sum of the log positions of all drives. While it is unchanged, nothing
+    /// was written.
     pub fn log_position_sum(&self) -> u64 {
         let drives = self.sets.iter().flat_map(|set| &set.drives);
         let positions = drives.map(|drive| drive.log_positions().0);
         positions.fold(0, u64::wrapping_add)
     }
 
-    /// Keeps a few bytes on the drives, for whoever starts next. Not for what must not be lost.
+    /// Stores a small value on the drives for use after a restart. This is best effort, so the
+    /// value may be lost.
     pub fn save_checkpoint(&self, name: &'static str, value: Vec<u8>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let write = MetaWrite {
                 key: Bytes::from_static(name.as_bytes()),
                 value: Some(value.into()),
             };
-            // What a full drive has left is for what must not be lost.
+            // The remaining space of a full drive is reserved for essential data.
             let drives = self.sets.iter().flat_map(|set| &set.drives);
             let drives = drives.filter(|drive| drive.status() != Status::Full);
             let replies = drives.map(|drive| drive.meta_write(vec![write.clone()]));
             for error in join_all(replies).await.into_iter().filter_map(Result::err) {
-                tracing::debug!(name, %error, "not kept on a drive");
+                tracing::debug!(name, %error, "failed to save checkpoint on drive");
             }
         })
     }
 
-    /// What was kept last, as any drive tells.
+    /// Returns the checkpoint with this name from the first drive that has one.
     pub fn load_checkpoint(&self, name: &'static str) -> BoxFuture<'_, Option<Vec<u8>>> {
         Box::pin(async move {
             let values = self.load_checkpoint_copies(name).await;
@@ -562,7 +633,7 @@ impl Store {
         })
     }
 
-    /// What each drive of this node tells that has something of that name.
+    /// Returns the checkpoint with this name from every local drive that has one.
     pub(crate) async fn load_checkpoint_copies(&self, name: &'static str) -> Vec<Bytes> {
         let mut values = Vec::new();
         for drive in self.sets.iter().flat_map(|set| &set.drives) {
@@ -573,15 +644,18 @@ impl Store {
         values
     }
 
-    /// Tells drives what is settled, so that none forgets it when it closes: what is not settled
-    /// needs a write quorum of drives to be read.
+    /// Sends pending commit watermarks to the drives.
+    ///
+    /// Call it before the drives close: a record that is not marked committed needs a write quorum
+    /// of drives to be read.
     pub fn flush_watermarks(&self) {
         self.sets.iter().for_each(|set| send_watermarks(set));
     }
 
-    /// A walk over everything stored in the slots that this process holds, which heals what it finds: a
-    /// recount with [`Depth::Rows`], a scrub with [`Depth::Shards`]. From the beginning, or from an
-    /// earlier walk's position.
+    /// Creates a scan that heals every key in the slots that this process holds.
+    ///
+    /// With [`HealDepth::Shards`] it is a scrub. It resumes from the `position` of an earlier scan,
+    /// if one is given.
     pub fn heal_scan(&self, depth: HealDepth, position: Option<&[u8]>) -> HealScan {
         let used = self.pools.sets_in_use(&self.sets);
         let needed = used.iter().map(|set| set.number).collect();
@@ -595,7 +669,7 @@ impl Store {
     }
 }
 
-/// Has a register healed by the holder of its slot.
+/// Heals a key locally, or forwards the request to the slot's leaseholder.
 async fn heal_on_leaseholder(
     set: &Arc<ErasureSet>,
     loc: &KeyLocation,
@@ -618,7 +692,7 @@ async fn heal_on_leaseholder(
     }
 }
 
-/// Heals a register that this process has noted, whoever holds its slot by now.
+/// Heals a locally queued key on its current leaseholder and updates the under-replicated list.
 async fn heal_queued(
     set: &Arc<ErasureSet>,
     record_key: &Arc<RecordKey>,
@@ -632,7 +706,7 @@ async fn heal_queued(
         .await
 }
 
-/// Tells drives what is settled, as long as the set lives.
+/// Sends commit watermarks periodically until the set is dropped.
 async fn run_watermark_loop(set: std::sync::Weak<ErasureSet>) {
     let mut ticks = tokio::time::interval(WATERMARK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -643,7 +717,7 @@ async fn run_watermark_loop(set: std::sync::Weak<ErasureSet>) {
     }
 }
 
-/// Tells drives what became settled since they were last told.
+/// Sends the commit watermarks that have advanced since the last call to all drives.
 fn send_watermarks(set: &ErasureSet) {
     let watermarks = set.leaseholder.take_watermarks();
     if watermarks.is_empty() {

@@ -1,4 +1,4 @@
-//! Drives that keep requests waiting for which the others suffice, and how long these wait.
+//! Tracks slow drives, and limits how long uploads wait for drives that they do not need.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,30 +11,30 @@ use tokio::time::{Instant, timeout};
 
 use crate::write_set::STALL_TIMEOUT;
 
-/// So long a drive that was slow is done without where that can be. Then it is tried again.
+/// How long a slow drive is avoided before it is tried again.
 const AVOID_PERIOD: Duration = Duration::from_secs(5);
-/// An upload waits so long, all in all, for drives that it can do without, or as long as it took
-/// without that: each shard that is not written now must be made again by heal.
+/// The minimum total time that an upload waits for optional drives. The budget grows to the time
+/// that the upload took without that waiting, because heal must rebuild every skipped shard.
 const MIN_WAIT_BUDGET: Duration = Duration::from_millis(500);
-/// And so long for those of which it is known that they are slow.
+/// How long an upload waits for optional drives that are already known to be slow.
 const KNOWN_SLOW_TIMEOUT: Duration = Duration::from_millis(10);
-/// A drive that was not slow for so long after it was avoided is told of anew. One that is slow whenever it is
-/// tried stays told, unless it is hardly ever tried.
+/// How long after its avoidance period a drive must not be slow before it is logged again. A
+/// persistently slow drive is thus logged once, unless it is rarely used.
 const WARNING_RESET_PERIOD: Duration = Duration::from_secs(60);
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The drives of a set that were slow lately.
+/// The drives of a set that were recently slow.
 pub(crate) struct Stragglers {
     started: Instant,
-    /// By place: until when it counts as slow, in milliseconds.
+    /// When each drive stops counting as slow, in milliseconds since `started`.
     slow_until: Vec<AtomicU64>,
 }
 
 impl Stragglers {
-    /// None of so many.
+    /// Creates a tracker for this many drives, none of them slow.
     pub(crate) fn new(drives: usize) -> Self {
         Self {
             started: Instant::now(),
@@ -46,16 +46,16 @@ impl Stragglers {
         millis(self.started.elapsed())
     }
 
-    /// Others that were asked later were done before these.
+    /// Marks drives as slow after others have overtaken them.
     pub(crate) fn mark_slow(&self, drive_indices: DriveMask) {
         for drive_index in drive_indices.iter() {
             if self.mark_drive_slow(drive_index) {
-                tracing::warn!(drive_index, "a drive is slow: the others go before it");
+                tracing::warn!(drive_index, "drive is slow; preferring other drives");
             }
         }
     }
 
-    /// Notes that it is slow. Says whether nobody knew.
+    /// Marks one drive as slow. Returns whether to log a warning.
     fn mark_drive_slow(&self, drive_index: usize) -> bool {
         let Some(until) = self.slow_until.get(drive_index) else {
             return false;
@@ -65,30 +65,30 @@ impl Stragglers {
         before == 0 || now >= before.saturating_add(millis(WARNING_RESET_PERIOD))
     }
 
-    /// Whether it was slow lately.
+    /// Returns whether the drive was recently slow.
     pub(crate) fn is_slow(&self, drive_index: usize) -> bool {
         let until = self.slow_until.get(drive_index);
         let until = until.map_or(0, |until| until.load(Ordering::Relaxed));
         until > 0 && until > self.now()
     }
 
-    /// Puts those that are slow behind the others.
+    /// Moves slow drives to the end, and otherwise keeps the order.
     pub(crate) fn sort_slow_last(&self, drive_indices: &mut [usize]) {
         drive_indices.sort_by_key(|drive_index| self.is_slow(*drive_index));
     }
 }
 
-/// What an upload waits for.
+/// Limits how long one upload waits for slow drives.
 pub(crate) struct WaitBudget {
     started: Instant,
-    /// For drives that it could do without.
+    /// The time spent so far waiting for optional drives.
     waited: Duration,
     /// With fewer shard files than this, the object must be re-encoded before it commits.
     quorum: usize,
 }
 
 impl WaitBudget {
-    /// That of an upload which begins now.
+    /// Creates the budget for an upload that starts now.
     pub(crate) fn new() -> Self {
         Self {
             started: Instant::now(),
@@ -102,8 +102,10 @@ impl WaitBudget {
         Self { quorum, ..self }
     }
 
-    /// Has all drives work, by place and side by side, and waits until `needed` have done it; for the others
-    /// within bounds. Says which have.
+    /// Runs one operation per drive concurrently, and returns the drives that succeeded.
+    ///
+    /// Waits without a limit for `needed` successes, and for the remaining drives within the
+    /// budget.
     pub(crate) async fn wait(
         &mut self,
         stragglers: &Stragglers,
@@ -179,12 +181,12 @@ mod tests {
         let three = DriveMask::from_iter([0, 1, 3]);
         let mut budget = WaitBudget::new();
         let done = write(&mut budget, &stragglers, [5, 5, 400, 10]).await;
-        assert_eq!(done, (DriveMask::all(4), 400), "a stumble is nothing");
+        assert_eq!(done, (DriveMask::all(4), 400), "a short delay is tolerated");
         let done = write(&mut budget, &stragglers, [5, 5, 60_000, 10]).await;
-        assert_eq!(done, (three, 120), "no more than is left of its patience");
+        assert_eq!(done, (three, 120), "waits only for the remaining budget");
         let mut budget = WaitBudget::new();
         let done = write(&mut budget, &stragglers, [5, 5, 60_000, 10]).await;
-        assert_eq!(done, (three, 20), "that it is slow is known by now");
+        assert_eq!(done, (three, 20), "the drive is known to be slow");
         tokio::time::sleep(AVOID_PERIOD).await;
         let mut budget = WaitBudget::new();
         let done = write(&mut budget, &stragglers, [5, 5, 60_000, 10]).await;
@@ -197,15 +199,12 @@ mod tests {
         assert!(stragglers.mark_drive_slow(1), "the first time");
         for _ in 0..20 {
             tokio::time::sleep(AVOID_PERIOD + 500 * MS).await;
-            assert!(!stragglers.mark_drive_slow(1), "whenever it is tried");
+            assert!(!stragglers.mark_drive_slow(1), "continuously slow");
         }
         tokio::time::sleep(AVOID_PERIOD + WARNING_RESET_PERIOD).await;
-        assert!(
-            stragglers.mark_drive_slow(1),
-            "it was as fast as the others for a while"
-        );
-        assert!(stragglers.mark_drive_slow(0), "another one");
-        assert!(!stragglers.mark_drive_slow(2), "there is none");
+        assert!(stragglers.mark_drive_slow(1), "slow again after recovering");
+        assert!(stragglers.mark_drive_slow(0), "another drive");
+        assert!(!stragglers.mark_drive_slow(2), "index out of range");
     }
 
     #[tokio::test(start_paused = true)]
@@ -222,7 +221,7 @@ mod tests {
         assert_eq!(done, DriveMask::from_iter([0, 2, 3]));
         let mut drive_indices = [2, 0, 1, 3];
         stragglers.sort_slow_last(&mut drive_indices);
-        assert_eq!(drive_indices, [2, 0, 1, 3], "long ago");
+        assert_eq!(drive_indices, [2, 0, 1, 3], "the mark has expired");
         stragglers.mark_slow(DriveMask::from_iter([0]));
         stragglers.sort_slow_last(&mut drive_indices);
         assert_eq!(drive_indices, [2, 1, 3, 0]);

@@ -1,5 +1,4 @@
-//! The other processes that share the drives, as this room sees them: whoever holds a slot can be
-//! asked to do what only its holder may do.
+//! The transport through which the store forwards requests to leaseholders on other nodes.
 
 use std::future::{Future, ready};
 use std::pin::Pin;
@@ -7,42 +6,45 @@ use std::pin::Pin;
 use bytes::Bytes;
 use types::Slot;
 
-/// An answer to an errand that is on its way.
+/// The future that the methods of [`ForwardTransport`] return.
 pub type ForwardFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Why an errand brought no answer.
+/// The reason why a forwarded request has no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ForwardError {
-    /// It was surely not done: it reached nobody, or was refused. It may be sent again.
+    /// The request was not delivered, or was rejected. It is safe to resend.
     NotExecuted(String),
-    /// It may have been done, or still be. It is not sent again.
+    /// The request may have been executed, or still be running. It must not be resent (commit rule
+    /// 9).
     OutcomeUnknown(String),
 }
 
-/// The way to the processes that hold slots. What it carries is made by one store and answered by
-/// another one's [`Store::answer`](crate::Store::answer).
+/// Carries opaque requests to other nodes, where
+/// [`Store::handle_forwarded`](crate::Store::handle_forwarded) executes them.
 pub trait ForwardTransport: Send + Sync + 'static {
-    /// Sends an errand once to the process that holds the slot by now. It may take as long as a write
-    /// does: some 45 seconds.
+    /// Sends a request once to the slot's current leaseholder. The response can take as long as a
+    /// write, about 45 seconds.
     fn send(&self, slot: Slot, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>>;
 
-    /// Asks every other living node.
+    /// Sends a request to every other live node.
     fn broadcast(&self, request: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>>;
 
-    /// Whether there is no other process, and never will be.
+    /// Returns whether this process has no peers and will never have any.
     fn is_standalone(&self) -> bool {
         false
     }
 
-    /// Returns once the store was told all grants and admissions that the ledger had committed at the
-    /// time of the call, or with `false` when that takes too long. A drive that refuses a lease may know of an
-    /// admission before this process does; without this the lease is given up for nothing.
+    /// Waits until the store has received all lease grants and drive admissions that Raft had
+    /// committed at the time of the call. Returns `false` on timeout.
+    ///
+    /// A drive can learn of an admission before this process does and then reject its fence.
+    /// Without catching up, the process would release a valid lease.
     fn catch_up(&self) -> ForwardFuture<bool> {
         Box::pin(ready(true))
     }
 }
 
-/// There is no other process.
+/// The transport of a single-node deployment.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 
@@ -53,7 +55,7 @@ impl ForwardTransport for NoPeers {
 
     fn send(&self, _: Slot, _: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
         Box::pin(ready(Err(ForwardError::OutcomeUnknown(
-            "there is no other process".into(),
+            "this deployment has no other node".into(),
         ))))
     }
 

@@ -1,4 +1,4 @@
-//! Versions that lack so many shards that they bear the loss of fewer drives than others do.
+//! Tracks versions that tolerate fewer drive failures than usual because they lack shards.
 //!
 //! An acknowledged write survives the loss of one node, but may lack shards until it is healed. The
 //! leaseholder tracks such writes and heals them first when a node is about to stop. The list is
@@ -19,33 +19,33 @@ use crate::heal::KeyHealReport;
 use crate::set::ErasureSet;
 use crate::store::Store;
 
-/// Those that make room for others are left to the recount.
+/// Keys that are evicted at this limit are left to the heal scan.
 const MAX_TRACKED_KEYS: usize = 10_000;
-/// What heal has failed at for so long keeps no node from stopping any more.
+/// A key whose heal has failed for this long no longer keeps a node from stopping.
 const HEAL_FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What is known of the shards of a register.
+/// Where the shards of a key are known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReplicationState {
     slot: Slot,
     /// The drives that have a shard of each of its versions.
     drives: DriveMask,
-    /// So many it takes to read any of them.
+    /// The number of shards needed to read any of its versions.
     needed: usize,
-    /// How often something was noted: a heal that began before says nothing of that.
+    /// Incremented on each update, so that the result of a heal that started earlier is ignored.
     generation: u64,
-    /// Since when every heal of it has failed.
+    /// The start of the current series of failed heals.
     failing_since: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Inner {
     entries: BTreeMap<Arc<RecordKey>, ReplicationState>,
-    /// Those that somebody waits for.
+    /// The keys to heal first.
     urgent: Vec<Arc<RecordKey>>,
 }
 
-/// The fragile versions of a set, by register.
+/// The under-replicated keys of a set.
 #[derive(Default)]
 pub(crate) struct UnderReplicated(Mutex<Inner>);
 
@@ -61,7 +61,7 @@ impl UnderReplicated {
         (merged.generation, merged.failing_since) = (merged.generation + 1, None);
     }
 
-    /// What is known of the parts of an upload, by the prefix of their registers. Their object inherits it.
+    /// Returns the states of an upload's parts, given the prefix of their record keys.
     pub(crate) fn part_states(&self, prefix: &[u8]) -> Vec<ReplicationState> {
         let is_part = |record_key: &RecordKey| record_key.as_bytes().starts_with(prefix);
         let entries = &self.0.lock().entries;
@@ -69,18 +69,18 @@ impl UnderReplicated {
         parts.map(|(_, state)| *state).collect()
     }
 
-    /// Their upload is over.
+    /// Stops tracking the parts of a closed upload.
     pub(crate) fn remove_parts(&self, prefix: &[u8]) {
         let entries = &mut self.0.lock().entries;
         entries.retain(|record_key, _| !record_key.as_bytes().starts_with(prefix));
     }
 
-    /// An object was made of these parts.
+    /// Transfers the states of parts to the object that was completed from them.
     pub(crate) fn inherit(&self, object: &Arc<RecordKey>, parts: Vec<ReplicationState>) {
         parts.into_iter().for_each(|part| self.insert(object, part));
     }
 
-    /// The next register that somebody waits for.
+    /// Takes the next key to heal urgently.
     pub(crate) fn take_urgent(&self) -> Option<(Arc<RecordKey>, Slot)> {
         let Inner { entries, urgent } = &mut *self.0.lock();
         let if_tracked =
@@ -93,7 +93,8 @@ impl UnderReplicated {
         !self.0.lock().urgent.is_empty()
     }
 
-    /// Waits for the heal of a register of a set of so many drives, and keeps in mind what that leaves undone.
+    /// Awaits the heal of a key and updates its entry from the result. `drives` is the size of the
+    /// set.
     pub(crate) async fn track_heal(
         &self,
         (record_key, drives): (&Arc<RecordKey>, usize),
@@ -113,7 +114,7 @@ impl UnderReplicated {
                 (state.drives, state.failing_since) =
                     (DriveMask::all(drives).without(report.stale), None);
             }
-            // It is whole, or no node helps it by staying.
+            // The key is healthy or lost. Either way, keeping a node running does not help it.
             Ok(_) | Err(Error::Damaged) => _ = entries.remove(record_key),
             Err(_)
                 if state
@@ -128,7 +129,8 @@ impl UnderReplicated {
 }
 
 impl ErasureSet {
-    /// A committed row has its shards on no more than these drives.
+    /// Tracks a committed record whose shards are only on `drives`, if that makes it
+    /// under-replicated.
     pub(crate) fn track_replication(
         &self,
         record_key: &Arc<RecordKey>,
@@ -150,14 +152,15 @@ impl ErasureSet {
         }
     }
 
-    /// Has heal turn to those that it can do something for, and of which this is true. Says whether there are any.
+    /// Prioritises the keys that match `predicate` and that heal can improve now. Returns whether
+    /// there are any.
     pub(crate) fn prioritize_heal(&self, predicate: impl Fn(&ReplicationState) -> bool) -> bool {
         let writable = self.writable_drives(RecordKind::Object);
         let Inner { entries, urgent } = &mut *self.under_replicated.0.lock();
         let is_due = |state: &ReplicationState| {
             !writable.without(state.drives).is_empty() && predicate(state)
         };
-        // Each has its turn before any has another.
+        // Refill only when empty, so that every key is tried once before any is retried.
         if urgent.is_empty() {
             let due = entries.iter().filter(|(_, state)| is_due(state));
             urgent.extend(due.map(|(record_key, _)| Arc::clone(record_key)));
@@ -170,9 +173,10 @@ impl ErasureSet {
 }
 
 impl Store {
-    /// Whether a version that this process ordered could not be read without some drives, until heal has brought its shards
-    /// to the others. Heal turns to that first from now on. `goes` tells those drives by the number of their set, and their
-    /// place in it.
+    /// Returns whether stopping some drives would make a version that this process committed
+    /// unreadable, and prioritises the heal of such versions.
+    ///
+    /// `is_stopping` receives a set index and a drive index.
     pub fn depends_on_drives(&self, is_stopping: impl Fn(usize, usize) -> bool) -> bool {
         let depends = |set: &&Arc<ErasureSet>| {
             let stays = |drive_index: &usize| {
@@ -189,7 +193,8 @@ impl Store {
             > 0
     }
 
-    /// The same without any drives at all: what a process has healed before it ends, since nobody else knows of it.
+    /// Returns whether any under-replicated version can be healed now, and prioritises it. A
+    /// process should wait for these before it exits, because no other node tracks them.
     pub fn has_under_replicated(&self) -> bool {
         self.depends_on_drives(|_, _| true)
     }

@@ -1,8 +1,9 @@
-//! Registers with a shard that was found bad, and is not known to be good again: the hints that no recount can replace.
+//! Tracks keys with a bad shard that is not known to have been repaired.
 //!
-//! A recount reads no shard, and would find them whole: it reads those that are listed here, until they are
-//! good or gone. The drives of the node that knows of them keep the list, and that node tells whoever holds their slots. So
-//! neither a restart nor another holder makes a store healed that was known not to be (decision 0018).
+//! A heal scan normally reads no shards and would consider these keys healthy, so it verifies the
+//! listed ones until they are repaired or deleted. Each node persists its list on its own drives
+//! and reports the keys to their leaseholders. Neither a restart nor a lease change can thus hide
+//! known damage (decision 0018).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,27 +19,30 @@ use crate::location::locate_record;
 use crate::set::ErasureSet;
 use crate::store::Store;
 
-/// Each recount reads them all. Those that find no room are left to the next read, or scrub.
+/// The list is bounded, because each heal scan verifies all of it. Other keys are left to the next
+/// read or scrub.
 const MAX_UNHEALED_KEYS: usize = 10_000;
-/// Under which name the drives keep some, each as `set (4) ‖ length (2) ‖ register`, big endian; and up to how many bytes.
+/// The checkpoint that persists the list. Each entry is `set (4) ‖ length (2) ‖ record key`, big
+/// endian.
 const CHECKPOINT_NAME: &str = "store/unhealed";
 const MAX_CHECKPOINT_LEN: usize = 32 << 10;
 
-/// Why a register is listed.
+/// The reason why a key is listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnhealedState {
-    /// A read met a bad shard, and heal has not heard all drives since.
+    /// A read found a bad shard, and heal has not checked all drives since.
     Suspected,
-    /// Heal could not make it whole.
+    /// Heal could not fully repair the key.
     Unrepaired,
 }
 
-/// A bounded list of registers.
+/// A bounded list of record keys.
 #[derive(Default)]
 pub(crate) struct UnhealedKeys(Mutex<BTreeMap<Box<[u8]>, UnhealedState>>);
 
 impl UnhealedKeys {
-    /// Notes what heal has left, if need be in place of one that was only met, or else of any. Says whether that is new.
+    /// Lists a key as unrepaired and returns whether that is a change. A full list evicts another
+    /// key, preferably a suspected one.
     fn mark_unrepaired(&self, record_key: &RecordKey) -> bool {
         let mut entries = self.0.lock();
         if entries.len() == MAX_UNHEALED_KEYS && !entries.contains_key(record_key.as_bytes()) {
@@ -63,12 +67,12 @@ impl UnhealedKeys {
         self.0.lock().remove(record_key.as_bytes());
     }
 
-    /// Of a register's bytes, as a scan gives them.
+    /// Returns the state of a key, given in the encoded form that scans return.
     pub(crate) fn get(&self, record_key: &[u8]) -> Option<UnhealedState> {
         self.0.lock().get(record_key).copied()
     }
 
-    /// Whether heal has examined the register and could not repair it.
+    /// Returns whether heal has examined the key and could not repair it.
     pub(crate) fn is_unrepaired(&self, record_key: &RecordKey) -> bool {
         self.get(record_key.as_bytes()) == Some(UnhealedState::Unrepaired)
     }
@@ -91,14 +95,16 @@ impl UnhealedKeys {
 }
 
 impl ErasureSet {
-    /// A read has met a bad shard or row: it is counted, healed soon, and not forgotten until then.
+    /// Handles a bad shard or record that a read found: counts it, lists the key and queues it for
+    /// heal.
     pub(crate) fn report_corruption(&self, record_key: &Arc<RecordKey>, slot: Slot) {
         self.counters.count_bad_shard();
         self.unhealed.mark_suspected(record_key);
         self.heal_queue.push(record_key, slot, HealDepth::Shards);
     }
 
-    /// Sees to it that no recount passes by what the holder's heal has left undone though its rows agree.
+    /// Updates the list after a local heal, so that heal scans revisit an unrepaired key even if
+    /// its records are consistent.
     pub(crate) fn record_heal_result(
         &self,
         record_key: &RecordKey,
@@ -112,7 +118,8 @@ impl ErasureSet {
         }
     }
 
-    /// Another holder was asked to read the shards of a register. It remembers what it found, but not of a drive that is away.
+    /// Updates the list after a remote leaseholder has verified a key. That node tracks what it
+    /// found, but could not check offline drives, so the entry stays in that case.
     pub(crate) fn record_remote_heal_result(
         &self,
         record_key: &RecordKey,
@@ -127,15 +134,17 @@ impl ErasureSet {
         }
     }
 
-    /// Of a drive that is away nothing is known, be it good or bad.
+    /// Returns whether offline drives, whose state is unknown, can account for all stale drives.
     fn only_offline_drives_stale(&self, report: &KeyHealReport) -> bool {
         !report.is_damaged() && report.stale.len() <= self.offline_count()
     }
 }
 
 impl Store {
-    /// Takes up what an earlier process could not heal, by all drives: one that was away has an older list. Says what is
-    /// kept, for [`Store::keep_unhealed`].
+    /// Loads the unhealed keys that an earlier process saved, and returns the checkpoint for
+    /// [`Store::save_unhealed`].
+    ///
+    /// The copies on all drives are merged, because a drive that was offline has an older one.
     pub fn load_unhealed(&self) -> BoxFuture<'_, Vec<u8>> {
         Box::pin(async move {
             let lists: BTreeSet<_> = self
@@ -155,7 +164,7 @@ impl Store {
         })
     }
 
-    /// Has the drives keep what is not healed now, unless that is `kept` already.
+    /// Saves the unhealed keys and updates `checkpoint`, unless it is already current.
     pub fn save_unhealed<'a>(&'a self, checkpoint: &'a mut Vec<u8>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let lists = self.sets.iter().map(|set| (set.global_id, &set.unhealed));
@@ -167,8 +176,10 @@ impl Store {
         })
     }
 
-    /// Makes hints of what is not healed in the slots of others, which a recount here passes by: heal tells their holders.
-    /// Not while a drive is away, whose return makes a recount due.
+    /// Queues the unhealed keys of other nodes' slots, so that heal reports them to their
+    /// leaseholders. The local heal scan skips those slots.
+    ///
+    /// Sets with an offline drive are omitted. The drive's return triggers another heal scan.
     pub fn queue_remote_unhealed(&self) {
         for set in self.sets.iter().filter(|set| set.offline_count() == 0) {
             let names = set.unhealed.keys();
@@ -184,8 +195,10 @@ impl Store {
     }
 }
 
-/// As much of the lists of these sets as is kept. What heal has left goes first: a failing drive has many shards that reads
-/// meet, and they must not take the place of a loss.
+/// Encodes the lists of these sets, up to the size limit.
+///
+/// Unrepaired keys come first: a failing drive produces many suspected keys, which must not
+/// displace a lost one.
 fn encode_checkpoint(lists: &[(usize, &UnhealedKeys)]) -> Vec<u8> {
     let mut checkpoint = Vec::new();
     for wanted in [UnhealedState::Unrepaired, UnhealedState::Suspected] {

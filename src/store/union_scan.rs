@@ -1,4 +1,4 @@
-//! The union of what all drives of a set hold: a walk that finds what only one of them knows.
+//! Scans the union of all drives of a set, which also finds keys that only one drive has.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -11,49 +11,50 @@ use types::RecordHeader;
 use crate::scan::Cursor;
 use crate::set::ErasureSet;
 
-/// Rows of a page, as long as a drive's index is sound.
+/// The page size, in records, while a drive's index is intact.
 const PAGE_LEN: usize = 1_000;
 
-/// How one drive's scan fares.
+/// The state of one drive's scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CursorState {
-    /// It reads pages of so many rows.
+    /// The drive is read in pages of this many records.
     Reading(usize),
-    /// Something in its next page is damaged, even in the smallest one.
+    /// The next page is corrupt even at the minimum page size.
     Corrupt,
-    /// It does not answer; nothing more is asked of it.
+    /// The drive failed and is not queried again.
     Failed,
 }
 
-/// All registers of a set, in order, with what each drive holds of them.
+/// Iterates over all record keys of a set in order, with each drive's records.
 pub(crate) struct UnionScan {
     set: Arc<ErasureSet>,
     cursors: Vec<(Cursor, CursorState)>,
-    /// Everything before it was shown.
+    /// All keys before this index key have been returned.
     position: Vec<u8>,
-    /// The drives that were blind somewhere: what they alone hold there was not shown.
+    /// The drives on which a corrupt range was skipped. Keys that only they have in that range were
+    /// missed.
     with_gaps: DriveMask,
 }
 
-/// One register.
+/// One record key with each drive's records.
 pub(crate) struct KeyReplicas {
     pub(crate) record_key: Vec<u8>,
     pub(crate) by_drive: Vec<DriveContent>,
 }
 
-/// What one drive holds of a register.
+/// What one drive stores for a record key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DriveContent {
-    /// These rows.
+    /// The headers of its records.
     Records(Vec<RecordHeader>),
-    /// That could not be read: something there is damaged.
+    /// The records are corrupt or incomplete.
     Unreadable,
-    /// The drive does not answer at all. Nothing can be done about that now.
+    /// The drive does not respond, so it cannot be healed now.
     Offline,
 }
 
 impl KeyReplicas {
-    /// Whether all drives that answer hold the same.
+    /// Returns whether all responding drives have the same readable records.
     pub(crate) fn is_consistent(&self) -> bool {
         let mut content = self
             .by_drive
@@ -64,7 +65,8 @@ impl KeyReplicas {
         readable && content.all(|content| Some(content) == first)
     }
 
-    /// Whether the newest row is a tombstone wherever there is one. Older ones stay until a drive has something else to write.
+    /// Returns whether every drive has either no record or a tombstone as its newest. Older records
+    /// remain until the drive's next write.
     pub(crate) fn is_deleted(&self) -> bool {
         let is_tombstone = |header: &RecordHeader| header.kind == types::RecordKind::Tombstone;
         self.by_drive
@@ -72,8 +74,8 @@ impl KeyReplicas {
             .all(|content| matches!(content, DriveContent::Records(records) if records.first().is_none_or(is_tombstone)))
     }
 
-    /// Whether each version has the same tombstone for its newest row on all drives that answer. What that replaced, each drive
-    /// drops in its own time.
+    /// Returns whether the newest record of each version is the same tombstone on all responding
+    /// drives. Superseded records are ignored, because drives drop them independently.
     pub(crate) fn all_versions_deleted(&self) -> bool {
         let mut first = None;
         self.by_drive.iter().all(|content| match content {
@@ -91,7 +93,7 @@ impl KeyReplicas {
         })
     }
 
-    /// Everything that some drive holds.
+    /// Returns the record headers from all drives.
     pub(crate) fn headers(&self) -> impl Iterator<Item = &RecordHeader> {
         fn headers_of(content: &DriveContent) -> &[RecordHeader] {
             match content {
@@ -104,7 +106,7 @@ impl KeyReplicas {
 }
 
 impl UnionScan {
-    /// Walks from an index key on.
+    /// Starts a scan at the index key `position`.
     pub(crate) fn new(set: &Arc<ErasureSet>, position: Vec<u8>) -> Self {
         let cursor = |drive_index| {
             let page = ScanPage {
@@ -128,29 +130,29 @@ impl UnionScan {
         }
     }
 
-    /// Where to go on later.
+    /// Returns the index key at which to resume.
     pub(crate) fn position(&self) -> &[u8] {
         &self.position
     }
 
-    /// Whether every drive showed everything so far.
+    /// Returns whether every drive has been scanned without gaps so far.
     pub(crate) fn is_complete(&self) -> bool {
         self.fully_scanned_drives().len() == self.cursors.len()
     }
 
-    /// The drives that answered throughout so far.
+    /// Returns the drives that have not failed so far.
     pub(crate) fn responsive_drives(&self) -> DriveMask {
         let responsive = |(_, state): &&(Cursor, CursorState)| *state != CursorState::Failed;
         let responsive = self.cursors.iter().filter(responsive);
         responsive.map(|(cursor, _)| cursor.drive_index).collect()
     }
 
-    /// Those of them that showed all they hold.
+    /// Returns the drives that have been scanned without gaps so far.
     pub(crate) fn fully_scanned_drives(&self) -> DriveMask {
         self.responsive_drives().without(self.with_gaps)
     }
 
-    /// The next register. `None` at the end.
+    /// Returns the next key, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<KeyReplicas> {
         self.refill().await;
         let next_keys = self
@@ -194,8 +196,10 @@ impl UnionScan {
         })
     }
 
-    /// Fetches pages for the drives whose page is used up. A drive that stumbles over damage
-    /// tries smaller pages, then goes on behind the next register that others show.
+    /// Fetches pages for all exhausted cursors.
+    ///
+    /// On corruption, a drive is retried with single-record pages. If that fails too, it resumes
+    /// after the next key that other drives return.
     async fn refill(&mut self) {
         for (cursor, state) in &mut self.cursors {
             if *state == CursorState::Corrupt {
@@ -227,7 +231,7 @@ impl UnionScan {
                 };
                 async move {
                     let page = drive.ok_or(drive::Error::Missing)?.scan(scan).await?;
-                    // A page cut short by damage behind it is grown again.
+                    // Grow the page size again after corruption has reduced it.
                     Ok::<_, drive::Error>((page, (max_records * 2).min(PAGE_LEN)))
                 }
             };
@@ -244,9 +248,9 @@ impl UnionScan {
                     }
                     Err(drive::Error::Corrupt(reason)) => {
                         tracing::warn!(
-                            place = cursor.drive_index,
+                            drive_index = cursor.drive_index,
                             reason,
-                            "damage in a drive's index"
+                            "drive index is corrupt; skipping range"
                         );
                         *state = CursorState::Corrupt;
                         self.with_gaps.insert(cursor.drive_index);

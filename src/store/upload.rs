@@ -1,19 +1,17 @@
-//! Multipart uploads: their beginning, their end, and whether they are still open.
+//! Creates and aborts multipart uploads, and determines their state.
 //!
-//! An upload is a row of its own register until it is completed or aborted; then it is a tombstone.
-//! Everything about it, its parts too, changes under the right to change that register. It goes
-//! like this, and a crash may come between any two steps:
+//! An upload has its own record key, whose lock also covers its parts. Its record becomes a
+//! tombstone when it is completed or aborted. A crash can occur between any two of these steps:
 //!
-//! 1. Parts are committed, each at its own W, while the upload is open.
-//! 2. The upload's row is marked: its completion was begun. From here on whoever finds it looks
-//!    at the object first, for the version that carries the upload's id.
-//! 3. The object's row is committed. It refers to the parts' files.
-//! 4. The upload's row becomes a tombstone, and the client is told.
-//! 5. The rows of all parts are discarded, with the files that the object does not refer to.
+//! 1. While the upload is open, each part commits at its own write quorum.
+//! 2. The upload is marked as completing. Later requests first look for a version with its ID.
+//! 3. The object's record, which references the parts' files, is committed.
+//! 4. The upload's record becomes a tombstone, and the client receives the response.
+//! 5. The parts' records are discarded, with the files that the object does not reference.
 //!
-//! To abort an upload whose completion was begun and cut off, all drives are asked for the object:
-//! its row may be on one that no read quorum meets, and be finished by a later touch. With a drive
-//! away that is not known, and such an upload stays until the drive is back or replaced.
+//! Aborting an upload after an interrupted completion requires all drives. The object's record may
+//! be on a drive outside the read quorum, and a later recovery read could complete it. While a
+//! drive is offline, such an upload therefore stays until the drive returns or is replaced.
 
 use std::sync::Arc;
 
@@ -37,38 +35,38 @@ use crate::recovery::{UNDECIDABLE, WaitFor, recover_key, recover_key_presuming};
 use crate::set::ErasureSet;
 use crate::store::Store;
 
-/// The beginning of an upload.
+/// The parameters of a new multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewUpload {
-    /// What the object keeps: headers, metadata, tags, and the checksum that parts bring.
+    /// The object's headers, user metadata and tags, and the checksum required on parts.
     pub metadata: ObjectMetadata,
     /// The object's storage class.
     pub class: StorageClass,
-    /// Now, for people.
+    /// Wall-clock time at which the upload was initiated. Not used for ordering.
     pub now: Timestamp,
 }
 
-/// An upload that was begun.
+/// A multipart upload in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
-    /// Its head: when it began, and its storage class.
+    /// Its record header, with the creation time and storage class.
     pub header: RecordHeader,
-    /// What was said when it began.
+    /// The metadata supplied at creation.
     pub metadata: ObjectMetadata,
 }
 
-/// How an upload stands, as its holder finds it.
+/// The state of an upload, as determined by its leaseholder.
 pub(crate) enum UploadState {
-    /// It takes parts.
+    /// The upload accepts parts.
     Open(ResolvedUpload),
-    /// It became an object; only its end was not noted.
+    /// The object is committed, but the upload's tombstone has not been written.
     Completed(ResolvedUpload),
-    /// There is none, or none any more.
+    /// The upload never existed or is closed.
     NotFound,
 }
 
-/// An upload that was found, and by what right. All that follows from its standing is done by the
-/// same: in between it could be given up.
+/// An upload and the lease under which it was read. Dependent changes must use the same lease,
+/// because another leaseholder could have aborted the upload in between.
 #[derive(Clone)]
 pub(crate) struct ResolvedUpload {
     pub(crate) upload: Upload,
@@ -76,7 +74,7 @@ pub(crate) struct ResolvedUpload {
 }
 
 impl Store {
-    /// Where an upload is, as far as can be told without its holder: with its key.
+    /// Returns an upload's location and its probable set, which is that of its object.
     pub(crate) fn locate_upload<'a>(
         &'a self,
         bucket: BucketId,
@@ -90,7 +88,12 @@ impl Store {
         })
     }
 
-    /// Begins an upload. Its id is the order of its creation.
+    /// Creates a multipart upload and returns its ID, which is its sequence number (S3
+    /// `CreateMultipartUpload`).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Full`] or [`Error::Unavailable`] if too few drives accept the write.
     pub fn create_upload<'a>(
         &'a self,
         bucket: BucketId,
@@ -116,7 +119,12 @@ impl Store {
         })
     }
 
-    /// An upload, as any node sees it.
+    /// Looks up an upload with a quorum read.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchUpload`] if it does not exist, [`Error::Damaged`] if its metadata is corrupt,
+    /// or [`Error::Unavailable`].
     pub fn find_upload<'a>(
         &'a self,
         bucket: BucketId,
@@ -142,7 +150,13 @@ impl Store {
         })
     }
 
-    /// Gives an upload up. Its parts are gone soon after.
+    /// Aborts an upload (S3 `AbortMultipartUpload`). Its parts are removed in the background.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NoSuchUpload`] if the upload is not open.
+    /// - [`Error::Unavailable`] without a quorum, or if a completion was interrupted and a drive is
+    ///   offline.
     pub fn abort_upload<'a>(
         &'a self,
         bucket: BucketId,
@@ -156,7 +170,7 @@ impl Store {
         })
     }
 
-    /// Has an upload that is in this set given up by its holder.
+    /// Aborts an upload in `set`, locally or on its leaseholder.
     pub(crate) async fn abort_upload_in(
         &self,
         set: &Arc<ErasureSet>,
@@ -177,7 +191,7 @@ impl Store {
 }
 
 impl Upload {
-    /// What an object may list of its parts: nothing, unless its completion was ever begun.
+    /// Returns which parts an object may reference: none, unless a completion has started.
     fn referenced_parts(&self) -> ReferencedParts {
         match self.metadata.upload {
             None => ReferencedParts::Nothing,
@@ -187,7 +201,7 @@ impl Upload {
 }
 
 impl ErasureSet {
-    /// Begins an upload of the object at that spot, whose own id does not matter.
+    /// Creates an upload for the object of `placeholder`, whose upload ID is ignored.
     pub(crate) async fn create_upload(
         self: &Arc<Self>,
         placeholder: &UploadLocation,
@@ -197,7 +211,8 @@ impl ErasureSet {
         let (object, null, zero) = (RecordKind::Object, VersionId::Null, SequenceNumber::ZERO);
         let mut header = self.shardless_header(object, null, zero, zero, params.now);
         header.class = params.class;
-        // An order that is issued and never sent would hold back all settle marks of its slot.
+        // Check first: a sequence number that is issued but never sent would stall the slot's
+        // commit watermark.
         self.check_committable(&header, DriveMask::all(self.len()))?;
         let id = self.leaseholder.next_seq(lease)?;
         (header.created_seq, header.seq) = (id, id);
@@ -209,7 +224,7 @@ impl ErasureSet {
         Ok(id)
     }
 
-    /// Gives an upload up.
+    /// Aborts an upload. This process must be the leaseholder.
     pub(crate) async fn abort_upload(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,
@@ -278,7 +293,7 @@ impl ErasureSet {
         }))
     }
 
-    /// How an upload stands. `pass` is the right to change it.
+    /// Returns the state of an upload. `guard` must hold the upload's lock.
     pub(crate) async fn upload_state(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,
@@ -288,7 +303,8 @@ impl ErasureSet {
             .await
     }
 
-    /// The same, with what these voices say of the object if its completion was begun.
+    /// Like [`Self::upload_state`]. If a completion has started, `wait_for` selects the drives that
+    /// are checked for the object.
     pub(crate) async fn upload_state_with(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,
@@ -325,7 +341,7 @@ impl ErasureSet {
         Ok(UploadState::Open(resolved))
     }
 
-    /// The version that an upload became.
+    /// Returns the object version that the upload produced, if any.
     pub(crate) async fn completed_version(
         self: &Arc<Self>,
         upload_loc: &UploadLocation,
@@ -355,7 +371,7 @@ impl ErasureSet {
     }
 }
 
-/// Ends an upload: nobody adds to it any more, and then its parts are swept away.
+/// Writes an upload's tombstone, then removes its parts in the background.
 pub(crate) async fn close_upload(
     set: &Arc<ErasureSet>,
     upload_loc: &UploadLocation,

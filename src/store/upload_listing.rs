@@ -1,4 +1,4 @@
-//! Lists of uploads, and the end of those that nobody ends.
+//! Lists multipart uploads and aborts expired ones.
 
 use std::sync::Arc;
 
@@ -18,52 +18,56 @@ use crate::set::ErasureSet;
 use crate::store::Store;
 use crate::upload::Upload;
 
-/// Rows that are read, and uploads that are ended, side by side.
+/// How many records are read, or uploads aborted, concurrently.
 const CONCURRENCY: usize = 16;
-/// Uploads that are looked for before they are ended.
+/// How many uploads are collected before they are aborted.
 const ABORT_BATCH_LEN: usize = 1_000;
 
-/// What uploads to list.
+/// The parameters of an upload listing.
 #[derive(Debug, Clone)]
 pub struct UploadsRequest {
     /// The bucket.
     pub bucket: BucketId,
     /// Only keys that begin with this.
     pub prefix: String,
-    /// Only uploads behind this key or, if it is given, behind this upload of it.
+    /// Only uploads after this key or, if an upload ID is given, after that upload of the key.
     pub after: Option<(String, Option<SequenceNumber>)>,
-    /// Common prefixes end with this.
+    /// The delimiter at which keys are grouped into common prefixes.
     pub delimiter: Option<String>,
-    /// At most so many uploads and common prefixes.
+    /// The maximum number of uploads and common prefixes.
     pub max_entries: usize,
 }
 
-/// One thing in a list of uploads: by key, then by when it began.
+/// An entry of an upload listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListedUpload {
-    /// An upload to a key.
+    /// An upload, with its key and ID.
     Upload(String, SequenceNumber, Box<Upload>),
     /// A common prefix.
     Prefix(String),
 }
 
-/// A page of a list of uploads.
+/// A page of an upload listing.
 #[derive(Debug, Clone, Default)]
 pub struct UploadsPage {
-    /// What there is, in order.
+    /// The entries, sorted by key and then in order of creation.
     pub entries: Vec<ListedUpload>,
-    /// Whether there is more.
+    /// Whether more entries follow.
     pub truncated: bool,
 }
 
-/// A common prefix, or an upload that some set has.
+/// A common prefix, or a key with an upload and its set.
 type ScannedEntry = (
     String,
     Option<(RecordHeader, UploadLocation, Arc<ErasureSet>)>,
 );
 
 impl Store {
-    /// Lists uploads.
+    /// Returns a page of open uploads (S3 `ListMultipartUploads`).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if any set lacks a read quorum.
     pub fn list_uploads<'a>(
         &'a self,
         request: &'a UploadsRequest,
@@ -93,7 +97,7 @@ impl Store {
         })
     }
 
-    /// What one set has for a page: one entry more than fits, if there are as many.
+    /// Returns one set's entries for a page, plus one more to detect truncation.
     async fn scan_uploads(
         &self,
         set: &Arc<ErasureSet>,
@@ -119,7 +123,7 @@ impl Store {
         Ok(found)
     }
 
-    /// The next upload of a scan that is neither completed nor aborted.
+    /// Returns the next upload of a scan that is neither completed nor aborted.
     async fn next_upload(
         &self,
         set: &Arc<ErasureSet>,
@@ -141,8 +145,12 @@ impl Store {
         Ok(None)
     }
 
-    /// Gives up all uploads that began before then, in whatever bucket, even one that is gone.
-    /// Says how many.
+    /// Aborts the uploads created before `before` in all buckets, including deleted ones, and
+    /// returns their number.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a scan or an abort fails. A failed abort does not stop the others.
     pub fn expire_uploads(
         &self,
         before: Timestamp,
@@ -164,7 +172,12 @@ impl Store {
         })
     }
 
-    /// Gives up all uploads of a bucket that takes no new ones. Says how many.
+    /// Aborts all uploads of a bucket and returns their number. The bucket must not accept new
+    /// uploads.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a scan or an abort fails.
     pub fn abort_uploads(
         &self,
         bucket: BucketId,
@@ -215,9 +228,9 @@ impl Store {
             while let Some(result) = aborts.next().await {
                 match result {
                     Ok(()) => aborted += 1,
-                    // Somebody else ended it meanwhile.
+                    // It was completed or aborted concurrently.
                     Err(Error::NoSuchUpload) => {}
-                    // The others are no worse for it.
+                    // Continue with the other uploads.
                     Err(error) => last_error = Some(error),
                 }
             }
@@ -226,7 +239,7 @@ impl Store {
 }
 
 impl UploadsRequest {
-    /// Whether a common prefix was shown on an earlier page.
+    /// Returns whether a common prefix contains or precedes the marker.
     fn was_on_earlier_page(&self, prefix: &str) -> bool {
         let after = self.after.as_ref();
         after.is_some_and(|(after, _)| after.starts_with(prefix) || after.as_str() >= prefix)
@@ -241,10 +254,10 @@ fn build_scan(request: &UploadsRequest, max_records: usize) -> Scan {
             Some(upload) => {
                 start.push(0);
                 start.extend(upload.to_bytes());
-                // Above each of the register's row keys, and below every other register.
+                // This sorts after all index keys of the upload, and before the next record key.
                 start.extend([u8::MAX; RecordKey::SEQ_SUFFIX_LEN + 1]);
             }
-            // The registers of the key's uploads go on with NUL, so this is just past them.
+            // The record keys of this key's uploads continue with NUL, so this is just past them.
             None => start.push(1),
         }
         start
@@ -285,7 +298,7 @@ async fn load_entry((name, upload): ScannedEntry) -> Result<ListedUpload, Error>
     Ok(ListedUpload::Upload(name, upload_loc.id, upload))
 }
 
-/// The first bucket from this number on of which a set has anything.
+/// Returns the lowest bucket ID, starting at `from`, that has records in the set.
 async fn next_bucket(set: &Arc<ErasureSet>, from: Option<u64>) -> Result<Option<BucketId>, Error> {
     let Some(from) = from else { return Ok(None) };
     let scan = Scan {

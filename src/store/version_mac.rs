@@ -1,4 +1,5 @@
-//! An encrypted version is bound to its id and its parts when it is born, and is found only as long as that holds.
+//! Authenticates encrypted versions. A MAC binds a version to its ID and parts when it is created,
+//! and every lookup verifies it.
 
 use crypto::{CryptoError, VersionMac};
 use drive::Record;
@@ -6,7 +7,7 @@ use types::RecordHeader;
 
 use crate::metadata::{Extent, ObjectMetadata};
 
-/// Binds a row whose version just got its id, if it is encrypted.
+/// Adds the MAC to an encrypted record whose version has just received its ID.
 pub(crate) fn attach_mac(mac: &VersionMac, record: &mut Record) {
     if let Ok(mut metadata) = ObjectMetadata::decode(&record.metadata)
         && let Some(envelope) = &metadata.envelope
@@ -17,7 +18,7 @@ pub(crate) fn attach_mac(mac: &VersionMac, record: &mut Record) {
     }
 }
 
-/// Fails if anything of a version is encrypted, and it is not what was born.
+/// Verifies the MAC of a version. Only an entirely unencrypted version may lack one.
 pub(crate) fn verify(
     mac: &VersionMac,
     header: &RecordHeader,

@@ -1,4 +1,4 @@
-//! Histories: every version of a key, and lists of them.
+//! Reads version histories and implements `ListObjectVersions`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,23 +15,23 @@ use crate::messages::{ForwardedResponse, KeyOp};
 use crate::recovery::{UNDECIDABLE, recover_key};
 use crate::set::ErasureSet;
 
-/// What to list of the versions of a bucket.
+/// The parameters of a version listing.
 #[derive(Debug, Clone)]
 pub struct VersionsRequest {
-    /// Which keys, and how many versions, delete markers and common prefixes at most.
+    /// The key range. Its limit counts versions, delete markers and common prefixes.
     pub keys: ListRequest,
-    /// Go on within the key after which the list begins, behind this version of it.
+    /// Resume after this version of the marker key.
     pub after_version: Option<VersionId>,
 }
 
-/// One thing in a list of versions.
+/// An entry of a version listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListedVersion {
     /// A version or a delete marker.
     Version {
         /// Its key.
         key: Arc<str>,
-        /// Its head.
+        /// Its record header.
         header: RecordHeader,
         /// Whether it is the current one.
         latest: bool,
@@ -40,16 +40,16 @@ pub enum ListedVersion {
     Prefix(String),
 }
 
-/// A page of a list of versions.
+/// A page of a version listing.
 #[derive(Debug, Clone, Default)]
 pub struct VersionsPage {
-    /// What there is: by key, and the newest born first.
+    /// The entries, sorted by key and then newest first.
     pub entries: Vec<ListedVersion>,
-    /// Whether there is more.
+    /// Whether more entries follow.
     pub truncated: bool,
 }
 
-/// Every version of a key that there is, delete markers among them.
+/// All versions of a key, including delete markers.
 struct AllVersionsView;
 
 impl ListView for AllVersionsView {
@@ -74,7 +74,7 @@ impl ListView for AllVersionsView {
     fn merge(mut one: Vec<RecordHeader>, other: Vec<RecordHeader>) -> Vec<RecordHeader> {
         one.extend(other);
         one.sort_by_key(|header| std::cmp::Reverse(header.created_seq));
-        // The null version may have been replaced between the two looks, and has two births then.
+        // The null version appears twice if it was overwritten between the reads of the two sets.
         let mut seen = BTreeSet::new();
         one.retain(|header| seen.insert(header.version));
         one
@@ -82,8 +82,8 @@ impl ListView for AllVersionsView {
 }
 
 impl ErasureSet {
-    /// The whole history of a key by rule 7, with the holder's help where it is needed: the newest
-    /// born first, without what is gone.
+    /// Returns the live versions of a key, newest first. Applies rule 7, and falls back to the
+    /// leaseholder if the responses are inconclusive.
     pub(crate) async fn read_history(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -120,7 +120,7 @@ impl ErasureSet {
         }
     }
 
-    /// The same, as the holder under its fence finds it to be.
+    /// Like [`Self::read_history`], with a fenced read. This process must be the leaseholder.
     pub(crate) async fn read_history_fenced(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -141,14 +141,16 @@ impl ErasureSet {
     }
 }
 
-/// The versions that are not gone.
+/// Returns the headers of the versions that are not tombstones.
 fn live_versions(versions: Vec<DecidedRecord>) -> Vec<RecordHeader> {
     let live = versions.iter().filter(|version| !version.is_tombstone());
     live.map(|version| version.header).collect()
 }
 
-/// The versions behind the marker. One that is gone by now and does not tell when it was born
-/// leaves all of them: better twice than not at all.
+/// Returns the index of the first version after `marker`.
+///
+/// The position of a deleted null version is unknown. The listing then repeats the key's versions,
+/// because duplicates are better than omissions.
 fn index_after_marker(versions: &[RecordHeader], marker: VersionId) -> usize {
     let index = versions.iter().position(|header| header.version == marker);
     match (index, marker) {
@@ -160,7 +162,7 @@ fn index_after_marker(versions: &[RecordHeader], marker: VersionId) -> usize {
     }
 }
 
-/// Lists versions over all sets.
+/// Returns one page of the versions in `sets`.
 pub(crate) async fn list_versions(
     sets: &[Arc<ErasureSet>],
     locator: &KeyLocator,
@@ -211,7 +213,7 @@ pub(crate) async fn list_versions(
 }
 
 impl ListedVersion {
-    /// Whether it is a delete marker.
+    /// Returns whether the entry is a delete marker.
     pub fn is_marker(&self) -> bool {
         matches!(self, Self::Version { header, .. } if header.kind == RecordKind::DeleteMarker)
     }
@@ -269,7 +271,7 @@ mod tests {
         assert_eq!(
             index_after_marker(&all[2..], VersionId::Null),
             0,
-            "better twice"
+            "repeats all versions"
         );
     }
 

@@ -1,5 +1,7 @@
-//! Values as bytes between two processes: each field after the other, integers little endian, what
-//! varies in length behind its length (4 bytes), a choice behind its number (1 byte).
+//! The binary encoding of forwarded messages.
+//!
+//! Fields are written in order, with little-endian integers. Variable-length values have a 4-byte
+//! length prefix, and enum variants a 1-byte tag.
 
 use std::sync::Arc;
 
@@ -18,14 +20,14 @@ use crate::preconditions::{EtagPattern, Preconditions};
 use crate::put::Versioning;
 use crate::slots::SlotMask;
 
-/// The layout of everything below. Another one is not read.
+/// The format version. Messages with any other version are rejected.
 const FORMAT: u8 = 1;
 
-/// What another process sent and cannot be read.
+/// A received message is malformed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DecodeError;
 
-/// Bytes that are read from the front.
+/// The undecoded remainder of a message.
 pub(crate) struct Reader(Bytes);
 
 impl Reader {
@@ -38,20 +40,20 @@ impl Reader {
     }
 }
 
-/// What can be sent.
+/// A value that can be encoded in a message.
 pub(crate) trait Wire: Sized {
     fn put(&self, out: &mut Vec<u8>);
     fn take(from: &mut Reader) -> Result<Self, DecodeError>;
 }
 
-/// A whole message.
+/// Encodes a message, prefixed with the format version.
 pub(crate) fn encode_message(value: &impl Wire) -> Bytes {
     let mut out = vec![FORMAT];
     value.put(&mut out);
     out.into()
 }
 
-/// Reads a whole message, and nothing behind it.
+/// Decodes a message. Trailing bytes are an error.
 pub(crate) fn decode_message<T: Wire>(bytes: Bytes) -> Result<T, DecodeError> {
     let mut from = Reader(bytes);
     if u8::take(&mut from)? != FORMAT {
@@ -64,10 +66,10 @@ pub(crate) fn decode_message<T: Wire>(bytes: Bytes) -> Result<T, DecodeError> {
     }
 }
 
-/// A struct: its fields, in this order.
+/// Implements [`Wire`] for a struct by encoding the listed fields in order.
 macro_rules! fields {
-    ($noun:ident { $($field:ident),+ $(,)? }) => {
-        impl $crate::wire::Wire for $noun {
+    ($name:ident { $($field:ident),+ $(,)? }) => {
+        impl $crate::wire::Wire for $name {
             fn put(&self, out: &mut Vec<u8>) {
                 $($crate::wire::Wire::put(&self.$field, out);)+
             }
@@ -79,12 +81,12 @@ macro_rules! fields {
     };
 }
 
-/// An enum: the number of each variant, and the names of what it holds.
+/// Implements [`Wire`] for an enum, given the fields and the tag of each variant.
 macro_rules! variants {
-    ($noun:ident { $(
+    ($name:ident { $(
         $variant:ident $(($($item:ident),+))? $({ $($field:ident),+ })? = $code:literal
     ),+ $(,)? }) => {
-        impl $crate::wire::Wire for $noun {
+        impl $crate::wire::Wire for $name {
             fn put(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Self::$variant $(($($item),+))? $({ $($field),+ })? => {
@@ -127,16 +129,16 @@ macro_rules! integers {
 
 integers!(u16, u32, u64);
 
-/// A noun that is made of another one, and the ways there and back.
+/// Implements [`Wire`] for a type through conversions to and from another encodable type.
 macro_rules! through {
-    ($($noun:ty: $there:expr, $back:expr;)+) => {
-        $(impl Wire for $noun {
+    ($($name:ty: $encode:expr, $decode:expr;)+) => {
+        $(impl Wire for $name {
             fn put(&self, out: &mut Vec<u8>) {
-                $there(self).put(out);
+                $encode(self).put(out);
             }
 
             fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-                $back(Wire::take(from)?)
+                $decode(Wire::take(from)?)
             }
         })+
     };
@@ -212,7 +214,8 @@ impl<T: Wire> Wire for Vec<T> {
     }
 
     fn take(from: &mut Reader) -> Result<Self, DecodeError> {
-        // Not as many as announced are made room for: each takes a byte at least.
+        // Do not preallocate from the untrusted count. Each item takes at least one byte, so the
+        // input bounds the allocation.
         (0..u32::take(from)?).map(|_| T::take(from)).collect()
     }
 }

@@ -1,17 +1,19 @@
-//! The shape of an erasure code, and every quorum size that follows from it.
+//! Erasure code parameters and the quorum sizes derived from them.
 
-/// A geometry that no set can have.
+/// The numbers of data and parity shards do not form a valid [`Geometry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{data} data and {parity} parity shards: need 1 to 16 drives, and data on at least a quarter of them"
+    "invalid erasure code with {data} data and {parity} parity shards: a set needs 1 to 16 \
+     drives, and at least a quarter of them must store data"
 )]
 pub struct GeometryError {
     data: u8,
     parity: u8,
 }
 
-/// `k` data and `m` parity shards on `N = k + m` drives. See
-/// `docs/internals/commit-protocol.md` for the quorum sizes.
+/// An erasure code with `k` data and `m` parity shards on `N = k + m` drives.
+///
+/// `docs/internals/commit-protocol.md` explains the quorum sizes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Geometry {
     data: u8,
@@ -19,12 +21,16 @@ pub struct Geometry {
 }
 
 impl Geometry {
-    /// The largest set.
+    /// Maximum number of drives in an erasure set.
     pub const DRIVES_MAX: usize = 16;
     /// The largest ratio of stored bytes to object bytes. Only degraded writes exceed 2.
     const EXPANSION_MAX: usize = 4;
 
-    /// A legal geometry: 1 ≤ N ≤ 16, k ≥ ⌈N/4⌉.
+    /// Creates a geometry with `data` data shards and `parity` parity shards.
+    ///
+    /// # Errors
+    ///
+    /// [`GeometryError`] unless 1 ≤ N ≤ 16 and k ≥ ⌈N/4⌉.
     pub fn new(data: u8, parity: u8) -> Result<Self, GeometryError> {
         let drives = usize::from(data) + usize::from(parity);
         if data == 0
@@ -36,28 +42,31 @@ impl Geometry {
         Ok(Self { data, parity })
     }
 
-    /// `k`.
+    /// Returns `k`, the number of data shards.
     pub fn data(self) -> usize {
         usize::from(self.data)
     }
 
-    /// `m`.
+    /// Returns `m`, the number of parity shards.
     pub fn parity(self) -> usize {
         usize::from(self.parity)
     }
 
-    /// `N = k + m`.
+    /// Returns `N = k + m`, the number of drives in the set.
     pub fn drives(self) -> usize {
         self.data() + self.parity()
     }
 
-    /// `Wmin = ⌊N/2⌋ + 1`: what a marker or tombstone needs, whatever its object's geometry.
+    /// Returns `Wmin = ⌊N/2⌋ + 1`, the write quorum of records without shards, such as delete
+    /// markers and tombstones.
     pub fn write_quorum_min(self) -> usize {
         self.drives() / 2 + 1
     }
 
-    /// The write quorum that survives the loss of one drive: `max(k + 1, Wmin)`, or `N` without
-    /// parity. A record's [`WriteSet`](crate::WriteSet) raises it to survive the loss of a node.
+    /// Returns the write quorum that survives the loss of one drive: `max(k + 1, Wmin)`, or `N`
+    /// without parity.
+    ///
+    /// A record's [`WriteSet`](crate::WriteSet) raises it to survive the loss of a node.
     pub fn write_quorum(self) -> usize {
         if self.parity == 0 {
             self.drives()
@@ -66,12 +75,12 @@ impl Geometry {
         }
     }
 
-    /// `R = N − Wmin + 1`: any R drives share one with any Wmin.
+    /// Returns the read quorum `R = N − Wmin + 1`, which intersects every write quorum.
     pub fn read_quorum(self) -> usize {
         self.drives() - self.write_quorum_min() + 1
     }
 
-    /// The bytes of one shard of a block of `len` bytes: `⌈len / k⌉`.
+    /// Returns the shard size in bytes for a block of `len` bytes: `⌈len / k⌉`.
     pub fn shard_len(self, len: usize) -> usize {
         len.div_ceil(self.data())
     }
@@ -89,8 +98,10 @@ impl Geometry {
         Self { data, parity }
     }
 
-    /// The geometry for a write while `down` drives of the set are away: parity grows by that
-    /// many, up to half of the set rounded up, so that W can still be met.
+    /// Returns the geometry for a write while `offline` drives of the set are unavailable.
+    ///
+    /// Parity grows by that number, up to half of the set rounded up, so that the write quorum can
+    /// still be met. A geometry without parity is returned unchanged.
     pub fn degraded(self, offline: usize) -> Self {
         if self.parity == 0 || offline == 0 {
             return self;
@@ -156,7 +167,7 @@ mod tests {
         assert_eq!(
             three.degraded(1).write_quorum(),
             2,
-            "three drives write with one away"
+            "a set of three stays writable with one drive offline"
         );
         assert_eq!(
             Geometry::new(1, 1).unwrap().degraded(1),

@@ -1,28 +1,32 @@
-//! Random identities, in UUID form where people see them.
+//! Random 128-bit identifiers, displayed as UUIDs.
 
 use std::fmt;
 
-/// A text that is no UUID.
+/// A string is not a valid ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not an id of the form 8-4-4-4-12 hexadecimal digits")]
+#[error("invalid ID: expected a UUID (8-4-4-4-12 hexadecimal digits)")]
 pub struct IdError;
 
-/// Sixteen bytes, written as 8-4-4-4-12 hexadecimal digits (RFC 9562, section 4; no version bits).
+/// A 128-bit ID in the text format of a UUID (RFC 9562, section 4), without version bits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid([u8; 16]);
 
 impl Uuid {
-    /// An id from its bytes; the caller brings the randomness.
+    /// Creates an ID from bytes. The caller supplies the randomness.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// The sixteen bytes.
+    /// Returns the raw bytes.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0
     }
 
-    /// Parses exactly the form that [`fmt::Display`] writes; upper case is accepted.
+    /// Parses the hyphenated form, in lower or upper case.
+    ///
+    /// # Errors
+    ///
+    /// [`IdError`] unless the text consists of 8-4-4-4-12 hexadecimal digits.
     pub fn parse(text: &str) -> Result<Self, IdError> {
         let groups = [8, 4, 4, 4, 12];
         let mut bytes = [0u8; 16];
@@ -84,17 +88,21 @@ macro_rules! id {
         pub struct $name(Uuid);
 
         impl $name {
-            /// An id from its bytes; the caller brings the randomness.
+            /// Creates an ID from bytes. The caller supplies the randomness.
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self(Uuid::from_bytes(bytes))
             }
 
-            /// The sixteen bytes.
+            /// Returns the raw bytes.
             pub fn to_bytes(self) -> [u8; 16] {
                 self.0.to_bytes()
             }
 
-            /// Parses the form that `Display` writes.
+            /// Parses the hyphenated UUID form.
+            ///
+            /// # Errors
+            ///
+            /// [`IdError`] if the text is not a UUID.
             pub fn parse(text: &str) -> Result<Self, IdError> {
                 Uuid::parse(text).map(Self)
             }
@@ -115,15 +123,15 @@ macro_rules! id {
 }
 
 id! {
-    /// One deployment: all drives and nodes that were formed together.
+    /// Identifies a deployment. Chosen at bootstrap and shared by all of its nodes and drives.
     DeploymentId
 }
 id! {
-    /// One drive, from its formatting to its end.
+    /// Identifies a drive. Assigned when the drive is formatted.
     DriveId
 }
 id! {
-    /// The bytes of one client attempt to write; never reused.
+    /// Identifies the data of one write attempt. Never reused.
     DataId
 }
 

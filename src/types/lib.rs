@@ -1,7 +1,19 @@
-//! The nouns every room shares: names, ids, geometry, orders, ranges.
+//! Core types shared by all crates: names, IDs, erasure geometry, sequence numbers and byte ranges.
 //!
-//! Everything here is parsed once and always legal afterwards. This room knows no other
-//! room, no clock, no file, no socket and no randomness.
+//! Values are validated when they are parsed, so code that receives one need not check it again.
+//! The crate is pure (no I/O, clock or randomness) and depends on no other crate of the workspace.
+//!
+//! # Examples
+//!
+//! ```
+//! use types::{BucketName, Geometry};
+//!
+//! assert!(BucketName::parse("Not_A_Bucket").is_err());
+//!
+//! let geometry = Geometry::new(12, 4)?;
+//! assert_eq!((geometry.drives(), geometry.read_quorum()), (16, 8));
+//! # Ok::<(), types::GeometryError>(())
+//! ```
 
 mod geometry;
 mod id;

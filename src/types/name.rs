@@ -3,35 +3,39 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// Why a name was refused.
+/// The reason why a bucket name or object key is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// A bucket name has 3 to 63 bytes.
-    #[error("a bucket name has 3 to 63 characters")]
+    /// The bucket name is shorter than 3 or longer than 63 bytes.
+    #[error("bucket name must be 3 to 63 characters long")]
     BucketLength,
-    /// A bucket name breaks one of S3's rules for characters and shape.
+    /// The bucket name violates S3's rules for characters, prefixes or suffixes.
     #[error(
-        "a bucket name is lower-case letters, digits, dots and hyphens, starts and ends with a letter or digit, and is no IP address"
+        "bucket name must consist of lower-case letters, digits, dots and hyphens, start and end \
+         with a letter or digit, and not be an IP address"
     )]
     BucketFormat,
     /// A key is empty.
-    #[error("a key has at least one byte")]
+    #[error("object key must not be empty")]
     KeyEmpty,
     /// A key is longer than [`ObjectKey::LEN_MAX`] bytes.
-    #[error("a key has at most 1024 bytes")]
+    #[error("object key must not exceed 1024 bytes")]
     KeyTooLong,
-    /// A key holds a NUL byte, which no S3 client can name in XML.
-    #[error("a key holds no NUL byte")]
+    /// A key contains a NUL byte, which XML cannot represent.
+    #[error("object key must not contain a NUL byte")]
     KeyNul,
 }
 
-/// A bucket's name, legal by S3's general-purpose rules
-/// (S3 User Guide, "Bucket naming rules").
+/// A valid name for a general-purpose bucket (S3 User Guide, "Bucket naming rules").
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketName(Arc<str>);
 
 impl BucketName {
-    /// Parses a name; the rules are S3's for new buckets.
+    /// Validates a name against S3's rules for new buckets.
+    ///
+    /// # Errors
+    ///
+    /// [`NameError::BucketLength`] or [`NameError::BucketFormat`] if it violates them.
     pub fn parse(name: &str) -> Result<Self, NameError> {
         let bytes = name.as_bytes();
         if bytes.len() < 3 || bytes.len() > 63 {
@@ -56,7 +60,7 @@ impl BucketName {
         }
     }
 
-    /// The name as text.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -74,16 +78,22 @@ impl fmt::Debug for BucketName {
     }
 }
 
-/// An object's key: 1 to 1,024 bytes of UTF-8 without NUL. `.`, `..`, `//` and slashes are plain
-/// bytes; `a` and `a/b` are unrelated keys.
+/// An object key: 1 to 1,024 bytes of UTF-8 without NUL.
+///
+/// Keys are not paths: `.`, `..` and slashes have no special meaning, and `a` and `a/b` are
+/// unrelated.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey(Arc<str>);
 
 impl ObjectKey {
-    /// The longest key, in bytes (S3 User Guide, "Object key naming guidelines").
+    /// Maximum key length in bytes (S3 User Guide, "Object key naming guidelines").
     pub const LEN_MAX: usize = 1024;
 
-    /// Parses a key.
+    /// Validates an object key.
+    ///
+    /// # Errors
+    ///
+    /// [`NameError`] if the key is empty, is too long or contains a NUL byte.
     pub fn parse(key: &str) -> Result<Self, NameError> {
         if key.is_empty() {
             return Err(NameError::KeyEmpty);
@@ -97,7 +107,7 @@ impl ObjectKey {
         Ok(Self(key.into()))
     }
 
-    /// The key as text.
+    /// Returns the key as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }

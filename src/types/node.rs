@@ -1,4 +1,4 @@
-//! Nodes and their processes.
+//! Identifiers of nodes and server processes.
 
 use std::fmt;
 
@@ -9,12 +9,12 @@ macro_rules! number {
         pub struct $name(u64);
 
         impl $name {
-            /// From its number.
+            /// Creates an ID from its numeric value.
             pub const fn new(number: u64) -> Self {
                 Self(number)
             }
 
-            /// Its number.
+            /// Returns the numeric value.
             pub const fn as_u64(self) -> u64 {
                 self.0
             }
@@ -29,11 +29,13 @@ macro_rules! number {
 }
 
 number! {
-    /// A node of a deployment, from 1. It keeps its number when its address changes.
+    /// Identifies a node within a deployment, starting at 1. Stable across address changes.
     NodeId
 }
 number! {
-    /// One start of a node's process: random, so that a process that was started again is another
-    /// one, and needs leases of its own.
+    /// Identifies one run of a node's server process.
+    ///
+    /// Chosen at random on startup, so that a restarted process cannot reuse its predecessor's
+    /// leases.
     StartId
 }

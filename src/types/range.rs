@@ -1,14 +1,14 @@
-//! Byte ranges: as asked for, and resolved against a length.
+//! HTTP byte ranges and their resolution against an object's length.
 
-/// A range that cannot be served.
+/// The requested range is not satisfiable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("range outside the object's {len} bytes")]
 pub struct RangeError {
-    /// The length it was resolved against.
+    /// The object's length in bytes.
     pub len: u64,
 }
 
-/// A range as a client asks for it (RFC 9110, section 14.1.2; one range only).
+/// A single byte range as requested by a client (RFC 9110, section 14.1.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RangeSpec {
     /// `bytes=first-last`, both inclusive.
@@ -20,7 +20,11 @@ pub enum RangeSpec {
 }
 
 impl RangeSpec {
-    /// Resolves against an object of `len` bytes.
+    /// Resolves the range against an object of `len` bytes, clamping it to the object.
+    ///
+    /// # Errors
+    ///
+    /// [`RangeError`] if the range is reversed or selects no bytes.
     pub fn resolve(self, len: u64) -> Result<ByteRange, RangeError> {
         let (start, end) = match self {
             Self::FromTo(first, last) if first <= last => (first, last.saturating_add(1).min(len)),
@@ -37,27 +41,27 @@ impl RangeSpec {
     }
 }
 
-/// Bytes `start..end` of something.
+/// The half-open byte range `start..end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ByteRange {
-    /// The first byte.
+    /// Offset of the first byte.
     pub start: u64,
     /// One past the last byte; never below `start`.
     pub end: u64,
 }
 
 impl ByteRange {
-    /// All of `len` bytes.
+    /// Returns the range `0..len`.
     pub fn full(len: u64) -> Self {
         Self { start: 0, end: len }
     }
 
-    /// How many bytes.
+    /// Returns the length in bytes.
     pub fn len(self) -> u64 {
         self.end - self.start
     }
 
-    /// Whether there are none.
+    /// Returns whether the range contains no bytes.
     pub fn is_empty(self) -> bool {
         self.start == self.end
     }

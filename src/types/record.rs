@@ -1,32 +1,32 @@
-//! What every copy of a version says of itself, on every drive.
+//! The header of a version record, which is identical on all drives of an erasure set.
 
 use crate::{DataId, Geometry, SequenceNumber, Timestamp, VersionId, WriteSet};
 
-/// What a row is.
+/// The type of a version record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RecordKind {
-    /// A version with bytes (or an upload, or a part: the space of its register says which).
+    /// An object version, multipart upload or part, depending on the namespace of the record key.
     Object,
-    /// S3's delete marker: a version without bytes that hides the older ones.
+    /// An S3 delete marker: a version without data that hides the older versions.
     DeleteMarker,
-    /// The version is gone; kept until every drive knows.
+    /// The deletion of a version. Retained until all drives have it (commit rule 8).
     Tombstone,
 }
 
-/// An entity tag, without quotes.
+/// An object's ETag, without the surrounding quotes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Etag {
-    /// MD5 of the bytes.
+    /// The MD5 of the object data.
     Md5([u8; 16]),
-    /// MD5 of the parts' MD5s, and how many parts (S3's `…-N` form).
+    /// The MD5 of the parts' MD5s, and the number of parts (S3's `…-N` form).
     Multipart([u8; 16], u16),
-    /// The first, veiled: drives must not tell the MD5 of bytes that they hold encrypted.
+    /// An encrypted [`Self::Md5`], so that drives do not reveal the MD5 of encrypted data.
     EncryptedMd5([u8; 16]),
-    /// The second, likewise.
+    /// A [`Self::Multipart`] whose digest is encrypted for the same reason.
     EncryptedMultipart([u8; 16], u16),
 }
 
-/// S3's storage classes that have a geometry of their own here.
+/// The S3 storage classes that have their own erasure geometry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StorageClass {
     /// `STANDARD`.
@@ -35,50 +35,55 @@ pub enum StorageClass {
     Reduced,
 }
 
-/// Where the bytes of a version are.
+/// Where a drive stores its shard of a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DataLocation {
-    /// There are none: markers, tombstones, uploads, empty objects.
+    /// No data: delete markers, tombstones, multipart uploads and empty objects.
     None,
-    /// One frame beside the row, in the drive's log.
+    /// One frame stored with the record in the drive's log.
     Inline,
-    /// One shard file, named by the row's data id.
+    /// One shard file, named after the record's data ID.
     File,
-    /// The shard files of the parts that the row's `files` name, in order.
+    /// One shard file per part, listed in order in the record's `files`.
     Parts,
 }
 
-/// The head of a row: what a list shows and what quorum logic needs. The same on all drives of
-/// the set; which shard a drive holds follows from `rotation` and its place in the set.
+/// The fixed-size part of a version record: the fields needed for listings and quorum decisions.
+///
+/// It is identical on all drives of the set. A drive's shard index follows from `rotation` and its
+/// index in the set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// What the row is.
+    /// The record type.
     pub kind: RecordKind,
-    /// Which version it is of.
+    /// The version that the record belongs to.
     pub version: VersionId,
-    /// The order in which that version was created; a key's history sorts by it.
+    /// The sequence number at which the version was created. A key's versions sort by it.
     pub created_seq: SequenceNumber,
-    /// The order of this row. Equal to `born` for the row that created the version.
+    /// The sequence number of this record. Equals `created_seq` if the record created the version.
     pub seq: SequenceNumber,
-    /// The newest decided order of the key when this row was ordered; what lies between was
-    /// never committed. [`Order::ZERO`] if the holder did not look (an unconditional write into
-    /// an unversioned bucket, which replaces everything older).
+    /// The `created_seq` of the key's newest decided version when this version was created.
+    /// Versions created in between were never committed.
+    ///
+    /// [`SequenceNumber::ZERO`] if there was none, or if the leaseholder skipped the recovery read.
+    /// It does so for an unconditional write to an unversioned bucket, which replaces everything
+    /// older.
     pub prev: SequenceNumber,
-    /// Bytes of the object.
+    /// The object size in bytes.
     pub size: u64,
-    /// When the client's write was ordered, for people.
+    /// Wall-clock time of the write, reported as Last-Modified. Not used for ordering.
     pub modified: Timestamp,
-    /// The entity tag; all zero where there is none.
+    /// The ETag, or all zeros if the record has none.
     pub etag: Etag,
-    /// The code of this version; for markers and tombstones that of the set's default.
+    /// The version's erasure code. Delete markers and tombstones use the set's default.
     pub geometry: Geometry,
-    /// `shard = (place in set + rotation) mod N`.
+    /// Maps drives to shards: `shard = (drive index + rotation) mod N`.
     pub rotation: u8,
-    /// The storage class asked for.
+    /// The requested storage class.
     pub class: StorageClass,
-    /// Where the bytes are.
+    /// Where the shards are stored.
     pub location: DataLocation,
-    /// The attempt that wrote the bytes; identifies every frame.
+    /// The write attempt that produced the data. Part of every frame's identity.
     pub data_id: DataId,
     /// The acknowledgements that commit this record, if it has shards.
     pub write_set: WriteSet,
@@ -113,7 +118,7 @@ impl RecordHeader {
 }
 
 impl Etag {
-    /// Reads one as S3 writes it, without quotes.
+    /// Parses an unquoted S3 ETag. Returns `None` if it is malformed.
     pub fn parse(text: &str) -> Option<Self> {
         let (digest, parts) = match text.split_once('-') {
             None => (text, None),
@@ -125,7 +130,7 @@ impl Etag {
         Some(parts.map_or(Self::Md5(digest), |parts| Self::Multipart(digest, parts)))
     }
 
-    /// Its MD5, veiled or not.
+    /// Returns the digest as stored, which is ciphertext for the encrypted variants.
     pub fn digest(&self) -> [u8; 16] {
         match *self {
             Self::Md5(digest) | Self::EncryptedMd5(digest) => digest,
@@ -135,7 +140,8 @@ impl Etag {
 }
 
 impl std::fmt::Display for Etag {
-    /// Without quotes, as S3 writes it; with a `~` if it is veiled, which no client ever sees.
+    /// Formats the ETag without quotes. Encrypted ETags, which clients never see, get the prefix
+    /// `~`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (prefix, digest, parts) = match self {
             Self::Md5(digest) => ("", digest, None),

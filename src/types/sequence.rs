@@ -1,53 +1,56 @@
-//! Orders: what replaces wall clocks in deciding which version is newer.
+//! Slots, epochs and sequence numbers, which order changes without relying on wall clocks.
 
 use crate::id::{IdError, Uuid};
 use std::fmt;
 
-/// One of [`Slot::COUNT`] parts of the key space; the unit of leases.
+/// One of [`Slot::COUNT`] hash partitions of the key space. Leases are granted per slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(u16);
 
 impl Slot {
-    /// How many slots there are.
+    /// Total number of slots.
     pub const COUNT: u16 = 1024;
 
-    /// The slot with this number, modulo [`Slot::COUNT`].
+    /// Returns the slot with this number, modulo [`Slot::COUNT`].
     pub fn new(number: u16) -> Self {
         Self(number % Self::COUNT)
     }
 
-    /// The slot's number, below [`Slot::COUNT`].
+    /// Returns the slot number, which is less than [`Slot::COUNT`].
     pub fn number(self) -> u16 {
         self.0
     }
 
-    /// The slot's number as an index.
+    /// Returns the slot number for use as an array index.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
 }
 
-/// `(ledger generation, ledger index of the lease grant)`: 16 bits and 48 bits.
-/// Also used for membership indices and fences, which are such pairs too.
+/// Identifies a lease by the cluster state generation (16 bits) and the Raft log index of its grant
+/// (48 bits).
+///
+/// Fences and the membership indices of erasure sets use the same representation (commit rule 1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(u64);
 
 impl Epoch {
-    /// The largest ledger index that an epoch can name.
+    /// The largest Raft log index that fits into an epoch.
     pub const INDEX_MAX: u64 = (1 << 48) - 1;
 
-    /// Joins a generation and a ledger index. `index` is cut to 48 bits; a ledger that made a
-    /// thousand entries a second would take nine thousand years to get there.
+    /// Creates an epoch from a generation and a Raft log index.
+    ///
+    /// `index` is truncated to 48 bits, which last about 9,000 years at 1,000 entries per second.
     pub fn new(generation: u16, index: u64) -> Self {
         Self((u64::from(generation) << 48) | (index & Self::INDEX_MAX))
     }
 
-    /// The ledger generation.
+    /// Returns the cluster state generation.
     pub fn generation(self) -> u16 {
         u16::try_from(self.0 >> 48).unwrap_or(u16::MAX)
     }
 
-    /// Both parts in one number that sorts as the pair does.
+    /// Returns the packed form, which sorts by generation and then by log index.
     pub fn as_u64(self) -> u64 {
         self.0
     }
@@ -58,33 +61,35 @@ impl Epoch {
     }
 }
 
-/// `(epoch, sequence)`: the place of a change among all changes of its key. Never a wall clock.
+/// The position of a change among all changes of its key: the pair `(epoch, sequence)`.
+///
+/// Assigned by the leaseholder and independent of wall clocks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SequenceNumber {
-    /// The lease under which the change was ordered.
+    /// The lease under which the number was assigned.
     pub epoch: Epoch,
-    /// Counts per slot lease, from 1.
+    /// Counter within one lease of one slot, starting at 1.
     pub sequence: u64,
 }
 
 impl SequenceNumber {
-    /// Before every change.
+    /// Sorts before every assigned sequence number.
     pub const ZERO: SequenceNumber = SequenceNumber {
         epoch: Epoch(0),
         sequence: 0,
     };
 
-    /// An order from its parts.
+    /// Creates a sequence number from its parts.
     pub fn new(epoch: Epoch, sequence: u64) -> Self {
         Self { epoch, sequence }
     }
 
-    /// Sixteen bytes that sort as orders do.
+    /// Returns a big-endian encoding that preserves the sort order.
     pub fn to_bytes(self) -> [u8; 16] {
         ((u128::from(self.epoch.0) << 64) | u128::from(self.sequence)).to_be_bytes()
     }
 
-    /// The inverse of [`Order::to_bytes`].
+    /// Decodes the output of [`Self::to_bytes`].
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         let packed = u128::from_be_bytes(bytes);
         let low = u64::try_from(packed & u128::from(u64::MAX)).unwrap_or(0);
@@ -102,18 +107,19 @@ impl fmt::Debug for SequenceNumber {
     }
 }
 
-/// A bucket's incarnation: the generation and ledger index of its creation. A bucket that was
-/// deleted and made again has another one, so old records can never show through.
+/// Identifies a bucket by the generation and index of the Raft entry that created it.
+///
+/// A bucket that is deleted and re-created gets a new ID, so its old records never become visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(u64);
 
 impl BucketId {
-    /// The incarnation made by this ledger entry.
+    /// Returns the ID of the bucket created by this Raft entry.
     pub fn new(created: Epoch) -> Self {
         Self(created.as_u64())
     }
 
-    /// The number that prefixes every index key of the bucket.
+    /// Returns the number that prefixes every index key of the bucket.
     pub fn as_u64(self) -> u64 {
         self.0
     }
@@ -124,17 +130,21 @@ impl BucketId {
     }
 }
 
-/// A version of an object: the null version, or the order of the version's birth in UUID form.
+/// An S3 version ID: `null`, or the version's creation sequence number formatted as a UUID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VersionId {
-    /// The version of an unversioned or suspended bucket; S3 writes it `null`.
+    /// The version written while versioning is off or suspended.
     Null,
-    /// A version of a versioned bucket, named by its birth.
+    /// A version written while versioning is enabled, with its creation sequence number.
     Versioned(SequenceNumber),
 }
 
 impl VersionId {
-    /// Reads what a client sent in `versionId`.
+    /// Parses a `versionId` request parameter.
+    ///
+    /// # Errors
+    ///
+    /// [`IdError`] unless the text is `null` or a non-zero UUID.
     pub fn parse(text: &str) -> Result<Self, IdError> {
         if text == "null" {
             return Ok(Self::Null);

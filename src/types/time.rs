@@ -1,29 +1,32 @@
-//! Instants as records keep them, and durations as people write them. There is no `now` here.
+//! Stored timestamps and duration parsing. This module never reads a clock.
 
 use std::time::Duration;
 
-/// Milliseconds since 1970-01-01T00:00:00Z. For people to read: it decides nothing.
+/// Wall-clock time in milliseconds since the Unix epoch. Not used to order writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// From milliseconds since the epoch of Unix.
+    /// Creates a timestamp from milliseconds since the Unix epoch.
     pub fn from_millis(millis: u64) -> Self {
         Self(millis)
     }
 
-    /// Milliseconds since the epoch of Unix.
+    /// Returns the milliseconds since the Unix epoch.
     pub fn as_millis(self) -> u64 {
         self.0
     }
 
-    /// Whole seconds since the epoch of Unix.
+    /// Returns the whole seconds since the Unix epoch.
     pub fn as_secs(self) -> u64 {
         self.0 / 1000
     }
 }
 
-/// Reads a duration as Go writes it: `10s`, `1h30m`, `1.5s`, `250ms`, `0`; and days and weeks, as `mc` does: `1w2d`.
+/// Parses a duration in Go syntax, such as `10s`, `1h30m`, `1.5s`, `250ms` or `0`.
+///
+/// Days and weeks (`1w2d`) are accepted too, as in `mc`. Returns `None` for malformed, negative or
+/// overflowing input.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);

@@ -1,24 +1,25 @@
-//! What a bucket holds, in numbers.
+//! Bucket usage counters.
 
 use std::ops::AddAssign;
 
 use crate::{RecordHeader, RecordKind, VersionId};
 
-/// What a bucket holds, or several together.
+/// Object counts and total size of one bucket, or the sum over several buckets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BucketUsage {
     /// Keys whose current version is an object.
     pub objects: u64,
-    /// Versions of objects that have an id of their own.
+    /// Object versions other than the null version.
     pub versions: u64,
     /// Delete markers.
     pub delete_markers: u64,
-    /// Bytes of all versions.
+    /// Total size of all object versions, in bytes.
     pub bytes: u64,
 }
 
 impl BucketUsage {
-    /// Counts one more version or delete marker; `latest` says whether it is the current one of its key.
+    /// Counts an object version or delete marker. `is_latest` is true for the key's current
+    /// version.
     pub fn add_version(&mut self, header: &RecordHeader, is_latest: bool) {
         match header.kind {
             RecordKind::Object => {

@@ -37,7 +37,7 @@ pub(super) fn gossip(input: &[u8]) -> Option<()> {
             let Some(end) = end else { break };
             rest = &rest[end + 3..];
         }
-        // The node reads what it received once in 100 ms.
+        // The node processes received messages every 100 ms.
         tokio::time::sleep(Duration::from_millis(101)).await;
         assert!(!membership.has_stopped());
         assert!(
@@ -67,7 +67,7 @@ pub(super) fn raft_commands(input: &[u8]) -> Option<()> {
     all_applied.then_some(())
 }
 
-/// Opens a backup of the cluster state, given as its title line and the unencrypted state.
+/// Decrypts a backup of the cluster state, given as its title line and the unencrypted state.
 pub(super) fn state_backup(input: &[u8]) -> Option<()> {
     assert!(Backup::parse(input).is_err());
     let secret = ClusterSecret::from_bytes([7; 32]);
@@ -110,7 +110,7 @@ pub(super) fn version_record(input: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Parses an encryption envelope, and checks that only one that was sealed opens.
+/// Parses an encryption envelope, and checks that only an authentic one decrypts.
 pub(super) fn envelope(input: &[u8]) -> Option<()> {
     let data_key = DataKey::new(&[3; 32]);
     assert!(data_key.decrypt(input).is_err());

@@ -100,7 +100,7 @@ pub(super) fn sigv2(input: &[u8]) -> Option<()> {
         .then_some(())
 }
 
-/// Opens the input as a session token, and as the claims of a token with a valid signature.
+/// Verifies the input as a session token, and as the claims of a token with a valid signature.
 pub(super) fn session_token(input: &[u8]) -> Option<()> {
     let key = SessionKey::new([7; 32]);
     if let Ok(text) = str::from_utf8(input) {

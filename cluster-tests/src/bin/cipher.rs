@@ -1,4 +1,4 @@
-//! What the cipher alone can do: AES-256-GCM on packages in cache, on one core, by both libraries that are linked.
+//! Benchmarks raw AES-256-GCM throughput of both linked libraries, on one core with cached data.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its table")]
 
@@ -9,14 +9,15 @@ use aes_gcm::Aes256Gcm;
 use aes_gcm::aead::{AeadInOut, KeyInit};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
-/// Packages of 64 KiB in 64 MiB.
+/// Number of 64 KiB packages per round, for a total of 64 MiB.
 const PACKAGES: usize = 1024;
 
 fn main() {
     let (key, nonce) = ([1; 32], [0; 12]);
     let portable = Aes256Gcm::new(&key.into());
-    let aws_lc = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).expect("it has 32 bytes"));
-    println!("| the cipher alone | MiB/s | CPU ms for 64 MiB |\n|---|---:|---:|");
+    let aws_lc =
+        LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).expect("the key is 32 bytes"));
+    println!("| cipher only | MiB/s | CPU ms for 64 MiB |\n|---|---:|---:|");
     print_row("AWS-LC", |buffer| {
         let nonce = Nonce::assume_unique_for_key(nonce);
         aws_lc.seal_in_place_separate_tag(nonce, Aad::empty(), buffer)

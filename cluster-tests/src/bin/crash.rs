@@ -1,5 +1,5 @@
-//! Crashes the server under load again and again, and checks that no acknowledged write is
-//! lost. See `crash --help`.
+//! Repeatedly crashes the server under load and checks that no acknowledged write is lost. See
+//! `crash --help`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,12 +23,12 @@ use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// What failed where a server does not start any more.
+/// Error context that identifies a failure to restart the server.
 const RESTART_CONTEXT: &str = "restart";
-/// Older keys that are read after each crash beside those just written.
+/// Number of random keys verified after each crash, in addition to those just written.
 const SAMPLED_KEYS: usize = 64;
 
-/// Crashes of the real server under mixed load. The last line says how many cycles passed.
+/// Crash a real server under mixed load and verify its data. The last line reports the totals.
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(subcommand)]
@@ -37,39 +37,39 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// `kill -9` on four directories.
+    /// Repeatedly `kill -9` a server that runs on four directories.
     Kill {
         #[command(flatten)]
         args: WorkloadArgs,
-        /// How often.
+        /// Number of crash cycles.
         #[arg(long, default_value_t = 100)]
         cycles: u64,
-        /// Holds d1 to d4 and the server's log; removed if all cycles pass.
+        /// Directory for the drives d1 to d4 and the server log. Removed if all cycles pass.
         #[arg(long)]
         data: Option<PathBuf>,
     },
-    /// A crash at every durable step of every operation, with every number of drives done.
+    /// Crash at every durability failpoint of every operation, with 0 to 3 drives past it.
     Steps(StepsArgs),
-    /// A power cut of four XFS mounts at once, then `kill -9`. Needs root and xfs_io.
+    /// Simulate a power cut on four XFS mounts, then `kill -9`. Requires root and xfs_io.
     Power {
         #[command(flatten)]
         args: WorkloadArgs,
-        /// How often.
+        /// Number of power cuts.
         #[arg(long, default_value_t = 30)]
         cuts: u64,
-        /// Holds the mounts d1 to d4 and their images d1.img to d4.img.
+        /// Directory with the mounts d1 to d4 and their images d1.img to d4.img.
         #[arg(long)]
         mounts: PathBuf,
-        /// Whether the server's syncs are done.
+        /// Whether the server's sync calls are executed or faked.
         #[arg(long, default_value = "done")]
         syncs: SyncMode,
     },
-    /// The syncs of one PUT, compared with a golden file. Needs strace.
+    /// Compare the write and sync calls of a PUT with a golden file. Requires strace.
     Syncs {
         /// The server's binary.
         #[arg(long)]
         server: PathBuf,
-        /// Holds d1 to d4, the trace and the server's log; removed if nothing is wrong.
+        /// Directory for the drives d1 to d4, the trace and the server log. Removed on success.
         #[arg(long)]
         data: PathBuf,
     },
@@ -80,24 +80,24 @@ struct StepsArgs {
     /// The server's binary.
     #[arg(long)]
     server: PathBuf,
-    /// Holds the directories 1, 2 and so on of the servers, each with d1 to d4 and a log; they
-    /// are removed if nothing is wrong.
+    /// Directory with one numbered subdirectory per server, each holding d1 to d4 and a log.
+    /// Removed on success, except with --power.
     #[arg(long)]
     data: PathBuf,
-    /// Each d1 to d4 is an XFS mount whose image d1.img to d4.img lies beside it, and its power
-    /// is cut with each crash. Needs root and xfs_io.
+    /// Simulate a power cut with each crash. d1 to d4 must be XFS mounts of the adjacent images
+    /// d1.img to d4.img. Requires root and xfs_io.
     #[arg(long)]
     power: bool,
-    /// Whether the server's syncs are done.
+    /// Whether the server's sync calls are executed or faked.
     #[arg(long, default_value = "done")]
     syncs: SyncMode,
-    /// Servers at once.
+    /// Number of servers to run in parallel.
     #[arg(long, default_value_t = 4)]
     lanes: u64,
-    /// Only one case in so many, others in each run.
+    /// Run only every Nth case, starting at an offset derived from the seed.
     #[arg(long, default_value_t = 1)]
     every: usize,
-    /// Repeats the choice of cases, sizes and bodies.
+    /// Seed for the choice of cases and object contents.
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -107,37 +107,37 @@ struct WorkloadArgs {
     /// The server's binary.
     #[arg(long)]
     server: PathBuf,
-    /// Repeats keys, sizes, bodies and delays of a run, though not what meets what in time.
+    /// Seed for keys, sizes, contents and delays. Request interleaving is not reproducible.
     #[arg(long)]
     seed: Option<u64>,
-    /// Clients at once.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 8)]
     clients: u64,
-    /// Longest load before a crash.
+    /// Maximum duration of the load before each crash, in milliseconds.
     #[arg(long, default_value_t = 600)]
     millis: u64,
 }
 
-/// Whether the system does what a sync asks for.
+/// How the server's `fsync` and `fdatasync` calls are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum SyncMode {
-    /// As always.
+    /// Execute syncs normally.
     Done,
-    /// Under strace, every sync says that it was done and is not. Then the cuts must be seen to
-    /// lose what was acknowledged: they would see a sync that is missing in the server.
+    /// Use strace to report success without syncing. This control run must lose acknowledged
+    /// writes, which shows that the test would detect a missing sync.
     Lied,
 }
 
-/// Which keys a cycle reads.
+/// Selects the keys that a cycle verifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum VerifyScope {
-    /// Those just written and a sample of the others.
+    /// The keys just written, plus a random sample.
     Sample,
     /// Every key of the run.
     All,
 }
 
-/// A run: the server, the oracle and the source of chance.
+/// The state of a `kill` or `power` run.
 struct CrashTest {
     args: WorkloadArgs,
     crash: CrashMode,
@@ -156,7 +156,7 @@ fn main() -> Result<()> {
             let outcome = run_and_check(args, CrashMode::Kill, &dir, cycles);
             match &outcome {
                 Ok(()) => fs::remove_dir_all(&dir)?,
-                Err(_) => print_line(&format!("the data stays in {}", dir.display())),
+                Err(_) => print_line(&format!("data kept in {}", dir.display())),
             }
             outcome
         }
@@ -167,7 +167,7 @@ fn main() -> Result<()> {
             let (bodies, traced) = (Bodies::new(), ServerProcess::new(&server, &data)?);
             let runtime = Builder::new_multi_thread().enable_all().build()?;
             runtime.block_on(syncs::run(traced, &data, &bodies))?;
-            print_line("the syncs of a PUT are as they should be");
+            print_line("the syncs of a PUT match the golden file");
             fs::remove_dir_all(data)?;
             Ok(())
         }
@@ -181,8 +181,13 @@ fn main() -> Result<()> {
             args, cuts, mounts, ..
         } => {
             let lost = run_test(args, CrashMode::Power, &mounts, SyncMode::Lied, cuts)?.lost;
-            ensure!(lost > 0, "{cuts} cuts did not see that nothing was synced");
-            print_line(&format!("seen: {lost} lost without syncs"));
+            ensure!(
+                lost > 0,
+                "control run failed: {cuts} power cuts without syncs lost no data"
+            );
+            print_line(&format!(
+                "control run: {lost} lost without syncs, as expected"
+            ));
             Ok(())
         }
     }
@@ -201,11 +206,11 @@ fn run_steps(args: &StepsArgs) -> Result<()> {
     };
     let workers = (1..=args.lanes).map(new_worker).collect::<Result<_>>()?;
     let report = steps::run(workers, cases(args.every, seed), print_line);
-    let report = report.with_context(|| format!("the data stays in {}", args.data.display()))?;
+    let report = report.with_context(|| format!("data kept in {}", args.data.display()))?;
     let (mut crashes, mut missed) = (0, 0);
     for (operation, (crashed, unreached)) in &report.operations {
         print_line(&format!(
-            "{operation}: {crashed} crashes, {unreached} places not passed"
+            "{operation}: {crashed} crashes, {unreached} failpoints not reached"
         ));
         (crashes, missed) = (crashes + crashed, missed + unreached);
     }
@@ -215,12 +220,19 @@ fn run_steps(args: &StepsArgs) -> Result<()> {
         .filter(|violation| matches!(violation, Violation::Inconsistent(_)));
     let (lost, violations) = (lost.count(), report.violations.len());
     print_line(&format!(
-        "{crashes} crashes, {missed} places not passed, {lost} lost or wrong, {} refused",
+        "{crashes} crashes, {missed} failpoints not reached, {lost} lost or wrong, {} refused",
         violations - lost
     ));
     match args.syncs {
-        SyncMode::Done => ensure!(violations == 0, "the data stays in {}", args.data.display()),
-        SyncMode::Lied => ensure!(lost > 0, "nobody saw that nothing was synced"),
+        SyncMode::Done => ensure!(
+            violations == 0,
+            "violations found; data kept in {}",
+            args.data.display()
+        ),
+        SyncMode::Lied => ensure!(
+            lost > 0,
+            "control run failed: no data was lost without syncs"
+        ),
     }
     if crash == CrashMode::Kill {
         fs::remove_dir_all(&args.data)?;
@@ -239,11 +251,11 @@ fn choose_seed(given: Option<u64>) -> Result<u64> {
 
 fn run_and_check(args: WorkloadArgs, crash: CrashMode, dir: &Path, cycles: u64) -> Result<()> {
     let failed = run_test(args, crash, dir, SyncMode::Done, cycles)?.failed;
-    ensure!(failed == 0, "{failed} of {cycles} cycles broke a promise");
+    ensure!(failed == 0, "{failed} of {cycles} cycles had violations");
     Ok(())
 }
 
-/// How a run went.
+/// Cycle and violation counts of a run.
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
     passed: u64,
@@ -281,7 +293,7 @@ impl CrashTest {
         self.server.wait_until_ready(&self.bodies).await?;
         self.create_bucket().await?;
         if self.syncs == SyncMode::Lied {
-            // The bucket is there for good; what follows is not.
+            // The bucket was created with real syncs. Fake all syncs from here on.
             self.server.kill()?;
             self.server
                 .set_tracer(FAKE_SYNC_TRACER.map(str::to_owned).into());
@@ -299,7 +311,7 @@ impl CrashTest {
                 Err(error)
                     if self.syncs == SyncMode::Lied && error.to_string() == RESTART_CONTEXT =>
                 {
-                    print_line(&format!("cycle {number}: {error:#}: all is lost"));
+                    print_line(&format!("cycle {number}: {error:#}: counted as data loss"));
                     counts.lost += 1;
                     counts.failed += 1;
                     break;
@@ -349,13 +361,13 @@ impl CrashTest {
         match response.status {
             200 => Ok(()),
             status => bail!(
-                "no bucket: {status} {}",
+                "failed to create the bucket: {status} {}",
                 String::from_utf8_lossy(&response.body)
             ),
         }
     }
 
-    /// Load, crash, restart, verdict.
+    /// Runs the workload, crashes and restarts the server, and returns the violations found.
     async fn run_cycle(&mut self, number: u64, scope: VerifyScope) -> Result<Vec<Violation>> {
         let cycle = Arc::new(Cycle {
             number,
@@ -403,7 +415,8 @@ impl CrashTest {
         let mut violations = std::mem::take(&mut *lock(&cycle.violations));
         violations.extend(found);
         print_line(&format!(
-            "cycle {number}: {millis} ms, {} acknowledged, {} slowed, ready in {ready:?}, {} keys read",
+            "cycle {number}: {millis} ms, {} acknowledged, {} throttled, ready in {ready:?}, {} \
+             keys read",
             cycle.acknowledged.load(Ordering::Relaxed),
             cycle.throttled.load(Ordering::Relaxed),
             keys.len(),
@@ -431,7 +444,10 @@ impl CrashTest {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "a program whose output is its result")]
+#[expect(
+    clippy::print_stdout,
+    reason = "this tool reports its results on stdout"
+)]
 fn print_line(line: &str) {
     println!("{line}");
 }

@@ -1,4 +1,4 @@
-//! Load, and the limits that a server can approach. See `load --help`.
+//! S3 load generator and baseline benchmarks. See `load --help`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use cluster_tests::load::report::Report;
 use cluster_tests::load::run::{self, Op, ServerArgs, Workload};
 use tokio::runtime::Builder;
 
-/// A lean S3 load generator.
+/// A low-overhead S3 load generator.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Print JSON.
@@ -28,17 +28,17 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a bucket; one that exists is fine.
+    /// Create a bucket unless it already exists.
     Bucket {
         #[command(flatten)]
         server: ServerArgs,
-        /// Its name.
+        /// Bucket name.
         #[arg(long, default_value = "bench")]
         bucket: String,
     },
-    /// Run one kind of request.
+    /// Benchmark one S3 operation.
     Run {
-        /// Which.
+        /// Operation to benchmark.
         #[arg(value_enum)]
         op: Op,
         #[command(flatten)]
@@ -53,28 +53,29 @@ enum Command {
         #[command(flatten)]
         listing: ListArgs,
     },
-    /// Serve as a bare hyper server: PUT sink, GET source.
+    /// Run a baseline HTTP server that discards PUT bodies and generates GET bodies.
     Bare {
-        /// Where.
+        /// Listen address.
         #[arg(long, default_value = "127.0.0.1:9009")]
         address: SocketAddr,
-        /// Bytes that a GET answers.
+        /// Size of each GET response in bytes.
         #[arg(long, default_value_t = 4096)]
         size: u64,
-        /// Keep them in files there, read and hash them: a server does no less that checks what it reads.
+        /// Serve bodies from files in this directory and hash them, as any server that verifies
+        /// reads must.
         #[arg(long)]
         directory: Option<PathBuf>,
-        /// Threads.
+        /// Number of worker threads.
         #[arg(long, default_value_t = 2)]
         threads: usize,
     },
     /// Measure one MD5 stream, in MiB/s.
     Md5 {
-        /// For so long.
+        /// Duration in seconds.
         #[arg(long, default_value_t = 1.0)]
         seconds: f64,
     },
-    /// Commit a file per object on several directories.
+    /// Benchmark durably writing one file per object to several directories.
     CommitFiles {
         #[command(flatten)]
         commits: CommitFilesArgs,
@@ -148,7 +149,10 @@ fn print_report(json: bool, report: &Report) -> Result<()> {
     Ok(())
 }
 
-#[expect(clippy::print_stdout, reason = "a program whose output is its result")]
+#[expect(
+    clippy::print_stdout,
+    reason = "this tool reports its results on stdout"
+)]
 fn print_line(line: &str) {
     println!("{line}");
 }

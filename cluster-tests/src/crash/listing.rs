@@ -1,4 +1,4 @@
-//! What a listing shows, page by page.
+//! Paginated object listing for the crash tests.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,11 @@ use crate::load::list::page_query;
 /// Size and ETag of every key listed.
 pub type ListedObjects = BTreeMap<String, (u64, String)>;
 
-/// Lists the keys that begin with `prefix`.
+/// Lists the keys that start with `prefix`.
 ///
 /// # Errors
-/// If a page is refused, is no page, or goes back.
+///
+/// Fails if a request fails, a page is malformed, or a key is out of order or lacks the prefix.
 pub async fn list_objects(
     connection: &mut Connection,
     prefix: &str,
@@ -55,24 +56,24 @@ async fn fetch_page(
     }
 }
 
-/// Key, size and ETag of each entry of a page. The keys of a run need no unescaping.
+/// Parses the key, size and ETag of each entry. Test keys need no XML unescaping.
 fn parse_entries(text: &str) -> Result<Vec<(String, u64, String)>, String> {
     let parsed = text.split("<Contents>").skip(1).map(|entry| {
         let size = xml_field(entry, "Size")?.parse().ok()?;
         Some((xml_field(entry, "Key")?.to_owned(), size, etag(entry)?))
     });
     parsed
-        .map(|entry| entry.ok_or_else(|| format!("LIST: not a page: {text}")))
+        .map(|entry| entry.ok_or_else(|| format!("LIST: malformed page: {text}")))
         .collect()
 }
 
-/// What stands in the first element of this name.
+/// Returns the text of the first element called `name`.
 pub(super) fn xml_field<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split('<').next()
 }
 
-/// The entity tag of an entry, without its quotes.
+/// Returns the unquoted ETag of an entry.
 pub(super) fn etag(entry: &str) -> Option<String> {
     let etag = xml_field(entry, "ETag")?;
     let etag = etag.replace("&quot;", "").replace("&#34;", "");

@@ -1,7 +1,7 @@
-//! Crashes of the real binary under mixed load, and an oracle that says what may be left.
+//! Crash tests of the real server binary, with an oracle that tracks the allowed state of each key.
 //!
-//! It knows nothing of the server but its command line and S3: what an answer promised is
-//! compared with what can be read after the restart.
+//! The tests do not link the server. They compare what it acknowledged over S3 with what can be
+//! read after a restart.
 
 pub mod listing;
 pub mod operation;

@@ -1,22 +1,23 @@
-//! What is crashed, and where.
+//! The operations and failpoints that `crash steps` covers.
 
 use std::fmt::{self, Display, Formatter};
 
 use super::process::DRIVES;
 use super::requests::MIN_PART_SIZE;
 
-/// Bodies that ride in the log, and those that have files.
+/// Object size that is stored inline in the drive log.
 const SMALL: u64 = 5_000;
+/// Object size that is stored in shard files.
 const LARGE: u64 = 300_000;
 
-/// The places of the drive's engine where shard files are written, in the order of a write, and
-/// those of its log.
+/// Drive engine failpoints for writing a shard file, in execution order.
 const FILE_FAILPOINTS: [&str; 4] = [
     "stage.before-sync",
     "stage.after-sync",
     "publish.before-sync",
     "publish.after-sync",
 ];
+/// Drive engine failpoints for committing a log batch, in execution order.
 const LOG_FAILPOINTS: [&str; 5] = [
     "commit.before-write",
     "commit.before-sync",
@@ -25,30 +26,30 @@ const LOG_FAILPOINTS: [&str; 5] = [
     "commit.acknowledged",
 ];
 
-/// What an operation does.
+/// The request that an operation sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
-    /// Writes so many bytes.
+    /// Writes an object of this size.
     Put(u64),
     Delete,
-    /// Copies an object of so many bytes.
+    /// Copies an object of this size.
     Copy(u64),
     /// Completes an upload of parts of these sizes.
     Complete(&'static [u64]),
-    /// Aborts it.
+    /// Aborts an upload with parts of these sizes.
     Abort(&'static [u64]),
     /// Changes the tags.
     Tag,
 }
 
-/// One kind of change.
+/// A change, and the state of the key before it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Operation {
     pub(super) name: &'static str,
-    /// Bytes of what the key holds before it, if anything.
+    /// Size of the object that exists beforehand, if any.
     pub(super) initial_size: Option<u64>,
     pub(super) change: Change,
-    /// How often each drive's log is written: each commit, and what is settled after the last.
+    /// Log batches written per drive: one per commit, plus one for the final commit watermark.
     batches: u64,
 }
 
@@ -78,7 +79,8 @@ const OPERATIONS: [Operation; 14] = [
     operation("copy-over", Some(LARGE), Change::Copy(LARGE), 2),
     operation("tag-inline", Some(SMALL), Change::Tag, 2),
     operation("tag-file", Some(LARGE), Change::Tag, 2),
-    // The mark, the object, the upload's end, the parts' rows, and what is settled.
+    // The five batches: completion marker, object, end of the upload, part records, commit
+    // watermark.
     operation(
         "complete",
         None,
@@ -89,7 +91,7 @@ const OPERATIONS: [Operation; 14] = [
     operation("abort", Some(SMALL), Change::Abort(&[LARGE]), 3),
 ];
 
-/// One crash: at a place, as it is passed for so manyeth time, with so many drives done.
+/// One crash: on the `hit`-th pass through `failpoint`, after `drives` drives finished the step.
 #[derive(Debug, Clone, Copy)]
 pub struct Case {
     pub(super) operation: Operation,
@@ -99,7 +101,7 @@ pub struct Case {
 }
 
 impl Case {
-    /// The key that it is about, of its own.
+    /// Returns the object key, which is unique to this case.
     pub(super) fn key(&self) -> String {
         self.to_string()
     }
@@ -138,7 +140,7 @@ impl Operation {
     }
 }
 
-/// All cases, or one in `every`, beginning by chance.
+/// Returns one in `every` cases, starting at an offset derived from `seed`.
 pub fn cases(every: usize, seed: u64) -> Vec<Case> {
     let every = every.max(1);
     let skipped = usize::try_from(seed % every as u64).unwrap_or(0);

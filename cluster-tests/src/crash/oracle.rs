@@ -1,4 +1,4 @@
-//! What every key may hold, from what was asked and what was answered.
+//! A model of the values that each key may hold, given the requests sent and acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -7,22 +7,22 @@ use md5::{Digest, Md5};
 use super::uploads::Uploads;
 use crate::load::body::{Bodies, VerifyMode, splitmix};
 
-/// How many bodies that a key can no longer hold are remembered, to name them in a report.
+/// Superseded bodies kept per key, so that a report can identify a stale read.
 const MAX_SUPERSEDED: usize = 64;
 
-/// A body that was sent: its bytes follow from the run's seed and `id`.
+/// Describes an object body. Its content is derived from the run's seed and `id`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodySpec {
-    /// Number of the operation that made it, unique in a run. A copy keeps it.
+    /// ID of the operation that created the body, unique within a run. Copies keep it.
     pub id: u64,
-    /// Bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// Bytes of each part but the last; 0 if it was not sent in parts.
+    /// Size in bytes of every part except the last, or 0 for a single-part object.
     pub part_size: u64,
 }
 
 impl BodySpec {
-    /// What a PUT with this number sends.
+    /// Describes the body that the PUT with this ID sends.
     pub fn single_part(id: u64, size: u64) -> Self {
         Self {
             id,
@@ -32,20 +32,21 @@ impl BodySpec {
     }
 }
 
-/// An operation that may have decided what its key holds.
+/// An operation that may determine the current value of its key.
 #[derive(Debug)]
 struct Candidate {
-    /// Its number, and when it began.
+    /// The operation ID, which is also its logical start time.
     id: u64,
-    /// When it was acknowledged, or known to be cut off by a crash; `None`: not yet.
+    /// Logical time of the acknowledgement or of the latest read after a restart. `None` while in
+    /// flight.
     ended: Option<u64>,
-    /// Cut off by a crash and not seen since: it may still take effect, once.
+    /// Interrupted by a crash and not observed since. It may still take effect, once.
     in_doubt: bool,
-    /// What the key holds after it; `None`: nothing.
+    /// The value that the operation writes, or `None` for a delete.
     value: Option<BodySpec>,
 }
 
-/// One key: the steps that may have been the last, and older bodies.
+/// The operations that may have been the last on a key, and its superseded bodies.
 #[derive(Debug)]
 struct KeyState {
     candidates: Vec<Candidate>,
@@ -64,7 +65,7 @@ impl KeyState {
     }
 }
 
-/// All keys of a run, with a logical clock that orders beginnings and acknowledgements.
+/// The model of all keys in a run. A logical clock orders requests and acknowledgements.
 #[derive(Debug)]
 pub struct Oracle {
     seed: u64,
@@ -75,7 +76,7 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    /// Knows no keys.
+    /// Creates an oracle for an empty bucket.
     pub fn new(seed: u64, bodies: Bodies) -> Self {
         Self {
             seed,
@@ -86,13 +87,13 @@ impl Oracle {
         }
     }
 
-    /// A number for a body that is sent in parts.
+    /// Allocates a body ID for a multipart upload.
     pub fn next_body_id(&mut self) -> u64 {
         self.clock += 1;
         self.clock
     }
 
-    /// The MD5 of a piece of a body that was sent.
+    /// Returns the MD5 of `size` bytes of body `id`, starting at offset `from`.
     pub fn md5(&self, id: u64, from: u64, size: u64) -> [u8; 16] {
         let (seed, mut md5, mut offset) = (self.body_seed(id), Md5::new(), 0);
         while offset < size {
@@ -103,20 +104,19 @@ impl Oracle {
         md5.finalize().into()
     }
 
-    /// The seed in [`Bodies`] of the body that operation `id` sends.
+    /// Returns the [`Bodies`] seed of the body that operation `id` sends.
     pub fn body_seed(&self, id: u64) -> u64 {
         let mut state = self.seed ^ id.rotate_left(32);
         splitmix(&mut state) >> 32
     }
 
-    /// Notes that an operation is about to be sent: a PUT of `size` bytes, or a DELETE.
-    /// Returns its number.
+    /// Records a PUT of `size` bytes, or a DELETE for `None`, before it is sent. Returns its ID.
     pub fn begin(&mut self, key: &str, size: Option<u64>) -> u64 {
         let id = self.clock + 1;
         self.begin_with_value(key, size.map(|size| BodySpec::single_part(id, size)))
     }
 
-    /// The same for an operation that leaves a body which was sent before, or nothing.
+    /// Like [`Self::begin`], for an operation that writes an existing body, such as a copy.
     pub fn begin_with_value(&mut self, key: &str, value: Option<BodySpec>) -> u64 {
         self.clock += 1;
         let id = self.clock;
@@ -141,8 +141,8 @@ impl Oracle {
         id
     }
 
-    /// Notes that the operation was acknowledged: every step that ended before it began is
-    /// superseded.
+    /// Records an acknowledgement. This supersedes every operation that ended before this one
+    /// started.
     pub fn acknowledge(&mut self, key: &str, id: u64) {
         self.clock += 1;
         let now = self.clock;
@@ -159,7 +159,7 @@ impl Oracle {
         state.retain(|candidate| candidate.ended.is_none_or(|ended| ended >= id));
     }
 
-    /// Notes that the operation was not done and never will be.
+    /// Records that an operation has not taken effect and never will.
     pub fn discard(&mut self, key: &str, id: u64) {
         if let Some(state) = self.keys.get_mut(key) {
             state.dirty = true;
@@ -167,7 +167,7 @@ impl Oracle {
         }
     }
 
-    /// Whether nothing was begun on the key after this operation, which may have been done.
+    /// Returns whether `id` is the most recently started candidate for the key.
     pub fn is_newest(&self, key: &str, id: u64) -> bool {
         let candidates = self
             .keys
@@ -176,7 +176,7 @@ impl Oracle {
         candidates.iter().map(|candidate| candidate.id).max() == Some(id)
     }
 
-    /// What the key holds, if that is something and there is no doubt.
+    /// Returns the key's value if the object exists and only one value is possible.
     pub fn known_value(&self, key: &str) -> Option<BodySpec> {
         match self.possible_values(key).as_slice() {
             [only] => *only,
@@ -184,7 +184,7 @@ impl Oracle {
         }
     }
 
-    /// Everything that the key may hold now.
+    /// Returns all values that the key may hold. `None` means absent.
     pub fn possible_values(&self, key: &str) -> Vec<Option<BodySpec>> {
         match self.keys.get(key) {
             Some(state) => state
@@ -196,10 +196,11 @@ impl Oracle {
         }
     }
 
-    /// Decides whether what was read may be what the key holds, and which body it is.
+    /// Checks a read result against the possible values, and returns the one that matches.
     ///
     /// # Errors
-    /// What was read, what was possible instead, and where it came from if that is known.
+    ///
+    /// Returns a description of the violation, including the origin of the data if known.
     pub fn check_read(&self, key: &str, read: Option<&[u8]>) -> Result<Option<BodySpec>, String> {
         let possible = self.possible_values(key);
         let matches = |value: &Option<BodySpec>| match (value, read) {
@@ -211,7 +212,7 @@ impl Oracle {
             return Ok(found);
         }
         let Some(bytes) = read else {
-            return Err(format!("{key}: not there; possible: {possible:?}"));
+            return Err(format!("{key}: missing; possible: {possible:?}"));
         };
         let superseded = self
             .keys
@@ -237,10 +238,11 @@ impl Oracle {
                 .matches(self.body_seed(spec.id), 0, bytes, VerifyMode::Full)
     }
 
-    /// Notes what a restarted server was seen to hold. Of what was acknowledged nothing else may
-    /// come back. What the crash cut off may yet take effect, since a reader need not meet the
-    /// drives that have it; so old may become new, but once seen it stays, and whatever is
-    /// acknowledged from now on ends it.
+    /// Records the value read after a restart, which rules out all other acknowledged values.
+    ///
+    /// An interrupted write may still take effect, because the read may have missed the drives that
+    /// have it. The key can therefore change from old to new, but not back. The next acknowledged
+    /// write supersedes the interrupted one.
     pub fn observe(&mut self, key: &str, seen: Option<BodySpec>) {
         self.clock += 1;
         let now = self.clock;
@@ -248,7 +250,7 @@ impl Oracle {
             return;
         };
         state.dirty = false;
-        // The newest step that leaves what was seen.
+        // Find the newest candidate that wrote the observed value.
         let found = state
             .candidates
             .iter()
@@ -264,8 +266,8 @@ impl Oracle {
         state.retain(|candidate| candidate.in_doubt || Some(candidate.id) == found);
     }
 
-    /// After a violation, so that it is reported once: until the next acknowledged operation
-    /// the key may hold whatever was ever sent to it, or nothing.
+    /// Allows the key to be absent or hold any earlier value until its next acknowledged write, so
+    /// that a violation is reported only once.
     pub fn reset_after_violation(&mut self, key: &str) {
         self.clock += 1;
         let now = self.clock;
@@ -280,13 +282,13 @@ impl Oracle {
         }
     }
 
-    /// The keys that were operated on since they were last settled.
+    /// Returns the keys modified since they were last observed.
     pub fn dirty_keys(&self) -> Vec<String> {
         let keys = self.keys.iter().filter(|(_, state)| state.dirty);
         keys.map(|(key, _)| key.clone()).collect()
     }
 
-    /// All keys ever written, in order.
+    /// Returns all keys ever written, sorted.
     pub fn keys(&self) -> Vec<String> {
         self.keys.keys().cloned().collect()
     }
@@ -348,7 +350,7 @@ mod tests {
         assert!(oracle.check_read("k", Some(&bytes)).is_ok());
         oracle.observe("k", None);
         assert!(oracle.dirty_keys().is_empty());
-        // Not every reader met it; now one does, and it stays.
+        // The first read missed the write. Once a read returns it, it must stay.
         assert!(oracle.check_read("k", Some(&bytes)).is_ok());
         oracle.observe("k", Some(BodySpec::single_part(id, 10)));
         assert!(oracle.check_read("k", None).is_err());

@@ -1,4 +1,4 @@
-//! The server's process, and the power of the drives under it.
+//! Controls the server process and simulates power cuts on its drives.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -13,21 +13,22 @@ use crate::load::body::Bodies;
 use crate::load::connection::{BodyHandling, Connection, Endpoint, PayloadSigning, Request};
 use crate::load::sign::Signer;
 
-/// Drives of a run.
+/// Number of drives per server.
 pub const DRIVES: usize = 4;
 const USER: &str = "crashuser";
 const PASSWORD: &str = "crashsecret";
-/// A server that is not ready after this has failed.
+/// How long the server may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause between two questions whether it is ready.
+/// Delay between checks for readiness or exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
-/// What is told to be settled is written this soon, and is the last that upkeep writes.
+/// Time without log writes after which the server is idle. It covers the delay of the commit
+/// watermark, which is the last thing that maintenance writes.
 const IDLE_PERIOD: Duration = Duration::from_millis(1_300);
-/// A server whose upkeep has something to write for longer than this has failed.
+/// How long background maintenance may keep writing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two looks whether it writes.
+/// Delay between checks for log writes.
 const METRICS_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A tracer that answers every sync itself.
+/// An strace command that makes every sync succeed without executing it.
 pub const FAKE_SYNC_TRACER: [&str; 10] = [
     "strace",
     "-D",
@@ -44,13 +45,13 @@ pub const FAKE_SYNC_TRACER: [&str; 10] = [
 /// How a run crashes the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashMode {
-    /// `kill -9`: what was written stays.
+    /// `kill -9`. Unsynced writes survive in the page cache.
     Kill,
-    /// The power of all drives goes first: what was written and not synced is lost.
+    /// A power cut on all drives, followed by `kill -9`. Unsynced writes are lost.
     Power,
 }
 
-/// How to start the server, and the process while it runs.
+/// A server's launch configuration and, while it runs, its process.
 #[derive(Debug)]
 pub struct ServerProcess {
     binary: PathBuf,
@@ -63,20 +64,22 @@ pub struct ServerProcess {
 }
 
 impl ServerProcess {
-    /// A server on `home/d1` to `home/d4`, on a free port of loopback; not started.
+    /// Configures a server on `dir/d1` to `dir/d4` and a free loopback port, without starting it.
     ///
     /// # Errors
-    /// If the directories cannot be made or no port is free.
+    ///
+    /// Fails if the directories cannot be created, no port is free, or the binary is missing.
     pub fn new(binary: &Path, dir: &Path) -> Result<Self> {
         for drive in drive_dirs(dir) {
             fs::create_dir_all(drive)?;
         }
-        // An address of its own: while the server is down, the kernel gives its port to whoever asks.
+        // Use a distinct loopback address, so that no other process takes the port between
+        // restarts.
         let [b, c, d, ..] = *blake3::hash(dir.as_os_str().as_encoded_bytes()).as_bytes();
         let address =
             TcpListener::bind((Ipv4Addr::new(127, b % 254 + 1, c, d), 0))?.local_addr()?;
         Ok(Self {
-            binary: fs::canonicalize(binary).context("the server's binary")?,
+            binary: fs::canonicalize(binary).context("failed to locate the server binary")?,
             dir: dir.to_owned(),
             address,
             tracer: Vec::new(),
@@ -86,28 +89,28 @@ impl ServerProcess {
         })
     }
 
-    /// From the next start on, runs it under this command, which must become the server: a
-    /// tracer that puts itself aside.
+    /// Sets a wrapper command for later starts. It must leave the server as the direct child
+    /// process, as `strace -D` does.
     pub fn set_tracer(&mut self, tracer: Vec<String>) {
         self.tracer = tracer;
     }
 
-    /// From the next start on, a fail point that this file arms when it appears.
+    /// Sets the file whose creation arms a failpoint, for later starts.
     pub fn set_failpoint_file(&mut self, file: PathBuf) {
         self.failpoint_file = Some(file);
     }
 
-    /// From the next start on, the drive at this place is away, or none.
+    /// Sets the index of the drive to leave offline in later starts, if any.
     pub fn set_offline_drive(&mut self, offline: Option<usize>) {
         self.offline_drive = offline;
     }
 
-    /// What the server prints goes here.
+    /// Returns the file that receives the server's output.
     pub fn log_path(&self) -> PathBuf {
         self.dir.join("log")
     }
 
-    /// A connection of its own; opens nothing yet.
+    /// Creates a connection that opens on first use.
     pub fn connection(&self, bodies: &Bodies) -> Connection {
         let endpoint = Endpoint {
             tls: None,
@@ -118,10 +121,11 @@ impl ServerProcess {
         Connection::new(endpoint, bodies.clone())
     }
 
-    /// Starts the process and does not wait until it is ready.
+    /// Starts the process without waiting for it to be ready.
     ///
     /// # Errors
-    /// If it cannot be started.
+    ///
+    /// Fails if the log cannot be opened or the process cannot be spawned.
     pub fn spawn(&mut self) -> Result<()> {
         let log = OpenOptions::new()
             .create(true)
@@ -162,7 +166,7 @@ impl ServerProcess {
         Ok(())
     }
 
-    /// The drives as the server is told; nothing lies where one is that is away.
+    /// Returns the drive paths, with a nonexistent path in place of the offline drive.
     fn drive_args(&self) -> Vec<PathBuf> {
         let mut paths = drive_dirs(&self.dir);
         let offline = self.offline_drive.and_then(|index| paths.get_mut(index));
@@ -172,10 +176,11 @@ impl ServerProcess {
         paths
     }
 
-    /// Waits until the server says that it is ready; returns how long that took.
+    /// Waits for the readiness check to pass and returns the elapsed time.
     ///
     /// # Errors
-    /// If the process ends, or is not ready in time.
+    ///
+    /// Fails if the process exits or the wait times out.
     pub async fn wait_until_ready(&mut self, bodies: &Bodies) -> Result<Duration> {
         let started = Instant::now();
         let request = Request::new("GET", "/minio/health/ready");
@@ -188,7 +193,7 @@ impl ServerProcess {
                 return Ok(started.elapsed());
             }
             if let Some(status) = self.child.as_mut().map(Child::try_wait).transpose()? {
-                ensure!(status.is_none(), "the server ended: {status:?}");
+                ensure!(status.is_none(), "the server exited: {status:?}");
             }
             ensure!(
                 started.elapsed() < READY_TIMEOUT,
@@ -198,16 +203,20 @@ impl ServerProcess {
         }
     }
 
-    /// Waits until upkeep is through: a recount found all whole, what is settled is written, and
-    /// nothing more is. Until then it passes the same places as a change that a client makes.
+    /// Waits until a heal scan finds everything healthy and the drive logs stop growing.
+    ///
+    /// Until then, background writes could trigger a failpoint meant for a client request.
     ///
     /// # Errors
-    /// If that takes too long, and what was waited for.
+    ///
+    /// Fails if the metrics cannot be read or the wait times out.
     pub async fn wait_until_idle(&self, bodies: &Bodies) -> Result<()> {
         let started = Instant::now();
         let (mut previous, mut since) = (None, started);
         loop {
-            let healed = self.metric(bodies, "cluster", "sarsen_healed").await?;
+            let healed = self
+                .metric(bodies, "cluster", "sarsen_heal_complete")
+                .await?;
             let batches = "sarsen_node_drive_log_batches_total";
             let now = (healed, self.metric(bodies, "node", batches).await?);
             if previous != Some(now) {
@@ -219,7 +228,7 @@ impl ServerProcess {
             let (healed, batches) = now;
             ensure!(
                 started.elapsed() < IDLE_TIMEOUT,
-                "after {IDLE_TIMEOUT:?} sarsen_healed is {healed}, and drives have written {batches} batches, \
+                "after {IDLE_TIMEOUT:?} sarsen_heal_complete is {healed}, and drives have written {batches} batches, \
                  the last {:?} ago",
                 since.elapsed()
             );
@@ -227,7 +236,7 @@ impl ServerProcess {
         }
     }
 
-    /// The sum of a metric's samples.
+    /// Returns the sum of a metric's samples.
     async fn metric(&self, bodies: &Bodies, section: &str, name: &str) -> Result<f64> {
         let path = format!("/minio/v2/metrics/{section}");
         let mut connection = self.connection(bodies);
@@ -245,10 +254,11 @@ impl ServerProcess {
         Ok(samples.iter().sum())
     }
 
-    /// Waits until the process ends by itself; `false` if it still runs after `patience`.
+    /// Waits for the process to exit. Returns `false` if it is still running after `timeout`.
     ///
     /// # Errors
-    /// If the system does not tell.
+    ///
+    /// Fails if the process status cannot be read.
     pub async fn wait_for_exit(&mut self, timeout: Duration) -> Result<bool> {
         let started = Instant::now();
         let Some(child) = &mut self.child else {
@@ -263,10 +273,11 @@ impl ServerProcess {
         Ok(true)
     }
 
-    /// `kill -9`, and waits until the process is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     ///
     /// # Errors
-    /// If it had ended before by itself: it crashed.
+    ///
+    /// Fails if the process had already exited on its own.
     pub fn kill(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else {
             return Ok(());
@@ -276,20 +287,21 @@ impl ServerProcess {
         child.wait()?;
         match exit_status {
             None => Ok(()),
-            Some(status) => bail!("the server had ended by itself: {status}"),
+            Some(status) => bail!("the server exited unexpectedly: {status}"),
         }
     }
 
-    /// Crashes the server, and gives its drives their power again.
+    /// Crashes the server and, after a power cut, remounts its drives.
     ///
     /// # Errors
-    /// If it had ended before by itself, or the drives do not come back.
+    ///
+    /// Fails if the server exited before a plain kill, or if the power cut or remount fails.
     pub fn crash(&mut self, mode: CrashMode) -> Result<()> {
         match mode {
             CrashMode::Kill => self.kill(),
             CrashMode::Power => {
                 cut_power(&self.dir)?;
-                // A server that ended by itself when its drives went is no violation.
+                // The server is allowed to exit when it loses its drives.
                 let _result = self.kill();
                 remount(&self.dir)
             }
@@ -299,21 +311,22 @@ impl ServerProcess {
 
 impl Drop for ServerProcess {
     fn drop(&mut self) {
-        // The run is over, and its result is known: an error has nobody to act on it.
+        // The run's result is already decided, so ignore errors.
         let _result = self.kill();
     }
 }
 
-/// The directories of the drives.
+/// Returns the drive directories.
 fn drive_dirs(dir: &Path) -> Vec<PathBuf> {
     (1..=DRIVES).map(|n| dir.join(format!("d{n}"))).collect()
 }
 
-/// Shuts down the file systems `home/d1` to `home/d4` at once, without a flush of their
-/// journals: what was not synced is lost as in a power cut.
+/// Shuts down the file systems `dir/d1` to `dir/d4` concurrently without flushing their journals,
+/// which discards unsynced writes.
 ///
 /// # Errors
-/// If `xfs_io` is missing or a drive is no XFS mount.
+///
+/// Fails if `xfs_io` is missing or a drive is not an XFS mount.
 fn cut_power(dir: &Path) -> Result<()> {
     let shutdown = |drive: PathBuf| {
         let mut command = Command::new("xfs_io");
@@ -328,10 +341,11 @@ fn cut_power(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Mounts the drives again from `home/d1.img` to `home/d4.img`; the server must be dead.
+/// Remounts the drives from `dir/d1.img` to `dir/d4.img`. The server must have exited.
 ///
 /// # Errors
-/// If a file system is busy or does not come back.
+///
+/// Fails if a file system is busy or cannot be mounted.
 fn remount(dir: &Path) -> Result<()> {
     for drive in drive_dirs(dir) {
         run(Command::new("umount").arg(&drive))?;

@@ -1,4 +1,4 @@
-//! Requests of copies, tags and multipart uploads, and what their answers say.
+//! S3 requests for copies, tags and multipart uploads.
 
 use std::fmt::{self, Display, Formatter, Write};
 
@@ -9,17 +9,17 @@ use crate::load::connection::{Body, BodyHandling, Connection, Request};
 use crate::load::list::encode;
 use crate::load::sign::hex;
 
-/// The least size of a part that is not the last one.
+/// S3's minimum size in bytes for every part except the last.
 pub const MIN_PART_SIZE: u64 = 5 << 20;
 
-/// Why something was not done, or not known to be done.
+/// A failed request. It may still have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestError {
-    /// 503: now is not the time.
+    /// The server returned 503.
     Throttled,
-    /// There is no such upload.
+    /// The multipart upload does not exist.
     NoSuchUpload,
-    /// Whatever else, in words.
+    /// Any other failure, with a description.
     Other(String),
 }
 
@@ -33,10 +33,11 @@ impl Display for RequestError {
     }
 }
 
-/// Sends a request; the text of a good answer.
+/// Sends a request and returns the response body.
 ///
 /// # Errors
-/// If there is no answer, or another one.
+///
+/// Fails on an I/O error or any status other than 200 and 204.
 pub async fn send(
     connection: &mut Connection,
     request: &Request<'_>,
@@ -53,7 +54,7 @@ pub async fn send(
     }
 }
 
-/// The path of a key.
+/// Returns the request path of a key in the test bucket.
 pub fn object_path(key: &str) -> String {
     format!("/{BUCKET}/{key}")
 }
@@ -61,7 +62,8 @@ pub fn object_path(key: &str) -> String {
 /// Copies an object.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn copy(connection: &mut Connection, from: &str, to: &str) -> Result<(), RequestError> {
     let (from, to) = (object_path(from), object_path(to));
     let request = Request {
@@ -72,10 +74,11 @@ pub async fn copy(connection: &mut Connection, from: &str, to: &str) -> Result<(
     expect_element(&text, "<CopyObjectResult")
 }
 
-/// Begins an upload; its name.
+/// Starts a multipart upload.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn create_upload(
     connection: &mut Connection,
     key: &str,
@@ -92,13 +95,14 @@ pub async fn create_upload(
         key: key.to_owned(),
         id,
     });
-    name.ok_or_else(|| RequestError::Other(format!("no upload in {text}")))
+    name.ok_or_else(|| RequestError::Other(format!("missing UploadId in {text}")))
 }
 
-/// Writes a part.
+/// Uploads a part.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn upload_part(
     connection: &mut Connection,
     name: &UploadName,
@@ -119,10 +123,11 @@ pub async fn upload_part(
     Ok(())
 }
 
-/// Completes an upload with parts that have these MD5 sums, the first one first.
+/// Completes an upload, given the MD5 of each part in order.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn complete(
     connection: &mut Connection,
     name: &UploadName,
@@ -151,7 +156,8 @@ pub async fn complete(
 /// Aborts an upload.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn abort(connection: &mut Connection, name: &UploadName) -> Result<(), RequestError> {
     let (path, query) = upload_target(name);
     let request = Request {
@@ -162,10 +168,11 @@ pub async fn abort(connection: &mut Connection, name: &UploadName) -> Result<(),
     Ok(())
 }
 
-/// Size and MD5 of the parts of an upload, by number.
+/// Returns the number, size and ETag of each part of an upload.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn list_parts(
     connection: &mut Connection,
     name: &UploadName,
@@ -182,13 +189,14 @@ pub async fn list_parts(
         Some((number, size, super::listing::etag(part)?))
     });
     let parsed: Option<_> = parsed.collect();
-    parsed.ok_or_else(|| RequestError::Other(format!("no list of parts: {text}")))
+    parsed.ok_or_else(|| RequestError::Other(format!("malformed part list: {text}")))
 }
 
-/// Replaces the tags of an object by one.
+/// Replaces an object's tags with a fixed test tag.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn set_tag(connection: &mut Connection, key: &str) -> Result<(), RequestError> {
     let path = object_path(key);
     let request = Request {
@@ -202,10 +210,11 @@ pub async fn set_tag(connection: &mut Connection, key: &str) -> Result<(), Reque
     Ok(())
 }
 
-/// Whether an object has that tag.
+/// Returns whether an object has the tag that [`set_tag`] sets.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn has_tag(connection: &mut Connection, key: &str) -> Result<bool, RequestError> {
     let path = object_path(key);
     let request = Request {
@@ -216,10 +225,11 @@ pub async fn has_tag(connection: &mut Connection, key: &str) -> Result<bool, Req
     Ok(text.contains("<Value>new</Value>"))
 }
 
-/// All uploads of the bucket.
+/// Lists all multipart uploads in the test bucket.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn list_uploads(connection: &mut Connection) -> Result<Vec<UploadName>, RequestError> {
     let path = format!("/{BUCKET}");
     let mut uploads: Vec<UploadName> = Vec::new();
@@ -243,7 +253,7 @@ pub async fn list_uploads(connection: &mut Connection) -> Result<Vec<UploadName>
         });
         let page: Option<Vec<_>> = page.collect();
         let page =
-            page.ok_or_else(|| RequestError::Other(format!("no list of uploads: {text}")))?;
+            page.ok_or_else(|| RequestError::Other(format!("malformed upload list: {text}")))?;
         let more = text.contains("<IsTruncated>true</IsTruncated>") && !page.is_empty();
         uploads.extend(page);
         if !more {
@@ -252,7 +262,7 @@ pub async fn list_uploads(connection: &mut Connection) -> Result<Vec<UploadName>
     }
 }
 
-/// Path and query of an upload.
+/// Returns the path and query that address an upload.
 fn upload_target(name: &UploadName) -> (String, String) {
     (object_path(&name.key), format!("uploadId={}", name.id))
 }

@@ -1,14 +1,12 @@
-//! A crash at every durable step of every operation, with every number of drives done.
+//! Crashes the server at every durability step of every operation.
 //!
-//! For each case a fail point is armed once nothing else is written: some drives come to the end
-//! of the step, the others wait at its place, and then the process aborts; if asked, the power
-//! goes with it. After that the key must be old or new: it is read first with one drive away, a
-//! different one from case to case, then with all; and at the end of the run every key is read
-//! once more with each drive away.
+//! Each case arms a failpoint once the server is idle. Some drives finish the step, the others
+//! block at the failpoint, and the process aborts, optionally with a power cut. The key must then
+//! hold its old or its new value. It is read with one drive offline, rotating between cases, and
+//! then with all drives. At the end, every key is read again with each drive offline in turn.
 //!
-//! What it would catch: an acknowledgement before W drives have the change, an older version that
-//! is dropped at the commit of a newer one, a name that is not there when its row is, a late
-//! write that overtakes.
+//! This detects an acknowledgement before a write quorum has the change, an old version dropped too
+//! early, a record without its shard file, and a late write that overtakes a newer one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
@@ -31,33 +29,33 @@ use super::workload::{BUCKET, Violation, lock, write};
 use crate::load::body::Bodies;
 use crate::load::connection::{Body, Connection, Request};
 
-/// An answer that takes longer is none.
+/// How long the request under test may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a process may take to end after its answer: until what it settled is written, and
-/// drives that have nothing more to do are not waited for.
+/// How long to wait for the abort after the request ends. It covers the delayed commit watermark
+/// and the failpoint's wait for drives that have nothing left to write.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a run says how far it is.
+/// Number of cases between progress messages.
 const PROGRESS_INTERVAL: usize = 50;
 
-/// What came of one case.
+/// The outcome of one case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// The process died at the place.
+    /// The process aborted at the failpoint.
     Crashed,
-    /// The operation was done, and does not pass the place so often.
+    /// The operation completed with fewer passes through the failpoint.
     NotReached,
 }
 
-/// What came of a run.
+/// The results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Crashes and cases whose place was not passed, by operation.
+    /// Per operation, the number of crashes and of cases that did not reach their failpoint.
     pub operations: BTreeMap<&'static str, (usize, usize)>,
-    /// What was broken.
+    /// The violations found.
     pub violations: Vec<Violation>,
 }
 
-/// One server of a run, which takes one case after the other.
+/// Runs cases sequentially on its own server.
 #[derive(Debug)]
 pub struct Worker {
     server: ServerProcess,
@@ -67,13 +65,13 @@ pub struct Worker {
     bodies: Bodies,
     oracle: Oracle,
     rng: u64,
-    /// Keys whose tags were to be changed: whether they are known to have been.
+    /// For each key that was sent a tagging request, whether the new tag is known to be set.
     tagged: BTreeMap<String, bool>,
     crashes: usize,
     violations: Vec<Violation>,
 }
 
-/// What the lanes of a run share.
+/// The pending cases and the report, shared by all workers.
 #[derive(Debug)]
 struct CaseQueue {
     cases: Mutex<VecDeque<Case>>,
@@ -82,10 +80,11 @@ struct CaseQueue {
     log: fn(&str),
 }
 
-/// Every case, on several servers at once.
+/// Runs all cases, distributed over the workers.
 ///
 /// # Errors
-/// If a server does not start, does not die where it should, or refuses to prepare a case.
+///
+/// Fails if a server does not start, misses a mandatory failpoint, or rejects a case's setup.
 pub fn run(workers: Vec<Worker>, cases: Vec<Case>, log: fn(&str)) -> Result<Report> {
     let queue = CaseQueue {
         total: cases.len(),
@@ -93,12 +92,12 @@ pub fn run(workers: Vec<Worker>, cases: Vec<Case>, log: fn(&str)) -> Result<Repo
         report: Mutex::default(),
         log,
     };
-    // Each in a thread of its own: a power cut waits for the system.
+    // Each worker needs its own thread, because a power cut blocks on external commands.
     thread::scope(|scope| {
         let spawn = |worker: Worker| scope.spawn(|| worker.run(&queue));
         let running: Vec<_> = workers.into_iter().map(spawn).collect();
         let mut results = running.into_iter().map(ScopedJoinHandle::join);
-        results.try_for_each(|result| result.unwrap_or_else(|_| bail!("a lane panicked")))
+        results.try_for_each(|result| result.unwrap_or_else(|_| bail!("a worker panicked")))
     })?;
     Ok(queue
         .report
@@ -131,11 +130,12 @@ impl CaseQueue {
 }
 
 impl Worker {
-    /// A lane on four drives below `home`. If `lied`, every sync of its server says that it was
-    /// done and is not.
+    /// Creates a worker with four drives under `dir`. With `fake_syncs`, the server's sync calls
+    /// succeed without being executed.
     ///
     /// # Errors
-    /// If the directories cannot be made or no port is free.
+    ///
+    /// Fails if the directories cannot be created or no port is free.
     pub fn new(
         binary: &Path,
         dir: &Path,
@@ -166,13 +166,13 @@ impl Worker {
             self.run_cases(queue).await
         });
         if result.is_err() {
-            // The others need not go on.
+            // Stop the other workers.
             lock(&queue.cases).clear();
         }
         result
     }
 
-    /// Makes the bucket, which is there for good. If syncs are lied about, what follows is not.
+    /// Creates the bucket with real syncs, then switches to fake syncs if requested.
     async fn set_up(&mut self) -> Result<()> {
         self.start().await?;
         let path = format!("/{BUCKET}");
@@ -181,7 +181,7 @@ impl Worker {
             ..Request::new("PUT", &path)
         };
         let result = send(&mut self.connection(), &request).await;
-        result.map_err(|error| anyhow::anyhow!("no bucket: {error}"))?;
+        result.map_err(|error| anyhow::anyhow!("failed to create the bucket: {error}"))?;
         if self.fake_syncs {
             self.server.wait_until_idle(&self.bodies).await?;
             self.server.kill()?;
@@ -197,7 +197,7 @@ impl Worker {
             let outcome = self.run_case(case).await;
             let outcome = outcome.with_context(|| case.to_string())?;
             if outcome == Outcome::NotReached && case.hit == 1 {
-                bail!("{case}: the place was not reached");
+                bail!("{case}: the failpoint was not reached");
             }
             queue.record(case, outcome, std::mem::take(&mut self.violations));
         }
@@ -209,8 +209,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Prepares the key, crashes the operation, and reads what is left. The server runs before
-    /// and after.
+    /// Prepares the key, crashes the operation and verifies the result. The server is running on
+    /// entry and on return.
     async fn run_case(&mut self, case: Case) -> Result<Outcome> {
         let key = case.key();
         let upload = self.prepare(case.operation, &key).await?;
@@ -219,14 +219,14 @@ impl Worker {
         let changed = self.apply_change(case.operation, &key, upload.as_ref());
         let changed = timeout(RESPONSE_TIMEOUT, changed).await;
         let changed = changed.with_context(|| {
-            format!("neither an answer nor an end {RESPONSE_TIMEOUT:?} after the change was sent")
+            format!("the server neither responded nor exited within {RESPONSE_TIMEOUT:?}")
         })?;
         let crashed = self.server.wait_for_exit(EXIT_TIMEOUT).await?;
-        // It may have ended by itself: that is what the case is about.
+        // Ignore the error, since the process has normally aborted already.
         let _result = self.server.crash(self.crash);
         fs::remove_file(&self.trigger)?;
         if !crashed {
-            changed.context("no end")?;
+            changed.context("the request failed, but the server did not crash")?;
         }
         self.crashes += usize::from(crashed);
         let keys = [key];
@@ -244,7 +244,7 @@ impl Worker {
         })
     }
 
-    /// Arms the fail point, in one step.
+    /// Arms the failpoint by creating the trigger file atomically.
     fn arm(&self, case: Case) -> Result<()> {
         let Case {
             failpoint,
@@ -257,9 +257,9 @@ impl Worker {
         Ok(fs::rename(temp_path, &self.trigger)?)
     }
 
-    /// Starts the server again, with one drive away if asked, and reads.
+    /// Restarts the server, optionally with one drive offline, and verifies `keys`.
     async fn restart_and_verify(&mut self, offline: Option<usize>, keys: &[String]) -> Result<()> {
-        // It may be dead already.
+        // The process may have exited already.
         let _result = self.server.kill();
         self.server.set_offline_drive(offline);
         self.start().await?;
@@ -285,8 +285,8 @@ impl Worker {
         self.server.connection(&self.bodies)
     }
 
-    /// Writes what the key holds before, the source of a copy, and the parts of an upload, whose
-    /// name it returns.
+    /// Writes the initial object, copy source or parts that the operation needs. Returns the
+    /// multipart upload, if there is one.
     async fn prepare(&mut self, operation: Operation, key: &str) -> Result<Option<UploadName>> {
         if let Some(size) = operation.initial_size {
             self.put(key, Some(size)).await?;
@@ -321,7 +321,7 @@ impl Worker {
         Ok(name)
     }
 
-    /// The change that a case is about.
+    /// Sends the request under test and records it in the oracle.
     async fn apply_change(
         &mut self,
         operation: Operation,
@@ -363,7 +363,7 @@ impl Worker {
         result.map_err(|error| anyhow::anyhow!("{key}: {error}"))
     }
 
-    /// Writes an object, or deletes it.
+    /// Writes an object, or deletes it if `size` is `None`.
     async fn put(&mut self, key: &str, size: Option<u64>) -> Result<()> {
         let id = self.oracle.begin(key, size);
         let seed = self.oracle.body_seed(id);
@@ -374,8 +374,7 @@ impl Worker {
         Ok(())
     }
 
-    /// A key whose tags were to be changed has the old ones or the new ones, and once it was seen
-    /// to have the new ones it keeps them.
+    /// Checks that a new tag does not disappear after it was acknowledged or observed.
     async fn verify_tags(&mut self, key: &str) {
         let Some(was_tagged) = self.tagged.get(key).copied() else {
             return;
@@ -383,7 +382,7 @@ impl Worker {
         match requests::has_tag(&mut self.connection(), key).await {
             Ok(is_tagged) => {
                 if was_tagged && !is_tagged {
-                    let violation = format!("{key}: its tag is gone");
+                    let violation = format!("{key}: tag was lost");
                     self.violations.push(Violation::Inconsistent(violation));
                 }
                 self.tagged.insert(key.to_owned(), is_tagged);
@@ -395,7 +394,7 @@ impl Worker {
     }
 }
 
-/// Where a copy is made from.
+/// Returns the source key for a copy to `key`.
 fn source_of(key: &str) -> String {
     format!("{key}/source")
 }

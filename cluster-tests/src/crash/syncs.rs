@@ -1,9 +1,9 @@
-//! Which files one PUT writes and syncs before its 200, as the kernel sees it.
+//! Uses strace to check which files a PUT writes and syncs before it returns 200.
 //!
-//! The real server runs under strace. What W drives did between the request and the answer must
-//! be what `syncs.golden` says, and what the others did in the end: a sync that is left out, comes
-//! before the write that it is for, or is still under way at the answer, is seen. So is a
-//! directory of a drive whose parent is not synced before the first object comes.
+//! A write quorum of drives must perform the steps in `syncs.golden` before the response, and the
+//! other drives must do so eventually. This detects a sync that is missing, precedes its write, or
+//! is still running at the response. The test also checks that the parent of each new drive
+//! directory is synced before the first object is written.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,21 +17,22 @@ use super::workload::{BUCKET, error_code};
 use crate::load::body::Bodies;
 use crate::load::connection::{Body, BodyHandling, Request};
 
-/// What is to be seen.
+/// The expected steps of each drive.
 const GOLDEN: &str = include_str!("syncs.golden");
-/// The sizes of its PUTs: one that rides in the log, and one with files.
+/// Object sizes to test: one stored inline and one stored in shard files.
 const SIZES: [u64; 2] = [4096, 1 << 20];
-/// Drives that must be done before the answer, of four with parity 2.
+/// The write quorum of four drives with parity 2.
 const WRITE_QUORUM: usize = 3;
-/// Long enough for settles, so that they are not taken for a part of the next PUT.
+/// Lets commit watermarks be written, so that they are not attributed to the next PUT.
 const PAUSE_AFTER_PUT: Duration = Duration::from_millis(700);
 const TRACED_SYSCALLS: &str = "trace=openat,?mkdir,mkdirat,write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,read,recvfrom,\
     fsync,fdatasync,sync_file_range,ftruncate,fallocate,rename,renameat,renameat2,link,linkat";
 
-/// Runs the server and compares. `home` is canonical, as the paths are that strace shows.
+/// Runs the server under strace and checks the trace. `dir` must be canonical, like strace's paths.
 ///
 /// # Errors
-/// If it did anything else, and what.
+///
+/// Fails if a PUT fails or the trace differs from the expected steps.
 pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Result<()> {
     let trace = dir.join("trace");
     let strace_args = [
@@ -48,7 +49,7 @@ pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Resu
     tracer.extend(["-e", TRACED_SYSCALLS, "-o"].map(str::to_owned));
     tracer.push(trace.display().to_string());
     server.set_tracer(tracer);
-    // It is to make these, too.
+    // Let the server create the drive directories, so that their syncs are checked too.
     (1..=DRIVES).try_for_each(|number| fs::remove_dir(dir.join(format!("d{number}"))))?;
     server.spawn()?;
     server.wait_until_ready(bodies).await?;
@@ -71,7 +72,7 @@ pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Resu
         put(&format!("/{BUCKET}/{size}"), size).await?;
     }
     server.kill()?;
-    let trace = fs::read_to_string(&trace).context("strace left no trace")?;
+    let trace = fs::read_to_string(&trace).context("failed to read the strace output")?;
     let actual = summarize_puts(&trace).map_err(anyhow::Error::msg)?;
     ensure!(
         actual == GOLDEN,
@@ -80,7 +81,8 @@ pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Resu
     check_directory_syncs(&trace).map_err(anyhow::Error::msg)
 }
 
-/// Whether each directory that was made had its parent synced afterwards, before the first object came.
+/// Checks that each new directory's parent was synced after its creation and before the first
+/// object PUT.
 fn check_directory_syncs(trace: &str) -> Result<(), String> {
     let (mut any_created, mut unsynced) = (false, Vec::new());
     for event in parse_events(trace) {
@@ -97,13 +99,15 @@ fn check_directory_syncs(trace: &str) -> Result<(), String> {
         }
     }
     match (any_created, unsynced.is_empty()) {
-        (false, _) => Err("no directory was made".to_owned()),
-        (true, false) => Err(format!("made, and their parents not synced: {unsynced:?}")),
+        (false, _) => Err("the trace shows no directory creation".to_owned()),
+        (true, false) => Err(format!(
+            "directories created without syncing their parent: {unsynced:?}"
+        )),
         (true, true) => Ok(()),
     }
 }
 
-/// The steps of every PUT of the trace in the form of the golden file.
+/// Returns the steps of each PUT in the trace, in the format of the golden file.
 fn summarize_puts(trace: &str) -> Result<String, String> {
     let events = parse_events(trace);
     let mut out = String::new();
@@ -115,7 +119,8 @@ fn summarize_puts(trace: &str) -> Result<String, String> {
         let start = start.ok_or_else(|| format!("{request_line}is not in the trace"))?;
         let rest = events.get(start + 1..).unwrap_or_default();
         let response_at = rest.iter().position(|event| *event == Event::Response);
-        let response_at = response_at.ok_or_else(|| format!("{request_line}was not answered"))?;
+        let response_at =
+            response_at.ok_or_else(|| format!("{request_line}has no 200 response"))?;
         let next = rest
             .iter()
             .position(|event| matches!(event, Event::Request(_)));
@@ -129,7 +134,8 @@ fn summarize_puts(trace: &str) -> Result<String, String> {
     Ok(out)
 }
 
-/// What W drives did before the answer, if every drive did it in the end.
+/// Returns the steps that a write quorum performed before the response. Fails unless every drive
+/// performed them eventually.
 fn quorum_steps(
     size: u64,
     before_response: &StepsByDrive,
@@ -143,37 +149,38 @@ fn quorum_steps(
     let (steps, drives) = most_common.unwrap_or(("", 0));
     if drives < WRITE_QUORUM {
         return Err(format!(
-            "put {size}: drives differ before the answer: {before_response:#?}"
+            "put {size}: no write quorum with identical steps before the response: \
+             {before_response:#?}"
         ));
     }
-    // After the answer a drive may go on: it notes what is settled.
+    // Match a prefix, because drives write the commit watermark after the response.
     let finished = eventually.values().filter(|all| all.starts_with(steps));
     if finished.count() < DRIVES {
         return Err(format!(
-            "put {size}: not every drive came to the end: {eventually:#?}"
+            "put {size}: not every drive completed the steps: {eventually:#?}"
         ));
     }
     Ok(steps.to_owned())
 }
 
-/// What the trace shows, in the order in which it was done.
+/// An event parsed from the trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Event {
-    /// A request came in.
+    /// A PUT request was received.
     Request(String),
-    /// A drive's file was changed or synced: the drive's name, and what was done.
+    /// A file on a drive was changed or synced. Holds the drive name and the step.
     FileOp(String, String),
-    /// A directory of a drive was made.
+    /// A directory was created on a drive.
     DirCreated(PathBuf),
-    /// Anything was synced.
+    /// An `fsync` succeeded, on any path.
     Synced(PathBuf),
-    /// A 200 begins to go out.
+    /// The server started to send a 200 response.
     Response,
 }
 
 type StepsByDrive = BTreeMap<String, String>;
 
-/// The steps of each drive, one a line; what is repeated at once is one step.
+/// Returns each drive's steps, one per line, with consecutive duplicates merged.
 fn group_by_drive(events: &[Event]) -> StepsByDrive {
     let mut steps = StepsByDrive::new();
     for event in events {
@@ -190,7 +197,8 @@ fn group_by_drive(events: &[Event]) -> StepsByDrive {
     steps
 }
 
-/// Reads the output of `strace -f -y`. A call counts when it returns, an answer when it begins.
+/// Parses `strace -f -y` output. Calls are ordered by when they return, and responses by when
+/// sending starts.
 fn parse_events(trace: &str) -> Vec<Event> {
     let mut unfinished: BTreeMap<&str, String> = BTreeMap::new();
     let mut events = Vec::new();
@@ -225,7 +233,7 @@ fn parse_events(trace: &str) -> Vec<Event> {
     events
 }
 
-/// What a call that succeeded did for the names of directories.
+/// Parses a successful `mkdir`, `mkdirat` or `fsync` call.
 fn parse_directory_event(call: &str) -> Option<Event> {
     let (name, arguments) = call.strip_suffix(" = 0")?.split_once('(')?;
     let fd_path = Path::new(arguments.split(['<', '>']).nth(1).unwrap_or_default());
@@ -240,7 +248,7 @@ fn parse_directory_event(call: &str) -> Option<Event> {
     }
 }
 
-/// The drive and the step of a call that returned.
+/// Parses a finished call into a drive name and a step.
 fn parse_file_op(call: &str) -> Option<(String, String)> {
     let (name, rest) = call.split_once('(')?;
     let (arguments, result) = rest.rsplit_once(" = ")?;
@@ -252,7 +260,7 @@ fn parse_file_op(call: &str) -> Option<(String, String)> {
         name @ ("fsync" | "fdatasync" | "mkdirat" | "linkat" | "fallocate" | "ftruncate") => name,
         _ => return None,
     };
-    // Directories and files are shown as <path>, names as "name".
+    // strace prints file descriptors as <path> and name arguments as "name".
     let fd_path: Vec<&str> = arguments.split(['<', '>']).skip(1).step_by(2).collect();
     let names: Vec<&str> = arguments.split('"').skip(1).step_by(2).collect();
     let paths = match verb {
@@ -279,7 +287,7 @@ fn parse_file_op(call: &str) -> Option<(String, String)> {
     ))
 }
 
-/// The name of the drive that a path lies on, and the path on it.
+/// Splits a path into the drive name and the path within the drive.
 fn split_drive_path(path: &str) -> Option<(&str, &str)> {
     (1..=DRIVES).find_map(|number| {
         let (_, rest) = path.split_once(&format!("/d{number}/"))?;
@@ -288,7 +296,7 @@ fn split_drive_path(path: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// A path without what differs from run to run.
+/// Replaces the path components that vary between runs.
 fn normalize_path(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').collect();
     match parts.as_slice() {
@@ -304,7 +312,7 @@ fn normalize_path(path: &str) -> String {
 mod tests {
     use super::{GOLDEN, check_directory_syncs, summarize_puts};
 
-    /// As strace shows the two PUTs, drive after drive.
+    /// Returns strace output for the two PUTs, with the drives running one after another.
     fn sample_trace() -> Vec<String> {
         let mut lines =
             vec!["9 recvfrom(39<socket:[1]>, \"PUT /crash/4096 HT\"..., 8) = 4".to_owned()];
@@ -383,7 +391,7 @@ mod tests {
             "9 recvfrom(39<socket:[1]>, \"PUT /crash/4096 HT\"..., 8) = 4",
         ];
         assert_eq!(check_directory_syncs(&lines.join("\n")), Ok(()));
-        // A sync comes before what it is for, or after the object.
+        // Move a sync before its mkdir, or after the first PUT.
         for (one, other) in [(0, 1), (2, 3), (3, 5)] {
             let mut reordered = lines;
             reordered.swap(one, other);
@@ -403,7 +411,8 @@ mod tests {
             .position(|line| line.contains("200 OK"))
             .unwrap();
         let response = lines.remove(response);
-        // The last sync of the third drive, then that of the fourth, come after it.
+        // Responding before the third drive's sync fails. Responding before the fourth's is
+        // allowed.
         lines.insert(9, response.clone());
         assert!(summarize_puts(&lines.join("\n")).is_err());
         lines.remove(9);

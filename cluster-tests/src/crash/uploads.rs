@@ -1,16 +1,16 @@
-//! Which multipart uploads may be open, from what was asked and what was answered.
+//! The oracle's model of multipart uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 
 use super::oracle::{BodySpec, Oracle};
 
-/// The name of an upload.
+/// Identifies a multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UploadName {
-    /// The key.
+    /// The object key.
     pub key: String,
-    /// Its id, unique among the uploads of the key.
+    /// The upload ID, unique per key.
     pub id: String,
 }
 
@@ -20,32 +20,32 @@ impl Display for UploadName {
     }
 }
 
-/// An upload whose begin was acknowledged, or that a list showed. Its parts are pieces of one
-/// body, in order.
+/// An upload that was acknowledged or appeared in a listing. Its parts are consecutive ranges of
+/// one body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
-    /// Number of its body.
+    /// ID of the body that the parts are taken from.
     pub body_id: u64,
-    /// Bytes of the parts that were acknowledged, the first one first.
+    /// Sizes in bytes of the acknowledged parts, in order.
     pub parts: Vec<u64>,
-    /// How it stands.
+    /// The current state.
     pub state: UploadState,
 }
 
-/// How an upload stands.
+/// The lifecycle state of a multipart upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UploadState {
-    /// It takes parts, and is there after every crash.
+    /// Accepts parts and must survive every crash.
     Open,
-    /// It was to become what its key holds after this step, or, if there is none, nothing; that
-    /// was not answered. It may be there or not.
+    /// A completion (with this operation ID) or an abort (`None`) was sent but not acknowledged.
+    /// The upload may or may not exist.
     Closing(Option<u64>),
-    /// Its end was acknowledged, or seen: it is gone for good.
+    /// The completion or abort was acknowledged or observed. The upload must not reappear.
     Closed,
 }
 
 impl Upload {
-    /// What its key holds once it is completed.
+    /// Returns the body that completing the upload would produce.
     pub fn completed_body(&self) -> BodySpec {
         let part = self.parts.first().copied().unwrap_or(0);
         BodySpec {
@@ -55,7 +55,7 @@ impl Upload {
         }
     }
 
-    /// Where each part begins in the body, and how long it is.
+    /// Returns the offset and length of each part.
     pub fn part_ranges(&self) -> impl Iterator<Item = (u64, u64)> {
         let begin = |from: &mut u64, size: &u64| {
             let begin = *from;
@@ -70,12 +70,12 @@ impl Upload {
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
     known: BTreeMap<UploadName, Upload>,
-    /// Keys of uploads whose begin was not acknowledged.
+    /// Number of unacknowledged CreateMultipartUpload requests per key.
     unacknowledged: BTreeMap<String, u64>,
 }
 
 impl Oracle {
-    /// Notes that an upload is about to be begun.
+    /// Records a CreateMultipartUpload request before it is sent.
     pub fn begin_upload(&mut self, key: &str) {
         *self
             .uploads
@@ -84,7 +84,7 @@ impl Oracle {
             .or_default() += 1;
     }
 
-    /// Notes that it was, under this name. Returns the number of its body.
+    /// Records that an upload was created, and returns its body ID.
     pub fn upload_created(&mut self, name: &UploadName) -> u64 {
         if let Some(pending) = self.uploads.unacknowledged.get_mut(&name.key) {
             *pending = pending.saturating_sub(1);
@@ -99,14 +99,14 @@ impl Oracle {
         body_id
     }
 
-    /// Notes that its next part was acknowledged.
+    /// Records the acknowledgement of the upload's next part.
     pub fn part_acknowledged(&mut self, name: &UploadName, size: u64) {
         if let Some(upload) = self.uploads.known.get_mut(name) {
             upload.parts.push(size);
         }
     }
 
-    /// The MD5 sums of its parts.
+    /// Returns the MD5 of each acknowledged part.
     pub fn part_md5s(&self, name: &UploadName) -> Vec<[u8; 16]> {
         let Some(upload) = self.upload(name) else {
             return Vec::new();
@@ -115,7 +115,7 @@ impl Oracle {
         upload.part_ranges().map(md5).collect()
     }
 
-    /// Notes that it is about to be completed with its parts. Returns the step on its key.
+    /// Records a completion before it is sent, and returns its operation ID.
     pub fn begin_complete(&mut self, name: &UploadName) -> Option<u64> {
         let value = self.upload(name)?.completed_body();
         let op_id = self.begin_with_value(&name.key, Some(value));
@@ -123,9 +123,9 @@ impl Oracle {
         Some(op_id)
     }
 
-    /// Notes that it is about to be aborted.
+    /// Records an abort before it is sent.
     pub fn begin_abort(&mut self, name: &UploadName) {
-        // If it was to be completed before, that may still be what became of it.
+        // Keep an earlier unacknowledged completion, which may have taken effect.
         if self
             .upload(name)
             .is_some_and(|upload| upload.state == UploadState::Open)
@@ -134,13 +134,13 @@ impl Oracle {
         }
     }
 
-    /// Notes that its completion was acknowledged.
+    /// Records an acknowledged completion.
     pub fn completed(&mut self, name: &UploadName, op_id: u64) {
         self.set_upload_state(name, UploadState::Closed);
         self.acknowledge(&name.key, op_id);
     }
 
-    /// Notes that it was aborted: it was not completed before, and never will be.
+    /// Records an acknowledged abort, which rules out any pending completion.
     pub fn aborted(&mut self, name: &UploadName) {
         if let Some(UploadState::Closing(Some(op_id))) =
             self.set_upload_state(name, UploadState::Closed)
@@ -149,14 +149,14 @@ impl Oracle {
         }
     }
 
-    /// Notes that the server does not know it any more. If nothing was asked of it but to be
-    /// completed, then it was.
+    /// Records that the upload no longer exists. A pending completion must then have succeeded.
     ///
     /// # Errors
-    /// If it ought to be there.
+    ///
+    /// Fails if the upload should still be open.
     pub fn upload_gone(&mut self, name: &UploadName) -> Result<(), String> {
         match self.set_upload_state(name, UploadState::Closed) {
-            Some(UploadState::Open) => Err(format!("{name} is not there")),
+            Some(UploadState::Open) => Err(format!("{name} is missing")),
             Some(UploadState::Closing(Some(op_id))) => {
                 self.acknowledge(&name.key, op_id);
                 Ok(())
@@ -165,31 +165,31 @@ impl Oracle {
         }
     }
 
-    /// Notes that it is gone for good, and leaves open what its key holds.
+    /// Records that the upload is closed, without constraining the value of its key.
     pub fn upload_closed(&mut self, name: &UploadName) {
         self.set_upload_state(name, UploadState::Closed);
     }
 
-    /// Notes how it stands. Returns how it stood.
+    /// Sets the upload's state and returns the previous one.
     fn set_upload_state(&mut self, name: &UploadName, state: UploadState) -> Option<UploadState> {
         let upload = self.uploads.known.get_mut(name)?;
         Some(std::mem::replace(&mut upload.state, state))
     }
 
-    /// An upload, as far as it is known.
+    /// Looks up a known upload.
     pub fn upload(&self, name: &UploadName) -> Option<&Upload> {
         self.uploads.known.get(name)
     }
 
-    /// The names of those that may be there.
+    /// Returns the uploads that may still exist.
     pub fn remaining_uploads(&self) -> Vec<UploadName> {
         let known = self.uploads.known.iter();
         let remaining = known.filter(|(_, upload)| upload.state != UploadState::Closed);
         remaining.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Judges a list of all uploads, and settles what it shows. Returns
-    /// what is wrong: one that is missing, one that is over, and one that nobody began.
+    /// Checks a listing of all uploads and updates the model from it. Returns a violation for each
+    /// upload that is missing, already closed, or was never started.
     pub fn check_uploads(&mut self, listed: &[UploadName]) -> Vec<String> {
         let mut violations = Vec::new();
         for name in listed {
@@ -199,12 +199,14 @@ impl Oracle {
                 .get(&name.key)
                 .is_some_and(|pending| *pending > 0);
             match self.upload(name).map(|upload| upload.state) {
-                Some(UploadState::Closed) => violations.push(format!("{name} is over and listed")),
+                Some(UploadState::Closed) => {
+                    violations.push(format!("{name} is closed but still listed"))
+                }
                 Some(_) => {}
                 None if pending => {
                     self.upload_created(name);
                 }
-                None => violations.push(format!("nobody began {name}")),
+                None => violations.push(format!("{name} is listed but was never started")),
             }
         }
         let listed: BTreeSet<&UploadName> = listed.iter().collect();
@@ -222,7 +224,7 @@ mod tests {
     use super::{Oracle, UploadName, UploadState};
     use crate::load::body::Bodies;
 
-    /// An upload of one part.
+    /// Returns an oracle with an open upload of one part.
     fn oracle_with_upload() -> Oracle {
         let mut oracle = Oracle::new(1, Bodies::new());
         oracle.begin_upload("k");
@@ -246,13 +248,17 @@ mod tests {
     fn upload_must_be_listed_until_closed() {
         let mut oracle = oracle_with_upload();
         assert!(oracle.check_uploads(&listed(&["u"])).is_empty());
-        assert_eq!(oracle.check_uploads(&[]).len(), 1, "it is lost");
+        assert_eq!(oracle.check_uploads(&[]).len(), 1, "open upload was lost");
         let mut oracle = oracle_with_upload();
         let op_id = oracle.begin_complete(&name("u")).unwrap();
         assert!(oracle.check_uploads(&listed(&["u"])).is_empty());
         oracle.completed(&name("u"), op_id);
         assert!(oracle.check_uploads(&[]).is_empty());
-        assert_eq!(oracle.check_uploads(&listed(&["u"])).len(), 1, "it is back");
+        assert_eq!(
+            oracle.check_uploads(&listed(&["u"])).len(),
+            1,
+            "closed upload reappeared"
+        );
     }
 
     #[test]
@@ -262,7 +268,11 @@ mod tests {
         oracle.begin_upload("k");
         assert!(oracle.check_uploads(&listed(&["u"])).is_empty());
         assert_eq!(oracle.check_uploads(&listed(&["u", "v"])).len(), 1);
-        assert_eq!(oracle.check_uploads(&[]).len(), 1, "it was seen");
+        assert_eq!(
+            oracle.check_uploads(&[]).len(),
+            1,
+            "observed upload was lost"
+        );
     }
 
     #[test]
@@ -295,7 +305,11 @@ mod tests {
         oracle.begin_abort(&name("u"));
         assert!(oracle.check_uploads(&listed(&["u"])).is_empty());
         assert!(oracle.check_uploads(&[]).is_empty());
-        assert_eq!(oracle.check_uploads(&listed(&["u"])).len(), 1, "it is back");
+        assert_eq!(
+            oracle.check_uploads(&listed(&["u"])).len(),
+            1,
+            "closed upload reappeared"
+        );
         assert_eq!(oracle.possible_values("k"), [None]);
     }
 }

@@ -1,4 +1,4 @@
-//! Reads everything back after a restart and lets the oracle judge it.
+//! Reads data back after a restart and checks it against the oracle.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,17 +14,18 @@ use crate::load::body::splitmix;
 use crate::load::connection::Connection;
 use crate::load::sign::hex;
 
-/// A request that is still refused so long after a restart is reported.
+/// How long requests may keep failing after a restart before that counts as a violation.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause before a refused request is sent again.
+/// Delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What was read of a key: which body, and the entity tag of its bytes.
+/// The body read from a key and its expected ETag, or `None` if the key was absent.
 type Observed = Option<(BodySpec, String)>;
 
-/// Reads `keys` twice with a listing and a list of uploads in between, settles them in the oracle,
-/// and returns what is wrong: a read that is not possible, something that was seen and went back,
-/// a listing that disagrees, an upload that is gone or came back, a request that is refused for longer than [`PATIENCE`] after the start.
+/// Reads `keys`, lists objects and uploads, and reads `keys` again, updating the oracle.
+///
+/// Returns the violations: impossible or reverted values, inconsistent listings, lost or
+/// resurrected uploads, and requests that still fail after `RETRY_TIMEOUT`.
 pub async fn verify(
     oracle: &mut Oracle,
     connection: &mut Connection,
@@ -78,8 +79,8 @@ pub async fn verify(
     violations
 }
 
-/// Ends most of the uploads that are left, by chance some this way and some that: the crash must
-/// not have taken away what was acknowledged of them. Returns what is wrong.
+/// Randomly completes, aborts or skips each remaining upload, to check that acknowledged uploads
+/// and parts survived the crash. Returns the violations.
 pub async fn close_uploads(
     oracle: &mut Oracle,
     connection: &mut Connection,
@@ -105,7 +106,7 @@ pub async fn close_uploads(
     violations
 }
 
-/// Completes an upload with the parts that were acknowledged, again if that was begun before.
+/// Completes an upload with its acknowledged parts, even if a completion was already sent.
 async fn complete_upload(
     oracle: &mut Oracle,
     connection: &mut Connection,
@@ -127,8 +128,8 @@ async fn complete_upload(
             }
         }
     }
-    // What it became before may have been replaced since: then both answers are right, and which
-    // is the newer one is not told.
+    // An earlier completion may have succeeded and been overwritten since. Both success and
+    // NoSuchUpload are then valid, and success does not show which value is newer.
     let replaced = match upload.state {
         UploadState::Closing(Some(previous_op)) => {
             name.key.starts_with(SHARED_PREFIX) || !oracle.is_newest(&name.key, previous_op)
@@ -171,7 +172,7 @@ async fn abort_upload(
     Ok(())
 }
 
-/// What was answered, if the upload is there.
+/// Maps NoSuchUpload to `None` and other errors to violations.
 fn allow_missing_upload<T>(response: Result<T, RequestError>) -> Result<Option<T>, Violation> {
     match response {
         Ok(response) => Ok(Some(response)),
@@ -180,7 +181,7 @@ fn allow_missing_upload<T>(response: Result<T, RequestError>) -> Result<Option<T
     }
 }
 
-/// Reads a key and settles it.
+/// Reads a key, checks the value and records it in the oracle.
 async fn verify_key(
     oracle: &mut Oracle,
     connection: &mut Connection,
@@ -205,7 +206,7 @@ async fn verify_key(
     }
 }
 
-/// The entity tag of an object that was sent in parts of that size, or in one piece if it is 0.
+/// Computes the ETag of an object uploaded in parts of `part` bytes, or in one request if 0.
 fn etag(bytes: &[u8], part: u64) -> String {
     let Some(part) = usize::try_from(part).ok().filter(|part| *part > 0) else {
         return hex(&Md5::digest(bytes));
@@ -218,7 +219,7 @@ fn etag(bytes: &[u8], part: u64) -> String {
     format!("{}-{parts}", hex(&md5s.finalize()))
 }
 
-/// Asks again while the server refuses; what is wrong is reported at once.
+/// Retries failed requests until `deadline`. Consistency violations are returned immediately.
 async fn retry_until<T>(
     deadline: Instant,
     mut attempt: impl AsyncFnMut() -> Result<T, Violation>,
@@ -233,8 +234,8 @@ async fn retry_until<T>(
     }
 }
 
-/// Compares a listing with what GET answered, or else with what is possible. Returns the keys
-/// that disagree, and how.
+/// Checks a listing against the possible values and the GET results. Returns each mismatching key
+/// with a description.
 fn check_listing(
     oracle: &mut Oracle,
     seen: &BTreeMap<&str, Observed>,
@@ -260,7 +261,7 @@ fn check_listing(
                     format!("{key}: listed as {entry:?}, read as {read:?}, possible: {possible:?}");
                 violations.push((key.clone(), violation));
             }
-            // What a crash cut off took effect after the read.
+            // An interrupted write may have taken effect after the GET.
             ([only], Some(_)) => oracle.observe(key, **only),
             _ => {}
         }
@@ -298,7 +299,7 @@ mod tests {
     fn computes_multipart_etags() {
         let whole = "900150983cd24fb0d6963f7d28e17f72";
         assert_eq!(etag(b"abc", 0), whole);
-        // md5 of the MD5 sums of "ab" and "c", and of that of "abc".
+        // A multipart ETag is the MD5 of the concatenated part MD5s.
         assert_eq!(etag(b"abc", 2), "d833159094d1d7ad96ffcc78414e3682-2");
         assert_eq!(etag(b"abc", 3), "af5da9f45af7a300e3aded972f8ff687-1");
     }
@@ -315,7 +316,7 @@ mod tests {
         assert_eq!(
             check_listing(&mut oracle, &absent, &BTreeMap::new()).len(),
             1,
-            "it went back"
+            "listed write was rolled back"
         );
     }
 }

@@ -1,5 +1,5 @@
-//! Mixed load: new keys, overwrites, copies, uploads in parts, deletes, reads and lists from
-//! several clients at once.
+//! A concurrent mixed workload of PUTs, overwrites, copies, multipart uploads, deletes, reads and
+//! listings.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,44 +11,45 @@ use super::uploads::UploadName;
 use crate::load::body::splitmix;
 use crate::load::connection::{Body, BodyHandling, Connection, Request};
 
-/// A promise that was broken.
+/// A violation of the server's guarantees.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
-    /// What was read is impossible: a write is lost, undone, mixed or listed wrongly.
+    /// A read returned an impossible result: a write was lost, reverted, corrupted or listed
+    /// incorrectly.
     Inconsistent(String),
-    /// A healthy server did not serve a request, although nothing need be lost.
+    /// A healthy server failed a request. This does not imply data loss.
     Unavailable(String),
 }
 
-/// The bucket of a run.
+/// The name of the test bucket.
 pub const BUCKET: &str = "crash";
-/// Keys that all clients write, so that writes of one key meet.
+/// Number of keys that all clients write, to cause concurrent writes to the same key.
 const SHARED_KEYS: u64 = 24;
-/// Their names begin so.
+/// Prefix of the shared keys.
 pub(super) const SHARED_PREFIX: &str = "shared/";
-/// Keys of each client's own; older ones are left as they are when a cycle's are full.
+/// Size of the window of private keys that each client uses in a cycle.
 const KEYS_PER_CLIENT: u64 = 96;
-/// Own keys that a client moves on by in each cycle.
+/// How far the window advances per cycle. Keys that fall out of it are not written again.
 const NEW_KEYS_PER_CYCLE: u64 = 12;
 
-/// What the clients of one cycle share.
+/// State shared by the clients of one crash cycle.
 #[derive(Debug)]
 pub struct Cycle {
     /// Number of the cycle in its run.
     pub number: u64,
-    /// What may be where.
+    /// The model of allowed values.
     pub oracle: Arc<Mutex<Oracle>>,
-    /// Set when the crash begins: from then on the first failure ends a client.
+    /// Set just before the crash. From then on, each client stops at its first failure.
     pub crashing: AtomicBool,
     /// Operations that were acknowledged.
     pub acknowledged: AtomicU64,
-    /// Operations that were refused as too many before the crash.
+    /// Operations that received a 503 before the crash.
     pub throttled: AtomicU64,
-    /// What a healthy server refused to do, or answered wrongly.
+    /// Violations detected while the workload ran.
     pub violations: Mutex<Vec<Violation>>,
 }
 
-/// The lock's value, also after a panic of another thread: a run goes on to its verdict.
+/// Locks a mutex, ignoring poisoning so that the run can still report its results.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -56,23 +57,22 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 enum Action {
     Put(u64),
     Delete,
-    /// From this key.
+    /// Copies from this key.
     Copy(String),
-    /// In parts of these sizes.
+    /// Uploads parts of these sizes.
     Upload(Vec<u64>, UploadEnd),
     Read,
     List,
 }
 
-/// What is to become of an upload.
+/// How a multipart upload is finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UploadEnd {
     Complete,
     Abort,
 }
 
-/// A size from 1 byte to 200 KiB, as many small as large in the logarithm; one in a hundred
-/// has 1 to 3 MiB.
+/// Returns a roughly log-uniform size from 1 byte to 200 KiB or, 1% of the time, 1 to 3 MiB.
 fn random_size(rng: &mut u64) -> u64 {
     if splitmix(rng).is_multiple_of(100) {
         return (1 << 20) + splitmix(rng) % (2 << 20);
@@ -81,7 +81,7 @@ fn random_size(rng: &mut u64) -> u64 {
     (1 + splitmix(rng) % (1 << bits).max(1) + (1 << bits) / 2).min(200 << 10)
 }
 
-/// One part of any size; in one upload of eight, another one before it.
+/// Returns an upload with one random part, preceded by a 5 MiB part one time in eight.
 fn random_upload(rng: &mut u64) -> Action {
     let mut parts = vec![random_size(rng)];
     if splitmix(rng).is_multiple_of(8) {
@@ -117,8 +117,9 @@ fn next_action(cycle: u64, client: u64, rng: &mut u64) -> (String, Action) {
     (key, action)
 }
 
-/// Works until the crash. Keys under `own/` belong to one client, so a read or a list of them has
-/// one right answer also while the load runs.
+/// Sends random requests until the server crashes.
+///
+/// Keys under `own/` have a single writer, so reads and listings of them can be checked under load.
 pub async fn run_client(cycle: Arc<Cycle>, client: u64, mut rng: u64, mut connection: Connection) {
     loop {
         let (key, action) = next_action(cycle.number, client, &mut rng);
@@ -143,7 +144,7 @@ pub async fn run_client(cycle: Arc<Cycle>, client: u64, mut rng: u64, mut connec
     }
 }
 
-/// Counts what came of a request: what it answered, if it was done.
+/// Updates the counters. Returns `None` if the request was throttled before the crash.
 fn record_outcome<T>(cycle: &Cycle, outcome: Result<T, RequestError>) -> Result<Option<T>, String> {
     match outcome {
         Ok(value) => {
@@ -177,10 +178,11 @@ async fn put_or_delete(
     Ok(())
 }
 
-/// Writes an object, or deletes it.
+/// Writes an object, or deletes it if `body` is `None`.
 ///
 /// # Errors
-/// As [`ask`].
+///
+/// See [`send`].
 pub async fn write(
     connection: &mut Connection,
     key: &str,
@@ -195,7 +197,7 @@ pub async fn write(
     Ok(())
 }
 
-/// Copies one of the client's own objects, if there is no doubt what it is.
+/// Copies one of the client's own objects. Does nothing unless the source's value is known.
 async fn copy(
     cycle: &Cycle,
     connection: &mut Connection,
@@ -222,7 +224,7 @@ async fn copy(
     Ok(())
 }
 
-/// A whole upload. What a refusal leaves of it is seen to after the crash.
+/// Runs a multipart upload. If a request fails, the upload is checked after the restart.
 async fn multipart_upload(
     cycle: &Cycle,
     connection: &mut Connection,
@@ -277,7 +279,8 @@ async fn complete(
     if let (Some(()), Some(op_id)) = (record_outcome(cycle, outcome)?, op_id) {
         let mut oracle = lock(&cycle.oracle);
         if cycle.crashing.load(Ordering::SeqCst) {
-            // The object is there. The note that the upload is over may be lost with its drives.
+            // The object is durable, but the record that closes the upload may be lost in the
+            // crash.
             oracle.acknowledge(&name.key, op_id);
         } else {
             oracle.completed(name, op_id);
@@ -290,7 +293,7 @@ async fn read(cycle: &Cycle, connection: &mut Connection, key: &str) -> Result<(
     let seen = fetch(connection, key).await?;
     let result = lock(&cycle.oracle).check_read(key, seen.as_deref());
     if let Err(message) = result {
-        // A wrong answer counts also while the crash begins.
+        // An incorrect response is a violation even during the crash.
         lock(&cycle.violations).push(Violation::Inconsistent(format!(
             "read under load: {message}"
         )));
@@ -298,7 +301,7 @@ async fn read(cycle: &Cycle, connection: &mut Connection, key: &str) -> Result<(
     Ok(())
 }
 
-/// Lists the client's own keys. Sizes suffice here: bytes are read elsewhere.
+/// Lists the client's own keys and checks their sizes. Reads verify the content.
 async fn list(cycle: &Cycle, connection: &mut Connection, prefix: &str) -> Result<(), String> {
     let listed = match list_objects(connection, prefix).await {
         Ok(listed) => listed,
@@ -321,10 +324,11 @@ async fn list(cycle: &Cycle, connection: &mut Connection, prefix: &str) -> Resul
     Ok(())
 }
 
-/// What a GET answers; `None` if nothing is there.
+/// Reads an object, or returns `None` if it does not exist.
 ///
 /// # Errors
-/// On any other answer than an object or `NoSuchKey`.
+///
+/// Fails on any result other than 200 or `NoSuchKey`.
 pub async fn fetch(connection: &mut Connection, key: &str) -> Result<Option<Vec<u8>>, String> {
     let path = object_path(key);
     let request = Request::new("GET", &path);
@@ -339,7 +343,7 @@ pub async fn fetch(connection: &mut Connection, key: &str) -> Result<Option<Vec<
     }
 }
 
-/// What stands in the `Code` of an error's XML; the start of the text if there is none.
+/// Returns the `Code` of an S3 error body, or the start of the body if it has none.
 pub fn error_code(text: &[u8]) -> String {
     let head = text.get(..text.len().min(500)).unwrap_or_default();
     let head = String::from_utf8_lossy(head);

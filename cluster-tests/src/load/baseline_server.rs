@@ -1,5 +1,5 @@
-//! A bare hyper server: the limit that loopback and HTTP set for any server here, and the one that is set for
-//! a server that reads what it sends from files and checks it.
+//! A minimal hyper server that gives an upper bound for HTTP throughput on this machine, either
+//! from memory or with file reads and checksums.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -25,12 +25,12 @@ use tokio::sync::mpsc;
 
 use super::body::Bodies;
 
-/// Bytes that are read and hashed at once.
+/// Bytes read and hashed per step.
 const CHUNK_LEN: usize = 1 << 20;
-/// So many pieces wait for the socket.
+/// Maximum number of chunks queued for the socket.
 const READ_AHEAD_CHUNKS: usize = 8;
 
-/// The body of a GET: pieces of the shared pool, nothing copied before the socket.
+/// A GET body served from the shared pool without copying.
 struct MemoryBody {
     bodies: Bodies,
     seed: u64,
@@ -65,7 +65,7 @@ impl Body for MemoryBody {
     }
 }
 
-/// The body of a GET that a thread of its own reads from a file and hashes.
+/// A GET body that a dedicated thread reads from a file and hashes.
 struct HashedFileBody {
     chunks: mpsc::Receiver<Bytes>,
     remaining: u64,
@@ -82,7 +82,7 @@ impl HashedFileBody {
     }
 }
 
-/// The file that holds a body; made when it is first asked for.
+/// Opens the file that holds a body, creating it on first use.
 fn open_body_file(directory: &Path, bodies: &Bodies, seed: u64, size: u64) -> io::Result<File> {
     let path = directory.join(format!("{seed:016x}.{size}"));
     if !path.exists() {
@@ -96,12 +96,13 @@ fn open_body_file(directory: &Path, bodies: &Bodies, seed: u64, size: u64) -> io
     File::open(path)
 }
 
-/// Ends early if the file is too short or nobody listens: the client then misses the rest.
+/// Reads, hashes and sends each chunk. Stops early if the file is too short or the receiver is
+/// dropped, which truncates the response.
 fn read_and_hash(file: &File, size: u64, sender: &mpsc::Sender<Bytes>) {
     let mut sent: VecDeque<Bytes> = VecDeque::new();
     let mut offset = 0;
     while offset < size {
-        // What the socket has taken is read into again.
+        // Reuse buffers that the socket has released.
         let recycled = sent.pop_front_if(|oldest| oldest.is_unique());
         let recycled = recycled.and_then(|recycled| recycled.try_into_mut().ok());
         let mut chunk = recycled.unwrap_or_else(|| BytesMut::zeroed(CHUNK_LEN));
@@ -140,20 +141,21 @@ impl Body for HashedFileBody {
     }
 }
 
-/// What a GET answers.
+/// Configures the responses to GET requests.
 #[derive(Clone)]
 pub struct BaselineConfig {
-    /// Bytes of a body.
+    /// Body size in bytes.
     pub size: u64,
-    /// Where they are kept, to be read and hashed for each GET; `size` is a multiple of 1 MiB then. Else they
-    /// come from memory, and nothing is checked.
+    /// Directory of files to read and hash for each GET, in which case `size` must be a multiple of
+    /// 1 MiB. If `None`, bodies come from memory and are not hashed.
     pub directory: Option<PathBuf>,
 }
 
-/// Serves until the process ends: a PUT's body is read and dropped, a GET is answered.
+/// Serves requests until the process exits. PUT bodies are read and discarded.
 ///
 /// # Errors
-/// If the address cannot be bound.
+///
+/// Fails if binding the address or accepting a connection fails.
 pub async fn serve(address: SocketAddr, config: BaselineConfig) -> io::Result<()> {
     let listener = TcpListener::bind(address).await?;
     let bodies = Bodies::new();
@@ -163,7 +165,7 @@ pub async fn serve(address: SocketAddr, config: BaselineConfig) -> io::Result<()
         let (bodies, config) = (bodies.clone(), config.clone());
         let service = service_fn(move |request| handle(request, bodies.clone(), config.clone()));
         tokio::spawn(async move {
-            // A client that goes away is not an error here.
+            // Client disconnects are expected.
             let _result = http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
                 .await;

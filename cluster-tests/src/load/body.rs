@@ -1,13 +1,13 @@
-//! Object bodies: pseudo-random bytes that depend on the key, made without copying.
+//! Deterministic pseudo-random object bodies, derived from the key and served without copying.
 
 use bytes::Bytes;
 
-/// Bytes of the pool: a little over 1 MiB, so that no two erasure blocks of a long
-/// object hold the same bytes and a block in the wrong place is noticed.
+/// Pool size in bytes. It is slightly over 1 MiB so that the erasure blocks of a large object
+/// differ, which exposes a misplaced block.
 const POOL_LEN: usize = (1 << 20) + 4093;
-/// Longest slice handed out at once.
+/// Maximum size of a returned chunk.
 const MAX_CHUNK_LEN: usize = 256 * 1024;
-/// How often a sampled comparison looks at eight bytes.
+/// Distance in bytes between the eight-byte samples of a sampled comparison.
 const SAMPLE_STRIDE: usize = 256;
 
 /// How closely a body that was read is compared with what was written.
@@ -21,8 +21,8 @@ pub enum VerifyMode {
     Full,
 }
 
-/// The source of all bodies. A body is a window on one pool that starts where the key
-/// says and wraps around at its end.
+/// Generates object bodies. Each is a window on a shared pool of random bytes, which starts at an
+/// offset derived from the key and wraps around.
 #[derive(Debug, Clone)]
 pub struct Bodies {
     pool: Bytes,
@@ -35,7 +35,7 @@ impl Default for Bodies {
 }
 
 impl Bodies {
-    /// Makes the pool. The same in every process, so that one may write and another verify.
+    /// Creates the pool. It is identical in every process, so one can write and another verify.
     pub fn new() -> Self {
         let mut state = 0x5a72_5e6e_0000_0001_u64;
         let mut pool = Vec::with_capacity(POOL_LEN + 8);
@@ -46,7 +46,7 @@ impl Bodies {
         Self { pool: pool.into() }
     }
 
-    /// Where the body of `key` starts in the pool.
+    /// Returns the pool offset at which the body of `key` starts.
     pub fn seed(&self, key: &str) -> u64 {
         // FNV-1a, then one round of mixing so that neighbouring keys lie far apart.
         let mut hash = key.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -55,15 +55,14 @@ impl Bodies {
         splitmix(&mut hash) % POOL_LEN as u64
     }
 
-    /// A piece of the body with this seed from `offset` on, at most `limit` bytes and
-    /// never empty unless `limit` is 0.
+    /// Returns up to `limit` bytes of a body, starting at `offset`. Empty only if `limit` is 0.
     pub fn chunk(&self, seed: u64, offset: u64, limit: u64) -> Bytes {
         let from = ((seed + offset) % POOL_LEN as u64) as usize;
         let length = (POOL_LEN - from).min(MAX_CHUNK_LEN) as u64;
         self.pool.slice(from..from + length.min(limit) as usize)
     }
 
-    /// True if `bytes`, read at `offset` of the body with this seed, are the right ones.
+    /// Returns whether `bytes` match the body with this seed at `offset`.
     pub fn matches(&self, seed: u64, offset: u64, bytes: &[u8], check: VerifyMode) -> bool {
         let mut rest = bytes;
         let mut position = offset;
@@ -85,7 +84,7 @@ impl Bodies {
     }
 }
 
-/// Compares the first eight bytes of every [`SAMPLE`], and the last eight.
+/// Compares the first eight bytes of every [`SAMPLE_STRIDE`] bytes, and the last eight.
 fn samples_match(left: &[u8], right: &[u8]) -> bool {
     let starts = left.chunks(SAMPLE_STRIDE).zip(right.chunks(SAMPLE_STRIDE));
     starts
@@ -94,7 +93,7 @@ fn samples_match(left: &[u8], right: &[u8]) -> bool {
         && left.iter().rev().take(8).eq(right.iter().rev().take(8))
 }
 
-/// Vigna's splitmix64: the next value of the sequence.
+/// Returns the next value of Vigna's SplitMix64 generator.
 pub fn splitmix(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;

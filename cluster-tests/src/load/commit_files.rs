@@ -1,5 +1,5 @@
-//! The baseline of a file per object: each object is committed on several directories at
-//! once, on each by create, write, fsync, rename and a sync of the directory.
+//! Baseline benchmark for a file-per-object layout. Each object is committed to several directories
+//! in parallel with create, write, fsync, rename and a directory fsync.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -13,13 +13,13 @@ use std::time::Instant;
 use super::body::Bodies;
 use super::report::{Report, Stats, process_cpu};
 
-/// How many of what.
+/// Parameters of the benchmark.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CommitFilesArgs {
-    /// One directory per drive; made if missing.
+    /// One directory per drive. Created if missing.
     #[arg(required = true)]
     pub directories: Vec<PathBuf>,
-    /// Bytes of each file: a shard and its record.
+    /// File size in bytes, representing a shard and its record.
     #[arg(long, default_value_t = 2560)]
     pub size: u64,
     /// Objects in flight.
@@ -28,15 +28,15 @@ pub struct CommitFilesArgs {
     /// Threads per directory.
     #[arg(long, default_value_t = 16)]
     pub threads: usize,
-    /// Objects.
+    /// Number of objects.
     #[arg(long, default_value_t = 10_000)]
     pub ops: u64,
 }
 
-/// One object on its way: how many directories are not done, and what went wrong.
+/// An in-flight object: the number of unfinished directories and the first error.
 type Pending = Arc<(Mutex<(usize, Option<std::io::Error>)>, Condvar)>;
 
-/// The jobs of one directory; `None` ends a thread.
+/// The job queue of one directory. A `None` job stops one thread.
 #[derive(Default)]
 struct Queue {
     jobs: Mutex<VecDeque<Option<(u64, Pending)>>>,
@@ -67,10 +67,11 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Commits objects and reports on it.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// The first failure of any file operation.
+///
+/// Returns the first error of any file operation.
 pub fn run(args: &CommitFilesArgs) -> Result<Report> {
     let body: Vec<u8> = Bodies::new().chunk(0, 0, args.size).to_vec();
     let queues: Vec<_> = args.directories.iter().map(|_| Queue::default()).collect();
@@ -153,7 +154,8 @@ fn run_drive_worker(directory: &Path, queue: &Queue, body: &[u8]) {
     }
 }
 
-/// Spread over 64 directories, which is what is quickest on most file systems.
+/// Commits one file. Files are spread over 64 subdirectories, which is fastest on most file
+/// systems.
 fn commit(directory: &Path, object: u64, body: &[u8]) -> Result<()> {
     let subdir = directory.join(format!("{:02x}", object % 64));
     let staged = directory.join(format!("staged-{object}"));

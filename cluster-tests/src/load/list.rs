@@ -1,4 +1,4 @@
-//! Listings: a whole bucket page by page, or one delimiter page again and again.
+//! Listing benchmarks: a full paginated listing, or one page repeatedly.
 
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use super::connection::{BodyHandling, Request};
 use super::report::{Report, Stats, process_cpu};
 use super::run::ServerArgs;
 
-/// What a page of ListObjectsV2 holds.
+/// A summary of one ListObjectsV2 page.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Page {
     /// Entries of `Contents`.
@@ -18,19 +18,20 @@ pub struct Page {
     pub prefixes: u64,
     /// The first and last key, still escaped as XML.
     pub key_range: Option<(String, String)>,
-    /// To ask for the next page with.
+    /// The continuation token for the next page.
     pub token: Option<String>,
 }
 
 impl Page {
-    /// Reads a page and checks that its keys ascend.
+    /// Parses a page and checks that its keys are in ascending order.
     ///
     /// # Errors
-    /// If they do not, or the text is no page.
+    ///
+    /// Fails if the body is not a listing or the keys are out of order.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
-        let text = std::str::from_utf8(text).map_err(|_| "a page that is not text")?;
+        let text = std::str::from_utf8(text).map_err(|_| "listing is not valid UTF-8")?;
         if !text.contains("<ListBucketResult") {
-            return Err("not a page of a listing".into());
+            return Err("response is not a ListBucketResult".into());
         }
         let (mut keys, mut first, mut last) = (0, "", "");
         for fragment in text.split("<Key>").skip(1) {
@@ -54,34 +55,35 @@ impl Page {
     }
 }
 
-/// The query of one page of 1,000 keys that begin with `prefix` and come after `key`.
+/// Returns the query for up to 1,000 keys that start with `prefix` and sort after `key`.
 pub fn page_query(prefix: &str, key: &str) -> String {
     let (prefix, key) = (encode(prefix), encode(key));
     format!("list-type=2&max-keys=1000&prefix={prefix}&start-after={key}")
 }
 
-/// What to list.
+/// Parameters of the listing benchmark.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ListArgs {
     /// Bucket; it must exist.
     #[arg(long, default_value = "bench")]
     pub bucket: String,
-    /// Only keys that start so.
+    /// List only keys with this prefix.
     #[arg(long, default_value = "")]
     pub prefix: String,
-    /// Group by this.
+    /// Delimiter for grouping keys.
     #[arg(long, default_value = "")]
     pub delimiter: String,
-    /// Ask for the first page so many times instead of walking all pages.
+    /// Request the first page this many times instead of listing all pages.
     #[arg(long)]
     pub repeat: Option<u64>,
 }
 
-/// Walks the whole listing with one client and reports keys per second and page latency.
-/// A prefix counts as a key.
+/// Lists with one client and reports keys per second and page latency. A common prefix counts as a
+/// key.
 ///
 /// # Errors
-/// On any answer but a page, on keys out of order, on a page that goes nowhere.
+///
+/// Fails if a request fails, a page is malformed, or keys are out of order.
 pub async fn run(server: &ServerArgs, args: &ListArgs) -> Result<Report> {
     let mut connection = server.connection(0, &Bodies::new());
     let path = format!("/{}", args.bucket);
@@ -144,7 +146,7 @@ fn query(args: &ListArgs, token: Option<&str>) -> String {
     query + &format!("list-type=2&max-keys=1000&prefix={}", encode(&args.prefix))
 }
 
-/// Percent-encodes all but the unreserved characters, as SigV4 wants queries.
+/// Percent-encodes all but the unreserved characters, as SigV4 requires for queries.
 pub(crate) fn encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -158,7 +160,7 @@ pub(crate) fn encode(text: &str) -> String {
     out
 }
 
-/// Undoes the five named entities and the numeric ones that servers write in a token.
+/// Decodes the five named XML entities, and the numeric ones that servers use in tokens.
 fn unescape(text: &str) -> String {
     let entities = [
         ("&#34;", "\""),

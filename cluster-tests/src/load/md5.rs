@@ -7,7 +7,7 @@ use md5::{Digest, Md5};
 
 use super::body::Bodies;
 
-/// MiB per second of one stream on this core, over at least `least`.
+/// Measures single-stream MD5 throughput in MiB/s for at least `duration`.
 pub fn rate(duration: Duration) -> f64 {
     let bodies = Bodies::new();
     let mut hash = Md5::new();

@@ -1,7 +1,7 @@
-//! A lean S3 client for load and for the limits that a server can approach.
+//! A low-overhead S3 client for load generation, and baseline benchmarks to compare against.
 //!
-//! On two cores a slow client hides the server, so this one writes HTTP/1.1 by hand,
-//! keeps connections, signs once per request and makes bodies without copying.
+//! On two cores, a slow client would be the bottleneck. This one writes HTTP/1.1 directly, reuses
+//! connections, signs once per request and generates bodies without copying.
 
 pub mod baseline_server;
 pub mod body;

@@ -1,4 +1,4 @@
-//! What a run measured, as one line for a person or one JSON object for a program.
+//! Benchmark results, printed as a line of text or a JSON object.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// Adds what another worker counted.
+    /// Adds another worker's statistics.
     pub fn merge(&mut self, other: Self) {
         self.latencies_us.extend(other.latencies_us);
         self.bytes += other.bytes;
@@ -40,7 +40,7 @@ impl Stats {
 /// The result of a run. Rates are per second of wall clock.
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// What ran, e.g. `put`.
+    /// The operation, such as `put`.
     pub op: String,
     /// Bytes per object.
     pub size: u64,
@@ -48,9 +48,9 @@ pub struct Report {
     pub clients: usize,
     /// Requests that succeeded.
     pub ops: u64,
-    /// Requests that did not.
+    /// Requests that failed.
     pub errors: u64,
-    /// Wall clock.
+    /// Wall-clock duration.
     pub seconds: f64,
     /// Successful requests per second.
     pub ops_per_s: f64,
@@ -64,7 +64,7 @@ pub struct Report {
     pub p50_us: u32,
     /// 99th percentile in microseconds.
     pub p99_us: u32,
-    /// The slowest.
+    /// Maximum latency in microseconds.
     pub max_us: u32,
     /// CPU of this process per successful request, in microseconds.
     pub client_cpu_us: f64,
@@ -73,7 +73,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Sums up. `cpu` is what this process used during the run.
+    /// Summarizes a run. `cpu` is the CPU time that this process used during it.
     pub fn new(
         op: &str,
         size: u64,
@@ -136,7 +136,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// CPU time of this process so far.
+/// Returns the CPU time that this process has used.
 pub fn process_cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(

@@ -1,4 +1,4 @@
-//! Runs one kind of request many times, over many connections, on few threads.
+//! Benchmarks one S3 operation over many connections on a few threads.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -20,16 +20,16 @@ use super::report::{Report, Stats, process_cpu};
 use super::sign::Signer;
 use super::socket::{TlsConfig, load_tls_config};
 
-/// Failures whose text is kept; the rest are counted by status alone.
+/// Characters of an error body to report when it has no S3 error code.
 const MAX_ERROR_CHARS: usize = 160;
 
-/// Where to ask and how.
+/// Endpoint and credential flags.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ServerArgs {
-    /// Addresses of the server, or of several nodes of one: connections take turns.
+    /// Server addresses. Connections are assigned to them round-robin.
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:9000")]
     pub address: Vec<SocketAddr>,
-    /// Speak TLS, and believe the authority in this file.
+    /// Use TLS and trust the CA certificate in this file.
     #[arg(long, value_name = "FILE", value_parser = load_tls_config)]
     pub tls: Option<TlsConfig>,
     /// Access key.
@@ -38,7 +38,8 @@ pub struct ServerArgs {
     /// Secret key.
     #[arg(long, env = "SARSEN_ROOT_PASSWORD", default_value = "benchsecret")]
     pub secret: String,
-    /// Have `run` sign as so many users in turn: the access key with 0, 1, 2 … in place of its `#`.
+    /// For `run`, rotate through this many users, replacing `#` in the access key with 0, 1, 2 and
+    /// so on.
     #[arg(long, default_value_t = 0)]
     pub users: usize,
     /// Region to sign for.
@@ -50,7 +51,7 @@ pub struct ServerArgs {
 }
 
 impl ServerArgs {
-    /// The connection of a client, which is opened when first used.
+    /// Creates the connection for client number `client`. It opens on first use.
     pub fn connection(&self, client: usize, bodies: &Bodies) -> Connection {
         let endpoint = Endpoint {
             address: self.address[client % self.address.len()],
@@ -61,7 +62,7 @@ impl ServerArgs {
         Connection::new(endpoint, bodies.clone())
     }
 
-    /// One client's share of the users.
+    /// Returns signers for the users assigned to one client.
     fn signers(&self, client: usize, clients: usize) -> Vec<Signer> {
         let signer = |user: usize| {
             Signer::new(
@@ -74,7 +75,7 @@ impl ServerArgs {
     }
 }
 
-/// One kind of request.
+/// The operation to benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Op {
     /// Puts keys 0, 1, 2 …
@@ -89,19 +90,19 @@ pub enum Op {
     Page,
 }
 
-/// How many of what.
+/// Workload parameters.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Workload {
     /// Bucket; it must exist.
     #[arg(long, default_value = "bench")]
     pub bucket: String,
-    /// Put before every key's number.
+    /// Prefix of the numbered keys.
     #[arg(long, default_value = "k")]
     pub prefix: String,
     /// Keys per pseudo-directory; 0 for none.
     #[arg(long, default_value_t = 0)]
     pub fan: u64,
-    /// Keys that exist, for `get`, `head`, `page`.
+    /// Number of existing keys, for `get`, `head` and `page`.
     #[arg(long, default_value_t = 1)]
     pub keys: u64,
     /// Bytes per object.
@@ -110,13 +111,13 @@ pub struct Workload {
     /// Requests in flight.
     #[arg(long, default_value_t = 1)]
     pub clients: usize,
-    /// Threads of this program; at most one per client.
+    /// Number of threads, at most one per client.
     #[arg(long, default_value_t = 2)]
     pub threads: usize,
-    /// Stop after so many requests.
+    /// Stop after this many requests.
     #[arg(long)]
     pub ops: Option<u64>,
-    /// Stop after so many seconds.
+    /// Stop after this many seconds.
     #[arg(long)]
     pub seconds: Option<f64>,
     /// How closely bodies are compared.
@@ -125,7 +126,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The path of key number `index`.
+    /// Returns the request path of key number `index`.
     pub fn path(&self, index: u64) -> String {
         let Self { bucket, prefix, .. } = self;
         match self.fan {
@@ -135,7 +136,7 @@ impl Workload {
     }
 }
 
-/// What all connections of a run share.
+/// State shared by all clients of a run.
 struct Shared {
     server: ServerArgs,
     op: Op,
@@ -145,14 +146,15 @@ struct Shared {
     clients: AtomicUsize,
 }
 
-/// Does the work and reports on it. Connections open within the measured time.
+/// Runs the benchmark. The measured time includes connection setup.
 ///
 /// # Errors
-/// If neither a number of requests nor a time is given, or a thread cannot start.
+///
+/// Fails if neither a request count nor a duration is set, or if a thread cannot start.
 pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
     ensure!(
         workload.ops.is_some() || workload.seconds.is_some(),
-        "give --ops or --seconds"
+        "specify --ops or --seconds"
     );
     let threads = workload.threads.clamp(1, workload.clients.max(1));
     let shared = Arc::new(Shared {
@@ -247,7 +249,7 @@ async fn run_client(shared: Arc<Shared>, deadline: Option<Instant>) -> Stats {
     }
 }
 
-/// What one good request moved.
+/// The bytes and listed keys of one successful request.
 struct Transferred {
     bytes: u64,
     keys: u64,
@@ -267,7 +269,7 @@ async fn send_one(
     let keys = workload.keys.max(1);
     let index = match op {
         Op::Put | Op::Delete => number,
-        // A multiplication by an odd constant visits keys in no order that a cache likes.
+        // Multiplicative hashing scrambles the key order to avoid cache locality.
         Op::Get | Op::Head | Op::Page => (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16) % keys,
     };
     let path = workload.path(index);
@@ -304,7 +306,7 @@ async fn send_one(
     check_response(*op, workload.size, response)
 }
 
-/// Sorts an answer into good and bad, and the bad by kind.
+/// Validates a response. The error string is the category under which the failure is counted.
 fn check_response(
     op: Op,
     size: u64,
@@ -325,7 +327,7 @@ fn check_response(
     }
     match op {
         Op::Get | Op::Head if response.length != size => Err(format!("length {}", response.length)),
-        Op::Get if !response.intact => Err("wrong bytes".into()),
+        Op::Get if !response.intact => Err("content mismatch".into()),
         Op::Get | Op::Put => Ok(Transferred {
             bytes: size,
             keys: 0,

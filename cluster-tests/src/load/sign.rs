@@ -10,10 +10,10 @@ use sha2::{Digest, Sha256};
 
 /// The payload hash of a request whose body is not signed.
 pub const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
-/// The SHA-256 of nothing.
+/// The SHA-256 of an empty body.
 pub const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-/// Who signs, for which region, and the key of the day.
+/// A SigV4 signer that caches the timestamp and the daily signing key.
 #[derive(Debug, Clone)]
 pub struct Signer {
     access_key: String,
@@ -29,7 +29,7 @@ pub struct Signer {
 /// The parts of a request that a signature covers.
 #[derive(Debug, Clone, Copy)]
 pub struct SigningInput<'a> {
-    /// Upper case.
+    /// The HTTP method, in upper case.
     pub method: &'a str,
     /// `host:port` as in the Host header.
     pub host: &'a str,
@@ -37,14 +37,14 @@ pub struct SigningInput<'a> {
     pub path: &'a str,
     /// Percent-encoded, sorted by name, every name with `=`.
     pub query: &'a str,
-    /// What `x-amz-copy-source` says, if anything.
+    /// The `x-amz-copy-source` header, if any.
     pub copy_source: Option<&'a str>,
     /// Hex SHA-256 of the body, or [`UNSIGNED`].
     pub payload: &'a str,
 }
 
 impl Signer {
-    /// A signer for the service `s3`.
+    /// Creates a signer for the `s3` service.
     pub fn new(access_key: &str, secret_key: &str, region: &str) -> Self {
         Self {
             access_key: access_key.into(),
@@ -58,7 +58,7 @@ impl Signer {
         }
     }
 
-    /// Appends the three header lines that authenticate `target` now.
+    /// Signs `target` at the current time and appends the resulting header lines to `out`.
     pub fn write_headers(&mut self, target: &SigningInput<'_>, out: &mut String) {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -120,7 +120,7 @@ impl Signer {
         debug_assert!(written.is_ok());
     }
 
-    /// Makes the stamp of this second and, on a new day, its key.
+    /// Updates the cached timestamp and, when the date changes, the signing key.
     fn advance_to(&mut self, second: u64) {
         if second == self.second {
             return;
@@ -138,7 +138,7 @@ impl Signer {
     }
 }
 
-/// Lower-case hex.
+/// Encodes bytes as lowercase hex.
 pub fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let pairs = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
@@ -153,7 +153,7 @@ fn mac(key: &[u8], data: &[u8]) -> [u8; 32] {
     mac.finalize().into_bytes().into()
 }
 
-/// `20261123T104500Z` for seconds since 1970 (Hinnant's civil_from_days).
+/// Formats Unix seconds as `20261123T104500Z`, using Hinnant's `civil_from_days`.
 fn format_timestamp(second: u64) -> String {
     let (days, rest) = (second / 86_400 + 719_468, second % 86_400);
     let (era, day_of_era) = (days / 146_097, days % 146_097);

@@ -1,4 +1,4 @@
-//! A connection to a server, with TLS or without.
+//! TCP connections with optional TLS.
 
 use std::fmt::Debug;
 use std::io::Result;
@@ -12,14 +12,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// How a server is believed.
+/// A shared TLS client configuration.
 pub type TlsConfig = Arc<ClientConfig>;
 
 pub(super) trait Socket: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Socket for S {}
 
-/// Believes the authority whose certificate is in this file.
+/// Builds a configuration that trusts the CA certificate in a PEM file.
 pub(super) fn load_tls_config(path: &str) -> anyhow::Result<TlsConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(path)?)?;

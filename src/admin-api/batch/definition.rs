@@ -12,7 +12,7 @@ use crate::http_client::is_link_local_endpoint;
 use crate::settings::REDACTED;
 use crate::unsupported;
 
-/// The ledger keeps it.
+/// Maximum size of a definition in bytes. Definitions are stored in the cluster state.
 const LEN_MAX: usize = 8 << 10;
 
 #[derive(Deserialize)]
@@ -46,7 +46,7 @@ struct EncryptionSpec {
 struct Flags {
     filter: Option<Filter>,
     notify: Option<Notify>,
-    /// A job is taken up again until it is done or cancelled, which is more than any number of attempts.
+    /// Ignored: a job is always retried until it completes or is cancelled.
     #[serde(rename = "retry")]
     _retry: Option<IgnoredAny>,
 }
@@ -58,7 +58,7 @@ struct Notify {
 }
 
 impl Notify {
-    /// Where to, unless that is no place that may be asked.
+    /// Returns the endpoint if it is an HTTP(S) URL and not link-local.
     fn url(&self) -> Option<Uri> {
         let text = self
             .endpoint
@@ -89,12 +89,12 @@ struct Pair {
     value: String,
 }
 
-/// Reads a job. Ages count from `now`.
+/// Parses a job definition. Ages in filters are relative to `now`.
 pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3Error> {
     let text = str::from_utf8(document)
         .ok()
         .filter(|text| text.len() <= LEN_MAX);
-    let text = text.ok_or_else(|| invalid_definition("it is a text of at most 8 KiB"))?;
+    let text = text.ok_or_else(|| invalid_definition("it must be UTF-8 text of at most 8 KiB"))?;
     yaml::parse(text).map_err(|error| invalid_definition(&error.to_string()))?;
     let definition: Definition =
         serde_norway::from_str(text).map_err(|error| invalid_definition(&error.to_string()))?;
@@ -102,15 +102,16 @@ pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3
         return Err(unsupported::not_implemented(unsupported::JOBS));
     }
     let job = definition.keyrotate.filter(|job| job.api_version == "v1");
-    let job =
-        job.ok_or_else(|| invalid_definition("it begins with `keyrotate:` and `apiVersion: v1`"))?;
+    let job = job.ok_or_else(|| {
+        invalid_definition("it must start with `keyrotate:` and `apiVersion: v1`")
+    })?;
     let flags = job.flags.unwrap_or_default();
     let notify = flags
         .notify
         .filter(|notify| non_empty(notify.endpoint.clone()).is_some());
     if notify.is_some_and(|notify| notify.url().is_none()) {
         return Err(invalid_definition(
-            "the endpoint to notify is a URL, and not link-local",
+            "the notify endpoint must be a URL that is not link-local",
         ));
     }
     let encryption = match job.encryption.r#type.as_str() {
@@ -118,7 +119,7 @@ pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3
         "sse-kms" => Encryption::SseKms(master_key_name(job.encryption.key)),
         _ => {
             return Err(invalid_definition(
-                "the type of encryption is sse-s3 or sse-kms",
+                "the encryption type must be sse-s3 or sse-kms",
             ));
         }
     };
@@ -128,7 +129,7 @@ pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3
         .is_some_and(|it| s3_types::check_context(it).is_err())
     {
         return Err(invalid_definition(
-            "the context is a JSON object of strings, in base64",
+            "the context must be a base64-encoded JSON object of strings",
         ));
     }
     let filter = flags.filter.unwrap_or_default();
@@ -176,13 +177,13 @@ fn parse_notify(text: &str) -> Option<Notify> {
     definition.keyrotate?.flags?.notify
 }
 
-/// Who wants to hear of the end of a job that was read, and by which `Authorization`.
+/// Returns the URL to notify when the job ends, and the `Authorization` value to send.
 pub(super) fn notify_target(text: &str) -> Option<(Uri, Option<String>)> {
     let notify = parse_notify(text)?;
     Some((notify.url()?, non_empty(notify.token)))
 }
 
-/// A job as it is told again: without that token.
+/// Returns the definition with its notification token redacted.
 pub(super) fn redact(text: &str) -> String {
     if parse_notify(text).is_some_and(|notify| notify.token.is_some_and(|it| !it.is_empty())) {
         // If the token cannot be replaced, nothing is shown.
@@ -209,7 +210,7 @@ fn parse_time_bound(
     non_empty(text).map_or(Ok(default), |text| {
         read(&text).ok_or_else(|| {
             invalid_definition(&format!(
-                "`{text}`: ages are like 7d10h, dates like 2026-12-24"
+                "`{text}`: expected an age like 7d10h or a date like 2026-12-24"
             ))
         })
     })
@@ -224,7 +225,7 @@ fn non_empty(text: Option<String>) -> Option<String> {
 }
 
 fn invalid_definition(reason: &str) -> S3Error {
-    let message = format!("This is no definition of a job: {reason}.");
+    let message = format!("Invalid job definition: {reason}.");
     S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message)
 }
 

@@ -1,4 +1,4 @@
-//! Whom a job names is told of its end.
+//! Sends a webhook notification when a batch job ends.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,11 +14,13 @@ use tokio_rustls::TlsConnector;
 use super::{definition, metric};
 use crate::http_client;
 
-/// How often it is tried, and the pause in between.
+/// Maximum number of delivery attempts.
 const ATTEMPTS_MAX: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// Posts the last metric of each job that ends while this node leads the ledger. Ends with the ledger.
+/// Posts the final metric of each job that ends while this node is the Raft leader.
+///
+/// Runs until the cluster state shuts down.
 pub async fn notify_finished_jobs(
     cluster_state: Arc<ClusterState>,
     tls: impl Fn() -> ClientConfig,
@@ -49,10 +51,14 @@ async fn post(url: Uri, token: Option<String>, payload: Value, tls: TlsConnector
         let reason =
             match http_client::send_request(Method::POST, &url, token, document, &tls).await {
                 Ok((status, _)) if status.is_success() => return,
-                Ok((status, _)) => format!("it answers {status}"),
+                Ok((status, _)) => format!("the server returned {status}"),
                 Err(error) => error.to_string(),
             };
-        tracing::warn!(host = url.host(), reason, "the end of a job is not told");
+        tracing::warn!(
+            host = url.host(),
+            reason,
+            "failed to send batch job notification"
+        );
         sleep(RETRY_DELAY).await;
     }
 }

@@ -1,14 +1,16 @@
-//! Distinguished names (RFC 4514). Directories take several ways of writing for the same, and the ledger has but one.
+//! Distinguished names (RFC 4514), normalised so that equivalent spellings map to one name in the
+//! cluster state.
 
-/// The longest name.
+/// Maximum length of a normalised DN, in bytes.
 const LEN_MAX: usize = 1024;
 
-/// A distinguished name by its parts, the nearest first: in lower case, and without blanks that say nothing.
+/// A normalised DN: its components, most specific first, in lower case and without insignificant
+/// spaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DistinguishedName(Vec<String>);
 
 impl DistinguishedName {
-    /// `None` if the text is no such name.
+    /// Parses and normalises a DN. Returns `None` if it is invalid or too long.
     pub fn parse(text: &str) -> Option<Self> {
         let part = |text| {
             let pairs = split(text, '+').into_iter().map(normalize_pair);
@@ -21,7 +23,7 @@ impl DistinguishedName {
         (name.to_string().len() <= LEN_MAX).then_some(name)
     }
 
-    /// Whether it names something below another one.
+    /// Returns whether this DN is a strict descendant of `other`.
     pub(crate) fn is_below(&self, other: &Self) -> bool {
         self.0.len() > other.0.len() && self.0.ends_with(&other.0)
     }
@@ -33,7 +35,7 @@ impl std::fmt::Display for DistinguishedName {
     }
 }
 
-/// What is between separators that count.
+/// Splits `text` at unescaped separators.
 fn split(text: &str, separator: char) -> Vec<&str> {
     let mut escaped = false;
     text.split(|c| {
@@ -44,7 +46,7 @@ fn split(text: &str, separator: char) -> Vec<&str> {
     .collect()
 }
 
-/// An attribute and its value.
+/// Normalises one `attribute=value` pair.
 fn normalize_pair(text: &str) -> Option<String> {
     let (attribute, value) = text.split_once('=')?;
     let attribute = attribute.trim_matches(' ').to_ascii_lowercase();
@@ -55,7 +57,7 @@ fn normalize_pair(text: &str) -> Option<String> {
     is_pair.then(|| format!("{attribute}={}", escape(&words.join(" "))))
 }
 
-/// A value without what escapes its characters. One that is written as bytes is not understood.
+/// Unescapes an attribute value. Hex-encoded values (`#...`) are not supported.
 fn unescape(text: &str) -> Option<String> {
     if text.trim_start_matches(' ').starts_with('#') {
         return None;

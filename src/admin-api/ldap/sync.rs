@@ -1,4 +1,4 @@
-//! Whoever had a session once is looked up again from time to time: they may have left the directory, or some of their groups.
+//! Periodically checks known LDAP users, to detect removed users and changed group memberships.
 
 use std::io;
 use std::mem::replace;
@@ -12,9 +12,10 @@ use super::{DistinguishedName, LdapProvider, LdapUser, REQUEST_TIMEOUT};
 use crate::handler::now;
 
 impl LdapProvider {
-    /// Looks everybody up as often as operators want, on the node that leads the ledger. Never ends.
+    /// Syncs all known users at the configured interval while this node is the Raft leader, and on
+    /// request. Never returns.
     pub async fn run_sync(self: Arc<Self>, cluster_state: Arc<ClusterState>) {
-        // It may have been switched off for long.
+        // The first sync runs immediately, because LDAP may have been disabled for a long time.
         let mut wait = Duration::ZERO;
         loop {
             let due = tokio::select! {
@@ -24,12 +25,12 @@ impl LdapProvider {
             if !due {
                 continue;
             }
-            // Apart, since the next look must come whatever becomes of this one.
+            // A separate task, so that a panic does not end the loop.
             let (this, handle) = (Arc::clone(&self), Arc::clone(&cluster_state));
             let task = tokio::spawn(async move { this.sync_users(&handle).await });
             if let Err(error) = task.await.map_err(io::Error::other).flatten() {
                 let server = &self.config.host;
-                tracing::warn!(server, %error, "users of a directory stay as they are: it does not say who is gone");
+                tracing::warn!(server, %error, "failed to sync LDAP users; their status and groups are unchanged");
             }
         }
     }
@@ -60,7 +61,7 @@ impl LdapProvider {
                 }
             };
             if let Some(change) = required_change(identities, name, found) {
-                tracing::info!(user = name, "a directory says something else of a user");
+                tracing::info!(user = name, "LDAP user changed; updating the cluster state");
                 let now_ms = now().as_millis();
                 let proposed = cluster_state
                     .propose(Command::Identity { change, now_ms })
@@ -72,7 +73,7 @@ impl LdapProvider {
     }
 }
 
-/// What changes for a user, by what a directory says now.
+/// Returns the change that makes a stored user match the result of an LDAP lookup.
 fn required_change(
     identities: &Identities,
     name: &str,
@@ -80,7 +81,8 @@ fn required_change(
 ) -> Option<IdentityChange> {
     let Some(ldap_user) = found else {
         let user = identities.users.get(name).filter(|user| user.enabled);
-        // What is theirs stays, for the case that they come back.
+        // The user is only disabled, so that policies and service accounts survive if the entry
+        // returns.
         return user.map(|_| IdentityChange::EnableUser {
             name: name.to_owned(),
             enabled: false,

@@ -59,7 +59,7 @@ impl LoginThrottle {
         from: IpAddr,
         login: &str,
     ) -> Result<LoginAttempt<'_>, S3Error> {
-        // Directories ignore case and repeated spaces (RFC 4518).
+        // LDAP servers ignore case and repeated spaces (RFC 4518).
         let login = login.to_lowercase().replace(char::is_whitespace, "");
         let network = client_network(from);
         let key = self.hasher.hash_one((network, login));

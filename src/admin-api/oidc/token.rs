@@ -1,4 +1,4 @@
-//! Tokens as a provider signs them (RFC 7519), and the keys that it signs with (RFC 7517).
+//! JSON Web Tokens (RFC 7519) and JSON Web Keys (RFC 7517).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,12 +18,12 @@ use types::Timestamp;
 
 /// How far the provider's clock may be ahead, in seconds.
 const CLOCK_SKEW_SECS: f64 = 60.0;
-/// For whom the access tokens of Keycloak say that they are, unless it is told otherwise: its own page of accounts.
+/// The default audience of Keycloak's access tokens, which is its account console.
 const KEYCLOAK_AUDIENCE: &str = "account";
-/// The longest name of a guest.
+/// Maximum length of the `sub` claim, in bytes.
 const SUBJECT_MAX: usize = 255;
 
-/// A token that nobody has checked yet.
+/// A parsed but unverified JWT.
 pub(super) struct Token<'a> {
     header: Header,
     signed: &'a str,
@@ -37,7 +37,7 @@ struct Header {
     kid: Option<String>,
 }
 
-/// What a provider says of a guest.
+/// The claims of a JWT.
 #[derive(Deserialize)]
 pub(super) struct Claims {
     iss: String,
@@ -88,12 +88,12 @@ impl<'a> Token<'a> {
         })
     }
 
-    /// Who says that they signed it.
+    /// Returns the unverified issuer.
     pub(super) fn issuer(&self) -> &str {
         &self.claims.iss
     }
 
-    /// Whether it says that it was signed with this key.
+    /// Returns whether `key` is a signing key that matches the header's key ID and algorithm.
     pub(super) fn matches_key(&self, key: &Jwk) -> bool {
         let Header { alg, kid } = &self.header;
         key.purpose.as_deref() != Some("enc")
@@ -101,7 +101,10 @@ impl<'a> Token<'a> {
             && (kid.is_none() || *kid == key.kid)
     }
 
-    /// Whether it was. What a key is for decides, not the token: a public key is no secret of a code.
+    /// Verifies the signature.
+    ///
+    /// The algorithm must fit the key type, so a token cannot have a public key used as an HMAC
+    /// secret.
     pub(super) fn is_signed_by(&self, key: &Jwk) -> bool {
         let rsa = |algorithm| self.verify_rsa(key, algorithm);
         let verified = match (key.kty.as_str(), self.header.alg.as_str()) {
@@ -149,7 +152,7 @@ impl<'a> Token<'a> {
         key.verify(self.signed.as_bytes(), &self.signature).ok()
     }
 
-    /// What it says, if it is of this issuer, for this client and for now.
+    /// Checks the issuer, audience, subject and validity period, and returns the claims.
     pub(super) fn validate_claims(
         self,
         issuer: &str,
@@ -162,7 +165,7 @@ impl<'a> Token<'a> {
                 claims.azp.as_deref() == Some(client)
             }
             Audience::One(name) => name == client,
-            // With others who may have it, the one for whom it was made must be named.
+            // With several audiences, the authorised party (`azp`) must be this client.
             Audience::Many(names) => {
                 let azp = claims.azp.as_deref();
                 names.iter().any(|name| name == client) && (names.len() == 1 || azp == Some(client))
@@ -182,7 +185,7 @@ impl<'a> Token<'a> {
 }
 
 impl Claims {
-    /// What policies may ask of a guest, by their keys.
+    /// Returns the claims that policies can use, by `jwt:` condition key.
     pub(super) fn condition_values(&self) -> BTreeMap<String, Vec<String>> {
         let text = |value: &Value| match value {
             Value::String(text) => Some(text.clone()),
@@ -203,14 +206,15 @@ impl Claims {
         all.filter(|(_, values)| !values.is_empty()).collect()
     }
 
-    /// Adds what a provider says when it is asked, if that is of the same guest (OpenID Connect Core 1.0, section 5.3.2).
+    /// Merges a userinfo response. Returns `None` if its subject differs, in which case the claims
+    /// must be discarded (OpenID Connect Core 1.0, section 5.3.2).
     pub(super) fn merge_userinfo(&mut self, userinfo: Map<String, Value>) -> Option<()> {
         let is_same = userinfo.get("sub").and_then(Value::as_str) == Some(&self.sub);
         self.others.extend(userinfo);
         is_same.then_some(())
     }
 
-    /// The names in a claim: a list, or a text with commas in between.
+    /// Returns the names in a claim, which is an array or a comma-separated string.
     pub(super) fn names(&self, claim: &str) -> BTreeSet<String> {
         match self.others.get(claim) {
             Some(Value::String(names)) => crate::op::split_names(names),

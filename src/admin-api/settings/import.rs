@@ -1,4 +1,5 @@
-//! What `config export` wrote, here or on MinIO. That one writes every setting that it has, whether anybody set it or not.
+//! Imports the output of `config export` from Sarsen or MinIO. MinIO exports all of its settings,
+//! including defaults.
 
 use s3_types::S3Error;
 
@@ -6,7 +7,7 @@ use super::{
     Section, Settings, config_error, content_lines, format_line, parse_pairs, split_section,
 };
 
-/// What MinIO exports where nobody has set anything, as the releases of August 2023 and January 2025 do.
+/// The defaults that MinIO exports, as of its August 2023 and January 2025 releases.
 const MINIO_DEFAULTS: &str = "
 api cluster_deadline=10s cors_allow_origin=* remote_transport_deadline=2h list_quorum=strict replication_priority=auto
 api replication_max_workers=500 replication_max_lrg_workers=10 transition_workers=100 delete_cleanup_interval=5m odirect=on
@@ -20,7 +21,7 @@ logger_webhook batch_size=1
 scanner alert_excess_versions=100 alert_excess_folders=50000
 storage_class rrs=EC:1 optimize=availability
 ";
-/// They are of MinIO's console, and of its maker's support: nothing is lost with them.
+/// Subsystems for MinIO's console and vendor support, which can be dropped safely.
 const IGNORED_SUBSYSTEMS: [&str; 3] = ["browser", "callhome", "subnet"];
 
 /// One setting of an export.
@@ -35,7 +36,7 @@ impl ExportEntry<'_> {
         Section::parse(self.section).is_ok_and(|section| section.key(&self.key).is_ok())
     }
 
-    /// Whether it is no wish of anybody, in an export of MinIO.
+    /// Returns whether the entry is empty, a MinIO default, or in an ignored subsystem.
     fn is_ignorable(&self) -> bool {
         let subsystem = self.section.split(':').next().unwrap_or_default();
         let pair = format!("{}={}", self.key, self.value);
@@ -48,8 +49,11 @@ impl ExportEntry<'_> {
 }
 
 impl Settings {
-    /// Reads an export. Of one of MinIO, which is known by settings that there are not here, only what somebody has set counts: that it
-    /// does not scrub by default must not end scrubs. If any of that cannot be had here, all of it is named, and nothing is taken.
+    /// Parses an export.
+    ///
+    /// A MinIO export is recognised by defaults for settings that Sarsen does not have. Only its
+    /// non-default values are imported, so that MinIO's `bitrotscan=off` does not disable
+    /// scrubbing. If any of those is unsupported, the import fails and lists them all.
     pub(crate) fn import(text: &str) -> Result<Self, S3Error> {
         let mut entries = Vec::new();
         for (section, rest) in content_lines(text).map(split_section) {
@@ -71,7 +75,8 @@ impl Settings {
         if !unknown.is_empty() {
             let unknown = unknown.join(", ");
             return Err(config_error(format!(
-                "there are no such settings here; take them out, if you can do without: {unknown}"
+                "unsupported settings; remove them from the file if you do not need them: \
+                 {unknown}"
             )));
         }
         let mut settings = Self::default();
@@ -90,7 +95,8 @@ impl Settings {
 mod tests {
     use super::*;
 
-    /// By the release of January 2025, after `config set api requests_max=99`; shortened.
+    /// A shortened export from MinIO's January 2025 release, after `config set api
+    /// requests_max=99`.
     const EXPORTED: &str = include_str!("exported-by-minio.txt");
 
     fn imported(text: &str) -> Result<String, String> {

@@ -1,35 +1,36 @@
-//! Every setting that there is. Each is enforced, but for what a console will need: what no node would go by is not here.
+//! Definitions of all runtime settings. Each one takes effect, except those reserved for the
+//! console.
 
-/// The kind of settings that are not told again.
+/// The type of settings whose values are redacted.
 const SECRET: &str = "secret";
-/// What is told instead.
+/// The placeholder for a redacted value.
 pub(crate) const REDACTED: &str = "*redacted*";
-/// The settings that say where another service is, without which it is none.
+/// The keys that hold the address of an external service. A service without one is not configured.
 pub(crate) const ENDPOINT_KEYS: [&str; 4] = ["config_url", "endpoint", "server_addr", "url"];
 
-/// Settings that belong together.
+/// A group of related settings.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subsystem {
-    /// Its name.
+    /// The subsystem name.
     pub name: &'static str,
-    /// What it is about.
+    /// The help text.
     pub description: &'static str,
-    /// Whether there may be several, each with a name of its own.
+    /// Whether the subsystem can have several named targets.
     pub multiple_targets: bool,
-    /// Its settings.
+    /// The subsystem's settings.
     pub keys: &'static [SettingKey],
 }
 
-/// One setting.
+/// The definition of one setting.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SettingKey {
-    /// Its name.
+    /// The key name.
     pub name: &'static str,
-    /// What it is as long as nobody sets it.
+    /// The default value.
     pub default: &'static str,
-    /// What its values are like.
+    /// The value type shown in the help.
     pub kind: &'static str,
-    /// What it does.
+    /// The help text.
     pub description: &'static str,
 }
 
@@ -52,7 +53,7 @@ impl SettingKey {
         self.kind == SECRET || self.kind == "url"
     }
 
-    /// A value as whoever asks is told it.
+    /// Returns `value`, or the placeholder if it is a secret or a URL with credentials.
     pub(crate) fn redact<'a>(&self, value: &'a str) -> &'a str {
         let has_password = || {
             let mut authority = value.split('/').take(3);
@@ -65,258 +66,274 @@ impl SettingKey {
     }
 }
 
-/// Told only where somebody has written one.
-pub(crate) const COMMENT: SettingKey = SettingKey::new("comment", "", "sentence", "for people");
+/// A free-form comment, shown only if it is set.
+pub(crate) const COMMENT: SettingKey =
+    SettingKey::new("comment", "", "sentence", "optional comment");
 
 const WEBHOOK: &[SettingKey] = &[
     SettingKey::new(
         "enable",
         "",
         "on|off",
-        "whether it counts; it does once it has an endpoint",
+        "enable the webhook; on by default if it has an endpoint",
     ),
-    SettingKey::new("endpoint", "", "url", "where records are posted"),
+    SettingKey::new("endpoint", "", "url", "URL that records are posted to"),
     SettingKey::new(
         "auth_token",
         "",
         SECRET,
-        "the value of the header Authorization",
+        "value of the Authorization header",
     ),
     SettingKey::new(
         "client_cert",
         "",
         "path",
-        "the certificate that nodes show there",
+        "client certificate for mutual TLS",
     ),
-    SettingKey::new("client_key", "", "path", "its key"),
+    SettingKey::new(
+        "client_key",
+        "",
+        "path",
+        "private key of the client certificate",
+    ),
     SettingKey::new(
         "queue_dir",
         "",
         "path",
-        "the directory in which records wait on each node",
+        "directory for undelivered records on each node",
     ),
     SettingKey::new(
         "batch_size",
         "1",
         "number",
-        "how many records one request may have, a line each",
+        "maximum number of records per request, one per line",
     ),
-    SettingKey::new("queue_size", "", "number", "how many may wait"),
+    SettingKey::new(
+        "queue_size",
+        "",
+        "number",
+        "maximum number of queued records",
+    ),
     SettingKey::new(
         "max_retry",
         "0",
         "number",
-        "how often a record is sent again; 0 is until it is taken",
+        "maximum number of retries per record; 0 is unlimited",
     ),
-    SettingKey::new("retry_interval", "3s", "duration", "the pause before that"),
-    SettingKey::new(
-        "http_timeout",
-        "5s",
-        "duration",
-        "how long an answer may take",
-    ),
+    SettingKey::new("retry_interval", "3s", "duration", "delay between retries"),
+    SettingKey::new("http_timeout", "5s", "duration", "timeout of each request"),
     COMMENT,
 ];
 
-/// All settings, by the names of their subsystems.
+/// All subsystems, sorted by name.
 pub const SUBSYSTEMS: [Subsystem; 12] = [
     Subsystem {
         name: "api",
-        description: "how many requests are served, and when uploads are given up",
+        description: "request limits and cleanup of stale multipart uploads",
         multiple_targets: false,
         keys: &[
             SettingKey::new(
                 "requests_max",
                 "0",
                 "number",
-                "requests served at once; 0 leaves it to the server",
+                "maximum number of concurrent requests; 0 is automatic",
             ),
             SettingKey::new(
                 "requests_deadline",
                 "10s",
                 "duration",
-                "how long a request may wait for its turn",
+                "how long a request may wait for a free slot",
             ),
             SettingKey::new(
                 "stale_uploads_expiry",
                 "24h",
                 "duration",
-                "when an upload is given up that nobody ends",
+                "age at which an incomplete multipart upload is aborted",
             ),
             SettingKey::new(
                 "stale_uploads_cleanup_interval",
                 "6h",
                 "duration",
-                "how often to look for such uploads",
+                "interval between scans for stale uploads",
             ),
         ],
     },
     Subsystem {
         name: "audit_webhook",
-        description: "who is told of every request",
+        description: "send audit records to webhooks",
         multiple_targets: true,
         keys: WEBHOOK,
     },
     Subsystem {
         name: "heal",
-        description: "how often everything is checked",
+        description: "scrub frequency",
         multiple_targets: false,
         keys: &[SettingKey::new(
             "bitrotscan",
             "",
             "string",
-            "from one scrub of all shards to the next: on, off, or months such as 2m; a week without it",
+            "interval between scrubs: on, off, or months such as 2m; weekly by default",
         )],
     },
     Subsystem {
         name: "identity_ldap",
-        description: "the directory whose users may sign in",
+        description: "LDAP identity provider",
         multiple_targets: false,
         keys: &[
-            SettingKey::new("enable", "on", "on|off", "whether it counts"),
+            SettingKey::new("enable", "on", "on|off", "enable the provider"),
             SettingKey::new(
                 "server_addr",
                 "",
                 "address",
-                "where it is: HOST or HOST:PORT",
+                "LDAP server address: HOST or HOST:PORT",
             ),
             SettingKey::new(
                 "server_starttls",
                 "off",
                 "on|off",
-                "whether it is asked for TLS first, as on port 389",
+                "use StartTLS, usually on port 389",
             ),
             SettingKey::new(
                 "server_insecure",
                 "off",
                 "on|off",
-                "whether passwords go to it in the clear",
+                "connect without TLS, sending passwords in plain text",
             ),
             SettingKey::new(
                 "lookup_bind_dn",
                 "",
                 "string",
-                "in whose name users are looked up",
+                "DN of the account used for lookups",
             ),
-            SettingKey::new("lookup_bind_password", "", SECRET, "their password"),
+            SettingKey::new(
+                "lookup_bind_password",
+                "",
+                SECRET,
+                "password of the lookup account",
+            ),
             SettingKey::new(
                 "tls_skip_verify",
                 "off",
                 "on|off",
-                "its certificate is always looked at: on is refused",
+                "must be off: the server certificate is always verified",
             ),
             SettingKey::new(
                 "user_dn_search_base_dn",
                 "",
                 "list",
-                "below which names users are, with ; in between",
+                "base DNs of the user search, separated by ;",
             ),
             SettingKey::new(
                 "user_dn_search_filter",
                 "",
                 "string",
-                "how users are found, such as (uid=%s)",
+                "user search filter, such as (uid=%s)",
             ),
             SettingKey::new(
                 "group_search_base_dn",
                 "",
                 "list",
-                "below which names groups are, if they are to count",
+                "base DNs of the group search; groups are ignored if unset",
             ),
             SettingKey::new(
                 "group_search_filter",
                 "",
                 "string",
-                "how the groups of a user are found, such as (member=%d)",
+                "group search filter, such as (member=%d)",
             ),
             SettingKey::new(
                 "check_interval",
                 "10m",
                 "duration",
-                "how often it is asked who is still there",
+                "interval between checks for removed users and changed groups",
             ),
             COMMENT,
         ],
     },
     Subsystem {
         name: "identity_openid",
-        description: "providers whose users get sessions here",
+        description: "OIDC identity providers",
         multiple_targets: true,
         keys: &[
-            SettingKey::new("enable", "on", "on|off", "whether it counts"),
-            SettingKey::new(
-                "config_url",
-                "",
-                "url",
-                "where the provider describes itself",
-            ),
+            SettingKey::new("enable", "on", "on|off", "enable the provider"),
+            SettingKey::new("config_url", "", "url", "URL of the discovery document"),
             SettingKey::new(
                 "client_id",
                 "",
                 "string",
-                "for which client its tokens must be",
+                "client ID that tokens must be issued for",
             ),
             SettingKey::new(
                 "client_secret",
                 "",
                 SECRET,
-                "for a console, as the next three",
+                "client secret; reserved for the console",
             ),
-            SettingKey::new("scopes", "", "csv", "what it asks the provider for"),
+            SettingKey::new(
+                "scopes",
+                "",
+                "csv",
+                "scopes to request; reserved for the console",
+            ),
             SettingKey::new(
                 "redirect_uri",
                 "",
                 "url",
-                "where the provider sends people back",
+                "redirect URI after login; reserved for the console",
             ),
             SettingKey::new(
                 "redirect_uri_dynamic",
                 "off",
                 "on|off",
-                "whether that is wherever they came from",
+                "derive the redirect URI from the request; reserved for the console",
             ),
             SettingKey::new(
                 "claim_name",
                 "policy",
                 "string",
-                "the claim that names policies",
+                "claim that lists a user's policies",
             ),
             SettingKey::new(
                 "claim_prefix",
                 "",
                 "string",
-                "what the name of that claim begins with",
+                "prefix of the policy claim's name",
             ),
             SettingKey::new(
                 "claim_userinfo",
                 "off",
                 "on|off",
-                "whether the provider is asked for claims",
+                "fetch claims from the userinfo endpoint",
             ),
             SettingKey::new(
                 "role_policy",
                 "",
                 "csv",
-                "the policies of all its users, whatever is claimed",
+                "policies for all users of the provider, instead of the policy claim",
             ),
-            SettingKey::new("display_name", "", "string", "what people call it"),
+            SettingKey::new("display_name", "", "string", "display name of the provider"),
             COMMENT,
         ],
     },
     Subsystem {
         name: "identity_plugin",
-        description: "a service of one's own that says whose tokens are",
+        description: "external service that validates custom tokens",
         multiple_targets: false,
         keys: &[
-            SettingKey::new("url", "", "url", "where it is asked"),
+            SettingKey::new("url", "", "url", "endpoint of the plugin"),
             SettingKey::new(
                 "auth_token",
                 "",
                 SECRET,
-                "the value of the header Authorization",
+                "value of the Authorization header",
             ),
-            SettingKey::new("role_policy", "", "csv", "the policies of its guests"),
-            SettingKey::new("role_id", "", "string", "the name of their role"),
+            SettingKey::new(
+                "role_policy",
+                "",
+                "csv",
+                "policies for all users of the plugin",
+            ),
+            SettingKey::new("role_id", "", "string", "ID used in the role ARN"),
             COMMENT,
         ],
     },
@@ -349,61 +366,56 @@ pub const SUBSYSTEMS: [Subsystem; 12] = [
     },
     Subsystem {
         name: "logger_webhook",
-        description: "who is told every line of the log",
+        description: "send server logs to webhooks",
         multiple_targets: true,
         keys: WEBHOOK,
     },
     Subsystem {
         name: "region",
-        description: "what old manuals say for site",
+        description: "legacy alias of site",
         multiple_targets: false,
         keys: &[
-            SettingKey::new("name", "", "string", "the region, unless site has one"),
+            SettingKey::new("name", "", "string", "region, unless site region is set"),
             COMMENT,
         ],
     },
     Subsystem {
         name: "scanner",
-        description: "how fast everything is checked",
+        description: "scrub speed",
         multiple_targets: false,
         keys: &[SettingKey::new(
             "speed",
             "default",
             "string",
-            "how much of the time a scrub works: fastest, fast, default, slow or slowest",
+            "share of time that a scrub is active: fastest, fast, default, slow or slowest",
         )],
     },
     Subsystem {
         name: "site",
-        description: "where the deployment is",
+        description: "location of the deployment",
         multiple_targets: false,
         keys: &[
             SettingKey::new(
                 "region",
                 "",
                 "string",
-                "the region of signatures; any without it",
+                "region that signatures must use; any region if unset",
             ),
             COMMENT,
         ],
     },
     Subsystem {
         name: "storage_class",
-        description: "how many drives of a set new objects can lose",
+        description: "parity of new objects",
         multiple_targets: false,
         keys: &[
             SettingKey::new(
                 "standard",
                 "",
                 "string",
-                "the parity, such as EC:4; by the size of the set without it",
+                "STANDARD parity, such as EC:4; the default depends on the erasure set size",
             ),
-            SettingKey::new(
-                "rrs",
-                "",
-                "string",
-                "that of objects with the class REDUCED_REDUNDANCY",
-            ),
+            SettingKey::new("rrs", "", "string", "REDUCED_REDUNDANCY parity"),
             COMMENT,
         ],
     },

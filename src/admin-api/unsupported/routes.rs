@@ -1,4 +1,4 @@
-//! Every route of MinIO's admin API is served, or on the list of those that are not: nobody hears that there is no such thing.
+//! Checks that every MinIO admin route is either implemented or listed as unsupported.
 
 use http::Method;
 
@@ -6,7 +6,7 @@ use super::{UNSUPPORTED_ROUTES, unknown_route_error};
 use crate::op::Op;
 use s3_types::ErrorCode;
 
-/// Method, path and query of each, as clients of the last years send them.
+/// Method, path and query of each route, as recent clients send them.
 const ROUTES: &[(&str, &str, &str)] = &[
     ("PUT", "add-user", "accessKey=a"),
     ("DELETE", "remove-user", "accessKey=a"),
@@ -176,7 +176,7 @@ fn every_minio_route_is_implemented_or_listed() {
         let is_missing = missing.iter().any(|path| path.starts_with(prefix));
         assert!(
             is_missing,
-            "{prefix} is served, and on the list of what is not"
+            "{prefix} is implemented but listed as unsupported"
         );
     }
 }

@@ -1,9 +1,9 @@
-//! The names of all actions that may stand in policies.
+//! The action names that policies may contain.
 
 use crate::action::Action;
 
-/// Actions that are no operation here yet, and may stand in policies all the same: of S3 on buckets and on objects
-/// (Service Authorization Reference), and those of MinIO.
+/// This and the next two lists hold actions of S3 (Service Authorization Reference) and MinIO that
+/// policies may name even if they are not implemented.
 const EXTRA_BUCKET_ACTIONS: [&str; 14] = [
     "s3:DeleteBucketCors",
     "s3:ForceDeleteBucket",
@@ -74,7 +74,7 @@ pub(super) const WITHHELD_TOGETHER: [(Action, Action); 10] = [
     (Action::Status, Action::KMSKeyStatus),
 ];
 
-/// Actions on objects, or on buckets.
+/// Returns the names of the S3 actions on objects, or of those on buckets.
 pub(super) fn s3_actions(on_objects: bool) -> impl Iterator<Item = &'static str> {
     let implemented = Action::ALL.iter();
     let implemented =
@@ -88,7 +88,7 @@ pub(super) fn s3_actions(on_objects: bool) -> impl Iterator<Item = &'static str>
         .chain(extra.iter().copied())
 }
 
-/// All there are.
+/// Returns all valid action names.
 pub(super) fn all() -> impl Iterator<Item = &'static str> {
     let implemented = Action::ALL.iter().map(|action| action.as_str());
     let extra = EXTRA_BUCKET_ACTIONS.into_iter().chain(EXTRA_OBJECT_ACTIONS);

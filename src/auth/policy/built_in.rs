@@ -1,6 +1,7 @@
-//! Policies that are always there (MinIO manual, "Built-in policies").
+//! The built-in policies (MinIO manual, "Built-in policies").
 
-/// Names and documents. The ledger decides by the names: they stay.
+/// Names and documents of the built-in policies. The Raft state machine depends on the names, so
+/// they must not change.
 pub const BUILT_IN: [(&str, &str); 5] = [
     (
         "consoleAdmin",
@@ -24,7 +25,7 @@ pub const BUILT_IN: [(&str, &str); 5] = [
     ),
 ];
 
-/// The document of a built-in policy.
+/// Returns the document of a built-in policy.
 pub fn built_in(name: &str) -> Option<&'static str> {
     let found = BUILT_IN.iter().find(|(known, _)| *known == name);
     found.map(|(_, text)| *text)

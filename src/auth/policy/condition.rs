@@ -12,20 +12,20 @@ use crate::sigv4::parse_date;
 
 const ARN_PARTS: usize = 6;
 
-/// One operator with one key.
+/// One condition: an operator applied to a condition key.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Condition {
     key: String,
     quantifier: Quantifier,
-    /// `…IfExists`: holds where the key has no value.
+    /// `…IfExists`: the condition is true if the key has no value.
     if_exists: bool,
     negated: bool,
     predicate: Predicate,
-    /// Overrides `of` if the key has values; see [`Self::for_effect`].
+    /// Overrides `quantifier` if the key has values; see [`Self::for_effect`].
     tag_quantifier: Option<Quantifier>,
 }
 
-/// How several values of a request count.
+/// How a multivalued condition key is evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Quantifier {
     One,
@@ -35,11 +35,11 @@ enum Quantifier {
     Any,
 }
 
-/// What a value must be: any of those that the policy names.
+/// The test for one request value, which passes if it matches any of the policy's values.
 #[derive(Debug, Clone, PartialEq)]
 enum Predicate {
     Text(Vec<Pattern>),
-    /// Names of six parts with colons in between, each of which is compared for itself.
+    /// ARNs, whose six colon-separated components are matched separately.
     Arn(Vec<[Pattern; ARN_PARTS]>),
     Bytes(Vec<Vec<u8>>),
     Bool(Vec<bool>),
@@ -84,7 +84,7 @@ fn parse_timestamp(text: &str) -> Option<Timestamp> {
 }
 
 impl Condition {
-    /// Reads an operator with a key and its values; says what is wrong.
+    /// Parses an operator with its key and values. The error is a message for the client.
     pub(super) fn parse(
         operator: &str,
         key: &str,
@@ -131,12 +131,12 @@ impl Condition {
         }
     }
 
-    /// The key in lower case.
+    /// Returns the condition key in lower case.
     pub(super) fn key(&self) -> &str {
         &self.key
     }
 
-    /// Whether it lets only some values pass that the policy names.
+    /// Returns whether the condition is true only if the request has one of the listed values.
     pub(super) fn is_allowlist(&self) -> bool {
         !self.negated && !self.if_exists && self.quantifier != Quantifier::All
     }
@@ -172,7 +172,7 @@ impl Condition {
     }
 }
 
-/// The test of an operator, and whether it is negated; `None` if there is no such operator.
+/// Returns whether an operator is negated, and its predicate; `None` for an unknown operator.
 fn parse_predicate(
     name: &str,
     values: &[String],
@@ -241,7 +241,7 @@ fn parse_number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// The parts of a name. Variables have colons of their own.
+/// Splits an ARN pattern into its components, ignoring colons inside `${…}` variables.
 fn parse_arn(text: &str, syntax: Syntax) -> Result<[Pattern; ARN_PARTS], String> {
     let (mut parts, mut in_variable) = (vec![String::new()], false);
     for (offset, next) in text.char_indices() {
@@ -314,7 +314,7 @@ impl Predicate {
 mod tests {
     use super::*;
 
-    /// Holds a condition against the values of its key.
+    /// Evaluates a condition against the given request values.
     fn holds(operator: &str, expected: &[&str], actual: &[&str]) -> bool {
         let expected: Vec<String> = expected.iter().map(|&text| text.to_owned()).collect();
         let mut context = ConditionValues::default();

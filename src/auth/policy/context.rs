@@ -1,21 +1,22 @@
-//! What is known of a request beside who asks for what.
+//! The values of a request's condition keys.
 
 use std::sync::Arc;
 
 use super::budget::Budget;
 
-/// Room for what most requests have. Every request of a user makes a context, and few policies look into it.
+/// Enough for most requests. Every user request builds these values and few policies read them, so
+/// building must be cheap.
 const INITIAL_TEXT_CAPACITY: usize = 512;
 const INITIAL_PAIR_CAPACITY: usize = 16;
-/// The longest referrer that browsers send.
+/// Maximum length of a value, in bytes: the longest referrer that browsers send.
 const VALUE_LEN_MAX: usize = 4096;
 
-/// Values by their keys, as `aws:SourceIp`. Upper and lower case of a key are the same.
+/// A multimap from case-insensitive condition keys, such as `aws:SourceIp`, to values.
 #[derive(Debug, Clone, Default)]
 pub struct ConditionValues {
-    /// Each key, and its value behind it.
+    /// All keys and values, concatenated.
     text: String,
-    /// Where the key begins, where the value does, and where that ends.
+    /// Offsets into `text`: key start, value start, value end.
     pairs: Vec<[usize; 3]>,
     /// Shared with all clones. Without one, work is not limited.
     budget: Option<Arc<Budget>>,
@@ -68,18 +69,19 @@ impl ConditionValues {
         });
     }
 
-    /// Whether nothing is known.
+    /// Returns whether no key has a value.
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
 
-    /// Whether a value is too long to be asked about: a decision may take its length times that of a policy.
+    /// Returns whether a value is too long to evaluate. Matching can cost the value's length times
+    /// the policy's.
     pub fn is_overlong(&self) -> bool {
         let mut pairs = self.pairs.iter();
         pairs.any(|[_, start, end]| end - start > VALUE_LEN_MAX)
     }
 
-    /// Adds all values that another one has.
+    /// Adds all values of `other`.
     pub fn extend(&mut self, other: &Self) {
         let shift = self.text.len();
         self.text.push_str(&other.text);
@@ -91,7 +93,7 @@ impl ConditionValues {
         );
     }
 
-    /// All values of a key.
+    /// Returns all values of a key.
     pub(super) fn get_all(&self, key: &str) -> impl Iterator<Item = &str> {
         let pairs = self.spend(1 + self.pairs.len() / 4).map(|()| &self.pairs);
         pairs
@@ -104,7 +106,7 @@ impl ConditionValues {
             })
     }
 
-    /// The value of a key that has one.
+    /// Returns the value of a key that has exactly one.
     pub(super) fn get_single(&self, key: &str) -> Option<&str> {
         let mut all = self.get_all(key);
         all.next().filter(|_| all.next().is_none())

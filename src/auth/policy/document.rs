@@ -1,4 +1,4 @@
-//! Policies as they are written (IAM User Guide, "IAM JSON policy reference").
+//! The JSON syntax of policies (IAM User Guide, "IAM JSON policy reference").
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor, value};
 
-/// A whole document.
+/// A policy document.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(super) struct Document {
@@ -40,13 +40,13 @@ pub(super) enum Principal {
     Kinds(Pairs<OneOrMany<String>>),
 }
 
-/// One, or a list.
+/// A single value or a list of values.
 pub(super) struct OneOrMany<T>(pub(super) Vec<T>);
 
-/// An object of JSON, in which no name is twice.
+/// A JSON object without duplicate keys.
 pub(super) struct Pairs<T>(pub(super) Vec<(String, T)>);
 
-/// Text, or a number or truth value that stands for it.
+/// A string, or a number or boolean converted to one.
 pub(super) struct Scalar(pub(super) String);
 
 impl<T> Default for Pairs<T> {
@@ -124,7 +124,7 @@ impl Visitor<'_> for JsonVisitor<Scalar> {
     type Value = Scalar;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text, a number or a truth value")
+        f.write_str("a string, a number or a boolean")
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {

@@ -1,4 +1,4 @@
-//! Finds the few statements of a policy that may speak of a resource, by what its name begins with.
+//! A prefix index that finds the statements that may apply to a resource.
 
 use std::iter::successors;
 
@@ -6,38 +6,41 @@ use super::Effect;
 use super::statement::Statement;
 use crate::action::ActionSet;
 
-/// The statements of a policy by the beginnings of the names that they mean.
+/// The statements of a policy, sorted by the literal prefixes of their resource patterns.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Index {
     nodes: Vec<PrefixNode>,
-    /// The first half of the lead of each: among many policies few are in a cache of the processor, and these are few lines.
+    /// The upper half of each node's sort key. With many policies most are not in the CPU cache,
+    /// and this array spans few cache lines.
     short_keys: Vec<u64>,
-    /// What all beginnings but the empty one begin with.
+    /// The longest prefix shared by all non-empty prefixes.
     common_prefix: Vec<u8>,
 }
 
-/// Statements about names that begin alike.
+/// The statements that have the same resource prefix.
 #[derive(Debug, Clone, PartialEq)]
 struct PrefixNode {
     prefix: String,
-    /// Its first bytes behind what all share, by which a search passes most places without a look into other memory.
+    /// The first 16 bytes after the common prefix. Most comparisons need only these, and avoid
+    /// following the string's pointer.
     sort_key: u128,
-    /// The longest other beginning that this one has.
+    /// The node with the longest proper prefix of this one.
     parent: Option<usize>,
     statements: Vec<Entry>,
 }
 
-/// A statement by its number, with what tells most of them apart before they are looked at.
+/// The position of a statement, with enough of its data to skip most without loading them.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Entry {
     pub(super) actions: ActionSet,
     pub(super) effect: Effect,
     pub(super) position: usize,
-    /// Whether it speaks of every name with this beginning, whoever asks and however: then it need not be looked at.
+    /// Whether the statement matches every ARN with this prefix, for any caller and without
+    /// conditions, so that it need not be evaluated.
     pub(super) always_applies: bool,
 }
 
-/// Texts whose leads differ are in the order of these.
+/// Packs the first 16 bytes into an integer. Strings with different keys sort like their keys.
 fn sort_key(text: &[u8]) -> u128 {
     if let Some(key) = text.first_chunk() {
         return u128::from_be_bytes(*key);
@@ -46,7 +49,7 @@ fn sort_key(text: &[u8]) -> u128 {
     u128::from_be_bytes(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
 }
 
-/// The same of heads.
+/// Returns the upper half of a sort key, which preserves order in the same way.
 fn short_key(key: u128) -> u64 {
     u64::try_from(key >> 64).unwrap_or(u64::MAX)
 }
@@ -112,7 +115,7 @@ impl Index {
         index
     }
 
-    /// A place and all that it is within.
+    /// Iterates over a node and its ancestors.
     fn ancestors(&self, from: Option<usize>) -> impl Iterator<Item = (usize, &PrefixNode)> {
         let node = |position: usize| Some((position, self.nodes.get(position)?));
         successors(from.and_then(node), move |(_, inner)| {
@@ -120,8 +123,10 @@ impl Index {
         })
     }
 
-    /// The statements that may speak of a name. Beginnings are sorted: whichever the name has, the last one before it
-    /// has them too, or is one.
+    /// Returns the statements that may apply to an ARN.
+    ///
+    /// Nodes are sorted, so every indexed prefix of the ARN is either the last node not greater
+    /// than the ARN, or an ancestor of that node.
     pub(super) fn candidates(&self, arn: &str) -> impl Iterator<Item = Entry> {
         let after = match arn.as_bytes().strip_prefix(self.common_prefix.as_slice()) {
             Some(rest) => {

@@ -1,8 +1,8 @@
-//! What conditions and variables may ask of a request. With another key a policy would say something that nobody looks at.
+//! The supported condition keys. Others are rejected, because they would never have a value.
 
 use crate::action::Action;
 
-/// Keys that every request may have, in lower case, beside those of headers and tags.
+/// Supported keys in lower case, other than those for headers, claims and tags.
 const KEYS: [&str; 31] = [
     "aws:currenttime",
     "aws:epochtime",
@@ -22,7 +22,7 @@ const KEYS: [&str; 31] = [
     "s3:delimiter",
     "s3:locationconstraint",
     "s3:max-keys",
-    // No request that is served has one of these four.
+    // No supported request sets these four.
     "s3:object-lock-legal-hold",
     "s3:object-lock-mode",
     "s3:object-lock-remaining-retention-days",
@@ -38,7 +38,7 @@ const KEYS: [&str; 31] = [
     "svc:durationseconds",
 ];
 
-/// Headers that are keys, too, behind `s3:`.
+/// Headers that are condition keys with the prefix `s3:`.
 const HEADERS: [&str; 14] = [
     "if-match",
     "if-none-match",
@@ -56,7 +56,7 @@ const HEADERS: [&str; 14] = [
     "x-amz-website-redirect-location",
 ];
 
-/// What an OpenID provider may say of a guest that policies ask for, behind `jwt:`.
+/// OIDC claims that are condition keys with the prefix `jwt:`.
 pub const JWT_CLAIMS: [&str; 22] = [
     "address",
     "aud",
@@ -82,13 +82,13 @@ pub const JWT_CLAIMS: [&str; 22] = [
     "website",
 ];
 
-/// The tags that an object has.
+/// Prefix of the keys for an object's existing tags.
 pub(super) const OBJECT_TAG: &str = "s3:existingobjecttag/";
-/// The tags that it is to have.
+/// Prefix of the keys for the tags that a request sets.
 const REQUEST_TAG: &str = "s3:requestobjecttag/";
 const REQUEST_TAGS: &str = "s3:requestobjecttagkeys";
 
-/// Whether a key in lower case, with one value, may stand in texts.
+/// Returns whether a lower-case key may be used as a policy variable.
 pub(super) fn is_variable(key: &str) -> bool {
     let known = |prefix, names: &[&str]| {
         let name = key.strip_prefix(prefix);
@@ -108,12 +108,12 @@ pub(super) fn is_per_object(key: &str) -> bool {
     key == "s3:versionid" || key.starts_with(OBJECT_TAG)
 }
 
-/// Whether a key in lower case may be asked for.
+/// Returns whether a lower-case key is supported in conditions.
 pub(super) fn is_known(key: &str) -> bool {
     is_variable(key) || key == REQUEST_TAGS || is_tag(key)
 }
 
-/// Whether requests for an action can have a key that is known.
+/// Returns whether requests for `action` can have a value for a supported key.
 pub(super) fn applies_to(key: &str, action: Action) -> bool {
     match key {
         "s3:delimiter" | "s3:max-keys" | "s3:prefix" => matches!(

@@ -1,4 +1,4 @@
-//! Addresses that share their first bits.
+//! IP networks in CIDR notation.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// `None` if the text is neither an address nor one with the length of its prefix.
+    /// Parses an IP address with an optional prefix length. Returns `None` if it is invalid.
     pub fn parse(text: &str) -> Option<Self> {
         let (address, len) = match text.split_once('/') {
             Some((address, len)) => (address, Some(len.parse::<u32>().ok()?)),
@@ -26,7 +26,8 @@ impl Network {
         })
     }
 
-    /// Whether an address is in it. One of version 4 is in no network that is wider than all of version 4.
+    /// Returns whether the network contains `address`. An IPv6 network wider than the IPv4-mapped
+    /// range, such as `::/0`, contains no IPv4 addresses.
     pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_wide = self.mask.leading_ones() < 96;
@@ -34,7 +35,7 @@ impl Network {
     }
 }
 
-/// Version 4 as it is within version 6.
+/// Returns the bits of an address, using the IPv4-mapped form for IPv4.
 fn to_ipv6_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),

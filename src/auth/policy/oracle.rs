@@ -1,6 +1,7 @@
-//! Decisions beside those of another reading of the language, which is slow and keeps nothing ready.
+//! Differential test of policy evaluation against a naive reference implementation.
 //!
-//! `SARSEN_POLICY_CASES` says how many, and `SARSEN_POLICY_FROM` where they begin; `scripts/soak policies` asks for more.
+//! `SARSEN_POLICY_CASES` sets the number of cases and `SARSEN_POLICY_FROM` the first seed.
+//! `scripts/soak policies` runs more.
 
 mod generator;
 mod naive;
@@ -19,16 +20,16 @@ use crate::key::AccessKey;
 use crate::permit::{Identity, Owner, PolicySet, Resource, authorize};
 use crate::sigv4::{PayloadHash, Verified};
 
-/// Questions that are put to the same policies.
+/// Number of requests evaluated against each generated policy set.
 const REQUESTS_PER_POLICY_SET: u64 = 50;
-/// So many cases take a second or two.
+/// Default number of cases, which takes a second or two.
 const CASES: u64 = 50_000;
 
 fn env_or(name: &str, default: u64) -> u64 {
     var(name).map_or(default, |text| text.parse().unwrap())
 }
 
-/// Policies as they are written, and as they decide.
+/// The JSON documents of a policy set.
 #[derive(Debug)]
 struct PolicyDocuments {
     user: Vec<Value>,
@@ -129,7 +130,7 @@ fn decisions_match_reference_implementation() {
             );
             assert!(
                 !is_allowed || decide(&owner_only),
-                "more than its owner: {}",
+                "inline policy granted more than the owner has: {}",
                 describe()
             );
             evaluated += 1;
@@ -137,10 +138,13 @@ fn decisions_match_reference_implementation() {
         }
     }
     let sets = seed - first_seed;
-    assert!(rejected * 2 < sets, "{rejected} of {sets} are no policies");
+    assert!(
+        rejected * 2 < sets,
+        "{rejected} of {sets} generated policy sets are invalid"
+    );
     let percent = allowed * 100 / evaluated;
     assert!(
         (10..90).contains(&percent),
-        "{percent} % are allowed, which says little"
+        "{percent}% of requests are allowed; the sample is too one-sided"
     );
 }

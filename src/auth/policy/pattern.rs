@@ -1,4 +1,5 @@
-//! Texts of policies, with wildcards and variables (IAM User Guide, "IAM policy elements: Variables and tags").
+//! String patterns with wildcards and variables (IAM User Guide, "IAM policy elements: Variables
+//! and tags").
 
 use std::borrow::Cow;
 
@@ -11,26 +12,26 @@ const SEARCHED_PER_STEP: usize = 8;
 /// Steps to set up a substring search.
 const SEARCH_STEPS: usize = 8;
 
-/// What of a text is special.
+/// The special syntax that a pattern may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {
-    /// `*` and `?`, and variables if the policy's version has them.
+    /// `*` and `?` are wildcards.
     Wildcards {
-        /// Whether it has.
+        /// Whether `${…}` is expanded, which depends on the policy's version.
         variables: bool,
     },
-    /// Variables alone, if there are any.
+    /// `*` and `?` are literal characters.
     Plain {
-        /// Whether there are.
+        /// Whether `${…}` is expanded.
         variables: bool,
     },
 }
 
-/// A text that others are held against.
+/// A parsed pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pattern {
     pieces: Vec<Piece>,
-    /// Whether upper and lower case are the same.
+    /// Whether matching is case-insensitive.
     ignore_case: bool,
 }
 
@@ -48,14 +49,14 @@ enum Piece {
     },
 }
 
-/// Whether a text is like a pattern, in which `*` stands for any characters and `?` for one.
+/// Returns whether `text` matches a pattern in which `*` stands for any characters and `?` for one.
 pub fn wildcard_match(pattern: &str, text: &str) -> bool {
     let pattern = Pattern::parse(pattern, Syntax::Wildcards { variables: false });
     pattern.is_ok_and(|pattern| pattern.matches(text, &ConditionValues::default()))
 }
 
 impl Pattern {
-    /// Reads a text. Says what is wrong with a variable.
+    /// Parses a pattern. The error describes an invalid variable.
     pub(super) fn parse(text: &str, syntax: Syntax) -> Result<Self, String> {
         let (wildcards, variables) = match syntax {
             Syntax::Wildcards { variables } => (true, variables),
@@ -66,7 +67,7 @@ impl Pattern {
             if let Some(after) = rest.strip_prefix("${").filter(|_| variables) {
                 let (inside, after) = after
                     .split_once('}')
-                    .ok_or_else(|| format!("a variable without its end in {text}"))?;
+                    .ok_or_else(|| format!("unterminated policy variable in {text}"))?;
                 pieces.push(parse_variable(inside)?);
                 rest = after;
                 continue;
@@ -86,7 +87,7 @@ impl Pattern {
         })
     }
 
-    /// Reads a text for which upper and lower case are the same.
+    /// Parses a case-insensitive pattern.
     pub(super) fn parse_ignoring_case(text: &str, syntax: Syntax) -> Result<Self, String> {
         let pattern = Self::parse(&text.to_lowercase(), syntax)?;
         Ok(Self {
@@ -95,7 +96,7 @@ impl Pattern {
         })
     }
 
-    /// The text as its case counts.
+    /// Converts `text` to lower case if the pattern is case-insensitive.
     fn fold_case<'a>(&self, text: &'a str) -> Cow<'a, str> {
         match self.ignore_case {
             true => text.to_lowercase().into(),
@@ -103,7 +104,7 @@ impl Pattern {
         }
     }
 
-    /// What every text that matches begins with.
+    /// Returns a prefix that every matching string has.
     pub(super) fn literal_prefix(&self) -> &str {
         match self.pieces.first() {
             Some(Piece::Text(text)) if !self.ignore_case => text,
@@ -111,12 +112,13 @@ impl Pattern {
         }
     }
 
-    /// Whether it is this text and `*`.
+    /// Returns whether the pattern is exactly `prefix` followed by `*`.
     pub(super) fn is_prefix_wildcard(&self, prefix: &str) -> bool {
         matches!(&self.pieces[..], [Piece::Text(text), Piece::Any] if text == prefix)
     }
 
-    /// Whether all of a text matches. Variables without a value, or with several, match nothing.
+    /// Returns whether all of `text` matches. A variable without exactly one value uses its
+    /// default, or else matches nothing.
     pub(super) fn matches(&self, text: &str, context: &ConditionValues) -> bool {
         let folding = if self.ignore_case { text.len() } else { 0 };
         context.spend(1 + self.pieces.len() + folding).is_some()
@@ -219,7 +221,7 @@ impl Pattern {
             + self.pieces.iter().map(heap).sum::<usize>()
     }
 
-    /// Whether some text that begins so may match.
+    /// Returns whether some string that starts with `text` could match.
     pub(super) fn can_start_with(&self, mut text: &str) -> bool {
         for piece in &self.pieces {
             let left = match piece {
@@ -253,7 +255,7 @@ fn push_char(pieces: &mut Vec<Piece>, next: char) {
 }
 
 fn parse_variable(inside: &str) -> Result<Piece, String> {
-    // The ways to write what is special itself.
+    // `${*}`, `${?}` and `${$}` escape the special characters.
     if let "*" | "?" | "$" = inside {
         return Ok(Piece::Text(inside.to_owned()));
     }
@@ -264,13 +266,15 @@ fn parse_variable(inside: &str) -> Result<Piece, String> {
             let default = default.and_then(|default| default.strip_suffix('\''));
             (
                 name,
-                Some(default.ok_or_else(|| format!("no default value in ${{{inside}}}"))?),
+                Some(default.ok_or_else(|| {
+                    format!("the default value in ${{{inside}}} must be in single quotes")
+                })?),
             )
         }
     };
     let name = name.trim().to_ascii_lowercase();
     if !keys::is_variable(&name) {
-        return Err(format!("an unknown variable ${{{inside}}}"));
+        return Err(format!("unknown variable ${{{inside}}}"));
     }
     Ok(Piece::Variable {
         name,
@@ -286,7 +290,7 @@ mod tests {
 
     const WILD: Syntax = Syntax::Wildcards { variables: true };
 
-    /// By the definition.
+    /// A recursive reference matcher.
     fn naive(pattern: &[char], text: &[char]) -> bool {
         match (pattern.split_first(), text.split_first()) {
             (None, rest) => rest.is_none(),
@@ -344,9 +348,12 @@ mod tests {
         assert!(matches("home/${AWS:UserName}/*", "home/a*c/"));
         assert!(
             !matches("home/${aws:username}/*", "home/abc/x"),
-            "a value is no pattern"
+            "wildcards in a value are literal"
         );
-        assert!(!matches("${jwt:sub}", ""), "there is none");
+        assert!(
+            !matches("${jwt:sub}", ""),
+            "an unset variable matches nothing"
+        );
         assert!(matches("${jwt:sub, 'nobody'}", "nobody"));
         assert!(matches("${*}${?}${$}", "*?$") && !matches("${*}", "a"));
         for invalid in [

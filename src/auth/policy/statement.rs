@@ -1,4 +1,4 @@
-//! One statement: who may do what to what, and when.
+//! Policy statements: effect, principals, actions, resources and conditions.
 
 use super::action_names::WITHHELD_TOGETHER;
 use super::condition::Condition;
@@ -13,6 +13,7 @@ use crate::action::{Action, ActionSet};
 
 const WITHOUT_VARIABLES: Syntax = Syntax::Wildcards { variables: false };
 
+/// A parsed policy statement.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Statement {
     pub(super) effect: Effect,
@@ -24,7 +25,7 @@ pub(super) struct Statement {
     covers_all_resources: bool,
 }
 
-/// All that are named, or all others.
+/// A statement element such as `Action`, or its negated form such as `NotAction`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Element<T> {
     pub(super) items: Vec<T>,
@@ -48,7 +49,7 @@ impl<T> Element<T> {
         (effect == Effect::Deny) != self.negated
     }
 
-    /// What a statement names, as it does or by all others.
+    /// Parses an element from its positive or its `Not` form. Exactly one must be present.
     fn parse<W>(
         positive: Option<W>,
         negative: Option<W>,
@@ -72,7 +73,7 @@ impl<T> Element<T> {
 }
 
 impl Statement {
-    /// Reads a statement, and the actions that it names.
+    /// Parses a statement. Also returns its action patterns, for validation.
     pub(super) fn parse(
         raw: RawStatement,
         policy_kind: PolicyKind,
@@ -86,7 +87,7 @@ impl Statement {
         let covers_all_resources = covers_all_resources(&raw);
         let (mut principal, mut resource) = (raw.principal, raw.resource);
         if policy_kind == PolicyKind::Identity {
-            // Whoever has it is meant, and the admin API has no resources.
+            // The principal is implicit in an identity policy, and admin actions need no resource.
             if raw.not_principal.is_none() {
                 principal = principal.or(Some(RawPrincipal::Anyone));
             }
@@ -122,7 +123,8 @@ impl Statement {
         Ok((statement, actions))
     }
 
-    /// A condition on what no request for these actions has would be no condition, or never hold.
+    /// Rejects a condition key that none of the actions supplies. Such a condition would be always
+    /// true or always false.
     fn check_keys(&self) -> Result<(), MalformedPolicy> {
         let is_inapplicable = |condition: &&Condition| {
             let mut actions = self.actions.iter().peekable();
@@ -138,7 +140,8 @@ impl Statement {
         }
     }
 
-    /// Takes on the actions of one that says the same of them, so that the rest is looked at once. Says whether it did.
+    /// Merges a statement that differs only in its actions, so that the shared elements are
+    /// evaluated once. Returns whether it was merged.
     pub(super) fn try_merge(&mut self, other: &Self) -> bool {
         let can_merge = self.effect == other.effect
             && self.resources == other.resources
@@ -150,7 +153,8 @@ impl Statement {
         can_merge
     }
 
-    /// What the names begin with that it speaks of. What has no name begins with nothing.
+    /// Returns the ARN prefixes to index the statement under. The empty prefix matches every
+    /// request, including those without a resource.
     pub(super) fn resource_prefixes(&self) -> Vec<&str> {
         if self.resources.negated || self.actions.iter().any(|action| !action.is_s3()) {
             return vec![""];
@@ -159,7 +163,8 @@ impl Statement {
         listed.map(Pattern::literal_prefix).collect()
     }
 
-    /// Whether it says something to every question for one of its actions about a name that begins so.
+    /// Returns whether the statement applies to every request for one of its actions on an ARN with
+    /// this prefix.
     pub(super) fn always_applies_to(&self, prefix: &str) -> bool {
         let covers_prefix = |pattern: &Pattern| pattern.is_prefix_wildcard(prefix);
         self.conditions.is_empty()
@@ -187,7 +192,7 @@ impl Statement {
             && conditions.all(|it| keys::is_per_object(it.key()) || it.evaluate(context))
     }
 
-    /// Whether it says something to a question for one of its actions.
+    /// Returns whether principal, resource and conditions match. The caller has checked the action.
     pub(super) fn applies_to(&self, policy_kind: PolicyKind, request: &AccessRequest<'_>) -> bool {
         let context = request.context;
         let is_match = |principal: &Principal| match principal {
@@ -288,7 +293,8 @@ fn parse_principals(raw: RawPrincipal) -> Result<Vec<Principal>, String> {
             all.push(match name.as_str() {
                 _ if kind != "AWS" => return Err(invalid()),
                 "*" => Principal::Anyone,
-                // `arn:aws:iam::123456789012:user/alice`, whatever the account is. No wildcards are there.
+                // `arn:aws:iam::123456789012:user/alice`. The account is ignored; wildcards are not
+                // allowed in the name.
                 name => {
                     let user = name.strip_prefix("arn:aws:iam::");
                     let user = user.and_then(|user| user.split_once(":user/"));

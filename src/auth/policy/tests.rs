@@ -15,7 +15,7 @@ fn object(key: &str) -> Resource {
     Resource::Object(bucket(), ObjectKey::parse(key).unwrap())
 }
 
-/// What a policy says to nobody who wants an object.
+/// Evaluates an anonymous request for an object.
 fn anonymous_effect(
     policy: &Policy,
     action: Action,
@@ -308,7 +308,7 @@ fn rejects_invalid_identity_policy_with_reason() {
         ),
         (
             r#"{"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::${aws:user}/*"}"#,
-            "an unknown variable ${aws:user}",
+            "unknown variable ${aws:user}",
         ),
     ] {
         let message = user_policy(statement).unwrap_err().to_string();

@@ -35,7 +35,7 @@ fn verify(
     }
 }
 
-/// A request to boto3's server, which it knows as `operator`.
+/// Verifies a request with the credential that the boto3 test vectors use.
 fn verify_boto(method: &str, target: &str, headers: &[(&str, &str)]) -> Result<(), Error> {
     verify(method, target, headers, None, "a-long-secret", END).map(|_| ())
 }
@@ -126,7 +126,7 @@ fn rejects_additions_to_presigned_url() {
         ),
         (
             "Expires=9999999999",
-            Error::QueryMalformed("a parameter came twice"),
+            Error::QueryMalformed("duplicate parameter"),
         ),
     ] {
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The canonical request: one text for all ways to write one request.
+//! Builds the SigV4 canonical request.
 
 use std::borrow::Cow;
 
@@ -6,8 +6,8 @@ use http::{HeaderMap, Method};
 
 use crate::sigv4::hex;
 
-/// The head of a request, as it was sent. `path` and `query` are still encoded; `headers` hold
-/// `host`, also where the protocol sends it elsewhere.
+/// The request line and headers, as sent. `path` and `query` are still percent-encoded. `headers`
+/// must include `host`, even for HTTP/2.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestView<'a> {
     /// The method.
@@ -20,7 +20,7 @@ pub struct RequestView<'a> {
     pub headers: &'a HeaderMap,
 }
 
-/// What a canonical request consists of besides the request itself.
+/// The precomputed components of a canonical request.
 pub(super) struct Parts<'a> {
     pub(super) path: &'a str,
     /// Sorted and encoded.
@@ -57,7 +57,7 @@ pub(super) fn request(view: &RequestView<'_>, parts: &Parts<'_>) -> Vec<u8> {
     out
 }
 
-/// Spaces at both ends go, and runs of spaces become one.
+/// Appends a header value, trimmed and with runs of whitespace collapsed to one space.
 fn push_trimmed(out: &mut Vec<u8>, value: &[u8]) {
     let blank = |b: &u8| *b == b' ' || *b == b'\t';
     let words = value.split(blank).filter(|word| !word.is_empty());
@@ -69,8 +69,8 @@ fn push_trimmed(out: &mut Vec<u8>, value: &[u8]) {
     }
 }
 
-/// The path with every byte encoded that S3 wants encoded, once: what is escaped already stays
-/// so, `//` and `..` stay, and an escaped slash stays another thing than a slash.
+/// Returns the canonical path, percent-encoded exactly once. `//` and `..` are not normalised, and
+/// `%2F` stays distinct from `/`.
 pub(super) fn path(raw: &str) -> Cow<'_, str> {
     if raw.bytes().all(|b| is_unreserved(b) || b == b'/') {
         return Cow::Borrowed(raw);
@@ -93,7 +93,7 @@ pub(super) fn path(raw: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// The query, decoded, encoded again and sorted, without the parameter `without`.
+/// Returns the canonical query: re-encoded, sorted, and omitting the parameter `without`.
 pub(super) fn query(raw: &str, without: Option<&str>) -> String {
     if raw.is_empty() {
         return String::new();
@@ -149,7 +149,7 @@ pub fn url_decode(raw: &str) -> Option<String> {
     String::from_utf8(out).ok()
 }
 
-/// The byte behind an escape at the front, and what follows it.
+/// Decodes a leading `%XX`, and returns the byte and the remaining input.
 fn split_escape(bytes: &[u8]) -> Option<(u8, &[u8])> {
     let (escape, after) = bytes.split_first_chunk::<3>()?;
     let [b'%', high, low] = escape else {

@@ -1,4 +1,4 @@
-//! Signatures of chunks: each goes on from the one before.
+//! Signatures of `aws-chunked` bodies. Each is chained to the previous one.
 
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -27,7 +27,7 @@ impl ChunkSigner {
         }
     }
 
-    /// The signature of the next chunk, whose data has this SHA-256. The last chunk is empty.
+    /// Signs the next chunk, given the SHA-256 of its data. The last chunk is empty.
     pub fn sign_chunk(&mut self, sha256: &[u8; 32]) -> [u8; 32] {
         let previous = hex::encode(&self.previous);
         let empty = hex::encode(&Sha256::digest(b""));
@@ -42,7 +42,7 @@ impl ChunkSigner {
         self.previous
     }
 
-    /// The signature of the trailers, whose lines `name:value\n` have this SHA-256.
+    /// Signs the trailers, given the SHA-256 of their newline-terminated `name:value` lines.
     pub fn sign_trailer(&mut self, sha256: &[u8; 32]) -> [u8; 32] {
         let previous = hex::encode(&self.previous);
         self.previous = self.key.sign_lines(&[
@@ -55,13 +55,21 @@ impl ChunkSigner {
         self.previous
     }
 
-    /// Checks the next chunk. Its bytes must not be made visible before.
+    /// Verifies the next chunk. Its data must not become visible until this succeeds.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::SignatureMismatch`] if the signature is wrong.
     pub fn verify_chunk(&mut self, sha256: &[u8; 32], signature: &[u8; 32]) -> Result<(), Error> {
         let expected = self.sign_chunk(sha256);
         check_equal(&expected, signature)
     }
 
-    /// Checks the trailers, after the last chunk.
+    /// Verifies the trailers, after the last chunk.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::SignatureMismatch`] if the signature is wrong.
     pub fn verify_trailer(&mut self, sha256: &[u8; 32], signature: &[u8; 32]) -> Result<(), Error> {
         let expected = self.sign_trailer(sha256);
         check_equal(&expected, signature)

@@ -1,4 +1,4 @@
-//! What a request claims about itself, before anything is believed.
+//! Parses the unverified credential and signature of a request.
 
 use std::collections::BTreeSet;
 
@@ -14,39 +14,43 @@ use crate::sigv4::payload::PayloadHash;
 use crate::sigv4::signing_key::Scope;
 use crate::sigv4::{ALGORITHM, date, hex};
 
-/// Presigned requests live at most a week.
+/// Maximum lifetime of a presigned URL: one week.
 const EXPIRES_SECS_MAX: u64 = 604_800;
 
-/// Who a request says it is from.
+/// The unverified authentication data of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Claim {
-    /// It says nothing.
+    /// The request has no credential.
     Anonymous,
-    /// It carries a signature, which nobody has checked yet.
+    /// A Signature Version 4.
     V4(Box<ClaimV4>),
-    /// Likewise, in version 2.
+    /// A Signature Version 2.
     V2(Box<ClaimV2>),
 }
 
-/// A signature and everything it was made of.
+/// An unverified SigV4 signature and its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimV4 {
     pub(super) access_key: AccessKey,
     pub(super) scope: Scope,
     pub(super) signed_headers: Vec<String>,
     pub(super) signature: [u8; 32],
-    /// As it was written: it is signed so.
+    /// The timestamp verbatim, because the text is signed.
     pub(super) date: String,
     pub(super) signed_at: Timestamp,
-    /// For how many seconds a presigned request lives.
+    /// The lifetime of a presigned URL; `None` for header authentication.
     pub(super) expires_secs: Option<u64>,
     pub(super) payload: PayloadHash,
     pub(super) token: Option<String>,
 }
 
 impl Claim {
-    /// Reads the claim from headers or query. More than one is refused, as is anything that is
-    /// no signature of version 4 or 2.
+    /// Parses the `Authorization` header or the presigned query.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request has several credentials, a malformed one, or a scheme other than SigV4
+    /// or SigV2.
     pub fn parse(view: &RequestView<'_>) -> Result<Self, Error> {
         let mut headers = view.headers.get_all(header::AUTHORIZATION).iter();
         let authorization = headers.next();
@@ -65,7 +69,7 @@ impl Claim {
             (Some(value), false) => {
                 let text = value
                     .to_str()
-                    .map_err(|_| Error::HeaderMalformed("it is not ASCII"))?;
+                    .map_err(|_| Error::HeaderMalformed("non-ASCII characters"))?;
                 match text.strip_prefix("AWS ") {
                     Some(text) => ClaimV2::from_header(view, text).map(|c| Self::V2(Box::new(c))),
                     None => parse_authorization(view, text).map(|c| Self::V4(Box::new(c))),
@@ -76,7 +80,7 @@ impl Claim {
 }
 
 impl Claim {
-    /// Whose secret must be looked up, and the token by which a session is known.
+    /// Returns the access key and optional session token; `None` for an anonymous request.
     pub fn credential(&self) -> Option<(&AccessKey, Option<&str>)> {
         match self {
             Self::Anonymous => None,
@@ -87,7 +91,7 @@ impl Claim {
 }
 
 impl ClaimV4 {
-    /// For what the signing key must be derived.
+    /// Returns the scope for which the signing key must be derived.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }
@@ -100,7 +104,7 @@ impl ClaimV4 {
     }
 }
 
-/// `AWS4-HMAC-SHA256 Credential=…, SignedHeaders=…, Signature=…`.
+/// Parses `AWS4-HMAC-SHA256 Credential=…, SignedHeaders=…, Signature=…`.
 fn parse_authorization(view: &RequestView<'_>, text: &str) -> Result<ClaimV4, Error> {
     let malformed = Error::HeaderMalformed;
     let (mechanism, rest) = text.trim().split_once(' ').unwrap_or((text, ""));
@@ -116,10 +120,10 @@ fn parse_authorization(view: &RequestView<'_>, text: &str) -> Result<ClaimV4, Er
             "Credential" => &mut credential,
             "SignedHeaders" => &mut names,
             "Signature" => &mut signature,
-            _ => return Err(malformed("it has an unknown field")),
+            _ => return Err(malformed("unknown field")),
         };
         if slot.replace(value).is_some() {
-            return Err(malformed("it has a field twice"));
+            return Err(malformed("duplicate field"));
         }
     }
     let (access_key, scope) = credential
@@ -140,7 +144,7 @@ fn parse_authorization(view: &RequestView<'_>, text: &str) -> Result<ClaimV4, Er
         {
             return Err(Error::MissingContentSha256);
         }
-        // As curl signs before 8.0, and MinIO takes it: for no body.
+        // curl before 8.0 omits the header. Like MinIO, assume an empty body.
         None => PayloadHash::Sha256(Sha256::digest([]).into()),
     };
     Ok(ClaimV4 {
@@ -156,12 +160,12 @@ fn parse_authorization(view: &RequestView<'_>, text: &str) -> Result<ClaimV4, Er
     })
 }
 
-/// The token of a session, which a link may have in its query instead. Either is signed.
+/// Returns the session token from the header or from a presigned query. Both are signed.
 pub(crate) fn session_token(
     headers: &HeaderMap,
     query: Option<String>,
 ) -> Result<Option<String>, Error> {
-    // Some SDKs send a variable that is set to nothing.
+    // Some SDKs send an empty token if their environment variable is set but empty.
     let header = single_header(headers, "x-amz-security-token")?.filter(|token| !token.is_empty());
     match (header, query.filter(|token| !token.is_empty())) {
         (Some(header), Some(query)) if header != query => Err(Error::MultipleCredentials),
@@ -170,7 +174,7 @@ pub(crate) fn session_token(
     }
 }
 
-/// `x-amz-date`, or `date` in the same form.
+/// Parses `x-amz-date`, or else `date` in the same format.
 fn header_date(headers: &HeaderMap) -> Result<(String, Timestamp), Error> {
     let text = match single_header(headers, "x-amz-date")? {
         Some(text) => Some(text),
@@ -180,7 +184,7 @@ fn header_date(headers: &HeaderMap) -> Result<(String, Timestamp), Error> {
         .ok_or(Error::MissingDate)
 }
 
-/// The value of a field that may come once only.
+/// Returns the value of a header that must not be repeated.
 pub(crate) fn single_header<'a>(
     headers: &'a HeaderMap,
     name: &str,
@@ -188,7 +192,7 @@ pub(crate) fn single_header<'a>(
     let mut values = headers.get_all(name).iter();
     let value = values.next().map(|value| value.to_str());
     if values.next().is_some() {
-        return Err(Error::HeaderMalformed("a signed header came twice"));
+        return Err(Error::HeaderMalformed("duplicate signed header"));
     }
     value
         .transpose()
@@ -247,8 +251,8 @@ fn parse_presigned(view: &RequestView<'_>, query: &PresignParams) -> Result<Clai
     })
 }
 
-/// In the query, in the header, or nowhere, which means unsigned; if in both, then the same. The
-/// signatures of chunks go on from a header's, never from a link's.
+/// Returns the payload hash from the query or the header, which must agree; unsigned by default.
+/// Signed chunks are rejected, because they can be chained only to a header signature.
 pub(crate) fn presigned_payload(
     headers: &HeaderMap,
     query: Option<&str>,
@@ -265,7 +269,7 @@ pub(crate) fn presigned_payload(
     Ok(payload)
 }
 
-/// `key/20130524/region/service/aws4_request`; the key may hold slashes.
+/// Parses `key/20130524/region/service/aws4_request`. The key may contain slashes.
 pub(super) fn parse_credential(text: &str) -> Option<(AccessKey, Scope)> {
     let mut fields = text.rsplitn(5, '/');
     let end = fields.next()?;
@@ -283,8 +287,10 @@ pub(super) fn parse_credential(text: &str) -> Option<(AccessKey, Scope)> {
     Some((access_key, scope))
 }
 
-/// `host;x-amz-date`: names of header fields in lower case, each once. With repeats a short request that nobody has signed
-/// would make a text of hundreds of megabytes to hash.
+/// Parses a list of lower-case header names, such as `host;x-amz-date`.
+///
+/// Duplicates are rejected: with them, a short unauthenticated request could expand to a canonical
+/// request of hundreds of megabytes.
 fn parse_signed_headers(text: &str) -> Option<Vec<String>> {
     let legal =
         |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"!#$%&'*+-.^_`|~".contains(&b);
@@ -313,7 +319,7 @@ struct PresignParams {
 impl PresignParams {
     fn parse(query: &str) -> Result<Self, Error> {
         let mut params = Self::default();
-        // Names of signatures are not escaped by anyone; a query without them costs one scan.
+        // Fast path. No client percent-encodes these parameter names.
         if !query.contains("X-Amz-") && !query.contains("AWSAccessKeyId") {
             return Ok(params);
         }
@@ -334,15 +340,15 @@ impl PresignParams {
                 }
                 _ => continue,
             };
-            let value = url_decode(value).ok_or(Error::QueryMalformed("it is not UTF-8"))?;
+            let value = url_decode(value).ok_or(Error::QueryMalformed("invalid UTF-8"))?;
             if slot.replace(value).is_some() {
-                return Err(Error::QueryMalformed("a parameter came twice"));
+                return Err(Error::QueryMalformed("duplicate parameter"));
             }
         }
         Ok(params)
     }
 
-    /// Whether the query claims an identity at all.
+    /// Returns whether the query carries a credential.
     fn has_credential(&self) -> bool {
         self.is_v4() || self.is_v2
     }

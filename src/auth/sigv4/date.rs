@@ -1,12 +1,12 @@
-//! `20130524T000000Z`, the only form of time in a signature.
+//! SigV4 timestamps, such as `20130524T000000Z`.
 
 use types::Timestamp;
 
-/// The last instant that four digits of year can write, in seconds.
+/// The last second of the year 9999, in Unix time.
 const SECS_MAX: u64 = 253_402_300_799;
 const SECS_PER_DAY: u64 = 86_400;
 
-/// Reads exactly 16 characters: a date of the calendar from 1970 to 9999.
+/// Parses a 16-character timestamp with a valid date from 1970 to 9999.
 pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     let bytes: &[u8; 16] = text.as_bytes().try_into().ok()?;
     let number = |from: usize, to: usize| -> Option<u64> {
@@ -43,7 +43,7 @@ pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     Some(Timestamp::from_millis(secs * 1000))
 }
 
-/// Writes 16 characters; cuts to whole seconds.
+/// Formats a 16-character timestamp, truncated to whole seconds.
 pub(super) fn format(at: Timestamp) -> String {
     let secs = at.as_secs().min(SECS_MAX);
     let (days, rest) = (secs / SECS_PER_DAY, secs % SECS_PER_DAY);

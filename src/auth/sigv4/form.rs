@@ -1,4 +1,5 @@
-//! The signature of a form's policy, in version 4 or 2 (S3 API Reference, "Browser-based uploads using POST").
+//! SigV4 and SigV2 signatures of POST policies (S3 API Reference, "Browser-based uploads using
+//! POST").
 
 use std::collections::BTreeMap;
 
@@ -12,21 +13,25 @@ use crate::sigv4::claim::parse_credential;
 use crate::sigv4::{ALGORITHM, Endpoint, Scope, SigningKey, Verified, date, hex};
 
 const INCOMPLETE: Error = Error::FormMalformed(
-    "it needs policy, x-amz-algorithm, x-amz-credential, x-amz-date and x-amz-signature",
+    "policy, x-amz-algorithm, x-amz-credential, x-amz-date and x-amz-signature are required",
 );
 
-/// A form's signature, which nobody has checked yet.
+/// The unverified signature of a POST Object form.
 pub struct FormClaim<'a> {
     access_key: AccessKey,
     token: Option<&'a str>,
     policy: &'a str,
     signature: &'a str,
-    /// Version 2 has neither.
+    /// `None` for SigV2.
     scope_and_time: Option<(Scope, Timestamp)>,
 }
 
 impl<'a> FormClaim<'a> {
-    /// Reads fields by their names in lower case. `None` if they claim nothing.
+    /// Parses form fields, keyed by lower-case name. Returns `None` for an anonymous form.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the signature fields are incomplete, ambiguous or use an unsupported algorithm.
     pub fn parse(fields: &'a BTreeMap<String, String>) -> Result<Option<Self>, Error> {
         let field = |name: &str| fields.get(name).map(String::as_str);
         let (access_key, signature, scope_and_time) =
@@ -54,12 +59,16 @@ impl<'a> FormClaim<'a> {
         }))
     }
 
-    /// Whose secret must be looked up, and the token by which a session is known.
+    /// Returns the access key and optional session token.
     pub fn credential(&self) -> (&AccessKey, Option<&str>) {
         (&self.access_key, self.token)
     }
 
-    /// Checks that the policy was signed. Whether the form keeps to it is for the caller to find out.
+    /// Verifies the policy's signature. The caller must still check the form against the policy.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the scope does not match `endpoint`, or the signature is wrong.
     pub fn verify(&self, secret: &SecretKey, endpoint: Endpoint<'_>) -> Result<Verified, Error> {
         let policy = self.policy.as_bytes();
         let is_valid = match &self.scope_and_time {

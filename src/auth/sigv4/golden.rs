@@ -1,5 +1,5 @@
-//! The examples that AWS publishes (S3 API Reference, "Authenticating requests"), and what must
-//! not pass.
+//! Tests with AWS's published examples (S3 API Reference, "Authenticating requests"), and with
+//! requests that must be rejected.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use proptest::prelude::{any, prop_assert_eq, proptest};
@@ -214,7 +214,7 @@ fn matches_aws_chunked_example() {
     assert_eq!(
         swapped,
         Err(Error::SignatureMismatch),
-        "chunks have an order"
+        "reordered chunks must be rejected"
     );
     let mut again = request.verify().unwrap().take_chunk_signer().unwrap();
     let edited = again.verify_chunk(&sha(&[b'b'; 65_536]), &first);

@@ -1,6 +1,6 @@
 //! Lower-case hexadecimal, as signatures use it.
 
-/// Two digits per byte.
+/// Encodes each byte as two digits.
 pub(super) fn encode(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() * 2);
     for digit in bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]) {
@@ -9,7 +9,7 @@ pub(super) fn encode(bytes: &[u8]) -> String {
     out
 }
 
-/// Exactly 64 digits, of either case.
+/// Decodes exactly 64 digits of either case.
 pub(super) fn decode32(text: &str) -> Option<[u8; 32]> {
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     if pairs.len() != 32 || !rest.is_empty() {

@@ -1,14 +1,14 @@
-//! What a request says of its body.
+//! The `x-amz-content-sha256` header.
 
 use http::HeaderMap;
 
 use crate::error::Error;
 use crate::sigv4::{hex, presigned_payload};
 
-/// `x-amz-content-sha256`.
+/// How a request's signature covers its body (`x-amz-content-sha256`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PayloadHash {
-    /// No header says anything: of a form, whose fields tell.
+    /// No header applies: a POST form, whose fields describe the file.
     Absent,
     /// `UNSIGNED-PAYLOAD`: the signature does not cover the body.
     Unsigned,
@@ -28,7 +28,11 @@ const SIGNED_TRAILER: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER";
 const UNSIGNED_TRAILER: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 
 impl PayloadHash {
-    /// Reads the header's value.
+    /// Parses the header's value.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidContentSha256`] if it is neither a SHA-256 nor a supported keyword.
     pub fn parse(text: &str) -> Result<Self, Error> {
         match text {
             UNSIGNED => Ok(Self::Unsigned),
@@ -41,12 +45,16 @@ impl PayloadHash {
         }
     }
 
-    /// What a request without a signature says, which cannot be that its chunks have some.
+    /// Returns the payload hash of an anonymous request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the header is invalid or announces signed chunks.
     pub fn for_anonymous(headers: &HeaderMap) -> Result<Self, Error> {
         presigned_payload(headers, None)
     }
 
-    /// The header's value, and the last line of a canonical request.
+    /// Returns the header's value, which is also the last line of the canonical request.
     pub fn to_text(self) -> String {
         match self {
             Self::Absent | Self::Unsigned => UNSIGNED.to_owned(),
@@ -57,7 +65,7 @@ impl PayloadHash {
         }
     }
 
-    /// Whether chunks carry signatures, which go on from the request's.
+    /// Returns whether the body has chunk signatures, chained to the request's signature.
     pub fn has_signed_chunks(self) -> bool {
         matches!(self, Self::StreamingSigned | Self::StreamingSignedTrailer)
     }

@@ -1,4 +1,4 @@
-//! The client's side: for tests, the load program, and whoever calls another server.
+//! Client-side SigV4 signing.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use types::Timestamp;
@@ -22,7 +22,7 @@ const UNSIGNED_HEADERS: [HeaderName; 8] = [
     header::TE,
 ];
 
-/// Signs requests with one credential for one region. Keeps the day's key.
+/// Signs requests with one credential for one region. Caches the current day's signing key.
 #[derive(Debug)]
 pub struct Signer {
     access_key: AccessKey,
@@ -31,12 +31,12 @@ pub struct Signer {
 }
 
 impl Signer {
-    /// A signer for service `s3`.
+    /// Creates a signer for the service `s3`.
     pub fn new(access_key: AccessKey, secret: SecretKey, region: &str) -> Self {
         Self::for_service(access_key, secret, region, "s3")
     }
 
-    /// A signer for any service of AWS, such as `kms`. Paths are encoded once, as for S3.
+    /// Creates a signer for any AWS service, such as `kms`. Paths are encoded once, as for S3.
     pub fn for_service(
         access_key: AccessKey,
         secret: SecretKey,
@@ -55,7 +55,7 @@ impl Signer {
         }
     }
 
-    /// Derives the key anew when the day has changed.
+    /// Returns the signing key, deriving it again if the day has changed.
     fn key_for_date(&mut self, date: &str) -> &SigningKey {
         let day = date.get(..8).unwrap_or(date);
         if self.key.scope().date != day {
@@ -68,9 +68,10 @@ impl Signer {
         &self.key
     }
 
-    /// Adds `x-amz-date`, `x-amz-content-sha256` and `authorization`. The headers must hold
-    /// `host` already; `path` and `query` are as they will be sent, encoded. Returns what signs
-    /// the chunks, if the payload is signed in chunks.
+    /// Signs a request by adding `x-amz-date`, `x-amz-content-sha256` and `authorization`.
+    ///
+    /// `headers` must already contain `host`, and `path` and `query` must be percent-encoded.
+    /// Returns a chunk signer if the payload has signed chunks.
     pub fn sign(
         &mut self,
         method: &Method,
@@ -119,7 +120,8 @@ impl Signer {
         chunks
     }
 
-    /// The fields that sign a form. `policy` gets those that it must allow, and gives its own text in Base64.
+    /// Returns the signature fields of a POST form. `policy` receives the fields that the POST
+    /// policy must allow, and returns that policy in Base64.
     pub fn sign_form(
         &mut self,
         now: Timestamp,
@@ -138,8 +140,10 @@ impl Signer {
         fields
     }
 
-    /// The query of a link to a request that carries no headers but `host`, and no signed body.
-    /// `query` holds further parameters, encoded. The link lives for `expires_secs` from `now`.
+    /// Returns the query of a presigned URL that is valid for `expires_secs` from `now`.
+    ///
+    /// Only the `host` header is signed, and the body is not. `query` holds additional
+    /// percent-encoded parameters.
     pub fn presign(
         &mut self,
         method: &Method,
@@ -179,8 +183,8 @@ impl Signer {
     }
 }
 
-/// What this room writes into headers is printable ASCII; a host that is not cannot be signed and
-/// is answered by the server as a mismatch.
+/// Converts text to a header value. Only a caller's host can be invalid; it becomes empty, and the
+/// server then reports a signature mismatch.
 fn header_value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""))
 }

@@ -1,4 +1,4 @@
-//! Keys that are good for one day, region and service.
+//! SigV4 signing keys, each valid for one day, region and service.
 
 use std::fmt;
 
@@ -9,14 +9,14 @@ use zeroize::Zeroizing;
 use crate::key::SecretKey;
 use crate::sigv4::{ALGORITHM, hex};
 
-/// What a signing key is good for.
+/// The credential scope of a signing key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Scope {
     /// Eight digits: `20130524`.
     pub date: String,
     /// The region's name.
     pub region: String,
-    /// `s3`.
+    /// The service, such as `s3`.
     pub service: String,
 }
 
@@ -30,8 +30,9 @@ impl fmt::Display for Scope {
     }
 }
 
-/// A secret, derived for a scope (S3 API Reference, "Signature calculations", task 3). Deriving
-/// costs four HMACs, so callers keep it per access key and scope. Never printed, wiped on drop.
+/// A key derived from a secret for one scope (S3 API Reference, "Signature calculations", task 3).
+///
+/// Derivation costs four HMACs, so callers cache it. Never printed, and zeroized on drop.
 #[derive(Clone)]
 pub struct SigningKey {
     key: Zeroizing<[u8; 32]>,
@@ -53,7 +54,7 @@ impl SigningKey {
         Self { key, scope }
     }
 
-    /// What the key is good for.
+    /// Returns the key's scope.
     pub fn scope(&self) -> &Scope {
         &self.scope
     }

@@ -1,4 +1,4 @@
-//! From a claim to a belief.
+//! Verification of SigV4 signatures.
 
 use subtle::ConstantTimeEq;
 use types::Timestamp;
@@ -13,10 +13,10 @@ use crate::sigv4::claim::ClaimV4;
 use crate::sigv4::payload::PayloadHash;
 use crate::sigv4::signing_key::{Scope, SigningKey};
 
-/// How far the clocks of client and server may be apart: fifteen minutes.
+/// Maximum clock skew between client and server: 15 minutes.
 pub(crate) const SKEW_MS_MAX: u64 = 900_000;
 
-/// Proof that a request was signed with a secret. Only the `verify` of a claim makes one.
+/// Proof that a request was signed with an access key's secret. Only verification creates it.
 #[derive(Debug)]
 pub struct Verified {
     access_key: AccessKey,
@@ -28,20 +28,20 @@ pub struct Verified {
 /// How a request was signed.
 #[derive(Debug, Clone, Copy)]
 enum AuthType {
-    /// In version 4, at this time.
+    /// A SigV4 header, with its signing time.
     HeaderV4(Timestamp),
-    /// Likewise.
+    /// A SigV4 presigned URL, with its signing time.
     QueryV4(Timestamp),
-    /// A link in version 2, which does not say when it was made.
+    /// A SigV2 presigned URL, which has no signing time.
     QueryV2,
-    /// A header in version 2, at this time.
+    /// A SigV2 header, with its signing time.
     HeaderV2(Timestamp),
-    /// A form: in version 4 if it says when it was made.
+    /// A POST form, with its signing time if it uses SigV4.
     Form(Option<Timestamp>),
 }
 
 impl Verified {
-    /// What a link proves: no signatures of chunks go on from its own.
+    /// Creates a proof without chunk signatures, as for a SigV2 presigned URL.
     pub(crate) fn unchunked(access_key: AccessKey, payload: PayloadHash) -> Self {
         Self {
             access_key,
@@ -51,18 +51,18 @@ impl Verified {
         }
     }
 
-    /// The same of a header in version 2.
+    /// Marks the proof as that of a SigV2 header signed at `at`.
     pub(crate) fn into_v2_header(self, at: Timestamp) -> Self {
         let auth_type = AuthType::HeaderV2(at);
         Self { auth_type, ..self }
     }
 
-    /// Whether it was a header or a link in version 2.
+    /// Returns whether the request used a SigV2 header or presigned URL.
     pub fn is_version_2(&self) -> bool {
         matches!(self.auth_type, AuthType::HeaderV2(_) | AuthType::QueryV2)
     }
 
-    /// What the signature of a form's policy proves.
+    /// Creates the proof for a signed POST policy.
     pub(super) fn for_form(access_key: AccessKey, at: Option<Timestamp>) -> Self {
         Self {
             auth_type: AuthType::Form(at),
@@ -70,8 +70,8 @@ impl Verified {
         }
     }
 
-    /// Tells policies how the request was signed (S3 API Reference, "Signature Version 4 authentication specific
-    /// policy keys").
+    /// Sets the condition keys that describe the signature (S3 API Reference, "Signature Version 4
+    /// authentication specific policy keys").
     pub fn set_condition_keys(&self, context: &mut ConditionValues, now: Timestamp) {
         let (version, auth_type, at) = match self.auth_type {
             AuthType::HeaderV4(at) => (ALGORITHM, "REST-HEADER", Some(at)),
@@ -89,23 +89,23 @@ impl Verified {
         }
     }
 
-    /// Whose secret it was.
+    /// Returns the access key that signed the request.
     pub fn access_key(&self) -> &AccessKey {
         &self.access_key
     }
 
-    /// What the signature says of the body, which must still be compared with it.
+    /// Returns the signed payload hash. The caller must still check the body against it.
     pub fn payload(&self) -> PayloadHash {
         self.payload
     }
 
-    /// What checks the chunks, if they are signed. Given out once.
+    /// Takes the verifier for signed chunks. Returns `None` if there is none, or it was taken.
     pub fn take_chunk_signer(&mut self) -> Option<ChunkSigner> {
         self.chunks.take()
     }
 }
 
-/// What a signature must have been made for.
+/// The service and region that a signature's scope must match.
 #[derive(Debug, Clone, Copy)]
 pub struct Endpoint<'a> {
     service: &'static str,
@@ -113,13 +113,13 @@ pub struct Endpoint<'a> {
 }
 
 impl<'a> Endpoint<'a> {
-    /// Where temporary credentials are given out.
+    /// The STS API, in any region.
     pub const STS: Self = Self {
         service: "sts",
         region: None,
     };
 
-    /// S3, and the admin API. Without a region, any is right.
+    /// The S3 and admin APIs. `None` accepts any region.
     pub fn s3(region: Option<&'a str>) -> Self {
         let service = "s3";
         Self { service, region }
@@ -131,9 +131,12 @@ impl<'a> Endpoint<'a> {
 }
 
 impl ClaimV4 {
-    /// Everything that needs no secret: place, time and completeness of the signature. A caller
-    /// asks this before it derives and keeps a key, so that the keys kept are for one region and
-    /// a day or two.
+    /// Runs the checks that need no secret. Calling this before caching a signing key limits the
+    /// cache to valid scopes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the scope or time is wrong, or a required header is not signed.
     pub fn check(
         &self,
         view: &RequestView<'_>,
@@ -171,9 +174,11 @@ impl ClaimV4 {
         }
     }
 
-    /// `host` and every `x-amz-*` header must be signed, else somebody between client and server
-    /// could add one. `x-amz-content-sha256` is the last line of what is signed in any case, and `x-amz-cf-id`, which
-    /// CloudFront adds, means nothing here.
+    /// Checks that `host` and all `x-amz-*` headers are signed, so that an intermediary cannot add
+    /// one.
+    ///
+    /// Two are exempt: `x-amz-content-sha256` is always part of the canonical request, and
+    /// CloudFront's `x-amz-cf-id` has no effect here.
     fn check_headers(&self, view: &RequestView<'_>) -> Result<(), Error> {
         let signed = |name: &str| self.signed_headers.iter().any(|signed| signed == name);
         let mut missing: Vec<&str> = view
@@ -194,11 +199,14 @@ impl ClaimV4 {
         Err(Error::HeadersNotSigned(missing.join(", ")))
     }
 
-    /// Checks everything: what [`SignedClaim::check`] does, and the signature, with a key that was
-    /// derived for this claim's scope from the secret of this claim's access key.
+    /// Verifies the signature with a key derived for this claim's scope and access key.
     ///
-    /// The path is tried as S3 canonicalises it and, if that is another text, as it was sent:
-    /// clients differ on what they escape, and both mean the same bytes.
+    /// The canonical path is tried first, then the path as sent. Clients differ in what they
+    /// escape, and both forms decode to the same bytes.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Self::check`], or [`Error::SignatureMismatch`].
     pub fn verify(
         &self,
         view: &RequestView<'_>,

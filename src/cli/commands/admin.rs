@@ -1,4 +1,4 @@
-//! `admin`: who may do what.
+//! `admin`: deployment and IAM administration.
 
 pub(super) mod config;
 mod damage;
@@ -23,66 +23,66 @@ use crate::commands::quota::LegacyBucketCommand;
 use crate::error::Error;
 use crate::session::Session;
 
-/// What is administrated.
+/// Subcommands of `admin`.
 #[derive(Subcommand)]
 pub(crate) enum AdminCommand {
-    /// Users, and the secrets by which they sign.
+    /// Manage users.
     #[command(subcommand, alias = "users")]
     User(users::UserCommand),
-    /// Groups of users, which have policies together.
+    /// Manage groups.
     #[command(subcommand)]
     Group(groups::GroupCommand),
-    /// Policies, and who has them.
+    /// Manage policies and their attachments.
     #[command(subcommand)]
     Policy(policies::PolicyCommand),
-    /// Access keys that users make for programs.
+    /// Manage access keys (service accounts).
     #[command(subcommand)]
     Accesskey(keys::AccessKeyCommand),
-    /// The credential that may do everything.
+    /// Manage the root credential.
     #[command(subcommand)]
     Root(root::RootCommand),
     /// Rotate the CA that signs the node certificates.
     #[command(subcommand)]
     NodeCa(node_ca::NodeCaCommand),
-    /// Master keys of encrypted objects.
+    /// Manage master keys for object encryption.
     #[command(subcommand)]
     Kms(kms::KmsCommand),
-    /// Settings that change while a deployment runs.
+    /// Manage runtime settings.
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// What `idp` was called in old manuals.
+    /// Legacy name of `idp`.
     #[command(hide = true, subcommand)]
     Idp(idp::IdpCommand),
-    /// What `quota` was in old manuals.
+    /// Legacy form of `quota`.
     #[command(hide = true, subcommand)]
     Bucket(LegacyBucketCommand),
-    /// Say how a deployment is.
+    /// Show the status of a deployment.
     Info(info::InfoArgs),
     /// Restart, stop or freeze all nodes.
     Service(operations::ServiceArgs),
-    /// Look at objects, and mend them.
+    /// Check objects and repair missing or damaged shards.
     Heal(heal::HealArgs),
     /// List, revert or delete object versions that heal cannot repair.
     #[command(subcommand)]
     Damage(damage::DamageCommand),
-    /// Empty pools, and hear how far that is.
+    /// Decommission pools and show the progress.
     #[command(alias = "decom")]
     Decommission(operations::DecommissionArgs),
-    /// Spread objects over all pools, and hear how far that is.
+    /// Rebalance objects across pools and show the progress.
     Rebalance(operations::RebalanceArgs),
-    /// List, empty and balance pools.
+    /// List, decommission and rebalance pools.
     Pool(operations::PoolArgs),
-    /// Keep settings of buckets, or users and policies, in a file, and take them from one.
+    /// Export and import bucket settings or IAM data.
     Cluster(operations::ClusterArgs),
-    /// Show requests as they are answered.
+    /// Stream a live trace of requests.
     Trace(trace::TraceArgs),
-    /// What looks at all objects, again and again.
+    /// Monitor background scans.
     #[command(subcommand)]
     Scanner(trace::ScannerCommand),
-    /// Show what the nodes log.
+    /// Stream server logs.
     #[command(alias = "console")]
     Logs(trace::LogsArgs),
-    /// Have Prometheus read the metrics of a server.
+    /// Set up Prometheus scraping and print metrics.
     #[command(subcommand)]
     Prometheus(prometheus::PrometheusCommand),
 }

@@ -1,4 +1,4 @@
-//! `alias`: which servers there are.
+//! `alias`: manages server aliases.
 
 use std::fs;
 use std::io::{Read, stdin};
@@ -13,55 +13,55 @@ use crate::input;
 use crate::request::ApiRequest;
 use crate::session::Session;
 
-/// What is done about aliases.
+/// Subcommands of `alias`.
 #[derive(Subcommand)]
 pub(crate) enum AliasCommand {
-    /// Name a server, once it has answered.
+    /// Add or update an alias, after testing the connection.
     #[command(alias = "add")]
     Set {
-        /// The name.
+        /// Alias name.
         alias: String,
-        /// Such as https://minio.example.net:9000.
+        /// Server URL, such as https://minio.example.net:9000.
         url: String,
-        /// Asked for if it is left out; empty to be anybody.
+        /// Access key. Prompted for if omitted; empty for anonymous access.
         access_key: Option<String>,
-        /// Asked for if it is left out.
+        /// Secret key. Prompted for if omitted.
         #[arg(allow_hyphen_values = true)]
         secret_key: Option<String>,
-        /// How requests are signed.
+        /// Signature version.
         #[arg(long = "api", value_name = "S3v4", value_parser = ["S3v4", "s3v4", "S3V4"], default_value = "S3v4", hide = true)]
         _api: String,
-        /// Whether buckets are in the path of a URL, or in its host.
+        /// Whether to use path-style (on) or virtual-hosted-style (off) URLs.
         #[arg(long, value_parser = ["auto", "on", "off"], default_value = "auto")]
         path: String,
     },
-    /// List the servers with their keys.
+    /// List aliases and their credentials.
     #[command(visible_alias = "ls")]
     List {
-        /// Only this one.
+        /// Show only this alias.
         alias: Option<String>,
     },
-    /// Forget a server.
+    /// Remove an alias.
     #[command(visible_alias = "rm")]
     Remove {
-        /// Its name.
+        /// Alias name.
         alias: String,
     },
-    /// Name a server by a file of JSON.
+    /// Import an alias from a JSON file.
     Import {
-        /// The name.
+        /// Alias name.
         alias: String,
-        /// The file; without it, the standard input.
+        /// JSON file (default: standard input).
         file: Option<String>,
     },
-    /// Print a server as JSON, for `alias import`.
+    /// Print an alias as JSON, for `alias import`.
     Export {
-        /// Its name.
+        /// Alias name.
         alias: String,
     },
 }
 
-/// `config host`, as old manuals have it.
+/// The legacy `config host` form of `alias`.
 #[derive(Subcommand)]
 pub(crate) enum LegacyConfigCommand {
     /// See `alias`.
@@ -96,8 +96,9 @@ impl AliasCommand {
                 let name = file.unwrap_or_else(|| "-".to_owned());
                 let text = text.map_err(Error::file(name.as_ref()))?;
                 let entry = serde_json::from_str(&text);
-                let entry = entry
-                    .map_err(|error| Error::Usage(format!("`{name}` is no alias: {error}")))?;
+                let entry = entry.map_err(|error| {
+                    Error::Usage(format!("`{name}` is not a valid alias definition: {error}"))
+                })?;
                 set(session, alias, entry).await
             }
             Self::List { alias } => list(session, alias.as_deref()),
@@ -130,11 +131,11 @@ impl AliasCommand {
 
 fn unknown_alias(alias: &str) -> Error {
     Error::Usage(format!(
-        "`{alias}` is no alias of the configuration: `alias list` shows those that there are"
+        "alias `{alias}` is not in the configuration: check `alias list`"
     ))
 }
 
-/// Both keys; those that were not given come from the standard input, unseen by whoever looks on.
+/// Returns the access key and secret key, reading missing ones from standard input without echo.
 fn read_credentials(
     access_key: Option<String>,
     secret_key: Option<String>,
@@ -148,17 +149,17 @@ fn read_credentials(
     Ok((access_key, secret_key))
 }
 
-/// Keeps a server under a name, if it is there and knows the keys.
+/// Saves an alias after checking that the server is reachable and accepts the credentials.
 async fn set(session: &mut Session, name: String, entry: Alias) -> Result<(), Error> {
     if !is_valid_alias(&name) {
-        let rule = "a letter, and then letters, digits, `-` and `_`";
+        let rule = "a letter followed by letters, digits, `-` and `_`";
         return Err(Error::Usage(format!(
-            "`{name}` cannot be an alias: it is {rule}"
+            "invalid alias name `{name}`: use {rule}"
         )));
     }
     let client = session.new_client(&name, &entry)?;
     match client.send(&ApiRequest::service(Method::GET, "")).await {
-        // Who may not list all buckets may do other things.
+        // Valid credentials may lack permission to list buckets.
         Err(error) if error.code() != "AccessDenied" => return Err(error),
         _ => {}
     }

@@ -1,4 +1,4 @@
-//! `anonymous`: what anybody may do with a bucket, without any key.
+//! `anonymous`: manages unauthenticated access through bucket policies.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,34 +15,34 @@ use crate::request::ApiRequest;
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
-/// Says what anybody may do.
+/// Arguments of `anonymous`.
 #[derive(Args)]
 pub(crate) struct AnonymousArgs {
     #[command(subcommand)]
     command: AnonymousCommand,
-    /// For `links`: also of what is in folders.
+    /// With `links`, include objects in subfolders.
     #[arg(short, long, global = true)]
     recursive: bool,
 }
 
-/// What is done about it.
+/// Subcommands of `anonymous`.
 #[derive(Subcommand)]
 enum AnonymousCommand {
-    /// Let anybody do this with a bucket or folder, and nothing else.
+    /// Set the anonymous permission of a bucket or folder, replacing the previous one.
     Set {
-        /// What.
+        /// Permission to grant.
         permission: Permission,
         /// ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
         path: String,
     },
     /// Set the policy of a bucket.
     SetJson {
-        /// A file.
+        /// JSON policy file.
         file: PathBuf,
         /// ALIAS/BUCKET.
         path: String,
     },
-    /// Say what anybody may do.
+    /// Show the anonymous permission of a bucket or folder.
     Get {
         /// ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
         path: String,
@@ -52,32 +52,32 @@ enum AnonymousCommand {
         /// ALIAS/BUCKET.
         path: String,
     },
-    /// Say of which folders of a bucket anybody may do what.
+    /// List a bucket's anonymous permissions by prefix.
     #[command(visible_alias = "ls")]
     List {
         /// ALIAS/BUCKET.
         path: String,
     },
-    /// Print the URL of each object, for anybody who may fetch it.
+    /// Print the URLs of objects that anonymous users can download.
     Links {
         /// ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
         path: String,
     },
 }
 
-/// What anybody may do.
+/// The access granted to anonymous users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Permission {
-    /// Nothing.
+    /// No anonymous access.
     #[value(alias = "none")]
     Private,
-    /// List and fetch.
+    /// List and download objects.
     #[value(alias = "readonly")]
     Download,
-    /// Make objects.
+    /// Upload and delete objects.
     #[value(alias = "writeonly")]
     Upload,
-    /// All of it.
+    /// List, download, upload and delete objects.
     #[value(alias = "readwrite")]
     Public,
 }
@@ -108,7 +108,9 @@ impl AnonymousArgs {
             (true, command @ AnonymousCommand::Links { .. }) => {
                 command.run(session, Depth::Recursive).await
             }
-            (true, _) => Err(Error::Usage("--recursive is for `links`".to_owned())),
+            (true, _) => Err(Error::Usage(
+                "--recursive only applies to `links`".to_owned(),
+            )),
         }
     }
 }
@@ -137,14 +139,17 @@ impl AnonymousCommand {
                     *permission,
                 );
                 put_policy(&client, &target.bucket, &policy).await?;
-                // Folders below it may be open still.
+                // Report the resulting state, since subfolders may still be public.
                 let name = permission_name(&policy, &target);
                 report("set", name, format!("set to `{name}`"))
             }
             Self::SetJson { file, .. } => {
                 let text = fs::read_to_string(file).map_err(Error::file(file))?;
                 let policy = serde_json::from_str(&text).map_err(|error| {
-                    Error::Usage(format!("`{}` is no policy: {error}", file.display()))
+                    Error::Usage(format!(
+                        "`{}` is not a valid policy: {error}",
+                        file.display()
+                    ))
                 })?;
                 put_policy(&client, &target.bucket, &policy).await?;
                 report(
@@ -193,7 +198,8 @@ fn list(session: &Session, policy: &Value, target: &RemotePath) -> Result<(), Er
     Ok(())
 }
 
-/// What anybody may do, in one word.
+/// Returns the name of the anonymous permission, or `custom` if none is granted but the policy has
+/// other statements.
 pub(crate) fn permission_name(policy: &Value, target: &RemotePath) -> &'static str {
     match granted_permission(policy, target) {
         Permission::Private if policy["Statement"] != json!([]) => "custom",
@@ -201,7 +207,7 @@ pub(crate) fn permission_name(policy: &Value, target: &RemotePath) -> &'static s
     }
 }
 
-/// What `mc` calls that in lists.
+/// Converts a permission name to the one that `mc` uses in listings.
 pub(crate) fn rule_name(summary: &str) -> &str {
     match summary {
         "private" => "none",
@@ -239,7 +245,7 @@ async fn print_public_urls(
     Ok(())
 }
 
-/// The policy of a bucket; one without statements if it has none.
+/// Fetches the bucket policy, or returns an empty policy if there is none.
 pub(crate) async fn get_policy(client: &S3Client, bucket: &str) -> Result<Value, Error> {
     let request = ApiRequest::new(Method::GET, bucket, "").query("policy", "");
     match client.send(&request).await {
@@ -262,12 +268,12 @@ async fn put_policy(client: &S3Client, bucket: &str, policy: &Value) -> Result<(
     client.send(&request).await.map(drop)
 }
 
-/// The name that policies have for all objects whose keys begin so.
+/// Returns the ARN that matches all objects under `target`.
 fn objects_arn(target: &RemotePath) -> String {
     format!("arn:aws:s3:::{}/{}*", target.bucket, target.key)
 }
 
-/// One value, or a list of one.
+/// Returns whether `value` is `expected` or a list of only that element.
 fn is_only(value: &Value, expected: &str) -> bool {
     match value {
         Value::Array(values) => values.len() == 1 && values[0] == expected,
@@ -275,12 +281,12 @@ fn is_only(value: &Value, expected: &str) -> bool {
     }
 }
 
-/// One value, or a list that has it.
+/// Returns whether `value` is `expected` or a list that contains it.
 fn contains_value(value: &Value, expected: &str) -> bool {
     value == expected || array_items(value).any(|item| item == expected)
 }
 
-/// Takes a value out of a list that has others, too.
+/// Removes `unwanted` from the list at the JSON pointer `path`, unless that would empty the list.
 fn remove_from_list(statement: &mut Value, path: &str, unwanted: &str) {
     if let Some(Value::Array(values)) = statement.pointer_mut(path)
         && values.iter().any(|value| value != unwanted)
@@ -294,7 +300,7 @@ fn is_public_allow(statement: &Value) -> bool {
     statement["Effect"] == "Allow" && (principal == "*" || is_only(&principal["AWS"], "*"))
 }
 
-/// The policy with this permission for these objects, and all else as it was.
+/// Replaces the anonymous permission for `target`, leaving the rest of the policy unchanged.
 fn with_permission(mut policy: Value, target: &RemotePath, permission: Permission) -> Value {
     let (objects, bucket) = (
         objects_arn(target),
@@ -311,7 +317,7 @@ fn with_permission(mut policy: Value, target: &RemotePath, permission: Permissio
     };
     let mut statements: Vec<Value> = policy["Statement"].as_array().cloned().unwrap_or_default();
     statements.retain(|statement| !is_replaced(statement));
-    // `mc` joins the statements of folders that have the same permission.
+    // `mc` merges the statements of folders that have the same permission.
     for statement in statements.iter_mut().filter(|item| is_public_allow(item)) {
         remove_from_list(statement, "/Resource", &objects);
         remove_from_list(statement, "/Condition/StringEquals/s3:prefix", &target.key);
@@ -342,7 +348,7 @@ fn with_permission(mut policy: Value, target: &RemotePath, permission: Permissio
             );
             statements.push(allow(actions, &bucket));
         } else if permission.allows_read() {
-            // Other servers refuse this condition for the other two.
+            // Other servers reject an `s3:prefix` condition on the other two bucket actions.
             let mut listing = allow(vec!["s3:ListBucket"], &bucket);
             listing["Condition"] = condition.clone();
             statements.push(listing);
@@ -362,7 +368,7 @@ fn with_permission(mut policy: Value, target: &RemotePath, permission: Permissio
     policy
 }
 
-/// What anybody may do with these objects, by the statements about them alone.
+/// Returns the anonymous permission granted by statements that name exactly this prefix.
 fn granted_permission(policy: &Value, target: &RemotePath) -> Permission {
     let objects = objects_arn(target);
     let statements = policy["Statement"].as_array().into_iter().flatten();
@@ -386,7 +392,7 @@ fn granted_permission(policy: &Value, target: &RemotePath) -> Permission {
     }
 }
 
-/// The beginnings of keys about which there are statements for anybody.
+/// Returns the key prefixes that anonymous `Allow` statements refer to.
 fn public_prefixes(policy: &Value, bucket: &str) -> Vec<String> {
     let statements = policy["Statement"].as_array().into_iter().flatten();
     let resources = statements

@@ -1,4 +1,4 @@
-//! `batch`: jobs that a deployment does by itself.
+//! `batch`: manages server-side batch jobs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,7 +24,7 @@ keyrotate:
     type: sse-s3 # or sse-kms, with:
     # key: NAME
   flags:
-    filter: # all that is named must hold
+    filter: # objects must match every condition
       # newerThan: 7d
       # olderThan: 12h
       # createdAfter: 2026-01-01
@@ -33,47 +33,47 @@ keyrotate:
       # metadata: [{key: content-type, value: 'image/*'}]
       # kmskey: OLD-NAME";
 
-/// What is done about jobs.
+/// Subcommands of `batch`.
 #[derive(Subcommand)]
 pub(crate) enum BatchCommand {
-    /// Print a definition to begin with.
+    /// Print a job definition template.
     Generate {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// The type of job.
+        /// Job type.
         #[arg(value_name = "TYPE", value_parser = ["keyrotate"])]
         _kind: String,
     },
     /// Start a job.
     Start {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// Its definition, in YAML.
+        /// YAML file with the job definition.
         file: PathBuf,
     },
-    /// List the latest jobs.
+    /// List recent jobs.
     #[command(alias = "ls")]
     List {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// Only those of this type.
+        /// List only jobs of this type.
         #[arg(long = "type", value_name = "TYPE")]
         kind: Option<String>,
     },
-    /// Follow a job to its end.
+    /// Show a job's progress until it finishes.
     Status(JobArgs),
     /// Print the definition of a job.
     Describe(JobArgs),
-    /// End a job where it is.
+    /// Cancel a running job.
     Cancel(JobArgs),
 }
 
-/// Which job.
+/// Identifies a job.
 #[derive(Args)]
 pub(crate) struct JobArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The job.
+    /// Job ID.
     id: String,
 }
 
@@ -136,7 +136,7 @@ impl BatchCommand {
     }
 }
 
-/// Waits for the end of a job, and fails if it did not do everything.
+/// Waits for a job to finish. Fails unless it completed successfully.
 pub(crate) async fn wait_for_job(
     session: &Session,
     client: &S3Client,
@@ -170,7 +170,7 @@ pub(crate) async fn wait_for_job(
         .into_iter()
         .flatten()
     {
-        report += &format!("\n  {key} is needed by {count}");
+        report += &format!("\n  {key} is still in use (count: {count})");
     }
     session.output.print(json!({ "metric": metric }), report)?;
     if metric["complete"] == true {
@@ -180,6 +180,6 @@ pub(crate) async fn wait_for_job(
         .as_str()
         .unwrap_or("it was cancelled");
     Err(Error::Usage(format!(
-        "keep the old keys, `{id}` did not do everything: {reason}"
+        "job `{id}` did not complete, so keep the old keys: {reason}"
     )))
 }

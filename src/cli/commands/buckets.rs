@@ -1,4 +1,4 @@
-//! `mb` and `rb`: buckets come and go.
+//! `mb` and `rb`: create and remove buckets.
 
 use std::fs;
 
@@ -14,19 +14,19 @@ use crate::location::Location;
 use crate::request::ApiRequest;
 use crate::session::Session;
 
-/// Makes buckets.
+/// Arguments of `mb`.
 #[derive(Args)]
 pub(crate) struct MbArgs {
-    /// One that is there already is no failure.
+    /// Succeed if the bucket already exists.
     #[arg(short = 'p', long)]
     ignore_existing: bool,
-    /// Where, for servers that have regions.
+    /// Region to create the bucket in.
     #[arg(long)]
     region: Option<String>,
-    /// Objects can be locked against removal.
+    /// Enable object lock.
     #[arg(short = 'l', long, alias = "with-locks")]
     with_lock: bool,
-    /// Objects keep their versions.
+    /// Enable versioning.
     #[arg(long)]
     with_versioning: bool,
     /// ALIAS/BUCKET, ALIAS/BUCKET/FOLDER, or a directory.
@@ -38,7 +38,8 @@ impl MbArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         for path in &self.paths {
             let region = match session.parse_location(path) {
-                // Else it is an alias that is missing, and no directory that is wanted.
+                // Require an explicit local path, so that a mistyped alias does not create a
+                // directory.
                 Location::Local(path)
                     if path.is_absolute() || path.starts_with(".") || path.starts_with("..") =>
                 {
@@ -55,11 +56,11 @@ impl MbArgs {
         Ok(())
     }
 
-    /// Says in which region.
+    /// Creates the bucket, and a folder marker if the path has a key. Returns the region.
     async fn create(&self, session: &Session, path: &str) -> Result<String, Error> {
         let (client, target) = session.resolve_bucket(path)?;
         let region = client.select_region(&target.bucket, self.region.as_deref());
-        // Whoever may write there need not be let make buckets.
+        // Try the folder first: the user may be allowed to write objects but not create buckets.
         let folder = ApiRequest::new(
             Method::PUT,
             &target.bucket,
@@ -96,13 +97,13 @@ impl MbArgs {
     }
 }
 
-/// Removes buckets.
+/// Arguments of `rb`.
 #[derive(Args)]
 pub(crate) struct RbArgs {
-    /// Also what is in them, all versions of it.
+    /// Also delete the bucket's contents, including all versions.
     #[arg(long)]
     force: bool,
-    /// Also all buckets of a server.
+    /// With --force, allow removing all buckets of a server.
     #[arg(long)]
     dangerous: bool,
     /// ALIAS/BUCKET.
@@ -124,12 +125,13 @@ impl RbArgs {
                 }
                 ("", false) => {
                     return Err(Error::Usage(format!(
-                        "`{target}` is a whole server: name a bucket, or add --force --dangerous"
+                        "`{target}` refers to all buckets: specify one, or add --force \
+                         --dangerous"
                     )));
                 }
                 _ if !target.key.is_empty() => {
                     return Err(Error::Usage(format!(
-                        "`{target}` is more than a bucket: `rm` removes what is in one"
+                        "`{target}` is not a bucket: use `rm` to remove objects"
                     )));
                 }
                 _ => vec![target],

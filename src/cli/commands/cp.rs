@@ -1,4 +1,4 @@
-//! `cp` and `mv`: from anywhere to anywhere.
+//! `cp` and `mv`: copy and move files and objects.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -21,13 +21,13 @@ use crate::sse::SseWriteArgs;
 use crate::tags;
 use crate::upload::{PartOptions, parse_attributes};
 
-/// The least that S3 takes as a part, but for the last one.
+/// S3's minimum size for every part except the last.
 const MIN_PART_LEN: u64 = 5 << 20;
 
-/// What is kept with new objects.
+/// Flags that set the properties of new objects.
 #[derive(Args)]
 pub(crate) struct NewObjectArgs {
-    /// Headers and metadata: `Cache-Control=max-age=90;owner=ann`.
+    /// Headers and metadata to set, such as `Cache-Control=max-age=90;owner=ann`.
     #[arg(
         long,
         value_name = "NAME=VALUE;...",
@@ -35,21 +35,21 @@ pub(crate) struct NewObjectArgs {
         hide_default_value = true
     )]
     attr: String,
-    /// Tags: `project=x&year=2026`.
+    /// Tags to set, such as `project=x&year=2026`.
     #[arg(long, value_name = "NAME=VALUE&...")]
     tags: Option<String>,
-    /// Such as STANDARD or REDUCED_REDUNDANCY.
+    /// Storage class, such as STANDARD or REDUCED_REDUNDANCY.
     #[arg(long, alias = "sc", value_name = "CLASS")]
     storage_class: Option<String>,
-    /// The sum that is kept: CRC32C, which is the rule, CRC32, CRC64NVME, SHA1 or SHA256.
-    #[arg(long, value_name = "SUM", value_parser = parse_algorithm)]
+    /// Checksum algorithm: CRC32C (default), CRC32, CRC64NVME, SHA1 or SHA256.
+    #[arg(long, value_name = "ALGORITHM", value_parser = parse_algorithm)]
     checksum: Option<ChecksumAlgorithm>,
     #[command(flatten)]
     pub(super) sse: SseWriteArgs,
 }
 
 fn parse_algorithm(text: &str) -> Result<ChecksumAlgorithm, &'static str> {
-    ChecksumAlgorithm::parse(text).ok_or("--help names those that there are")
+    ChecksumAlgorithm::parse(text).ok_or("unknown checksum algorithm; see --help")
 }
 
 impl NewObjectArgs {
@@ -58,7 +58,7 @@ impl NewObjectArgs {
         if let Some(class) = &self.storage_class {
             let value = HeaderValue::from_str(class);
             let value =
-                value.map_err(|_| Error::Usage(format!("`{class}` is no storage class")))?;
+                value.map_err(|_| Error::Usage(format!("invalid storage class `{class}`")))?;
             headers.insert("x-amz-storage-class", value);
         }
         let tags = self
@@ -74,13 +74,13 @@ impl NewObjectArgs {
     }
 }
 
-/// How what is large is sent.
+/// Flags that tune multipart uploads.
 #[derive(Args)]
 pub(crate) struct MultipartArgs {
-    /// How long each part of an upload is, from 5MiB to 5GiB. There can be 10000.
+    /// Multipart upload part size, from 5MiB to 5GiB. An upload can have at most 10000 parts.
     #[arg(short = 's', long, value_name = "SIZE", value_parser = parse_part_size)]
     part_size: Option<u64>,
-    /// How many parts of an upload are sent at the same time, and are in memory; 4 is the rule.
+    /// Number of parts uploaded concurrently, each held in memory (default: 4).
     #[arg(short = 'P', long, visible_alias = "parallel", value_name = "PARTS")]
     concurrent: Option<NonZeroUsize>,
 }
@@ -88,7 +88,7 @@ pub(crate) struct MultipartArgs {
 fn parse_part_size(text: &str) -> Result<u64, String> {
     let len =
         Some(parse_size(text)?).filter(|len| (MIN_PART_LEN..=MAX_SINGLE_PUT_LEN).contains(len));
-    len.ok_or_else(|| "it must be from 5MiB to 5GiB".to_owned())
+    len.ok_or_else(|| "expected a size from 5MiB to 5GiB".to_owned())
 }
 
 impl MultipartArgs {
@@ -100,18 +100,18 @@ impl MultipartArgs {
     }
 }
 
-/// How copies are made.
+/// Flags shared by `cp`, `mv` and `mirror`.
 #[derive(Args)]
 pub(crate) struct TransferArgs {
     #[command(flatten)]
     pub(super) object: NewObjectArgs,
-    /// Keep mode, owner and times of files with their objects, and give them back. Settings of buckets are not copied.
+    /// Preserve file mode, owner and timestamps. Bucket settings are not copied.
     #[arg(short = 'a', long)]
     pub(super) preserve: bool,
-    /// Make each object by one request. All of it is in memory then, up to 5GiB.
+    /// Upload each object in a single request. The whole object, up to 5GiB, is held in memory.
     #[arg(long)]
     disable_multipart: bool,
-    /// How many things are copied at the same time; 16 is the rule.
+    /// Number of concurrent copies (default: 16).
     #[arg(long, value_name = "COPIES")]
     max_workers: Option<NonZeroUsize>,
 }
@@ -127,13 +127,13 @@ impl TransferArgs {
     }
 }
 
-/// Copies or moves.
+/// Arguments of `cp` and `mv`.
 #[derive(Args)]
 pub(crate) struct CpArgs {
-    /// Also folders, with all that is in them. `a` is copied as a folder, `a/` without it.
+    /// Copy folders recursively. `a` copies the folder itself, `a/` only its contents.
     #[arg(short, long)]
     recursive: bool,
-    /// This version of the source.
+    /// Copy this version of the source.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "rewind"])]
     version_id: Option<String>,
     #[command(flatten)]
@@ -144,13 +144,13 @@ pub(crate) struct CpArgs {
     pub(super) transfer: TransferArgs,
     #[command(flatten)]
     multipart: MultipartArgs,
-    /// What breaks off goes on next time, whether this is said or not.
+    /// Ignored; interrupted uploads resume automatically.
     #[arg(short = 'c', long = "continue", hide = true)]
     _continue: bool,
-    /// Checksums are looked at, whether this is said or not.
+    /// Ignored; checksums are always verified.
     #[arg(long = "md5", hide = true)]
     _md5: bool,
-    /// Sources, and last the target: ALIAS/BUCKET/KEY or files.
+    /// One or more sources followed by the target: ALIAS/BUCKET/KEY or local paths.
     #[arg(value_name = "PATH", num_args = 2.., required = true)]
     pub(super) paths: Vec<String>,
 }
@@ -163,7 +163,8 @@ impl CpArgs {
     ) -> Result<(), Error> {
         if remove_source && (self.when.list_mode().is_rewind() || self.version_id.is_some()) {
             return Err(Error::Usage(
-                "a move would remove what is there now, of which --rewind and --version-id make no copy: use cp"
+                "mv with --rewind or --version-id would remove the current version without \
+                 copying it: use cp"
                     .to_owned(),
             ));
         }
@@ -175,7 +176,8 @@ impl CpArgs {
         let into_folder = is_folder(session, &target).await;
         if self.paths.len() > 1 && !into_folder && !self.recursive {
             return Err(Error::Usage(format!(
-                "`{target}` is no folder, and several things cannot have one name: write {target}/"
+                "multiple sources require a folder as the target, and `{target}` is not one: use \
+                 {target}/"
             )));
         }
         let options = CopyOptions {
@@ -197,7 +199,7 @@ impl CpArgs {
         job.copies.finish().await
     }
 
-    /// Copies all that a path names.
+    /// Queues the copies for one source argument.
     async fn copy_path(
         &self,
         job: &mut CopyJob<'_>,
@@ -218,17 +220,17 @@ impl CpArgs {
             if self.age.matches(entry.modified, now) {
                 job.add(resource, to).await?;
             }
-            // A key may begin other keys, too.
+            // An object's key can also be a folder prefix.
             if !self.recursive || !is_folder(session, &source).await {
                 return Ok(());
             }
         }
         if !self.recursive {
             return Err(Error::Usage(format!(
-                "`{path}` is a folder: add --recursive to copy what is in it"
+                "`{path}` is a folder: add --recursive to copy its contents"
             )));
         }
-        // As in rsync: with a slash it is about what is in the folder.
+        // As in rsync, a trailing slash copies only the folder's contents.
         let target = match path.ends_with('/') || matches!(base_name(path), "." | "..") {
             true => target.clone(),
             false => target.join(base_name(path))?,
@@ -250,7 +252,7 @@ struct CopyJob<'a> {
     session: &'a Session,
     copies: CopyQueue,
     remove_source: bool,
-    /// The targets so far, where two things that are moved could have the same.
+    /// Targets queued so far. Tracked only when moving several sources, which could collide.
     used_targets: Option<BTreeSet<String>>,
 }
 
@@ -260,14 +262,14 @@ impl CopyJob<'_> {
             && !used_targets.insert(to.to_string())
         {
             return Err(Error::Usage(format!(
-                "two things cannot be moved to `{to}`: one of them stays"
+                "multiple sources have the target `{to}`: only the first is moved"
             )));
         }
         self.copies.add(from, to).await;
         Ok(())
     }
 
-    /// Copies something of a folder's list.
+    /// Queues the copy of an entry in `source`'s listing.
     async fn add_entry(
         &mut self,
         entry: ListEntry,
@@ -279,10 +281,10 @@ impl CopyJob<'_> {
         };
         if self.remove_source {
             source.check_not_under_symlink(&entry.name)?;
-            // A key may be called like a folder.
+            // The target may be an object with the same name as the source folder.
             if self.session.is_ancestor(source, &to)? && !self.session.is_ancestor(&to, source)? {
                 return Err(Error::Usage(format!(
-                    "`{to}` lies in `{source}`, which cannot be moved onto itself"
+                    "`{to}` is inside `{source}`, which cannot be moved onto itself"
                 )));
             }
         }
@@ -291,7 +293,7 @@ impl CopyJob<'_> {
     }
 }
 
-/// Whether something that is copied there keeps its name.
+/// Returns whether `target` is a folder, in which copies keep their source names.
 async fn is_folder(session: &Session, target: &Location) -> bool {
     match target {
         _ if target.ends_with_slash() => true,
@@ -302,7 +304,7 @@ async fn is_folder(session: &Session, target: &Location) -> bool {
             };
             let mut lister =
                 BucketLister::in_folder(client, remote, ListMode::Objects, Depth::Shallow);
-            // Whoever may not list says by a slash what they mean.
+            // Users who lack permission to list must mark a folder with a trailing slash.
             matches!(lister.next().await, Ok(Some(_)))
         }
     }

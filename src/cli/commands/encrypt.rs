@@ -1,4 +1,4 @@
-//! `encrypt`: how a bucket's new objects are encrypted whose clients say nothing.
+//! `encrypt`: manages a bucket's default encryption.
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -9,26 +9,26 @@ use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::Session;
 
-/// What is done about encryption.
+/// Subcommands of `encrypt`.
 #[derive(Subcommand)]
 pub(crate) enum EncryptCommand {
-    /// Encrypt new objects with a key of the server's.
+    /// Set the default encryption for new objects.
     #[command(subcommand)]
     Set(SetCommand),
-    /// Say whether new objects are encrypted, and how.
+    /// Show the default encryption.
     Info(BucketArgs),
-    /// Encrypt no more objects, and leave those that are.
+    /// Remove the default encryption. Existing objects stay encrypted.
     Clear(BucketArgs),
 }
 
-/// With which key.
+/// Subcommands of `encrypt set`.
 #[derive(Subcommand)]
 pub(crate) enum SetCommand {
-    /// With one that the server chooses.
+    /// Use a server-managed key (SSE-S3).
     SseS3(BucketArgs),
-    /// With one of this name.
+    /// Use a named master key (SSE-KMS).
     SseKms {
-        /// The key's name.
+        /// Master key name.
         #[arg(value_name = "KEY")]
         key: String,
         /// ALIAS/BUCKET.
@@ -37,7 +37,7 @@ pub(crate) enum SetCommand {
     },
 }
 
-/// Of which bucket.
+/// Identifies a bucket.
 #[derive(Args)]
 pub(crate) struct BucketArgs {
     /// ALIAS/BUCKET.
@@ -89,14 +89,14 @@ impl EncryptCommand {
         });
         let (name, key) = algorithm.unwrap_or_default();
         let line = match (is_info, name) {
-            (true, "") => format!("{path} has no encryption of its own"),
+            (true, "") => format!("{path} has no default encryption"),
             (true, name) => format!("{path} is encrypted by {name} {key}")
                 .trim_end()
                 .to_owned(),
-            (false, "") => format!("Encryption of `{path}` is cleared."),
+            (false, "") => format!("Cleared the default encryption of `{path}`."),
             (false, name) => format!("New objects in `{path}` are encrypted by {name}."),
         };
-        // Of what it asks, `mc` prints the words of S3.
+        // For `info`, `mc` prints the S3 algorithm names.
         let (op, name) = match (is_info, name) {
             (true, "sse-s3") => ("info", "AES256"),
             (true, "sse-kms") => ("info", "aws:kms"),

@@ -1,4 +1,4 @@
-//! `find`, `du` and `tree`: what is in a folder, by name, by size, by structure.
+//! `find`, `du` and `tree`: search and summarize folders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command as Process;
@@ -21,48 +21,49 @@ use crate::s3_client::now;
 use crate::session::Session;
 use crate::tags;
 
-/// Finds objects and files.
+/// Arguments of `find`.
 #[derive(Args)]
 pub(crate) struct FindArgs {
-    /// Called like this: `*.jpg`.
+    /// Match names against a wildcard pattern, such as `*.jpg`.
     #[arg(long, value_name = "PATTERN")]
     name: Option<String>,
-    /// With a path like this: `*/2026/*`.
+    /// Match paths against a wildcard pattern, such as `*/2026/*`.
     #[arg(long, value_name = "PATTERN")]
     path: Option<String>,
-    /// Not called like this.
+    /// Exclude names or paths that match a wildcard pattern.
     #[arg(long, value_name = "PATTERN")]
     ignore: Option<String>,
-    /// With a path that this regular expression fits.
+    /// Match paths against a regular expression.
     #[arg(long)]
     regex: Option<Regex>,
-    /// With such a tag. It takes a request for each object.
+    /// Match objects by tag. Sends one extra request per object.
     #[arg(long, value_name = "NAME=REGEX", value_parser = parse_name_regex)]
     tags: Vec<(String, Regex)>,
-    /// With such a header or metadata. Likewise.
+    /// Match objects by header or metadata. Sends one extra request per object.
     #[arg(long, value_name = "NAME=REGEX", value_parser = parse_name_regex)]
     metadata: Vec<(String, Regex)>,
-    /// Among all versions.
+    /// Search all object versions.
     #[arg(long)]
     versions: bool,
-    /// Larger than this, such as 5MiB.
+    /// Match entries larger than SIZE, such as 5MiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     larger: Option<u64>,
-    /// Smaller than this.
+    /// Match entries smaller than SIZE.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     smaller: Option<u64>,
-    /// No deeper than this many folders.
+    /// Maximum folder depth to search.
     #[arg(long, value_name = "FOLDERS")]
     maxdepth: Option<usize>,
     #[command(flatten)]
     age: AgeFilter,
-    /// Print this for each: {} is its path, and {base}, {dir}, {size}, {time}, {version} and {url} are what they say.
+    /// Print TEXT for each match, substituting {} (the path), {base}, {dir}, {size}, {time},
+    /// {version} and {url}.
     #[arg(long, value_name = "TEXT")]
     print: Option<String>,
-    /// Run this for each, with the same words.
+    /// Run COMMAND for each match, with the same substitutions as --print.
     #[arg(long, value_name = "COMMAND")]
     exec: Option<String>,
-    /// Look again and again, for what is new.
+    /// Keep polling for new or changed entries.
     #[arg(long)]
     watch: bool,
     /// ALIAS/BUCKET/FOLDER, or a directory.
@@ -70,7 +71,7 @@ pub(crate) struct FindArgs {
     folder: String,
 }
 
-/// What a look has met: paths, each with its time and entity tag.
+/// The path, modification time and ETag of the entries seen by a scan.
 type SeenEntries = BTreeSet<(String, Timestamp, String)>;
 
 impl FindArgs {
@@ -88,7 +89,8 @@ impl FindArgs {
         }
     }
 
-    /// Tells what fits and was not met before. Says what it met, if it is to look again, and how many commands failed.
+    /// Handles every match that is not in `previous`. Returns the entries seen (only with
+    /// `--watch`) and the number of failed `--exec` commands.
     async fn scan(
         &self,
         session: &Session,
@@ -120,7 +122,7 @@ impl FindArgs {
         Ok((seen, failed))
     }
 
-    /// Prints it, or runs the command. Whether that succeeded.
+    /// Prints a match or runs `--exec` on it. Returns whether that succeeded.
     async fn handle_match(
         &self,
         session: &Session,
@@ -150,7 +152,7 @@ impl FindArgs {
         session.output.print(record, line).map(|()| true)
     }
 
-    /// Whether it has the tags and metadata that are asked for.
+    /// Applies the `--tags` and `--metadata` filters.
     async fn matches_metadata(
         &self,
         session: &Session,
@@ -213,16 +215,16 @@ impl FindArgs {
     }
 }
 
-/// Reads `NAME=REGEX`.
+/// Parses `NAME=REGEX`.
 fn parse_name_regex(text: &str) -> Result<(String, Regex), String> {
-    let (name, text) = text.split_once('=').ok_or("it must be like NAME=REGEX")?;
+    let (name, text) = text.split_once('=').ok_or("expected NAME=REGEX")?;
     Ok((
         name.to_owned(),
         Regex::new(text).map_err(|error| error.to_string())?,
     ))
 }
 
-/// Whether a value is as wanted. An empty expression asks that there is none.
+/// Returns whether `value` matches. An empty expression matches only a missing or empty value.
 fn value_matches(regex: &Regex, value: Option<&str>) -> bool {
     match regex.as_str() {
         "" => value.is_none_or(str::is_empty),
@@ -234,7 +236,7 @@ fn version_id(entry: &ListEntry) -> Option<&str> {
     entry.version.as_ref().map(|version| version.id.as_str())
 }
 
-/// The folder itself, or all buckets of a server.
+/// Returns the folders to list: every bucket for a bare alias, and otherwise `folder` itself.
 async fn search_roots(session: &Session, folder: &Location) -> Result<Vec<Location>, Error> {
     match folder {
         Location::Remote(remote) if remote.bucket.is_empty() => {
@@ -246,7 +248,8 @@ async fn search_roots(session: &Session, folder: &Location) -> Result<Vec<Locati
     }
 }
 
-/// Puts what was found into a text, once: a name may have braces, too. `{"base"}` and the like are put in quotes.
+/// Substitutes placeholders in a single pass, since names may themselves contain braces. Quoted
+/// placeholders such as `{"base"}` produce JSON strings.
 fn expand_template(text: &str, (path, url): (&str, &str), entry: &ListEntry) -> String {
     let base = base_name(path);
     let value = |name: &str| {
@@ -283,9 +286,14 @@ fn expand_template(text: &str, (path, url): (&str, &str), entry: &ListEntry) -> 
     })
 }
 
-/// Runs a command. Its words are told apart before names are put in: no name can become two, or a command.
+/// Runs an `--exec` command. It is split into arguments before substitution, so that an object name
+/// cannot inject arguments or commands.
 fn execute(command: &str, expand: impl Fn(&str) -> String) -> Result<bool, Error> {
-    let invalid = || Error::Usage(format!("`{command}` is no command: a quote is missing"));
+    let invalid = || {
+        Error::Usage(format!(
+            "invalid command `{command}`: it is empty or has an unclosed quote"
+        ))
+    };
     let words = shlex::split(command).ok_or_else(invalid)?;
     let mut words = words.iter().map(|word| expand(word));
     let program = words.next().ok_or_else(invalid)?;
@@ -293,9 +301,9 @@ fn execute(command: &str, expand: impl Fn(&str) -> String) -> Result<bool, Error
     Ok(status.map_err(Error::file(program.as_ref()))?.success())
 }
 
-/// Reads `5MiB`, `1.5G` or `5`. Units without an `i` are those of ten.
+/// Parses a size such as `5MiB`, `1.5G` or `5` into bytes. Units without an `i` are decimal.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let invalid = || "it must be like 500, 64k or 5MiB".to_owned();
+    let invalid = || "expected a size such as 500, 64k or 5MiB".to_owned();
     let digits = text
         .find(|c: char| !c.is_ascii_digit() && c != '.')
         .unwrap_or(text.len());
@@ -320,13 +328,13 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     exact().ok_or_else(invalid)
 }
 
-/// Says how much there is.
+/// Arguments of `du`.
 #[derive(Args)]
 pub(crate) struct DuArgs {
-    /// Also of each folder, so many levels down; the first is the path itself.
+    /// Print folder totals down to this depth, where 1 is the path itself.
     #[arg(short, long, default_value_t = 0)]
     depth: usize,
-    /// Also of each folder.
+    /// Print a total for every subfolder.
     #[arg(short, long)]
     recursive: bool,
     #[command(flatten)]
@@ -346,7 +354,7 @@ impl DuArgs {
         for path in &self.paths {
             let folder = session.parse_location(path);
             for root in search_roots(session, &folder).await? {
-                // By folder: how many bytes, and how many objects.
+                // Bytes and object count per folder.
                 let mut totals: BTreeMap<String, (u64, u64)> =
                     BTreeMap::from([(String::new(), (0, 0))]);
                 let mut list =
@@ -370,7 +378,7 @@ impl DuArgs {
         Ok(())
     }
 
-    /// What is in a folder comes before it.
+    /// Prints the totals, with subfolders before their parent.
     fn print_totals(
         &self,
         session: &Session,
@@ -401,13 +409,13 @@ impl DuArgs {
     }
 }
 
-/// Draws folders.
+/// Arguments of `tree`.
 #[derive(Args)]
 pub(crate) struct TreeArgs {
-    /// Also what is in them.
+    /// Include files and objects.
     #[arg(short, long)]
     files: bool,
-    /// No deeper than this.
+    /// Maximum folder depth to show.
     #[arg(short, long, value_name = "FOLDERS", default_value_t = usize::MAX, hide_default_value = true)]
     depth: usize,
     #[command(flatten)]
@@ -424,7 +432,7 @@ impl TreeArgs {
         }
         let root = session.parse_location(&self.folder);
         let line = session.output.bold(&root);
-        // What is left to draw, the next one last: with its line, and how what is in it is indented.
+        // Entries left to print, each with its line and the indentation of its children.
         let mut stack = vec![(root, line, String::new(), 0, EntryKind::Folder)];
         while let Some((location, line, indent, depth, kind)) = stack.pop() {
             session.output.print_line(line)?;

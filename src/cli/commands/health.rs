@@ -1,4 +1,4 @@
-//! `ready` and `ping`: whether a server is there.
+//! `ready` and `ping`: server health checks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,15 +18,15 @@ use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits until a server is ready.
+/// Arguments of `ready`.
 #[derive(Args)]
 pub(crate) struct ReadyArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Until it takes reads is enough.
+    /// Wait only until the cluster accepts reads.
     #[arg(long)]
     cluster_read: bool,
-    /// Until its node could be stopped and the others would go on.
+    /// Wait until this node can be stopped without making the cluster unavailable.
     #[arg(long)]
     maintenance: bool,
 }
@@ -73,27 +73,27 @@ impl ReadyArgs {
     }
 }
 
-/// Says how long a server takes to answer.
+/// Arguments of `ping`.
 #[derive(Args)]
 pub(crate) struct PingArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// How often; without it, until it is stopped.
+    /// Number of pings (default: until interrupted).
     #[arg(short, long, value_name = "TIMES")]
     count: Option<u32>,
-    /// Stop after so many failures.
+    /// Stop after this many failures.
     #[arg(short, long, value_name = "TIMES")]
     error_count: Option<u32>,
-    /// Stop, and succeed, as soon as it answers; with --distributed, as soon as all do.
+    /// Exit successfully once the server responds or, with --distributed, once all nodes do.
     #[arg(short = 'x', long)]
     exit: bool,
-    /// Ask each node by its own address. It takes the right to `admin info`.
+    /// Ping every node at its own address. Requires permission to run `admin info`.
     #[arg(short = 'a', long)]
     distributed: bool,
-    /// Ask only the node that `admin info` calls so.
+    /// Ping only this node, as named by `admin info`.
     #[arg(long, value_name = "HOST:PORT")]
     node: Option<String>,
-    /// How many seconds to wait in between.
+    /// Seconds between pings.
     #[arg(short, long, value_name = "SECONDS", default_value_t = 1)]
     interval: u64,
 }
@@ -128,12 +128,12 @@ impl PingArgs {
         }
     }
 
-    /// Whether the answers have come that somebody waits for, to whom earlier failures are no news.
+    /// Returns whether `--exit` is set and every node responded. Earlier failures are then ignored.
     fn exit_condition_met(&self, nodes: &[PingTarget]) -> bool {
         self.exit && nodes.iter().all(|node| node.last_error.is_none())
     }
 
-    /// Who is asked.
+    /// Returns a client for each endpoint to ping.
     async fn targets(&self, session: &Session) -> Result<Vec<Arc<S3Client>>, Error> {
         let name = session.parse_remote(&self.alias)?.alias;
         let client = session.client(&name)?;
@@ -151,10 +151,10 @@ impl PingArgs {
         let selected: Vec<&Value> = array_items(&info["servers"]).filter(is_selected).collect();
         if let (Some(node), true) = (&self.node, selected.is_empty()) {
             return Err(Error::Usage(format!(
-                "`{node}` is no node: `admin info {name}` shows those that there are"
+                "unknown node `{node}`: use `admin info {name}` to list nodes"
             )));
         }
-        // A node that is alone knows where it listens, which need not be where it is reached.
+        // A single node reports its listen address, which the client may be unable to reach.
         if array_items(&info["servers"]).count() <= 1 {
             return Ok(vec![anonymous_client(session, &name, &client.url())?]);
         }
@@ -167,14 +167,14 @@ impl PingArgs {
     }
 }
 
-/// A server as anybody sees it: older releases of MinIO refuse a probe that is signed.
+/// Creates a client without credentials, because older MinIO releases reject signed health checks.
 fn anonymous_client(session: &Session, name: &str, url: &str) -> Result<Arc<S3Client>, Error> {
     session
         .new_client(name, &Alias::new(url, "", ""))
         .map(Arc::new)
 }
 
-/// A node, and how it has answered so far.
+/// A node and its ping statistics.
 struct PingTarget {
     client: Arc<S3Client>,
     sent: u32,
@@ -182,9 +182,7 @@ struct PingTarget {
     min: Duration,
     max: Duration,
     sum: Duration,
-    /// Of the last time.
     last_latency: Duration,
-    /// Likewise.
     last_error: Option<String>,
 }
 
@@ -215,7 +213,7 @@ impl PingTarget {
         self.last_error = response.err().map(|error| error.to_string());
     }
 
-    /// The last answer, for programs and for people.
+    /// Returns the latest result as JSON and as text.
     fn last_result(&self) -> (Value, String) {
         let status = if self.last_error.is_none() {
             "ok "
@@ -237,7 +235,7 @@ impl PingTarget {
         (record, line)
     }
 
-    /// All answers, for programs, behind its host.
+    /// Returns the host and its overall statistics as JSON.
     fn summary(&self) -> (String, Value) {
         let endpoint = self.endpoint();
         let record = json!({

@@ -1,4 +1,4 @@
-//! `idp`: users whom somebody else knows.
+//! `idp`: manages external identity providers and federated users.
 
 mod ldap;
 mod providers;
@@ -10,42 +10,42 @@ use crate::commands::admin::keys::RevokeSessionsArgs;
 use crate::error::Error;
 use crate::session::Session;
 
-/// Who knows them.
+/// Subcommands of `idp`.
 #[derive(Subcommand)]
 pub(crate) enum IdpCommand {
-    /// Users of a directory, by their distinguished names.
+    /// Manage LDAP providers and users. Users are identified by distinguished name.
     #[command(subcommand)]
     Ldap(ldap::LdapCommand),
-    /// Guests, who bring tokens of OpenID providers.
+    /// Manage OpenID Connect (OIDC) providers and users.
     #[command(subcommand)]
     Openid(OpenidCommand),
 }
 
-/// What is done about guests.
+/// Subcommands of `idp openid`.
 #[derive(Subcommand)]
 pub(crate) enum OpenidCommand {
     #[command(flatten)]
     Provider(providers::ProviderCommand),
-    /// Access keys, of which they have temporary ones alone.
+    /// Manage the temporary credentials of OIDC users.
     #[command(subcommand)]
     Accesskey(OpenidKeyCommand),
 }
 
-/// What is done about temporary access keys.
+/// Subcommands of `idp openid accesskey`.
 #[derive(Subcommand)]
 pub(crate) enum OpenidKeyCommand {
-    /// End the sessions of a guest, or of all.
+    /// Revoke the sessions of one or all OIDC users.
     StsRevoke(RevokeSessionsArgs),
-    /// List the sessions of guests.
+    /// List the sessions of OIDC users.
     #[command(visible_alias = "ls")]
     List {
         #[command(flatten)]
         list: ListKeysArgs,
-        /// Of all providers, which is the rule unless one is named.
+        /// Include all providers. This is the default unless one is named.
         #[arg(long = "all-configs")]
         _all_configs: bool,
     },
-    /// Say what is known of one.
+    /// Show the details of an access key.
     Info(KeyInfoArgs),
 }
 

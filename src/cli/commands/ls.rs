@@ -1,4 +1,4 @@
-//! `ls`: what there is.
+//! `ls`: lists buckets, objects and files.
 
 use clap::Args;
 use serde_json::json;
@@ -12,29 +12,29 @@ use crate::location::{Location, base_name};
 use crate::output::{format_size, format_time};
 use crate::session::{Resource, Session};
 
-/// Lists buckets, objects, or files.
+/// Arguments of `ls`.
 #[derive(Args, Default)]
 pub(crate) struct LsArgs {
-    /// Also what is in folders.
+    /// List folders recursively.
     #[arg(short, long)]
     recursive: bool,
     #[command(flatten)]
     history: VersionArgs,
-    /// Uploads that nobody has ended.
+    /// List incomplete multipart uploads.
     #[arg(short = 'I', long, conflicts_with_all = ["versions", "rewind"])]
     incomplete: bool,
-    /// Only objects of this storage class.
+    /// List only objects of this storage class.
     #[arg(long, alias = "sc", value_name = "CLASS")]
     storage_class: Option<String>,
-    /// Say last how much it is.
+    /// Print the total size and object count at the end.
     #[arg(long)]
     summarize: bool,
-    /// ALIAS, ALIAS/BUCKET/FOLDER, how keys begin, or a directory.
+    /// ALIAS, ALIAS/BUCKET/FOLDER, ALIAS/BUCKET/PREFIX, or a directory.
     #[arg(value_name = "PATH", default_value = ".")]
     paths: Vec<String>,
 }
 
-/// How much was listed.
+/// Totals for `--summarize`.
 #[derive(Default)]
 struct Total {
     count: u64,
@@ -42,7 +42,7 @@ struct Total {
 }
 
 impl LsArgs {
-    /// All that is below a path.
+    /// Returns the arguments for a recursive listing of `path`, as used by `tree --json`.
     pub(crate) fn for_tree(path: String, when: RewindArgs) -> Self {
         Self {
             recursive: true,
@@ -147,7 +147,7 @@ impl LsArgs {
         self.print_versions(session, &[entry], (&url, ""), total)
     }
 
-    /// What a path names; `None` if it is taken for how keys begin.
+    /// Looks up a path. Returns `None` if it should be listed as a key prefix.
     async fn stat(
         &self,
         session: &Session,
@@ -156,7 +156,7 @@ impl LsArgs {
         let is_remote = matches!(location, Location::Remote(_));
         match session.stat_version(location, None, self.list_mode()).await {
             Ok(Resource::Object(_)) if self.history.versions || self.incomplete => Ok(None),
-            // The second says that there is no such version.
+            // `Error::Usage` here means that no version matches.
             Err(error)
                 if is_remote && (error.is_not_found() || matches!(error, Error::Usage(_))) =>
             {
@@ -166,7 +166,7 @@ impl LsArgs {
         }
     }
 
-    /// Tells a list. `at` is the URL of what is listed, and what stands before each name.
+    /// Prints a listing. `base` holds the listed URL and a prefix to print before each name.
     async fn print_listing(
         &self,
         session: &Session,
@@ -188,7 +188,7 @@ impl LsArgs {
         self.print_versions(session, &key_versions, base, total)
     }
 
-    /// Tells the versions of one key, which come from the newest on, and are numbered from the oldest on.
+    /// Prints the versions of one key. They are ordered newest first but numbered from the oldest.
     fn print_versions(
         &self,
         session: &Session,
@@ -214,7 +214,7 @@ impl LsArgs {
     }
 }
 
-/// Tells one entry, with the number of its version.
+/// Prints one entry. `ordinal` is its version number.
 fn print_entry(
     session: &Session,
     entry: &ListEntry,
@@ -258,7 +258,7 @@ fn print_entry(
     session.output.print(record, line)
 }
 
-/// Folders have no time, except for buckets.
+/// Formats the modification time, or blanks for folders, which have none unless they are buckets.
 fn format_modified(entry: &ListEntry) -> String {
     match entry.modified == Timestamp::default() {
         true => " ".repeat("2026-12-18 17:03:14 UTC".len()),

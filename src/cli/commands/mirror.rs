@@ -1,4 +1,4 @@
-//! `mirror` and `diff`: one folder as another one.
+//! `mirror` and `diff`: synchronize and compare folders.
 
 use std::sync::Arc;
 
@@ -22,52 +22,52 @@ use crate::request::ApiRequest;
 use crate::s3_client::now;
 use crate::session::{Resource, Session};
 
-/// Makes one folder, bucket or server like another one.
+/// Arguments of `mirror`.
 #[derive(Args)]
 pub(crate) struct MirrorArgs {
-    /// Also what is there already and differs.
+    /// Overwrite target entries that differ from the source.
     #[arg(long, alias = "force")]
     overwrite: bool,
-    /// Remove from the target what the source has not.
+    /// Remove target entries that are not in the source.
     #[arg(long)]
     remove: bool,
     /// Let --remove empty the target when the source has no files or objects.
     #[arg(long, requires = "remove")]
     allow_empty_source: bool,
-    /// Look again and again, and overwrite.
+    /// Keep polling for changes. Implies --overwrite.
     #[arg(short, long)]
     watch: bool,
-    /// Only say what would be done.
+    /// Show the changes without making them.
     #[arg(long, alias = "fake")]
     dry_run: bool,
-    /// Leave out names like this: `*.tmp`, `cache/*`.
+    /// Exclude names that match a pattern, such as `*.tmp` or `cache/*`.
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
-    /// Leave out objects of this storage class.
+    /// Exclude objects of this storage class.
     #[arg(long, value_name = "CLASS")]
     exclude_storageclass: Vec<String>,
-    /// Where new buckets are made, for servers that have regions.
+    /// Region for new buckets.
     #[arg(long)]
     region: Option<String>,
     #[command(flatten)]
     age: AgeFilter,
     #[command(flatten)]
     pub(super) transfer: TransferArgs,
-    /// Of all buckets of a server, leave out those with names like this.
+    /// When mirroring a whole server, exclude buckets that match a pattern.
     #[arg(long, value_name = "PATTERN")]
     exclude_bucket: Vec<String>,
-    /// Say only how much was copied in all.
+    /// Print the totals instead of each copy.
     #[arg(long)]
     summary: bool,
-    /// Failures that may pass are tried again, whether this is said or not.
+    /// Ignored; transient failures are always retried.
     #[arg(long = "retry")]
     _retry: bool,
-    /// Remove even if copies have failed. None of these stops another one, whether this is said or not.
+    /// Apply --remove even if some copies failed. A failed copy never stops the other copies.
     #[arg(long)]
     skip_errors: bool,
     /// ALIAS, ALIAS/BUCKET/FOLDER, or a directory.
     pub(super) source: String,
-    /// The same.
+    /// ALIAS, ALIAS/BUCKET/FOLDER, or a directory.
     pub(super) target: String,
 }
 
@@ -95,7 +95,7 @@ impl MirrorArgs {
             && (session.is_ancestor(&source, &target)? || session.is_ancestor(&target, &source)?)
         {
             return Err(Error::Usage(format!(
-                "one of `{source}` and `{target}` lies in the other: leave out --remove"
+                "`{source}` and `{target}` overlap: omit --remove"
             )));
         }
         let options = CopyOptions {
@@ -176,7 +176,7 @@ impl MirrorArgs {
                 Ok(Some(to)) if existing.is_none() || self.overwrite => to,
                 Ok(Some(to)) => {
                     copies.report_failure(&Error::Usage(format!(
-                        "`{to}` is there already and differs: add --overwrite"
+                        "`{to}` already exists and differs: add --overwrite"
                     )));
                     continue;
                 }
@@ -202,7 +202,7 @@ impl MirrorArgs {
         self.remove_all(session, copies, target, extra).await
     }
 
-    /// Those of the names that only the target has of which it is sure that they are to go. Why others stay is told.
+    /// Returns the target-only names that are safe to remove, and reports an error for the rest.
     async fn filter_removable(
         &self,
         copies: &mut CopyQueue,
@@ -210,7 +210,7 @@ impl MirrorArgs {
         mut extra: Vec<String>,
         source_empty: bool,
     ) -> Vec<String> {
-        // Also if there are none: what failed here says nothing of the next bucket.
+        // Drain even if `extra` is empty, so that failures do not carry over to the next bucket.
         let all_copied = self.remove && copies.drain().await;
         let check = |name: &str| {
             target.check_not_under_symlink(name)?;
@@ -225,8 +225,8 @@ impl MirrorArgs {
             return extra;
         }
         let reason = match all_copied || self.skip_errors {
-            // What was renamed would be nowhere.
-            false => Some("not all was copied, and --skip-errors is not said".to_owned()),
+            // If a renamed file failed to copy, removing its old name would leave no copy.
+            false => Some("some copies failed; add --skip-errors to remove anyway".to_owned()),
             // A mistyped prefix, a bare mount point and a new deployment all look like this.
             true => (source_empty && !self.allow_empty_source).then(|| {
                 format!(
@@ -237,7 +237,7 @@ impl MirrorArgs {
         };
         if let Some(reason) = reason {
             copies.report_failure(&Error::Usage(format!(
-                "nothing is removed from `{target}`: {reason}"
+                "nothing was removed from `{target}`: {reason}"
             )));
             return Vec::new();
         }
@@ -251,7 +251,7 @@ impl MirrorArgs {
             || self.exclude_storageclass.contains(&entry.storage_class)
     }
 
-    /// What the target has. A bucket that is not there is made.
+    /// Lists the target, or returns `None` if it did not exist. Creates a missing bucket.
     async fn prepare_target(
         &self,
         session: &Session,
@@ -270,7 +270,7 @@ impl MirrorArgs {
             .await
         {
             Err(error) if error.is_not_found() => {}
-            // Whoever may write need not be allowed to ask for the bucket.
+            // Ignore other errors: a user with write access may lack permission for HeadBucket.
             _ => return session.list(target, Depth::Recursive).map(Some),
         }
         if !self.dry_run {
@@ -283,7 +283,7 @@ impl MirrorArgs {
         Ok(None)
     }
 
-    /// Removes what the source has not, now that all of it was seen.
+    /// Removes the target-only entries. Called only after the source has been listed completely.
     async fn remove_all(
         &self,
         session: &Session,
@@ -352,7 +352,8 @@ async fn warn_about_settings(
     Ok(())
 }
 
-/// Fails if a directory lacks a name because a link on the way leads nowhere, as that to a disk does which is not mounted.
+/// Fails if `name` is missing from the source because of a dangling symbolic link, such as a link
+/// to an unmounted disk.
 fn check_no_dangling_link(source: &Location, name: &str) -> Result<(), Error> {
     let Ok(Location::Local(path)) = source.join(name) else {
         return Ok(());
@@ -362,14 +363,15 @@ fn check_no_dangling_link(source: &Location, name: &str) -> Result<(), Error> {
         .find(|ancestor| ancestor.is_symlink() && !ancestor.exists())
     {
         Some(link) => Err(Error::Usage(format!(
-            "`{}` leads nowhere: the copy of `{name}` stays",
+            "`{}` is a dangling symbolic link: the copy of `{name}` was not removed",
             link.display()
         ))),
         None => Ok(()),
     }
 }
 
-/// Whether a file is older than its object only because it was given back its time.
+/// Returns whether the local file has the mtime stored with the object. If so, it looks older than
+/// the object only because of `--preserve`.
 async fn has_preserved_mtime(
     session: &Session,
     source: &Location,
@@ -386,12 +388,12 @@ async fn has_preserved_mtime(
     Ok(FileAttrs::from_object(object).await?.modified() == FileAttrs::from_file(&path)?.modified())
 }
 
-/// Says in what two folders differ.
+/// Arguments of `diff`.
 #[derive(Args)]
 pub(crate) struct DiffArgs {
     /// ALIAS/BUCKET/FOLDER, or a directory.
     first: String,
-    /// The same.
+    /// ALIAS/BUCKET/FOLDER, or a directory.
     second: String,
 }
 
@@ -404,7 +406,7 @@ impl DiffArgs {
         let list = |location| session.list(location, Depth::Recursive);
         let mut merged = MergedListing::new(list(&first)?, Some(list(&second)?));
         loop {
-            // The numbers are those of `mc`.
+            // The numeric codes match those of `mc`.
             let (sign, code, name) = match merged.next().await? {
                 (None, None) => return Ok(()),
                 (Some(entry), None) => ("<", 5, entry.name),

@@ -1,4 +1,4 @@
-//! `cat`, `head`, `pipe` and `stat`: one object, or a few.
+//! `cat`, `head`, `pipe` and `stat`: read, write and inspect individual objects.
 
 use std::io::{Write, stdout};
 use std::iter::once;
@@ -24,26 +24,26 @@ use crate::sse::SseReadArgs;
 use crate::tags;
 use crate::upload::is_metadata_header;
 
-/// Prints what objects hold.
+/// Arguments of `cat`.
 #[derive(Args)]
 pub(crate) struct CatArgs {
-    /// Leave out so many bytes.
+    /// Start at this byte offset.
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     offset: u64,
-    /// Only so many bytes, the last ones.
+    /// Print only the last BYTES bytes.
     #[arg(long, value_name = "BYTES", conflicts_with = "offset")]
     tail: Option<u64>,
-    /// Only this one of the parts in which it was made. All of it is in memory.
+    /// Print only this part of a multipart object. The whole part is held in memory.
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["offset", "tail"])]
     part_number: Option<u32>,
-    /// This version.
+    /// Read this object version.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "rewind")]
     version_id: Option<String>,
     #[command(flatten)]
     when: RewindArgs,
     #[command(flatten)]
     pub(super) sse: SseReadArgs,
-    /// ALIAS/BUCKET/KEY, a file, or - for the standard input.
+    /// ALIAS/BUCKET/KEY, a file, or - for standard input.
     #[arg(value_name = "PATH", default_value = "-")]
     paths: Vec<String>,
 }
@@ -59,7 +59,7 @@ impl CatArgs {
                     .await?
                 else {
                     return Err(Error::Usage(format!(
-                        "`{path}` is no object, and has no parts"
+                        "`{path}` is not an object, so --part-number does not apply"
                     )));
                 };
                 stdout().write_all(&object.fetch_part(number).await?)?;
@@ -79,20 +79,20 @@ impl CatArgs {
     }
 }
 
-/// Prints the first lines of objects.
+/// Arguments of `head`.
 #[derive(Args)]
 pub(crate) struct HeadArgs {
-    /// How many.
+    /// Number of lines to print.
     #[arg(short = 'n', long, default_value_t = 10)]
     lines: usize,
-    /// This version.
+    /// Read this object version.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "rewind")]
     version_id: Option<String>,
     #[command(flatten)]
     when: RewindArgs,
     #[command(flatten)]
     pub(super) sse: SseReadArgs,
-    /// ALIAS/BUCKET/KEY, a file, or - for the standard input.
+    /// ALIAS/BUCKET/KEY, a file, or - for standard input.
     #[arg(value_name = "PATH", default_value = "-")]
     paths: Vec<String>,
 }
@@ -116,7 +116,7 @@ impl HeadArgs {
     }
 }
 
-/// `start` says by the length where to begin.
+/// Opens an object, a file or standard input. `start` maps its size to the first offset to read.
 async fn open_stream(
     session: &Session,
     path: &str,
@@ -128,7 +128,7 @@ async fn open_stream(
         return match start(u64::MAX) {
             0 => Ok(ChunkStream::from_stdin_unbuffered()),
             _ => Err(Error::Usage(
-                "the standard input is only read whole".to_owned(),
+                "--offset and --tail do not apply to standard input".to_owned(),
             )),
         };
     }
@@ -145,7 +145,7 @@ async fn open_stream(
     }
 }
 
-/// Makes an object of the standard input.
+/// Arguments of `pipe`.
 #[derive(Args)]
 pub(crate) struct PipeArgs {
     #[command(flatten)]
@@ -161,7 +161,7 @@ impl PipeArgs {
         let (_, to) = session.resolve_bucket(&self.path)?;
         if to.key.is_empty() || to.key.ends_with('/') {
             return Err(Error::Usage(format!(
-                "`{to}` names no object: write {to}/KEY"
+                "`{to}` does not include an object name: use {to}/KEY"
             )));
         }
         let mut upload = self
@@ -184,21 +184,21 @@ impl PipeArgs {
     }
 }
 
-/// Says what is known.
+/// Arguments of `stat`.
 #[derive(Args)]
 pub(crate) struct StatArgs {
-    /// Of all that is in a folder or bucket.
+    /// Show every object in a folder or bucket.
     #[arg(short, long)]
     recursive: bool,
-    /// This version.
+    /// Show this object version.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "rewind"])]
     version_id: Option<String>,
     #[command(flatten)]
     history: VersionArgs,
-    /// Of all buckets of a server, say as much as of one.
+    /// When PATH is an alias, show the details of each bucket.
     #[arg(short, long)]
     verbose: bool,
-    /// Ask for no list: what is no object is not there.
+    /// Treat PATH as an exact object key and send no list requests.
     #[arg(long, conflicts_with_all = ["recursive", "versions", "rewind"])]
     no_list: bool,
     #[command(flatten)]
@@ -245,7 +245,7 @@ impl StatArgs {
         Ok(())
     }
 
-    /// Tells of a bucket, or of all buckets of a server.
+    /// Prints one bucket, or all buckets if `target` is a bare alias.
     async fn stat_buckets(&self, session: &Session, target: &RemotePath) -> Result<(), Error> {
         let client = session.client(&target.alias)?;
         if !target.bucket.is_empty() {
@@ -274,7 +274,7 @@ impl StatArgs {
     }
 }
 
-/// Tells all of an object or file.
+/// Prints the metadata of an object, file or folder.
 async fn print_stat(session: &Session, resource: Resource, name: &str) -> Result<(), Error> {
     let (entry, head, version) = match resource {
         Resource::File(_, entry) => (entry, None, None),
@@ -349,7 +349,7 @@ fn version_of(head: &ApiResponse) -> Option<String> {
     (!version.is_empty()).then(|| version.to_owned())
 }
 
-/// The checksums of an object, by their algorithms.
+/// Returns an object's checksums by algorithm name.
 fn checksum_fields(head: &ApiResponse) -> Map<String, Value> {
     let names = head.headers.keys().map(http::HeaderName::as_str);
     let checksum = |header| {
@@ -359,7 +359,7 @@ fn checksum_fields(head: &ApiResponse) -> Map<String, Value> {
     names.filter_map(checksum).collect()
 }
 
-/// Tells what is known of a bucket.
+/// Prints a bucket's settings and usage.
 async fn stat_bucket(
     session: &Session,
     client: &S3Client,
@@ -394,7 +394,8 @@ async fn stat_bucket(
     session.output.print(record, line)
 }
 
-/// Adds what else a server tells of a bucket. Not every one has all of it, and not everybody may ask.
+/// Adds bucket settings to `record`. Errors are ignored, because the server may not support a
+/// setting or the user may lack permission to read it.
 async fn add_bucket_settings(client: &S3Client, target: &RemotePath, record: &mut Value) {
     if let Ok(policy) = anonymous::get_policy(client, &target.bucket).await {
         let kind = anonymous::rule_name(anonymous::permission_name(&policy, target));
@@ -431,7 +432,7 @@ async fn add_bucket_settings(client: &S3Client, target: &RemotePath, record: &mu
     }
 }
 
-/// How a bucket locks its objects, in the fields of `mc`.
+/// Converts an object lock configuration to `mc`'s JSON format.
 fn object_lock_record(config: Option<Element>) -> Value {
     let enabled = config
         .as_ref()
@@ -447,7 +448,7 @@ fn object_lock_record(config: Option<Element>) -> Value {
     json!({ "enabled": enabled, "mode": field("Mode"), "validity": validity })
 }
 
-/// What is known of an object, for programs.
+/// Collects an object's metadata headers for JSON output.
 fn metadata_fields(headers: &HeaderMap) -> Map<String, Value> {
     let mut fields = Map::new();
     for (name, value) in headers {
@@ -459,7 +460,7 @@ fn metadata_fields(headers: &HeaderMap) -> Map<String, Value> {
         {
             continue;
         }
-        // As HTTP libraries write them, and scripts look for them.
+        // Use canonical header capitalization, which scripts expect.
         let name: Vec<String> = name.split('-').map(capitalize).collect();
         fields.insert(
             name.join("-"),
@@ -469,7 +470,7 @@ fn metadata_fields(headers: &HeaderMap) -> Map<String, Value> {
     fields
 }
 
-/// The same for people.
+/// Formats metadata as aligned text lines.
 fn metadata_lines(fields: &Map<String, Value>) -> Vec<String> {
     let Some(width) = fields.keys().map(String::len).max() else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! `quota`, and what it was before, `admin bucket quota`: how much a bucket may hold.
+//! `quota` and the legacy `admin bucket quota`: manage bucket size limits.
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -10,23 +10,23 @@ use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
 
-/// What is done about a quota.
+/// Subcommands of `quota`.
 #[derive(Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Let a bucket hold so much and no more.
+    /// Set a bucket's hard quota.
     Set {
         /// ALIAS/BUCKET.
         path: String,
-        /// How much, such as 10GiB.
+        /// Maximum bucket size, such as 10GiB.
         #[arg(long, value_name = "SIZE", value_parser = parse_size)]
         size: u64,
     },
-    /// Say how much a bucket may hold.
+    /// Show a bucket's quota.
     Info {
         /// ALIAS/BUCKET.
         path: String,
     },
-    /// Let a bucket hold as much as there is room.
+    /// Remove a bucket's quota.
     Clear {
         /// ALIAS/BUCKET.
         path: String,
@@ -54,7 +54,7 @@ impl QuotaCommand {
             }
             None => {
                 let response: Value = request(Method::GET, "get-bucket-quota").read_json().await?;
-                // Older servers know only the second name.
+                // Older servers send only `quota`.
                 let nonzero = |name: &str| response[name].as_u64().filter(|bytes| *bytes > 0);
                 nonzero("size").or_else(|| nonzero("quota")).unwrap_or(0)
             }
@@ -64,28 +64,28 @@ impl QuotaCommand {
             record,
             match quota {
                 0 => format!("`{path}` has no quota."),
-                quota => format!("`{path}` may hold {}.", format_size(quota)),
+                quota => format!("`{path}` has a quota of {}.", format_size(quota)),
             },
         )
     }
 }
 
-/// What `quota` was before.
+/// Subcommands of the legacy `admin bucket`.
 #[derive(Subcommand)]
 pub(crate) enum LegacyBucketCommand {
-    /// Let a bucket hold so much and no more, or say how much that is.
+    /// Set, show or remove a bucket's quota.
     Quota(LegacyQuotaArgs),
 }
 
-/// Of which bucket, and how much.
+/// Arguments of `admin bucket quota`.
 #[derive(Args)]
 pub(crate) struct LegacyQuotaArgs {
     /// ALIAS/BUCKET.
     path: String,
-    /// How much, such as 10GiB.
+    /// Maximum bucket size, such as 10GiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "clear")]
     hard: Option<u64>,
-    /// Let it hold as much as there is room.
+    /// Remove the quota.
     #[arg(long)]
     clear: bool,
 }

@@ -1,4 +1,4 @@
-//! `rm`: objects go.
+//! `rm`: removes objects, versions and incomplete uploads.
 
 use std::io::{BufRead, stdin};
 use std::sync::Arc;
@@ -19,37 +19,38 @@ use crate::request::ApiRequest;
 use crate::s3_client::{S3Client, now};
 use crate::session::{Resource, Session};
 
-/// Removes objects.
+/// Arguments of `rm`.
 #[derive(Args)]
 pub(crate) struct RmArgs {
-    /// All that is in a folder or bucket. Needs --force.
+    /// Remove everything in a folder or bucket. Requires --force.
     #[arg(short, long)]
     recursive: bool,
-    /// Really remove many. What is not there is no failure then.
+    /// Confirm a bulk removal, and ignore objects that do not exist.
     #[arg(long)]
     force: bool,
-    /// Also a whole server.
+    /// Allow removing the objects of all buckets on a server.
     #[arg(long)]
     dangerous: bool,
-    /// All versions. Needs --force.
+    /// Remove all versions. Requires --force.
     #[arg(long)]
     versions: bool,
-    /// Of these, only those that were made by then: so long ago, such as 7d, or at a time of UTC.
+    /// With --versions, remove only versions created up to TIME: a duration such as 7d, or a UTC
+    /// time.
     #[arg(long, value_name = "TIME", requires = "versions", value_parser = |text: &str| parse_rewind(text, now()))]
     rewind: Option<Timestamp>,
-    /// Only versions that are not the current one. Needs --force.
+    /// Remove only noncurrent versions. Requires --force.
     #[arg(long)]
     non_current: bool,
-    /// This version.
+    /// Remove this object version.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "non_current"])]
     version_id: Option<String>,
-    /// Uploads that nobody has ended.
+    /// Abort incomplete multipart uploads.
     #[arg(short = 'I', long, conflicts_with_all = ["versions", "non_current", "version_id"])]
     incomplete: bool,
-    /// Only say what would be removed.
+    /// Show what would be removed without removing it.
     #[arg(long, alias = "fake")]
     dry_run: bool,
-    /// Also those that the lines of the standard input name.
+    /// Read additional paths from standard input, one per line.
     #[arg(long)]
     stdin: bool,
     #[command(flatten)]
@@ -64,7 +65,7 @@ impl RmArgs {
         let is_bulk = self.recursive || self.versions || self.non_current || self.stdin;
         if is_bulk && !self.force && !self.dry_run {
             let message =
-                "this removes many objects: add --force to do it, or --dry-run to see which";
+                "this can remove many objects: add --force to confirm, or --dry-run to list them";
             return Err(Error::Usage(message.to_owned()));
         }
         if self.stdin {
@@ -95,7 +96,8 @@ impl RmArgs {
         if target.bucket.is_empty() {
             if !(self.recursive && self.dangerous) {
                 return Err(Error::Usage(format!(
-                    "`{target}` is a whole server: name a bucket, or add --recursive --force --dangerous"
+                    "`{target}` refers to all buckets: specify one, or add --recursive --force \
+                     --dangerous"
                 )));
             }
             for (bucket, _) in buckets::list(&client).await? {
@@ -106,7 +108,7 @@ impl RmArgs {
         }
         let folder_error = || {
             Error::Usage(format!(
-                "`{target}` is a folder: add --recursive --force to remove what is in it"
+                "`{target}` is a folder: add --recursive --force to remove its contents"
             ))
         };
         if self.recursive || self.versions || self.non_current || self.incomplete {
@@ -123,7 +125,7 @@ impl RmArgs {
                 .await
             {
                 Ok(object) => object.entry,
-                // The version is the mark of a deletion.
+                // The version is a delete marker.
                 Err(error) if self.version_id.is_some() && error.code() == "MethodNotAllowed" => {
                     ListEntry::default()
                 }
@@ -160,7 +162,8 @@ impl RmArgs {
         )
     }
 
-    /// Removes all of one key, and with --recursive all below it.
+    /// Removes the selected versions or uploads of a key and, with `--recursive`, of all keys under
+    /// it.
     async fn remove_all(
         &self,
         session: &Session,
@@ -181,7 +184,7 @@ impl RmArgs {
             BucketLister::with_prefix(Arc::clone(client), target, mode, Depth::Recursive);
         let mut deleter = BatchDeleter::new(Arc::clone(client), target);
         while let Some(entry) = lister.next().await? {
-            // `a` means `a`, with --recursive also `a/b`, and never `ab`.
+            // `a` matches `a` and, with --recursive, `a/b`, but never `ab`.
             let in_scope = entry.name.strip_prefix(&base).is_some_and(|rest| {
                 rest.is_empty() || self.recursive && (base.is_empty() || rest.starts_with('/'))
             });
@@ -256,7 +259,7 @@ impl RmArgs {
     }
 }
 
-/// Tells that an object or a version is gone, or that a delete marker hides it.
+/// Reports a removed object or version, or the delete marker that was created.
 fn print_removed(
     session: &Session,
     object: &RemotePath,
@@ -275,7 +278,7 @@ fn print_removed(
         .print(record, format_line(action, object, version))
 }
 
-/// Tells that one would be.
+/// Reports what a dry run would remove.
 fn print_dry_run(
     session: &Session,
     object: &RemotePath,
@@ -297,7 +300,7 @@ fn format_line(action: &str, object: &RemotePath, version: Option<&str>) -> Stri
     }
 }
 
-/// Removes everything that is in a bucket.
+/// Deletes all object versions in a bucket and aborts its multipart uploads.
 pub(crate) async fn empty_bucket(client: &Arc<S3Client>, bucket: &RemotePath) -> Result<(), Error> {
     let mut deleter = BatchDeleter::new(Arc::clone(client), bucket);
     let mut lister = BucketLister::in_folder(

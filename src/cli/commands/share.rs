@@ -1,4 +1,4 @@
-//! `share`: links for whoever has no keys.
+//! `share`: generates presigned URLs and upload forms.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,47 +20,47 @@ use crate::request::ApiRequest;
 use crate::s3_client::now;
 use crate::session::Session;
 
-/// For how long a link may be good.
+/// The longest validity that SigV4 allows for a presigned URL: seven days.
 pub(super) const MAX_LIFETIME: Duration = Duration::from_secs(604_800);
 
-/// What a link is for.
+/// Subcommands of `share`.
 #[derive(Subcommand)]
 pub(crate) enum ShareCommand {
-    /// To fetch an object.
+    /// Generate a presigned download URL.
     Download {
         #[command(flatten)]
         args: ShareArgs,
-        /// One for each object of a folder.
+        /// Generate a URL for each object in a folder.
         #[arg(short, long)]
         recursive: bool,
-        /// Of this version.
+        /// Share this object version.
         #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "recursive")]
         version_id: Option<String>,
     },
-    /// To make an object.
+    /// Generate a curl command that uploads without credentials.
     Upload {
         #[command(flatten)]
         args: ShareArgs,
-        /// Any object whose key begins so.
+        /// Allow uploads to any key with this prefix.
         #[arg(short, long)]
         recursive: bool,
-        /// Only of this type.
+        /// Require this content type.
         #[arg(short = 'T', long, value_name = "TYPE")]
         content_type: Option<String>,
     },
-    /// List the links that were made here and are still good.
+    /// List the unexpired shares that this client generated.
     #[command(visible_alias = "ls")]
     List {
-        /// Which.
+        /// Type of share to list.
         #[arg(value_parser = ["download", "upload"])]
         kind: String,
     },
 }
 
-/// What, and for how long.
+/// Arguments common to `share download` and `share upload`.
 #[derive(Args)]
 pub(crate) struct ShareArgs {
-    /// For how long, up to 7d.
+    /// Time until expiry, at most 7d.
     #[arg(short = 'E', long, value_name = "TIME", value_parser = parse_lifetime, default_value = "168h")]
     expire: Duration,
     /// ALIAS/BUCKET/KEY.
@@ -104,13 +104,13 @@ impl ShareCommand {
             }
             Self::List { kind } => return list(session, &kind),
         };
-        // The links are good even where nothing can be kept.
+        // The shares are valid even if the history cannot be saved.
         let _ = save_history(&history_path(session, kind), shares);
         Ok(())
     }
 }
 
-/// A link by which an object is fetched.
+/// Returns a presigned GetObject URL.
 pub(super) async fn presign_download(
     session: &Session,
     target: &RemotePath,
@@ -127,7 +127,7 @@ pub(super) async fn presign_download(
         .await
 }
 
-/// Links, each with what is remembered of it.
+/// History entries by presigned URL or upload command.
 type Shares = Map<String, Value>;
 
 impl ShareArgs {
@@ -182,7 +182,7 @@ impl ShareArgs {
         Ok(shares)
     }
 
-    /// Tells a new link, and returns what is remembered of it, with one more field.
+    /// Prints a new share and returns its history entry, which includes the extra field `name`.
     fn print_new_share(
         &self,
         session: &Session,
@@ -201,13 +201,13 @@ impl ShareArgs {
 
 fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let valid = Some(parse_duration(text)?).filter(|time| !time.is_zero() && *time <= MAX_LIFETIME);
-    valid.ok_or_else(|| "a link is good for up to 7d".to_owned())
+    valid.ok_or_else(|| "expected a positive duration of up to 7d".to_owned())
 }
 
 fn require_object(target: &RemotePath) -> Result<(), Error> {
     match target.key.is_empty() || target.key.ends_with('/') {
         true => Err(Error::Usage(format!(
-            "`{target}` names no object: add --recursive for those of a folder"
+            "`{target}` is not an object: add --recursive to share a folder"
         ))),
         false => Ok(()),
     }
@@ -248,7 +248,7 @@ fn print_share(
     session.output.print(record, line)
 }
 
-/// Where `mc` remembers links.
+/// Returns the path of `mc`'s share history file.
 fn history_path(session: &Session, kind: &str) -> PathBuf {
     session
         .config
@@ -256,7 +256,7 @@ fn history_path(session: &Session, kind: &str) -> PathBuf {
         .join(format!("share/{kind}s.json"))
 }
 
-/// The links that are still good.
+/// Loads the unexpired shares.
 fn load_history(file: &Path) -> Shares {
     let history: Value =
         serde_json::from_slice(&fs::read(file).unwrap_or_default()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `support`: how fast a server is, what holds clients up, and what may ail it.
+//! `support`: performance tests and diagnostics.
 
 mod perf;
 mod top;
@@ -15,42 +15,42 @@ use crate::config::write_private;
 use crate::error::Error;
 use crate::session::Session;
 
-/// Looks at a deployment.
+/// Arguments of `support`.
 #[derive(Args)]
 pub(crate) struct SupportArgs {
     #[command(subcommand)]
     pub(crate) command: SupportCommand,
-    /// Nothing is sent to anybody, whether this is said or not.
+    /// Ignored; results are never uploaded.
     #[arg(long = "airgap", global = true)]
     _airgap: bool,
 }
 
-/// What is looked at.
+/// Subcommands of `support`.
 #[derive(Subcommand)]
 pub(crate) enum SupportCommand {
-    /// Measure how fast objects, drives or the network are.
+    /// Measure object, drive or network throughput.
     #[command(subcommand)]
     Perf(perf::PerfCommand),
-    /// Show what takes longest, or most.
+    /// Show the oldest locks or live network traffic.
     #[command(subcommand)]
     Top(top::TopCommand),
-    /// Keep in a file how nodes, drives and machines are, for whoever is to find out what ails them.
+    /// Save a health report on nodes, drives and hosts to a file.
     Diag {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// With numbers in place of the names of nodes.
+        /// Anonymization level; `strict` replaces node names with numbers.
         #[arg(long, value_parser = ["standard", "strict"], default_value = "standard")]
         anonymize: String,
     },
-    /// Keep in a file on what each node spends its processors' time.
+    /// Save a CPU profile of each node to a file.
     Profile {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// For how many seconds they are watched.
+        /// Profiling time in seconds.
         #[arg(long, value_name = "SECONDS", default_value_t = 10)]
         duration: u32,
     },
-    /// Keep in a file what every drive has of an object, but for its bytes.
+    /// Save every drive's metadata for an object to a file. Object data is not included.
     Inspect {
         /// ALIAS/BUCKET/KEY.
         path: String,
@@ -75,7 +75,7 @@ async fn diagnose(alias: &str, anonymize: &str, session: &Session) -> Result<(),
     let request =
         AdminRequest::new(&client, Method::GET, "healthinfo").query("anonymize", anonymize);
     let mut stream = request.stream_json().await?;
-    // The first one is a version, and some servers tell part by part.
+    // Merge all messages: the first has only a version, and some servers send the report in parts.
     let mut report = Map::new();
     while let Some(part) = stream.next().await? {
         if let Value::Object(part) = part {
@@ -97,7 +97,7 @@ async fn profile(alias: &str, seconds: u32, session: &Session) -> Result<(), Err
     save_report(&format!("{alias}-profile.zip"), &archive, session)
 }
 
-/// The archive comes encrypted, behind its key.
+/// Downloads an inspection archive. The response is a format byte, a key and the encrypted archive.
 async fn inspect(path: &str, session: &Session) -> Result<(), Error> {
     const KEY_FOLLOWS: u8 = 1;
     let (client, target) = session.resolve_bucket(path)?;
@@ -108,7 +108,7 @@ async fn inspect(path: &str, session: &Session) -> Result<(), Error> {
     let ciphertext = response.strip_prefix(&[KEY_FOLLOWS]).ok_or_else(invalid)?;
     let (key, ciphertext) = ciphertext.split_first_chunk().ok_or_else(invalid)?;
     let archive = decrypt_with_one_time_key(key, ciphertext).ok_or_else(invalid)?;
-    // MinIO's drives have such a file for each object, for which its manuals say to ask.
+    // MinIO stores an `xl.meta` file per object, and its manual tells users to inspect that path.
     let key = target.key.strip_suffix("/xl.meta").unwrap_or(&target.key);
     let name = key.rsplit('/').next().unwrap_or_default();
     save_report(&format!("{name}-inspect.zip"), &archive, session)
@@ -116,8 +116,7 @@ async fn inspect(path: &str, session: &Session) -> Result<(), Error> {
 
 fn save_report(name: &str, bytes: &[u8], session: &Session) -> Result<(), Error> {
     write_private(&PathBuf::from(name), bytes)?;
-    session.output.print(
-        json!({ "file": name }),
-        format!("Everything is in `{name}`."),
-    )
+    session
+        .output
+        .print(json!({ "file": name }), format!("Saved to `{name}`."))
 }

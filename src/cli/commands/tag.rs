@@ -1,4 +1,4 @@
-//! `tag`: what people say of buckets and objects.
+//! `tag`: manages bucket and object tags.
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -12,14 +12,14 @@ use crate::location::{Location, RemotePath};
 use crate::session::{Resource, Session};
 use crate::tags;
 
-/// What is done about tags.
+/// Subcommands of `tag`.
 #[derive(Subcommand)]
 pub(crate) enum TagCommand {
-    /// Set tags, instead of those that there are.
+    /// Set tags, replacing all existing ones.
     Set {
         #[command(flatten)]
         args: TagTargetArgs,
-        /// `project=x&year=2026`.
+        /// Tags, such as `project=x&year=2026`.
         tags: String,
     },
     /// List tags.
@@ -30,16 +30,16 @@ pub(crate) enum TagCommand {
     Remove(TagTargetArgs),
 }
 
-/// Of what.
+/// Selects the bucket or objects to operate on.
 #[derive(Args)]
 pub(crate) struct TagTargetArgs {
-    /// Of all objects in a folder or bucket, and not of the bucket.
+    /// Apply to all objects in a folder or bucket, instead of the bucket itself.
     #[arg(short, long)]
     recursive: bool,
-    /// But not of those in its folders.
+    /// With --recursive, skip objects in subfolders.
     #[arg(long, requires = "recursive")]
     exclude_folders: bool,
-    /// Of this version.
+    /// Apply to this object version.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "rewind"])]
     version_id: Option<String>,
     #[command(flatten)]
@@ -60,7 +60,7 @@ impl TagCommand {
                 .await;
         }
         if let Self::Set { tags, .. } = &self {
-            // What is wrong with them is said once, and not for each object.
+            // Validate the tags once, before touching any object.
             tags::parse(tags, s3_types::TagTarget::Object)?;
         }
         let depth = match args.exclude_folders {
@@ -83,7 +83,7 @@ impl TagCommand {
                 }
                 Resource::Folder => {
                     return Err(Error::Usage(format!(
-                        "`{location}` is a folder: add --recursive for what is in it"
+                        "`{location}` is a folder: add --recursive to include its contents"
                     )));
                 }
                 resource => self.apply_or_report(session, resource, &mut failed).await?,
@@ -95,7 +95,8 @@ impl TagCommand {
         }
     }
 
-    /// A refusal is told, and stops no other one. Folders and the marks of deletions have no tags.
+    /// Applies the command to one entry of a bulk operation. API errors are printed and counted
+    /// rather than returned. Skips folders and delete markers, which have no tags.
     async fn apply_or_report(
         &self,
         session: &Session,
@@ -139,7 +140,7 @@ impl TagCommand {
         let line = match self {
             Self::Set { tags, .. } => {
                 let tags = tags::parse(tags, tags::resource_kind(target))?;
-                // AWS wants a sum of some documents.
+                // AWS requires a checksum of this request body.
                 let request = tags::request(Method::PUT, target, version).body(tagging(&tags));
                 client.send(&request.with_content_md5()).await?;
                 format!("Tags set for {name}.")

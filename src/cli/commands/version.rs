@@ -1,4 +1,4 @@
-//! `version`: whether a bucket keeps what was there before.
+//! `version`: manages bucket versioning.
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -10,18 +10,18 @@ use crate::request::{ApiRequest, child_text};
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
-/// What is done about versions.
+/// Subcommands of `version`.
 #[derive(Subcommand)]
 pub(crate) enum VersionCommand {
-    /// Keep them from now on.
+    /// Enable versioning.
     Enable(BucketArgs),
-    /// Make no more, and keep those that there are.
+    /// Suspend versioning. Existing versions are kept.
     Suspend(BucketArgs),
-    /// Say whether they are kept.
+    /// Show the versioning status.
     Info(BucketArgs),
 }
 
-/// Of which bucket.
+/// Identifies a bucket.
 #[derive(Args)]
 pub(crate) struct BucketArgs {
     /// ALIAS/BUCKET.
@@ -58,7 +58,7 @@ impl VersionCommand {
     }
 }
 
-/// `Enabled`, `Suspended`, or nothing if nobody ever said.
+/// Returns `Enabled`, `Suspended`, or `""` if versioning was never configured.
 pub(crate) async fn versioning_status(client: &S3Client, bucket: &str) -> Result<String, Error> {
     let request = ApiRequest::new(Method::GET, bucket, "").query("versioning", "");
     let document = client

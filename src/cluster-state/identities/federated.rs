@@ -1,4 +1,4 @@
-//! Whose sessions count though the ledger does not know them.
+//! Session revocation for federated users, who have no record in the cluster state.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::shared::Shared;
 
-/// So many are known by name. Beyond, all have to sign in again.
+/// Maximum number of individual revocations. Beyond it, all federated sessions are revoked.
 const NAMES_MAX: usize = 1000;
 
-/// Since when sessions of guests count.
+/// The epochs at which sessions of federated users were revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct FederatedRevocations {
-    /// The entry that ended the sessions of all, packed.
+    /// The epoch of the last revocation for all federated users.
     since: u64,
-    /// The entries that ended those of single ones later.
+    /// The epochs of later revocations for individual users.
     names: Shared<BTreeMap<String, u64>>,
 }
 
-/// Guests are called `SERVICE=SUBJECT`: by which service they are known, and by what name there. The subject alone means them, too.
+/// Returns the names that match a federated user: the full `PROVIDER=SUBJECT`, and the bare
+/// subject.
 pub(super) fn matching_names(user: &str) -> impl Iterator<Item = &str> {
     let subject = user.split_once('=').map(|(_, subject)| subject);
     [Some(user), subject].into_iter().flatten()
@@ -30,7 +31,8 @@ impl FederatedRevocations {
         epochs.max().unwrap_or(self.since)
     }
 
-    /// Ends the sessions of one, or of all. Without its service, a name is that of everybody who is called so anywhere.
+    /// Revokes the sessions of one user, or of all if `name` is `None`. A bare subject matches at
+    /// every provider.
     pub(super) fn revoke_sessions(&mut self, name: Option<&str>, epoch: u64) {
         match name {
             Some(name) if self.names.len() < NAMES_MAX || self.names.contains_key(name) => {
@@ -43,7 +45,7 @@ impl FederatedRevocations {
         }
     }
 
-    /// Iterates over the guests whose sessions were revoked individually.
+    /// Iterates over the users whose sessions were revoked individually.
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         self.names.keys()
     }

@@ -1,17 +1,18 @@
-//! Users whom a directory knows, and their groups, by distinguished names. They have no secrets here, and are made when they are
-//! named first.
+//! LDAP users and groups, keyed by distinguished name. Their records hold no secrets, and are
+//! created on first use.
 
 use std::collections::BTreeSet;
 
 use super::{CommandError, Credential, Group, Identities, IndexKey, User};
 
-/// Whether a user or group of this name is a directory's. No other one has a comma in it, since lists of names do.
+/// Whether `name` is an LDAP distinguished name. Local names cannot contain a comma, because commas
+/// separate lists of names.
 pub fn is_distinguished_name(name: &str) -> bool {
     name.contains(',')
 }
 
 impl Identities {
-    /// Whether a directory says nothing new of a user.
+    /// Whether the stored user is enabled and matches this login name and these groups.
     pub fn is_ldap_user_current(&self, name: &str, login: &str, groups: &BTreeSet<String>) -> bool {
         self.users.get(name).is_some_and(|user| {
             let is_same = user.login.as_deref() == Some(login) && user.enabled;
@@ -19,7 +20,7 @@ impl Identities {
         })
     }
 
-    /// The policies that a user has, or would have, whom a directory knows as a member of these groups.
+    /// Returns the policies of an LDAP user in `groups`. The user need not be stored yet.
     pub fn ldap_policies(&self, name: &str, groups: &BTreeSet<String>) -> BTreeSet<&str> {
         let direct = self.users.get(name).map(|user| &user.policies);
         let inherited = groups.iter().filter_map(|group| self.groups.get(group));
@@ -49,7 +50,7 @@ impl Identities {
         Ok(())
     }
 
-    /// Makes a user of a directory, if there is none of that name.
+    /// Creates an LDAP user unless it exists.
     pub(super) fn ensure_ldap_user(&mut self, name: &str, epoch: u64, now_ms: u64) {
         let new = || User {
             credential: Credential {
@@ -66,7 +67,7 @@ impl Identities {
         self.users.ensure(name, new);
     }
 
-    /// Makes a group, if there is none of that name.
+    /// Creates a group unless it exists.
     pub(super) fn ensure_group(&mut self, name: &str, now_ms: u64) {
         let new = || Group {
             enabled: true,
@@ -76,7 +77,7 @@ impl Identities {
         self.groups.ensure(name, new);
     }
 
-    /// Forgets a group of a directory that has no policies: nobody needs to know who is in it.
+    /// Removes an LDAP group that has no policies, since its membership has no effect.
     pub(super) fn prune_ldap_group(&mut self, name: &str) {
         let policies = self.groups.get(name).map(|group| group.policies.len());
         if !is_distinguished_name(name) || policies != Some(0) {
@@ -90,7 +91,8 @@ impl Identities {
         }
     }
 
-    /// Those of a user's groups that are kept: a directory may have more of them than there is room for.
+    /// Returns those of `groups` that are stored. Keeping every group of a large LDAP server could
+    /// exceed the size limit.
     pub(crate) fn groups_with_policies(&self, groups: &BTreeSet<String>) -> BTreeSet<String> {
         let groups = groups
             .iter()

@@ -1,4 +1,4 @@
-//! Which sessions count: all of an owner's can be ended, or those of one kind.
+//! Session revocation, for all sessions of an owner or only those of one kind.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,22 @@ use super::federated::matching_names;
 use super::{CommandError, Identities, IdentityChange};
 use crate::indexed_map::{IndexedMap, IndexedRecord, Usage};
 
-/// So many kinds are told apart for one owner. Beyond, all of their sessions that have a kind end.
+/// Maximum number of revoked kinds per owner. Beyond it, all of the owner's sessions that have a
+/// kind are revoked.
 const KINDS_MAX: usize = 256;
 /// The size of all revocations by kind, in bytes. Beyond it, a revocation ends all sessions of its owner.
 const REVOCATION_BYTES_MAX: u64 = 16 << 20;
-/// Stands for all kinds: none has no name.
+/// Wildcard for all kinds. A real kind is never empty.
 const ANY_KIND: &str = "";
 
-/// Whose sessions end.
+/// The owner of the sessions to revoke.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RevocationTarget {
-    /// Root's.
+    /// The root user.
     Root,
-    /// A user's.
+    /// A local or LDAP user.
     User(String),
-    /// A guest's, with or without the service in front that knows them.
+    /// A federated user, with or without the `PROVIDER=` prefix.
     #[serde(rename = "Guest")]
     Federated(String),
 }
@@ -47,14 +48,15 @@ impl RevocationTarget {
     }
 }
 
-/// The entries that ended kinds, packed, by owner and kind.
+/// Revocation epochs, by owner and session kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub(crate) struct KindRevocations(pub(crate) IndexedMap<BTreeMap<String, u64>>);
 
 impl IndexedRecord for BTreeMap<String, u64> {}
 
 impl Identities {
-    /// What somebody's sessions of a kind must say that count now. `None` if there is no such user.
+    /// Returns the epoch that a valid session of this owner and kind must carry, or `None` if the
+    /// user does not exist.
     pub fn sessions_since(&self, owner: &Owner, kind: Option<&str>) -> Option<u64> {
         let owner_epoch = match owner {
             Owner::Root => self.sessions_since,
@@ -69,7 +71,8 @@ impl Identities {
         )
     }
 
-    /// Whether a session was not ended. Its owner may be another one of that name by now.
+    /// Whether a session has not been revoked. Sessions of a deleted user stay invalid if the name
+    /// is reused.
     pub fn is_session_valid(&self, session: &Session) -> bool {
         self.sessions_since(&session.owner, session.revoke_type.as_deref())
             == Some(session.generation)
@@ -156,7 +159,7 @@ impl KindRevocations {
             .max()
     }
 
-    /// All of their sessions have ended since.
+    /// Drops an owner's entries, which are redundant once all of their sessions are revoked.
     pub(super) fn remove(&mut self, target: &RevocationTarget) {
         self.0.remove(&target.key());
     }
@@ -207,7 +210,11 @@ mod tests {
                 .revoke_kind(&target, &number.to_string(), 3)
                 .unwrap()
         });
-        assert_eq!(since(&identities), [0, 3, 3], "too many to tell apart");
+        assert_eq!(
+            since(&identities),
+            [0, 3, 3],
+            "exceeding the limit must revoke all kinds"
+        );
         identities.revoke_federated_sessions(None, 4);
         assert_eq!(
             (since(&identities), identities.kind_revocations.0.len()),

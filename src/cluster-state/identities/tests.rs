@@ -51,12 +51,12 @@ fn set_key(name: &str, owner: Option<&str>, replaces: Option<u64>) -> IdentityCh
     IdentityChange::SetServiceAccount { key, replaces }
 }
 
-/// Few names, so that changes meet.
+/// Draws from few names, so that changes affect the same records.
 fn name() -> impl Strategy<Value = String> {
     prop::sample::select(vec!["a", "b", "c", "readonly"]).prop_map(str::to_owned)
 }
 
-/// One of these, or somebody whom a directory knows.
+/// Draws a local name or an LDAP distinguished name.
 fn local_or_ldap_name() -> impl Strategy<Value = String> {
     prop_oneof![name(), Just("uid=a,o=b".to_owned())]
 }
@@ -111,7 +111,7 @@ proptest! {
         for (epoch, change) in (1..).zip(&history) {
             let before = identities.clone();
             if identities.apply(change, epoch, epoch).is_err() {
-                prop_assert_eq!(&identities, &before, "a refused change changes nothing");
+                prop_assert_eq!(&identities, &before, "a rejected change must have no effect");
             }
             let users = identities.users.values().flat_map(|user| &user.policies);
             let groups = identities.groups.values().flat_map(|group| &group.policies);
@@ -185,7 +185,11 @@ fn ldap_user_inherits_policies_of_ldap_groups() {
     assert!(identities.is_ldap_user_current(ann, "a", &both));
     let user = identities.users.get(ann).unwrap();
     assert_eq!(identities.effective_policies(user), ["readonly"].into());
-    assert_eq!(user.groups.len(), 1, "what no policy is for is not kept");
+    assert_eq!(
+        user.groups.len(),
+        1,
+        "groups without policies must not be stored"
+    );
     identities
         .apply(&assign_to_group(AssignMode::Detach), 3, 1)
         .unwrap();

@@ -134,7 +134,7 @@ impl Mirror {
         let updated = update_drive(drive, scan, &self.newest, &self.cipher, update).await;
         if let Ok(records @ 1..) = updated {
             let drive = drive.identity().drive;
-            tracing::info!(%drive, records, "a drive is given what it lacks of the ledger");
+            tracing::info!(%drive, records, "copied missing cluster state records to drive");
         }
         updated.is_ok()
     }

@@ -2,8 +2,8 @@
 //!
 //! | Key | Value |
 //! |---|---|
-//! | `raft/snapshot` | Sealed: the snapshot if it fits in one chunk, else `chunks 1\n` and a [`Manifest`] |
-//! | `snapshot/chunk/ID/INDEX` | Sealed, with sequence 0: up to [`CHUNK_LEN`] bytes of the snapshot |
+//! | `raft/snapshot` | Encrypted: a one-chunk snapshot, or `MANIFEST_MAGIC` and a [`Manifest`] |
+//! | `snapshot/chunk/ID/INDEX` | Encrypted, with sequence 0: up to [`CHUNK_LEN`] bytes |
 //! | `snapshot/set/ID/COUNT` | Empty. Lists the chunks for cleanup, without reading them |
 //!
 //! Numbers are hexadecimal. A drive receives a manifest only after all of its chunks, and keeps
@@ -79,7 +79,7 @@ impl ChunkSet {
     ///
     /// # Errors
     ///
-    /// [`Error::Lacks`] if no drive returns an intact copy of some chunk.
+    /// [`Error::MissingRecord`] if no drive returns an intact copy of some chunk.
     pub(super) async fn load(
         drives: &[Arc<dyn Drive>],
         cipher: &StateCipher,

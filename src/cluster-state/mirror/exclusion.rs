@@ -160,7 +160,7 @@ impl Exclusions {
     }
 
     /// Removes failed and outdated pools from `drives` at startup. If pools have diverged, a
-    /// cluster node must discard its copy: `others` is changed to that effect.
+    /// cluster node must discard its copy: `fallback` is changed to that effect.
     ///
     /// # Errors
     ///

@@ -22,7 +22,7 @@ use crate::view::StateImage;
 /// A snapshot is due only when the log has reached this fraction of its size. That bounds the
 /// snapshot work per byte of log, whatever the size of the state.
 const SNAPSHOT_TO_LOG_RATIO: usize = 16;
-/// Bytes that an entry counts for beyond its JSON: its key, its seal and its place in memory.
+/// Bytes that an entry counts for beyond its JSON: its key, encryption and in-memory overhead.
 const ENTRY_OVERHEAD: usize = 256;
 /// Log bytes that justify a snapshot even if there are few entries.
 const LARGE_LOG_LEN: usize = 32 << 20;
@@ -162,7 +162,8 @@ impl StateMachine {
         if self.is_closed.load(Ordering::SeqCst) {
             return Err(Error::Closed);
         }
-        // While one is built, a newer one may come from the leader: the log before that is gone.
+        // A newer snapshot from the leader may have been installed while this one was built. It
+        // must stay, because the log before it is purged.
         let last = stored.meta.last_log_id;
         if self.snapshot().is_some_and(|it| it.meta.last_log_id > last) {
             return Ok(());

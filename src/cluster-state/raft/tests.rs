@@ -16,7 +16,7 @@ impl Drives {
         Self([0, 1, 2].map(|drive_index| MemoryDrive::at(0, drive_index)))
     }
 
-    /// Has these be away, and no others.
+    /// Takes exactly these drives offline.
     fn set_offline(&self, drive_indexes: &[usize]) {
         self.0
             .iter()
@@ -26,7 +26,7 @@ impl Drives {
             .for_each(|drive_index| self.0[*drive_index].inject_fault(Fault::Offline));
     }
 
-    /// What a start finds after a power cut.
+    /// Simulates a power cut and reopens the mirror.
     async fn crash_and_reopen(&self) -> (Mirror, Records) {
         self.0.iter().for_each(MemoryDrive::crash);
         let drives = self
@@ -44,11 +44,12 @@ impl Drives {
     }
 }
 
-/// A log or a machine. After each change the power is cut, and the drives must hold what it holds.
+/// Wraps a log or state machine. After each change, simulates a power cut and compares the drives
+/// with memory.
 struct CrashChecked<T>(T, Drives);
 
 impl CrashChecked<LogStore> {
-    /// The suite leaves holes in logs, which no start accepts: so records are compared.
+    /// Compares raw records, because the suite creates logs with gaps, which cannot be opened.
     async fn check_durable(&self) -> Result<(), RaftStorageError> {
         let (_, mut records) = self.1.crash_and_reopen().await;
         let log = self.0.log.read();
@@ -136,7 +137,7 @@ impl RaftLogStorage<TypeConfig> for CrashChecked<LogStore> {
 }
 
 impl CrashChecked<StateMachine> {
-    /// What was applied since the snapshot is applied again from the log.
+    /// Compares only the snapshot, because later entries are replayed from the log.
     async fn check_durable(&self) {
         let (mirror, records) = self.1.crash_and_reopen().await;
         let started = StateMachine::new(mirror, &records).unwrap();

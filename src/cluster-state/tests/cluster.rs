@@ -1,4 +1,4 @@
-//! Ledgers of several nodes, on drives and a network in memory.
+//! Tests of multi-node Raft groups, with in-memory drives and network.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -31,7 +31,7 @@ async fn change_through_any_node_is_visible_on_all() {
         for node in 1..=3 {
             let name = format!("bucket-{round}-{node}");
             let epoch = cluster.node(node).propose(create(&name)).await.unwrap();
-            assert!(epoch.as_u64() > last, "epochs grow");
+            assert!(epoch.as_u64() > last, "epochs must increase");
             last = epoch.as_u64();
             for other in 1..=3 {
                 let view = cluster.node(other).view();
@@ -63,7 +63,7 @@ async fn only_one_concurrent_bucket_creation_succeeds() {
     }
 }
 
-/// Fails if a change is made anew when its answer was lost: its own bucket would be in the way.
+/// Without deduplication, the retry would fail because the first attempt created the bucket.
 #[tokio::test]
 async fn proposal_applies_once_when_responses_are_lost() {
     let cluster = Cluster::bootstrap(3).await;
@@ -93,7 +93,7 @@ async fn isolated_leader_is_replaced_and_catches_up() {
     assert!(elapsed < Duration::from_secs(3), "took {elapsed:?}");
     assert!(
         !cluster.node(old).is_leader(),
-        "it knows that it may not lead"
+        "the leader lease must have expired"
     );
     assert!(cluster.node(old).barrier().await.is_err());
     assert!(!cluster.node(old).view().buckets.contains_key("after"));
@@ -101,7 +101,7 @@ async fn isolated_leader_is_replaced_and_catches_up() {
     cluster.reconnect(old);
     cluster.node(old).wait_ready(TIMEOUT).await.unwrap();
     assert!(cluster.node(old).view().buckets.contains_key("after"));
-    // It asked for long enough to be heard by the new leader.
+    // The proposal was retried until it reached the new leader.
     pending.await.unwrap().unwrap();
     for node in 1..=3 {
         let handle = cluster.node(node);
@@ -110,7 +110,7 @@ async fn isolated_leader_is_replaced_and_catches_up() {
     }
 }
 
-/// Changes go through each node, and this one shows them.
+/// Proposes a change through every node, and checks that `node` sees each.
 async fn assert_participates(cluster: &Cluster, node: u64) {
     let handle = cluster.node(node);
     for through in cluster.nodes_except(&[]) {
@@ -153,7 +153,7 @@ async fn node_serves_without_drives_and_refills_replacements() {
             .for_each(|memory_drive| memory_drive.clear_fault(Fault::Offline));
         sleep(TIMEOUT).await;
         assert_eq!(handle.repair_copies().await.unwrap().len(), 3);
-        // It has a vote and all entries: with it, a change needs only one more.
+        // The node can vote and has all entries, so it forms a quorum with one other node.
         let others = cluster.nodes_except(&[node]);
         cluster.crash(others[0]).await;
         cluster.crash(node).await;
@@ -188,7 +188,7 @@ async fn staleness_grows_while_node_is_isolated() {
     timeout(TIMEOUT, current).await.unwrap();
     assert!(
         isolated.view().buckets.contains_key("missed"),
-        "it applied first"
+        "staleness must be reset only after catching up"
     );
 }
 
@@ -198,7 +198,7 @@ async fn barrier_makes_changes_of_other_nodes_visible() {
     let leader = cluster.leader().await;
     let others = cluster.nodes_except(&[leader]);
     for number in 0..20 {
-        // Nobody is said to live, so the change is acknowledged before others have applied it.
+        // With no live nodes reported, a change is acknowledged before the peers apply it.
         cluster.hide_live_nodes();
         let name = format!("bucket-{number}");
         cluster
@@ -257,7 +257,7 @@ async fn lagging_node_catches_up_by_snapshot() {
     let handle = cluster.node(lagging);
     handle.wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(handle.view(), cluster.node(leader).view());
-    // It is as good as the others afterwards: also from its drives.
+    // The installed snapshot must survive a restart.
     cluster.crash(lagging).await;
     cluster.start(lagging).await;
     cluster.node(lagging).wait_ready(TIMEOUT).await.unwrap();
@@ -269,7 +269,7 @@ async fn lagging_node_catches_up_by_snapshot() {
         .unwrap();
 }
 
-/// The log of the first node begins after its snapshot when the others come.
+/// The first node has already compacted its log when the others join.
 #[tokio::test]
 async fn single_node_expands_to_three() {
     let cluster = Cluster::new(3);
@@ -285,7 +285,7 @@ async fn single_node_expands_to_three() {
         assert_eq!(cluster.node(node).view().buckets.len(), 1_300);
     }
     cluster.node(3).propose(create("later")).await.unwrap();
-    // They vote, too: else nothing can be changed without the first.
+    // The new nodes must become voters, or there would be no quorum without the first.
     let voting = async {
         while cluster.node(1).voters().len() < 3 {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -309,7 +309,7 @@ async fn wiped_node_catches_up_before_voting() {
     cluster.crash(wiped).await;
     cluster.wipe(wiped);
     cluster.crash(leader).await;
-    // Only the leader has it now. Without it, the two others must not agree on a ledger that lacks it.
+    // Only the leader has the entry now. The other two must not form a quorum without it.
     cluster.start(behind).await;
     cluster.start(wiped).await;
     let early = cluster
@@ -340,7 +340,10 @@ async fn wiped_node_does_not_follow_deposed_leader() {
     cluster.isolate(other);
     cluster.start(wiped).await;
     let stale = cluster.node(old).wait_ready(Duration::from_secs(4)).await;
-    assert!(stale.is_err(), "the two of them are no majority");
+    assert!(
+        stale.is_err(),
+        "a deposed leader and a wiped node must not form a quorum"
+    );
     cluster.reconnect(other);
     for node in 1..=3 {
         cluster.node(node).wait_ready(TIMEOUT).await.unwrap();
@@ -391,7 +394,11 @@ async fn learners_replace_offline_voters_until_they_return() {
     cluster.crash(1).await;
     cluster.crash(2).await;
     sleep(Duration::from_secs(30)).await;
-    assert_eq!(voters(), Vec::from_iter(1..=7), "they may be restarting");
+    assert_eq!(
+        voters(),
+        Vec::from_iter(1..=7),
+        "voters must be kept during a short outage"
+    );
     sleep(Duration::from_secs(60)).await;
     assert_eq!(voters(), Vec::from_iter(3..=9));
     // Five of the first seven are gone now.
@@ -417,7 +424,7 @@ async fn wiped_voters_do_not_bootstrap_while_learner_has_state() {
     }
     join_all((1..=7).map(|node| cluster.start(node))).await;
     let ready = cluster.node(1).wait_ready(Duration::from_secs(4)).await;
-    assert!(ready.is_err(), "a second ledger was founded");
+    assert!(ready.is_err(), "a second Raft group was bootstrapped");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! The ledger on drives in memory: what it keeps, and what it refuses to make up.
+//! Tests of durability and restore on a single node with in-memory drives.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ async fn minority_of_drives_can_be_lost_and_is_repaired() {
     let handle = open(&drives, &secret).await.unwrap();
     assert_eq!(handle.view().buckets.len(), 2);
     handle.close().await;
-    // What was wiped and what was stale is good again: any other drive may go now.
+    // The wiped and the stale drive were repaired, so another drive can fail now.
     drives[1].wipe();
     let handle = open(&drives, &secret).await.unwrap();
     assert_eq!(handle.view().buckets.len(), 2);
@@ -136,14 +136,13 @@ async fn hung_drive_does_not_block_changes() {
     }
     handle.close().await;
     drives[1].clear_fault(Fault::Stall);
-    // It got everything in the end: any other drive may go now.
+    // The stalled drive has caught up, so another drive can fail now.
     drives[0].wipe();
     let handle = open(&drives, &secret).await.unwrap();
     assert_eq!(handle.view().buckets.len(), 2);
 }
 
-/// Fails if a node's part in the ledger ends because its drives are away for a moment, or if one that waits for
-/// them cannot be stopped.
+/// A brief drive outage must not stop Raft, and waiting for drives must not block shutdown.
 #[tokio::test]
 async fn change_waits_for_offline_drives() {
     let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
@@ -170,7 +169,7 @@ async fn change_waits_for_offline_drives() {
     let never = timeout(Duration::from_millis(300), handle.propose(create("never"))).await;
     assert!(never.is_err(), "{never:?}");
     let closed = timeout(Duration::from_secs(10), handle.close()).await;
-    assert!(closed.is_ok(), "it cannot be stopped");
+    assert!(closed.is_ok(), "shutdown timed out");
     offline(false);
     let handle = open(&drives, &secret).await.unwrap();
     assert!(handle.view().buckets.contains_key("waits"));
@@ -201,8 +200,7 @@ async fn open_fails_without_drive_majority_or_with_wrong_secret() {
     );
 }
 
-/// What a majority took must be heard of again: two drives that were replaced cannot vouch for
-/// the two that are away. Fails if a joining drive counts among those that answer.
+/// Two replaced drives and a stale one are a majority, but lack an acknowledged change.
 #[tokio::test]
 async fn rebuilding_drives_do_not_count_toward_read_quorum() {
     let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
@@ -220,7 +218,7 @@ async fn rebuilding_drives_do_not_count_toward_read_quorum() {
     let result = open(&drives, &secret).await;
     assert!(
         matches!(result, Err(Error::TooFewDrives)),
-        "only a drive without it is left"
+        "the only intact drive online lacks the change"
     );
     drives[2].clear_fault(Fault::Offline);
     let handle = open(&drives, &secret).await.unwrap();
@@ -247,7 +245,7 @@ async fn backup_is_restored_over_unreadable_state() {
     let (_, backup) = Backup::parse(&file).unwrap().decrypt(&secret).unwrap();
     let mut used = 0;
     for round in 1..=3 {
-        // What is there is sealed with a secret that nobody knows.
+        // Replace the records with ones encrypted under an unknown secret.
         let unknown = ClusterSecret::generate().unwrap();
         let other = LocalRaftState::clear(as_dyn_drives(&drives), &unknown)
             .await
@@ -270,7 +268,7 @@ async fn backup_is_restored_over_unreadable_state() {
         assert_eq!((view.buckets.len(), view.leases.len()), (1, 0));
         let again = handle.propose(create("lost")).await.unwrap();
         assert_eq!(again.generation(), generation);
-        assert!(again > lost, "a bucket made again is another one");
+        assert!(again > lost, "a recreated bucket must get a new ID");
         handle.close().await;
     }
 }
@@ -293,7 +291,7 @@ async fn restore_keeps_buckets_created_after_backup() {
     let view = handle.view();
     assert_eq!(view.buckets["since"].id().as_u64(), since.as_u64());
     assert!(view.buckets.contains_key("first") && view.generation == 1);
-    // What was revoked since the backup stays so.
+    // Sessions revoked after the backup must stay revoked.
     let restore_epoch = Epoch::new(view.generation, 0).as_u64();
     for owner in [
         Owner::Root,

@@ -1,42 +1,42 @@
-//! Batches: what one write and one sync make durable together.
+//! The encoding of log batches. A batch becomes durable atomically, with one write and one sync.
 
 use crc_fast::{CrcAlgorithm, Digest};
 use types::DriveId;
 
 use super::bytes::{FieldReader, len32};
 
-/// Bytes of a batch's header.
+/// Length of a batch header in bytes.
 pub(super) const HEADER_LEN: usize = 256;
-/// Every batch begins at a multiple of this and is padded to one, so that bytes which were
-/// acknowledged are never written again.
+/// Batches are aligned and padded to this many bytes, so that a block with acknowledged data is
+/// never rewritten by a later batch.
 pub(super) const ALIGN: usize = 4096;
-/// Places in a set; one position is kept for each.
+/// Number of peer log positions in a header: one per drive of the largest erasure set.
 pub(super) const MAX_PEERS: usize = types::Geometry::DRIVES_MAX;
 
 const MAGIC: [u8; 8] = *b"sarsenb1";
 const CRC_OFFSET: usize = HEADER_LEN - 8;
 
-/// What a batch's header says.
+/// A decoded batch header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
-    /// Whose log it is.
+    /// The drive that wrote the batch.
     pub(super) drive: DriveId,
-    /// The nonce of the segment that it lies in.
+    /// The nonce of the containing segment.
     pub(super) nonce: u64,
-    /// Its number: one more than that of the batch before.
+    /// The log position. It increases with each batch, usually by one.
     pub(super) number: u64,
-    /// Its length with all padding.
+    /// Total length in bytes, including padding.
     pub(super) len: u32,
     /// How many bytes of entries follow the header.
     pub(super) body_len: u32,
-    /// The checksum of the batch before.
+    /// The checksum of the previous batch.
     pub(super) prev_crc: u64,
     /// The highest positions that the set's other drives have acknowledged.
     pub(super) peers: [u64; MAX_PEERS],
 }
 
-/// Makes a batch of a buffer that holds [`HEADER_LEN`] bytes of anything and then the entries.
-/// Returns its checksum.
+/// Pads a batch, fills in its header and returns its checksum. `buffer` must hold [`HEADER_LEN`]
+/// reserved bytes followed by the entries.
 pub(super) fn finalize(
     buffer: &mut Vec<u8>,
     drive: DriveId,
@@ -69,7 +69,7 @@ pub(super) fn finalize(
     crc
 }
 
-/// CRC-64/NVME of a batch but for the checksum's own eight bytes.
+/// Computes the CRC-64/NVME of a batch, excluding the checksum field.
 pub(super) fn checksum(batch: &[u8]) -> u64 {
     let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
     digest.update(batch.get(..CRC_OFFSET).unwrap_or_default());
@@ -77,18 +77,18 @@ pub(super) fn checksum(batch: &[u8]) -> u64 {
     digest.finalize()
 }
 
-/// A batch that was read and found whole.
+/// A batch whose checksum has been verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Batch<'b> {
-    /// Its header.
+    /// The decoded header.
     pub(super) header: Header,
-    /// Its own checksum, which the next batch names.
+    /// The checksum, which the next batch repeats as `prev_crc`.
     pub(super) crc: u64,
-    /// Its entries.
+    /// The encoded entries.
     pub(super) body: &'b [u8],
 }
 
-/// The header at the front of `bytes`, if it looks like one; its checksum is not known yet.
+/// Parses the header and stored checksum at the start of `bytes`, without verifying them.
 pub(super) fn peek_header(bytes: &[u8]) -> Option<(Header, u64)> {
     let mut fields = FieldReader(bytes.get(..HEADER_LEN)?);
     if fields.array()? != MAGIC {
@@ -116,7 +116,8 @@ pub(super) fn peek_header(bytes: &[u8]) -> Option<(Header, u64)> {
     (unpadded_len.next_multiple_of(ALIGN) == usize::try_from(len).ok()?).then_some((header, crc))
 }
 
-/// The whole batch at the front of `bytes`; `None` if there is none, or a damaged one.
+/// Decodes and verifies the batch at the start of `bytes`. Returns `None` if it is missing or
+/// damaged.
 pub(super) fn decode(bytes: &[u8]) -> Option<Batch<'_>> {
     let (header, crc) = peek_header(bytes)?;
     let padded = bytes.get(..usize::try_from(header.len).ok()?)?;

@@ -1,4 +1,4 @@
-//! The manifest, and what both background threads of a drive need.
+//! Checkpoints: installs runs and writes manifests for the background threads.
 
 use std::fs;
 use std::io;
@@ -18,50 +18,51 @@ use crate::api::Error;
 use crate::index::{BlockCache, Run, RunId, RunMeta, RunWriter, copy_path};
 use crate::os_error::from_io;
 
-/// What the flusher and the tidier share.
+/// Owns the manifest and the run files. Shared by the flusher, the compactor and the verifier.
 pub(super) struct Checkpointer {
     pub(super) shared: Arc<Shared>,
     manifests: ManifestStore,
     runs_dir: PathBuf,
     cache: Arc<BlockCache>,
-    /// What a full disk writes runs and manifests with.
+    /// Space for writing runs and manifests when the disk is full.
     pub(super) reserve: SpaceReserve,
     checkpoint: Mutex<Checkpoint>,
 }
 
-/// What is durable in the manifests.
+/// The state recorded in the retained manifests.
 struct Checkpoint {
     current: Manifest,
-    /// Where a start replays from if the newest manifest turns out damaged.
+    /// The replay position that applies if the newest manifest is damaged.
     previous_replay: LogPosition,
-    /// Runs that the newest manifest does not list, and the first that did not.
+    /// Runs that await removal, each with the first manifest generation that no longer lists it.
     obsolete: Vec<(RunId, u64)>,
 }
 
-/// A change of what the manifest lists.
+/// A pending change to the manifest and the index tree.
 pub(super) struct ManifestUpdate<'u> {
     manifest: &'u mut Manifest,
     tree: &'u mut Tree,
 }
 
 impl ManifestUpdate<'_> {
-    /// The manifest to be.
+    /// Returns the next manifest.
     pub(super) fn manifest(&mut self) -> &mut Manifest {
         self.manifest
     }
 
-    /// The tree to be. Its tables belong to the committer; the oldest frozen one may be taken out.
+    /// Returns the next tree. The committer owns its memtables, so the caller may only remove the
+    /// oldest frozen one.
     pub(super) fn tree(&mut self) -> &mut Tree {
         self.tree
     }
 }
 
-/// The directory of runs in an index directory.
+/// Returns the path of the runs directory within an index directory.
 pub(super) fn runs_directory(index: &Path) -> PathBuf {
     index.join("runs")
 }
 
-/// The path of a run.
+/// Returns the path of a run file.
 pub(super) fn run_path(runs_dir: &Path, id: RunId) -> PathBuf {
     runs_dir.join(format!("{:016x}.run", id.0))
 }
@@ -76,7 +77,8 @@ impl Checkpointer {
         let previous_replay = current.replay;
         let checkpoint = Checkpoint {
             current,
-            // Of the manifest before it nothing is known: nothing is given up before the next.
+            // The previous manifest is unknown, so keep the whole log until the next one is
+            // written.
             previous_replay: LogPosition {
                 next_batch: 0,
                 ..previous_replay
@@ -93,19 +95,19 @@ impl Checkpointer {
         }
     }
 
-    /// The runs, newest first.
+    /// Returns the live runs, newest first.
     pub(super) fn runs(&self) -> Vec<RunMeta> {
         self.checkpoint.lock().current.runs.clone()
     }
 
-    /// The log before this place is needed by no start.
+    /// Returns the earliest log position from which a retained manifest would replay.
     pub(super) fn oldest_replay_position(&self) -> LogPosition {
         let checkpoint = self.checkpoint.lock();
         let (previous, current) = (checkpoint.previous_replay, checkpoint.current.replay);
         std::cmp::min_by_key(previous, current, |position| position.next_batch)
     }
 
-    /// A number and path for a new run.
+    /// Allocates the ID and path of a new run.
     pub(super) fn allocate_run(&self) -> (RunId, PathBuf) {
         let mut checkpoint = self.checkpoint.lock();
         let id = RunId(checkpoint.current.next_run);
@@ -141,13 +143,13 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Opens a run that was just written, its name made durable.
+    /// Syncs the runs directory and opens a newly written run.
     pub(super) fn open_run(&self, path: &Path, meta: &RunMeta) -> Result<Arc<Run>, Error> {
         sync_directory(&self.runs_dir).map_err(|error| from_io(&error))?;
         Run::open(path, meta, &self.shared.run_keys, Arc::clone(&self.cache)).map(Arc::new)
     }
 
-    /// Makes a change durable in a new manifest, and only then effective.
+    /// Writes a new manifest with `change` applied, and then installs the changed tree.
     pub(super) fn update(&self, change: impl FnOnce(&mut ManifestUpdate<'_>)) -> Result<(), Error> {
         let mut checkpoint = self.checkpoint.lock();
         let mut next = checkpoint.current.clone();
@@ -178,20 +180,23 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Gives back the space of the new runs of a manifest that could not be written: the next try makes others. If it got as
-    /// far as its name, a start may go by it until it is written again.
+    /// Frees the new runs of a manifest that could not be written, because a retry creates new
+    /// ones.
+    ///
+    /// If the manifest was already renamed into place, a restart could still use it. Its runs are
+    /// then kept until it has been replaced.
     fn discard_new_runs(&self, checkpoint: &mut Checkpoint, failed: &Manifest) {
         for id in runs_only_in(failed, &checkpoint.current) {
             if self.manifests.may_exist(failed.generation) {
                 checkpoint.obsolete.push((id, failed.generation));
             } else {
-                // One that cannot be removed now is removed at the next start.
+                // If this fails, the next startup removes the file.
                 self.remove_run(id);
             }
         }
     }
 
-    /// Puts the changed tree in place, with whatever the committer froze meanwhile.
+    /// Installs the changed tree, keeping the memtables that the committer has frozen meanwhile.
     fn install(&self, before: &Tree, changed: Tree) {
         let flushed = before.frozen.len() - changed.frozen.len();
         self.shared.tasks.update(|tasks| {
@@ -224,18 +229,19 @@ impl Checkpointer {
             if *since >= generation {
                 return true;
             }
-            // One that cannot be removed now is removed at the next start.
+            // If this fails, the next startup removes the file.
             self.remove_run(*id);
             false
         });
     }
 
-    /// Ends the drive's service after an I/O error in the background, where it must.
+    /// Updates the drive's health after a background error. `operation` completes the phrase
+    /// "failed to".
     pub(super) fn handle_error(&self, operation: &str, error: &Error) {
         match error {
             Error::Full => {
                 self.shared.health.set_full(true);
-                // Whoever looks after a full drive may sleep.
+                // Wake the flusher, which monitors a full drive.
                 self.shared
                     .tasks
                     .update(|tasks| tasks.segments_changed = true);
@@ -244,21 +250,21 @@ impl Checkpointer {
             Error::Io(_) | Error::Offline(_) => {
                 self.shared
                     .health
-                    .mark_failed(&format!("{operation}: {error}"));
+                    .mark_failed(&format!("failed to {operation}: {error}"));
             }
-            other => tracing::error!(operation, error = %other, "drive upkeep failed"),
+            other => tracing::error!(operation, error = %other, "drive maintenance failed"),
         }
     }
 }
 
-/// The runs that one manifest lists and another does not.
+/// Returns the runs that `manifest` lists and `other` does not.
 fn runs_only_in(manifest: &Manifest, other: &Manifest) -> Vec<RunId> {
     let ids = manifest.runs.iter().map(|run| run.id);
     ids.filter(|id| other.runs.iter().all(|run| run.id != *id))
         .collect()
 }
 
-/// Makes the names in a directory durable.
+/// Makes a directory's entries durable.
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
     fs::File::open(path)?.sync_all()
 }

@@ -1,7 +1,8 @@
-//! The one thread of a drive that writes its log.
+//! The committer: the only thread that appends to a drive's log.
 //!
-//! It takes whatever waits, makes one batch of it, writes and syncs that once, shows it to
-//! readers and answers everybody. What waits meanwhile is the next batch: there is no timer.
+//! It implements group commit. It encodes the queued jobs as one batch, writes and syncs it,
+//! applies it to the index and acknowledges the jobs. Jobs that arrive meanwhile form the next
+//! batch, so no timer is needed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,56 +30,55 @@ use crate::index::Memtable;
 use crate::os_error::from_io;
 use crate::record_key::RecordKey;
 
-/// A table in memory is frozen at this size.
+/// The active memtable is frozen at this size.
 const MAX_MEMTABLE_BYTES: usize = 4 << 20;
-/// Or once this much of the log would have to be replayed.
+/// The active memtable is also frozen once it covers this much log, to limit startup time.
 const MAX_REPLAY_BYTES: u64 = 32 << 20;
-/// Or this much, where the log is short of space.
+/// Replaces `MAX_REPLAY_BYTES` while the log is low on space.
 const LOW_SPACE_REPLAY_BYTES: u64 = 1 << 20;
-/// Tables that wait to be flushed before commits wait too.
+/// Commits stall while more memtables than this are waiting to be flushed.
 const MAX_FROZEN_MEMTABLES: usize = 4;
-/// Jobs of a batch from which on more are likely to be on their way.
+/// A batch with this many jobs suggests that more are about to arrive.
 const YIELD_MIN_JOBS: usize = 4;
-/// Bytes of a batch from which on it costs more than its sync does.
+/// From this size on, a batch's data costs more than its sync, so yielding gains nothing.
 const YIELD_MAX_BYTES: usize = 256 << 10;
-/// The buffer is given back beyond this when a batch was unusually large.
+/// The batch buffer is freed if an unusually large batch grew it beyond this many bytes.
 const MAX_RETAINED_BUFFER: usize = 1 << 20;
-/// Kept free in a batch for what is dropped along with what was asked for.
+/// Bytes reserved in each batch for removals that the committer adds by itself.
 pub(super) const BATCH_HEADROOM: usize = 256 << 10;
-/// Of that, for rows that newer ones replace.
+/// The part of the headroom for dropping superseded records.
 pub(super) const MAX_DROP_BYTES: usize = BATCH_HEADROOM / 2;
-/// The rest is for so many notes of their files.
+/// Number of shard file removal entries that fit in the rest of the headroom.
 pub(super) const MAX_FILE_REMOVALS: usize = (BATCH_HEADROOM - MAX_DROP_BYTES) / 32;
-/// Rows that wait to be settled, of which something older may then go. What does not fit is
-/// found again when runs are merged.
+/// Capacity of the [`PruneQueue`]. Compaction later finds the keys that did not fit.
 const MAX_PRUNE_CANDIDATES: usize = 1 << 16;
 
-/// What room the log has, the least first.
+/// Which writes the log has space for. Each level includes the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LogSpace {
-    /// For nothing.
+    /// No writes.
     None,
-    /// For the small store.
+    /// Metadata KV writes.
     MetaOnly,
-    /// For rows that are moved, too.
+    /// Records moved by log garbage collection.
     GcOnly,
-    /// For what frees space, and for fences.
+    /// Fences and writes that free space.
     Low,
-    /// For everything.
+    /// All writes.
     Ample,
 }
 
-/// What happens to the index once a batch is durable.
+/// An index change that is applied once its batch is durable.
 pub(super) enum Change {
-    /// A row is put.
+    /// Inserts a record.
     Put([u8; VALUE_LEN], Option<Arc<Record>>),
-    /// An entry that is no row is put.
+    /// Inserts a metadata KV or file generation entry.
     Raw(Vec<u8>),
-    /// An entry goes.
+    /// Deletes an entry.
     Remove,
 }
 
-/// A change and the key that it is of, as a range of the batch's keys.
+/// An index change and its key, as a range of [`PendingBatch::keys`].
 pub(super) struct IndexUpdate {
     pub(super) key: Range<usize>,
     pub(super) change: Change,
@@ -89,12 +89,12 @@ enum Waiter {
     Unit(ReplySender<()>),
 }
 
-/// A batch in the making.
+/// The batch that is being built.
 #[derive(Default)]
 pub(super) struct PendingBatch {
     /// Header and entries.
     pub(super) buffer: Vec<u8>,
-    /// Keys of the effects, one after another.
+    /// The concatenated keys of `updates`.
     pub(super) keys: Vec<u8>,
     pub(super) updates: Vec<IndexUpdate>,
     pub(super) raised_fences: Vec<(Slot, Epoch)>,
@@ -105,11 +105,11 @@ pub(super) struct PendingBatch {
     pub(super) published: Vec<Published>,
     pub(super) obsolete_files: Vec<(DataId, u32)>,
     pub(super) rebuild_state: Option<RebuildState>,
-    /// Bytes of the drops that nobody asked for.
+    /// Bytes used so far for dropping superseded records.
     pub(super) drop_bytes: usize,
-    /// Notes that a file of a later generation is gone.
+    /// Number of entries that remove a shard file's generation from the index.
     pub(super) file_removals: usize,
-    /// Registers whose drops do not fit, and are left to the next batch.
+    /// Keys whose drop entries did not fit, and that a later batch must prune.
     pub(super) deferred_prunes: Vec<RecordKey>,
     waiters: Vec<(Waiter, Result<(), Error>)>,
     freeze_waiters: Vec<ReplySender<()>>,
@@ -143,7 +143,7 @@ impl PendingBatch {
         self.buffer.len() == HEADER_LEN
     }
 
-    /// Notes a change of the index.
+    /// Adds an index change. The key is the concatenation of `key`.
     pub(super) fn push_update(&mut self, key: &[&[u8]], change: Change) {
         let from = self.keys.len();
         for part in key {
@@ -153,31 +153,33 @@ impl PendingBatch {
         self.updates.push(IndexUpdate { key, change });
     }
 
-    /// The key of an effect.
+    /// Returns the index key of an update.
     pub(super) fn key(&self, update: &IndexUpdate) -> &[u8] {
         self.keys.get(update.key.clone()).unwrap_or_default()
     }
 }
 
-/// The committer's own state.
+/// The state of the committer thread.
 pub(super) struct Committer {
     pub(super) shared: Arc<Shared>,
     pub(super) log: LogWriter,
-    /// The tree as this thread last saw or made it; only its runs can be newer.
+    /// This thread's snapshot of the index. Other threads only flush and compact, so its contents
+    /// are current.
     pub(super) tree: Arc<Tree>,
     pub(super) pending: PendingBatch,
-    /// Fences, those in the batch included.
+    /// The fence of each slot, including those raised by the pending batch.
     pub(super) fences: Vec<Epoch>,
-    /// The highest order that ever came, by slot.
+    /// The highest sequence number ever received for each slot.
     pub(super) max_seq: Vec<SequenceNumber>,
-    /// What is settled as of this batch.
+    /// The commit watermarks, including those in the pending batch.
     pub(super) watermarks: Watermarks,
-    /// Rows that may replace others once they are settled.
+    /// Records that may supersede others once they are marked committed.
     pub(super) prune_queue: PruneQueue,
     bytes_since_freeze: u64,
 }
 
-/// Registers by the order that must be settled before something in them can be dropped.
+/// Keys to prune of superseded records, indexed by the sequence number that must first be marked
+/// committed.
 #[derive(Default)]
 pub(super) struct PruneQueue {
     slots: BTreeMap<u16, BTreeMap<SequenceNumber, Arc<RecordKey>>>,
@@ -185,7 +187,7 @@ pub(super) struct PruneQueue {
 }
 
 impl PruneQueue {
-    /// Keeps one in mind, unless there are too many.
+    /// Adds a key, unless the queue is full.
     pub(super) fn push(&mut self, slot: Slot, seq: SequenceNumber, record_key: Arc<RecordKey>) {
         if self.len < MAX_PRUNE_CANDIDATES {
             let slot = self.slots.entry(slot.number()).or_default();
@@ -193,7 +195,7 @@ impl PruneQueue {
         }
     }
 
-    /// Takes out those of a slot that are settled now, each once.
+    /// Removes and returns the distinct keys of `slot` that the watermarks now cover.
     pub(super) fn take_committed(
         &mut self,
         slot: Slot,
@@ -216,14 +218,14 @@ impl PruneQueue {
     }
 }
 
-/// What a start hands to the committer.
+/// The committer's initial state, produced by log replay.
 pub(super) struct CommitterInit {
     pub(super) log: LogWriter,
     pub(super) fences: Vec<Epoch>,
     pub(super) max_seq: Vec<SequenceNumber>,
     pub(super) watermarks: Watermarks,
     pub(super) prune_queue: PruneQueue,
-    /// Bytes of the log that a start would have to replay now.
+    /// Bytes of log that a restart would have to replay.
     pub(super) replay_bytes: u64,
 }
 
@@ -262,21 +264,22 @@ impl Committer {
                 return;
             }
             if should_yield {
-                // A batch costs as much CPU as a third of a small PUT. Where that is short, those who fill the next one go
-                // first; where a core is idle this returns at once, which no timer would.
+                // A batch costs about a third of the CPU time of a small PUT. When CPU is scarce,
+                // yielding lets request handlers fill the next batch. Unlike a timer, it adds no
+                // delay when a core is idle.
                 std::thread::yield_now();
             }
         }
     }
 
-    /// Nothing is written after a batch that may be half there. Readers were not shown any of it: a file
-    /// system that takes no writes any more is still read.
+    /// Stops all writes, because the failed batch may be partly on disk. Readers have not seen that
+    /// batch, so a file system that became read-only can still serve reads.
     fn handle_write_failure(&self, error: Error) -> Error {
         if error == Error::ReadOnly {
             self.shared.health.set_read_only();
             return error;
         }
-        let reason = format!("the log cannot be written: {error}");
+        let reason = format!("failed to write the log: {error}");
         self.shared.health.mark_failed(&reason);
         Error::Offline(Arc::from(reason))
     }
@@ -289,7 +292,7 @@ impl Committer {
         }
     }
 
-    /// One batch.
+    /// Builds, writes, applies and acknowledges one batch.
     fn commit_batch(&mut self, jobs: &mut Vec<Job>, bytes: usize) -> Result<(), Error> {
         self.tree = self.shared.tree();
         self.pending.reset();
@@ -300,12 +303,13 @@ impl Committer {
             .iter()
             .any(|job| matches!(job, Job::Sync(Force::Yes, _)));
         if space < LogSpace::Low {
-            // Not lost: it comes again with the next batch.
+            // Retry the watermarks with the next batch.
             self.requeue_watermarks(unsynced);
         } else {
             self.prepare_watermarks(unsynced);
         }
-        // Last: a moved row cannot be read in its new place before the batch is written.
+        // Prepare the move last: a moved record cannot be read at its new location until the batch
+        // is written.
         if let Some(index) = jobs.iter().position(|job| matches!(job, Job::Move(..))) {
             let moves = jobs.remove(index);
             jobs.push(moves);
@@ -320,7 +324,7 @@ impl Committer {
             self.apply();
         }
         drop(batch_guard);
-        // Without room they wait for a batch that has some.
+        // Without space, the keys stay deferred until a later batch has some.
         if space >= LogSpace::Low && !self.pending.deferred_prunes.is_empty() {
             let deferred = std::mem::take(&mut self.pending.deferred_prunes);
             self.shared.queue.push(Job::Prune(deferred));
@@ -330,7 +334,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Makes room for as much of the batch as there is some for; it is no longer than that then.
+    /// Reserves log space for the largest class of jobs that fits. The other jobs are rejected, so
+    /// the batch stays within the reservation.
     fn reserve_space(&mut self, jobs: &[Job], bytes: usize, headroom: usize) -> LogSpace {
         let prev_segment = self.log.active().id;
         let bytes_needed =
@@ -363,7 +368,8 @@ impl Committer {
         space
     }
 
-    /// Keeps for the next batch what this one has no room for: once each, however long that lasts.
+    /// Queues watermarks again for the next batch. Merging them bounds memory however long the log
+    /// stays full.
     fn requeue_watermarks(&self, unsynced: WatermarkUpdate) {
         let mut queued = self.shared.unsynced_watermarks.lock();
         let newer = std::mem::take(&mut *queued);
@@ -416,7 +422,7 @@ impl Committer {
         self.pending.waiters.push((Waiter::Unit(reply_tx), result));
     }
 
-    /// Makes the batch durable, files first.
+    /// Syncs the directories of new shard files, then appends and syncs the batch.
     fn write(&mut self) -> Result<(), Error> {
         let published = std::mem::take(&mut self.pending.published);
         self.shared.shards.sync_directories(published)?;
@@ -427,7 +433,7 @@ impl Committer {
         self.log
             .append(buffer, &peers)
             .map_err(|error| from_io(&error))?;
-        // What is written below a path that leads elsewhere now is not stored.
+        // If the drive's path now leads to another directory, a restart would not find this write.
         self.shared.root.check_attached()?;
         *self.shared.peers.lock() = peers;
         self.bytes_since_freeze += buffer.len() as u64;
@@ -438,7 +444,8 @@ impl Committer {
         Ok(())
     }
 
-    /// Shows the batch to readers: rows before the fences that promise them.
+    /// Makes the batch visible. Records come before fences, because a reader that sees a fence must
+    /// see every record accepted before it.
     fn apply(&mut self) {
         let pending = &mut self.pending;
         self.log.active().add_live(pending.added_bytes);
@@ -504,7 +511,7 @@ impl Committer {
                 .tasks
                 .with_state(|tasks| !tasks.frozen.is_empty())
         };
-        // What is dead in the log gives its space back only behind what a start replays.
+        // Log space can be reclaimed only before the replay position, which a flush advances.
         let low_space = space < LogSpace::Ample
             && self.bytes_since_freeze >= LOW_SPACE_REPLAY_BYTES
             && !flush_pending();
@@ -519,7 +526,7 @@ impl Committer {
             self.shared.tasks.mark_memtable_dirty();
         }
         for reply_tx in self.pending.freeze_waiters.drain(..) {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = reply_tx.send(Ok(()));
         }
     }
@@ -544,8 +551,8 @@ impl Committer {
                 .collect(),
         };
         self.bytes_since_freeze = 0;
-        // The list of what to flush and the tree's tables change together: the flusher takes the
-        // list's lock first, too.
+        // The flush queue and the tree's memtables must change together. The flusher takes the two
+        // locks in the same order.
         self.shared.tasks.update(|tasks| {
             let mut tree = self.shared.tree.write();
             let mut next = Tree::clone(&tree);
@@ -556,8 +563,8 @@ impl Committer {
         });
     }
 
-    /// Holds commits back while tables pile up, so that memory stays bounded; not where they
-    /// cannot be flushed for want of space.
+    /// Stalls commits while too many memtables are frozen, to bound memory. A full drive does not
+    /// stall, because it may be unable to flush.
     fn wait_for_flush(&self) {
         let poll_interval = std::time::Duration::from_millis(100);
         let health = &self.shared.health;
@@ -578,7 +585,7 @@ impl Committer {
 
 impl Waiter {
     fn reply(self, result: Result<(), Error>, position: u64) {
-        // Whoever asked may have stopped waiting.
+        // The caller may have stopped waiting.
         let _ = match self {
             Self::Commit(reply_tx) => reply_tx
                 .send(result.map(|()| Committed { position }))

@@ -1,4 +1,4 @@
-//! The thread that merges runs, collects segments and removes files.
+//! The compactor thread: compacts runs, garbage-collects log segments and removes obsolete files.
 
 use std::collections::HashSet;
 use std::ops::{ControlFlow, Range};
@@ -28,42 +28,45 @@ use crate::record_key::RecordKey;
 
 /// A segment is collected once less than one part in this many of it is live.
 const GC_LIVE_DIVISOR: u64 = 2;
-/// Where there is no space for new segments: once one part in this many is dead.
+/// When space is low, a segment is collected once one part in this many is garbage.
 const LOW_SPACE_DEAD_DIVISOR: u64 = 8;
-/// That begins when the disk has room for fewer segments than this, so that writes are not refused first.
+/// Space is low when fewer segments than this would fit on the disk. This starts aggressive
+/// collection before writes are rejected.
 const LOW_SPACE_SEGMENTS: u64 = 4;
-/// Bytes of rows copied to the end of the log in one go.
+/// Bytes of live records to move per committer job.
 const MOVE_BATCH_BYTES: usize = 1 << 20;
-/// Prepared segments beyond those needed are given back to the disk.
+/// Freed segments are deleted instead of recycled once there are this many spares.
 const MAX_SPARES: usize = TARGET_SPARES + 1;
-/// Registers handed to the committer from one merge, as more may be superseded in them.
+/// Maximum number of keys that one compaction sends to the committer for pruning.
 const MAX_PRUNE_KEYS: usize = 10_000;
-/// A merge may take minutes: after so many entries it sees to what cannot wait.
+/// A compaction can take minutes, so it checks for shutdown and removes obsolete files after this
+/// many entries.
 const ENTRIES_PER_CHECK: u64 = 1 << 14;
-/// How often this thread looks around unasked.
+/// How often the thread wakes up without being signalled.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// A staged file that waited this long for its commit is given up: its write was refused. Heal and moves may stage for hours
-/// before they commit, so only a full drive is impatient.
+/// How long a staged file waits for its commit before it is discarded. Heal and pool migration can
+/// stage files hours before they commit.
 const STAGED_FILE_TTL: Duration = Duration::from_secs(24 * 3600);
+/// Replaces `STAGED_FILE_TTL` on a full drive.
 const STAGED_FILE_TTL_WHEN_FULL: Duration = Duration::from_secs(3600);
-/// How often a segment that is still being read is looked at again.
+/// How often to check whether a retired segment still has readers.
 const RETIRED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What this thread remembers.
+/// The state of the compactor thread.
 #[derive(Default)]
 struct Compactor {
     salvager: Salvager,
-    /// Segments that hold damaged rows: they stay until those are healed.
+    /// Segments with damaged records, which are kept until those are healed.
     damaged: HashSet<u64>,
-    /// Runs that could not be merged: they stay.
+    /// Sets of runs whose compaction failed and is not retried.
     unmergeable: HashSet<Vec<u64>>,
     /// Runs whose unrepairable damage has been logged.
     reported: HashSet<u64>,
-    /// Segments out of use that somebody still reads.
+    /// Collected segments that may still have readers.
     retired: Vec<Arc<Segment>>,
 }
 
-/// Runs until the drive closes. It `crashed` if it was not closed the last time.
+/// Runs until the drive closes. `crashed` is true if the last shutdown was unclean.
 pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool) {
     let shared = &checkpointer.shared;
     let mut orphans = OrphanSweeper::new(shared, crashed);
@@ -99,19 +102,19 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool) {
             false => STAGED_FILE_TTL,
         });
         if orphans.step() {
-            // Heal may have written again what was damaged in them.
+            // Retry these segments with each sweep: heal may have rewritten their damaged records.
             compactor.damaged.clear();
         }
     }
 }
 
-/// Removes files that no row lists any more and nobody reads.
+/// Removes the shard files that are unreferenced and not pinned.
 pub(super) fn remove_obsolete_files(shared: &Shared) {
     let obsolete_files = shared
         .tasks
         .with_state(|tasks| std::mem::take(&mut tasks.obsolete_files));
     for (data, generation) in obsolete_files {
-        // Its last reader has it removed, or did so already.
+        // The last reader schedules a pinned file again, and may already have done so.
         if shared.pins.is_pinned(data)
             || !shared.obsolete_files.lock().contains(&(data, generation))
         {
@@ -119,8 +122,8 @@ pub(super) fn remove_obsolete_files(shared: &Shared) {
         }
         shared.failpoints.hit("drop.before-unlink");
         if let Err(error) = shared.shards.remove(data, generation) {
-            // An orphan now: it stays unreadable until it is found as one.
-            tracing::warn!(%data, generation, %error, "a shard file cannot be removed");
+            // The file stays hidden from readers until the orphan sweep removes it.
+            tracing::warn!(%data, generation, %error, "failed to remove a shard file");
             continue;
         }
         shared.obsolete_files.lock().remove(&(data, generation));
@@ -134,7 +137,7 @@ fn is_nearly_full(shared: &Shared) -> bool {
         .is_ok_and(|space| space.free < threshold)
 }
 
-/// Does at once what the thread would do over time. The thread must have nothing to do.
+/// Runs one pass on the calling thread. The compactor thread must be idle.
 #[cfg(test)]
 pub(super) fn compact_once(checkpointer: &Checkpointer) {
     let mut compactor = Compactor::default();
@@ -150,7 +153,7 @@ impl Compactor {
             true => self.repair_runs(checkpointer),
             false => self.salvager.salvage(checkpointer),
         }
-        // They would meet the block, and take what they work on for damaged.
+        // While a block awaits its retry, these would fail on it and mark their inputs as damaged.
         if !self.salvager.is_waiting() {
             self.compact_index(checkpointer);
             self.collect_segments(checkpointer);
@@ -183,14 +186,14 @@ impl Compactor {
             if run.is_damaged() && self.reported.insert(id.0) {
                 tracing::error!(
                     file,
-                    "a block of the index is damaged and has no intact copy; \
-                     `sarsen ledger recover --trust-drives` lists the affected objects"
+                    "a block of the index is damaged and has no intact copy; `sarsen \
+                     cluster-state recover --accept-stale-drives` lists the affected objects"
                 );
             }
         }
     }
 
-    /// Merges runs as long as there are some worth it.
+    /// Compacts runs until no compaction is due.
     fn compact_index(&mut self, checkpointer: &Checkpointer) {
         loop {
             let runs = checkpointer.runs();
@@ -214,12 +217,12 @@ impl Compactor {
             match merge_runs(checkpointer, &runs, &range) {
                 Ok(()) => {}
                 Err(Error::Offline(_)) => return,
-                // There may be space for it later.
+                // Retry later, when there may be space.
                 Err(error @ Error::Full) => {
-                    return checkpointer.handle_error("merging runs", &error);
+                    return checkpointer.handle_error("compact index runs", &error);
                 }
                 Err(error) => {
-                    checkpointer.handle_error("merging runs", &error);
+                    checkpointer.handle_error("compact index runs", &error);
                     self.unmergeable.insert(run_ids(&range));
                     return;
                 }
@@ -227,15 +230,15 @@ impl Compactor {
         }
     }
 
-    /// Copies what is live out of segments that hold little else, and takes those out of use.
+    /// Moves the live records out of sparse segments, and retires those segments.
     fn collect_segments(&mut self, checkpointer: &Checkpointer) {
         let shared = &checkpointer.shared;
         let replay_start = checkpointer.oldest_replay_position();
-        // The newest is the one that the log ends in, however little it holds.
+        // Never collect the active segment.
         let mut segments = shared.segments.all();
         segments.pop();
         segments.retain(|segment| {
-            // A start opens the segment that it begins in, even at its very end.
+            // Startup opens the segment of the replay position, even if that is at its very end.
             let old = segment.last_batch.load(Ordering::Relaxed) < replay_start.next_batch
                 && segment.id < replay_start.segment;
             old && !self.damaged.contains(&segment.id)
@@ -255,12 +258,13 @@ impl Compactor {
             match evacuate_segment(shared, id) {
                 Ok(()) => self.retired.extend(shared.segments.retire(id)),
                 Err(error @ (Error::Offline(_) | Error::Full)) => {
-                    tracing::warn!(%error, "collecting a segment must wait");
+                    tracing::warn!(%error, "postponed log garbage collection");
                     return;
                 }
                 Err(error) => {
-                    tracing::error!(segment = id, %error, "a segment cannot be collected");
-                    // A lack of descriptors, say, tells nothing about the segment.
+                    tracing::error!(segment = id, %error, "failed to garbage-collect a log segment");
+                    // An error such as running out of descriptors does not mean that the segment is
+                    // damaged.
                     if !matches!(error, Error::Io(_)) {
                         self.damaged.insert(id);
                     }
@@ -269,10 +273,10 @@ impl Compactor {
         }
     }
 
-    /// Where there is no space for new segments, what little is dead in one counts; but what lives
-    /// in it must find room, or nothing is gained.
+    /// Chooses a segment to collect when space is low. Even a little garbage is then worth
+    /// reclaiming, but the live records must fit in the remaining log space.
     fn pick_emptiest(&self, shared: &Shared, segments: &[Arc<Segment>]) -> Option<u64> {
-        // One at a time: space may be on its way.
+        // Collect one at a time: a retired segment is about to free space.
         if !self.retired.is_empty() {
             return None;
         }
@@ -290,13 +294,13 @@ impl Compactor {
         candidate.map(|candidate| candidate.id)
     }
 
-    /// Prepares segments that nobody reads any more for another life, or removes them.
+    /// Recycles or deletes the retired segments that have no readers.
     fn recycle(&mut self, checkpointer: &Checkpointer) {
         let shared = &checkpointer.shared;
         let retired = std::mem::take(&mut self.retired);
         for segment in retired {
             let (id, len) = (segment.id, segment.len);
-            // Readers took theirs while it was in use: there will be no more.
+            // A retired segment cannot gain new readers.
             if let Err(segment) = Arc::try_unwrap(segment) {
                 self.retired.push(segment);
                 continue;
@@ -310,7 +314,7 @@ impl Compactor {
             };
             shared.failpoints.hit("collect.after-recycle");
             if let Err(error) = result {
-                checkpointer.handle_error("recycling a segment", &from_io(&error));
+                checkpointer.handle_error("recycle a log segment", &from_io(&error));
             }
             let nearly_full = is_nearly_full(shared);
             shared.tasks.update(|tasks| {
@@ -329,8 +333,8 @@ fn used_bytes(segment: &Segment) -> u64 {
     segment.used.load(Ordering::Relaxed)
 }
 
-/// Whether a merge may take the space that it needs until the runs are gone that it replaces: what is
-/// written to no end is space that others lack meanwhile.
+/// Returns whether a compaction's output fits beside its inputs. One that is bound to fail would
+/// only take space from other writers.
 fn has_space(shared: &Shared, merged: &[RunMeta]) -> bool {
     let bytes: u64 = merged.iter().map(|run| run.bytes).sum();
     let copies = 1 + u64::from(shared.is_standalone());
@@ -340,7 +344,7 @@ fn has_space(shared: &Shared, merged: &[RunMeta]) -> bool {
         .is_ok_and(|space| copies * bytes < space.free)
 }
 
-/// Merges neighbouring runs.
+/// Merges the adjacent runs in `range` into one.
 fn merge_runs(
     checkpointer: &Checkpointer,
     runs: &[RunMeta],
@@ -368,7 +372,7 @@ fn merge_runs(
             visited += 1;
             if visited.is_multiple_of(ENTRIES_PER_CHECK) {
                 if shared.tasks.with_state(|tasks| tasks.stop) {
-                    return Err(Error::Offline("it closes".into()));
+                    return Err(Error::Offline("the drive is closing".into()));
                 }
                 remove_obsolete_files(shared);
             }
@@ -381,7 +385,7 @@ fn merge_runs(
     Ok(())
 }
 
-/// Puts one new run in the place of neighbouring ones.
+/// Replaces the adjacent runs `metas` with the run that `write` produces.
 pub(super) fn replace_runs(
     checkpointer: &Checkpointer,
     metas: &[RunMeta],
@@ -392,7 +396,7 @@ pub(super) fn replace_runs(
     let written = checkpointer.create_run(id, entries).and_then(write);
     let opened = written.and_then(|meta| Ok((checkpointer.open_run(&path, &meta)?, meta)));
     if opened.is_err() {
-        // What is left of it is removed at the next start if it cannot be now.
+        // If this fails, the next startup removes the partial file.
         checkpointer.remove_run(id);
     }
     let (run, meta) = opened?;
@@ -411,8 +415,8 @@ pub(super) fn replace_runs(
     })
 }
 
-/// Finds registers in which a settled row should have replaced others: what the committer could
-/// not keep in mind, or a restart forgot.
+/// Finds keys that still have superseded records, because the committer's prune queue overflowed or
+/// was lost in a restart.
 struct SupersededFinder<'s> {
     shared: &'s Shared,
     record_key: Vec<u8>,
@@ -465,14 +469,14 @@ impl<'s> SupersededFinder<'s> {
     }
 }
 
-/// Has every row of a segment that the index still refers to written again at the log's end.
+/// Moves all live records of a segment to the end of the log.
 fn evacuate_segment(shared: &Shared, id: u64) -> Result<(), Error> {
     match evacuate_sequentially(shared, id) {
         Err(Error::Corrupt(reason)) => {
             tracing::warn!(
                 segment = id,
                 reason,
-                "a damaged segment is collected row by row"
+                "log segment is damaged; moving its records individually"
             );
             evacuate_by_index(shared, id)
         }
@@ -480,7 +484,8 @@ fn evacuate_segment(shared: &Shared, id: u64) -> Result<(), Error> {
     }
 }
 
-/// As the index leads there, row by row: a row that is damaged must be healed first.
+/// Finds and moves the live records by scanning the index. Fails if one is damaged, so that the
+/// segment is kept until it is healed.
 fn evacuate_by_index(shared: &Shared, id: u64) -> Result<(), Error> {
     let tree = shared.tree();
     let mut iter = tree.iter_from(&keys::RECORDS_START)?;
@@ -528,13 +533,13 @@ fn evacuate_by_index(shared: &Shared, id: u64) -> Result<(), Error> {
     damaged
 }
 
-/// As they lie in the segment.
+/// Finds and moves the live records by reading the segment's batches.
 fn evacuate_sequentially(shared: &Shared, id: u64) -> Result<(), Error> {
     let opened = shared
         .segments
         .open_segment(id, false, Contents::Batches)
         .map_err(|error| from_io_read(&error))?;
-    let segment = opened.ok_or(Error::Corrupt("a segment's header is damaged"))?;
+    let segment = opened.ok_or(Error::Corrupt("a log segment header is damaged"))?;
     let end = shared
         .segments
         .get(id)
@@ -545,14 +550,14 @@ fn evacuate_sequentially(shared: &Shared, id: u64) -> Result<(), Error> {
     let mut bytes = 0;
     while pos < end {
         let batch = reader.load(pos).map_err(|error| from_io_read(&error))?;
-        let batch = batch.ok_or(Error::Corrupt("a batch of the log is damaged"))?;
+        let batch = batch.ok_or(Error::Corrupt("a log batch is damaged"))?;
         let (next, batch) = (batch.end, batch.as_batch());
         let mut rest = batch.body;
         while !rest.is_empty() {
             let offset =
                 pos + super::batch::HEADER_LEN as u64 + (batch.body.len() - rest.len()) as u64;
             let (entry, after) =
-                entry::decode(rest).ok_or(Error::Corrupt("an entry of the log does not parse"))?;
+                entry::decode(rest).ok_or(Error::Corrupt("malformed log entry"))?;
             if let Entry::Record(record) = entry {
                 let location = record.location(id, u32::try_from(offset).unwrap_or(u32::MAX));
                 let key = record
@@ -591,7 +596,7 @@ fn move_records(shared: &Shared, moves: Vec<MovedRecord>) -> Result<(), Error> {
     run_job(shared, |reply_tx| Job::Move(moves, reply_tx))
 }
 
-/// Has the committer do a job.
+/// Submits a job to the committer and blocks until it completes.
 pub(super) fn run_job(
     shared: &Shared,
     job: impl FnOnce(ReplySender<()>) -> Job,

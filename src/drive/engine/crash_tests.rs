@@ -1,4 +1,4 @@
-//! What restarts and damage leave.
+//! Tests for crash recovery and corruption handling.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -25,7 +25,7 @@ fn segment_path(dir: &TempDir, id: u64) -> PathBuf {
     dir.path().join("index/log").join(file_name(id))
 }
 
-/// Where each batch of the first segment begins and ends.
+/// Returns the start and end offset of each batch in a segment.
 fn batch_ranges(path: &Path) -> Vec<(usize, usize)> {
     let bytes = fs::read(path).unwrap();
     let mut found = Vec::new();
@@ -38,7 +38,7 @@ fn batch_ranges(path: &Path) -> Vec<(usize, usize)> {
     found
 }
 
-/// A drive with one batch a key, `key 1` to `key 5`, stopped without a flush.
+/// Writes `key 1` to `key 5` in one batch each, and stops the drive without a flush.
 fn five_batches() -> (TempDir, PathBuf, Vec<(usize, usize)>) {
     let dir = formatted_dir();
     let drive = open_drive(dir.path());
@@ -54,10 +54,10 @@ fn five_batches() -> (TempDir, PathBuf, Vec<(usize, usize)>) {
     (dir, log, found)
 }
 
-/// Files of an index: their bytes but for the zeros at the end, and their lengths.
+/// The content, without trailing zeros, and the length of each index file.
 type IndexBackup = BTreeMap<PathBuf, (Vec<u8>, u64)>;
 
-/// A log is put back as it was.
+/// Restores the index directory from a backup.
 fn restore(dir: &TempDir, backup: &IndexBackup) {
     let index = dir.path().join("index");
     fs::remove_dir_all(&index).unwrap();
@@ -76,7 +76,7 @@ fn back_up(dir: &TempDir) -> IndexBackup {
     let files = found.filter(|path| path.starts_with(&index) && path.is_file());
     files
         .map(|path| {
-            // The batches of these tests are few: what lies behind them is zeros.
+            // These tests write few batches, so segments are mostly zeros.
             let mut bytes = fs::read(&path).unwrap();
             let end = bytes
                 .iter()
@@ -104,7 +104,7 @@ fn torn_last_batch_is_discarded_at_any_offset() {
         assert_eq!(drive.status(), Status::Online, "cut at {cut}");
         runtime().block_on(async {
             assert_eq!(sequences(&drive, "key 4").await, [4]);
-            // Zeros at the end of the batch are padding: then it is whole.
+            // The batch is intact if only its zero padding was overwritten.
             let last = sequences(&drive, "key 5").await;
             let is_intact = bytes[cut..to].iter().all(|byte| *byte == 0);
             assert_eq!(last.is_empty(), !is_intact, "cut at {cut}");
@@ -114,7 +114,7 @@ fn torn_last_batch_is_discarded_at_any_offset() {
             }
         });
         drop(drive);
-        // What was put instead is the same batch, byte for byte, but for its fresh fence.
+        // Restore the original batch for the next iteration.
         file.write_all_at(&bytes[from..to], from as u64).unwrap();
     }
 }
@@ -153,7 +153,7 @@ fn corruption_before_later_batch_requires_rebuild() {
             assert_eq!(
                 open_drive(dir.path()).status(),
                 Status::Rebuilding,
-                "for good"
+                "after a restart"
             );
             restore(&dir, &backup);
         }
@@ -180,7 +180,7 @@ fn replay_finds_batch_after_hole() {
     runtime().block_on(async { assert_eq!(sequences(&drive, "behind").await, [2]) });
 }
 
-/// Fails if a header that was damaged once is met again, or takes the rows of its segment along.
+/// The next startup must not report the header again, and the segment's records must stay readable.
 #[test]
 fn damaged_segment_header_is_reported_once_and_keeps_records() {
     for id in 1..=3 {
@@ -188,7 +188,7 @@ fn damaged_segment_header_is_reported_once_and_keeps_records() {
         let drive = open_drive(dir.path());
         runtime().block_on(async { put(&drive, "flushed", 1, 50).await });
         let log = segment_path(&dir, id);
-        // The last spare is made by the flusher, in its own time.
+        // The flusher creates the last spare in the background.
         let since = Instant::now();
         while !log.exists() && since.elapsed() < Duration::from_secs(30) {
             std::thread::sleep(Duration::from_millis(5));
@@ -245,7 +245,7 @@ fn lost_segment_or_manifest_requires_rebuild() {
     for (case, damage) in cases.iter().enumerate() {
         damage();
         let drive = open_drive(dir.path());
-        assert_eq!(drive.status(), Status::Rebuilding, "way {case}");
+        assert_eq!(drive.status(), Status::Rebuilding, "case {case}");
         runtime().block_on(async { put(&drive, "new", 9, 10).await });
         drop(drive);
         let drive = open_drive(dir.path());
@@ -269,7 +269,7 @@ fn corrupt_flushed_record_is_detected_and_healed() {
     let log = segment_path(&dir, 1);
     let (from, _) = batch_ranges(&log)[0];
     let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
-    // In the row's register, or its head if a fence comes first.
+    // This offset is in the record key, or in the header if a fence entry comes first.
     let target = from + batch::HEADER_LEN + 170;
     let flipped = fs::read(&log).unwrap()[target] ^ 1;
     file.write_all_at(&[flipped], target as u64).unwrap();
@@ -277,11 +277,11 @@ fn corrupt_flushed_record_is_detected_and_healed() {
     runtime().block_on(async {
         assert_eq!(drive.status(), Status::Online);
         let records = try_records(&drive, "a").await.unwrap();
-        assert_eq!(records.len(), 1, "the index knows of it");
+        assert_eq!(records.len(), 1, "the index entry is intact");
         assert_eq!((&records[0].record, &records[0].inline), (&None, &None));
         let target = records[0].header.seq;
         let exact = read_selected(&drive, "a", VersionSelector::Exact(target, target)).await;
-        assert_eq!(exact, Err(Error::Corrupt("row has a wrong hash")));
+        assert_eq!(exact, Err(Error::Corrupt("record checksum mismatch")));
         let newest = read_selected(&drive, "a", VersionSelector::Latest).await;
         assert_eq!(newest, exact);
         assert_eq!(sequences(&drive, "b").await, [2]);
@@ -309,7 +309,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..120)
 }
 
-/// Overwrites, settles and restarts at random: each key shows its last put, whole.
+/// After random overwrites, watermarks and restarts, each key must return its last write.
 #[test]
 fn newest_write_survives_random_restarts_and_flushes() {
     let config = Config {
@@ -372,7 +372,7 @@ fn gc_reclaims_overwritten_records() {
             mark_committed(&drive, sequence);
         }
     });
-    // Nothing is given up before the one but last manifest can do without.
+    // Segments are collected only once the previous manifest no longer needs them.
     for _ in 0..3 {
         drive.flush();
         runtime.block_on(put(&drive, "more", 5000, 10));
@@ -392,7 +392,7 @@ fn gc_reclaims_overwritten_records() {
     check(&open_drive(dir.path()));
 }
 
-/// Fails if one flip keeps a whole segment's space for ever, or takes a row that is still good.
+/// One corrupt byte must neither pin a segment forever nor lose its intact records.
 #[test]
 fn damaged_segment_is_collected_after_heal() {
     let dir = formatted_dir();
@@ -411,7 +411,7 @@ fn damaged_segment_is_collected_after_heal() {
     let log = segment_path(&dir, 1);
     let file = fs::OpenOptions::new().write(true).open(&log).unwrap();
     let (from, _) = batch_ranges(&log)[0];
-    // In the row, which is then damaged too.
+    // Corrupt the record as well as its batch.
     file.write_all_at(&[9], from as u64 + HEADER_LEN as u64 + 100)
         .unwrap();
     for _ in 0..3 {
@@ -419,13 +419,13 @@ fn damaged_segment_is_collected_after_heal() {
         runtime.block_on(put(&drive, "more", 5000, 10));
     }
     drive.compact();
-    assert!(log.exists(), "a row in it is damaged");
+    assert!(log.exists(), "the segment has a damaged record");
     runtime.block_on(async {
         assert_eq!(sequences(&drive, "stays 2").await, [2]);
         put(&drive, "stays 1", 1, 5_000).await;
     });
     drive.compact();
-    assert!(!log.exists(), "nothing in it is needed");
+    assert!(!log.exists(), "the segment has no live records");
     runtime.block_on(async {
         assert_eq!(sequences(&drive, "stays 1").await, [1]);
         assert_eq!(sequences(&drive, "stays 2").await, [2]);
@@ -446,12 +446,12 @@ fn rebuilt_drive_is_online_after_restart() {
     });
     drop(drive);
     let drive = LocalDrive::open(dir.path(), &identity(), &Options::new(secret())).unwrap();
-    // The damaged batch lies before the manifest that was written when it was found.
+    // The checkpoint written when the damage was found is past the damaged batch.
     assert_eq!(drive.status(), Status::Online);
     runtime().block_on(async { assert_eq!(sequences(&drive, "key 2").await, [2]) });
 }
 
-/// Fails if the log goes on where the drive thinks it ends: then it is behind for ever.
+/// If the log continued at its own end, the drive would stay behind forever.
 #[test]
 fn drive_behind_peer_position_rebuilds_and_skips_ahead() {
     let (dir, _, _) = five_batches();
@@ -465,7 +465,7 @@ fn drive_behind_peer_position_rebuilds_and_skips_ahead() {
     assert_eq!(
         open_expecting(5).status(),
         Status::Online,
-        "all that they remember"
+        "at the expected position"
     );
     let drive = open_expecting(9);
     assert_eq!(drive.status(), Status::Rebuilding);
@@ -473,7 +473,7 @@ fn drive_behind_peer_position_rebuilds_and_skips_ahead() {
         assert_eq!(
             sequences(&drive, "key 3").await,
             [3],
-            "nothing is thrown away"
+            "existing records are kept"
         );
         assert!(put(&drive, "key 6", 6, 50).await.position > 9);
         drive.set_rebuild_state(RebuildState::InSync).await.unwrap();
@@ -488,7 +488,7 @@ fn key(number: u64) -> String {
     format!("key {number:05}")
 }
 
-/// More entries than one block of a run takes.
+/// Writes more entries than fit in one index block.
 async fn put_600(drive: &LocalDrive) {
     for number in 1..=600 {
         put(drive, &key(number), number, 50).await;
@@ -506,9 +506,8 @@ fn corrupt_first_block(run: &Path) {
     file.write_all_at(b"X", 2000).unwrap();
 }
 
-/// A damaged block of the index is found by whoever reads it; the drive then gives up its vote
-/// and that block, and what comes again is read again. Fails without the salvage: the block stays
-/// and every read that meets it fails.
+/// A read finds the damaged block. The drive discards it and starts rebuilding, and rewritten
+/// records are readable again.
 #[test]
 fn damaged_index_block_is_discarded_and_rebuilt() {
     let dir = formatted_dir();
@@ -519,7 +518,7 @@ fn damaged_index_block_is_discarded_and_rebuilt() {
     runtime.block_on(async {
         let mut reads = 1..=600;
         let damaged = loop {
-            let number = reads.next().expect("no read met the damage");
+            let number = reads.next().expect("no read reached the damaged block");
             if try_records(&drive, &key(number)).await.is_err() {
                 break number;
             }
@@ -545,7 +544,7 @@ fn damaged_index_block_is_discarded_and_rebuilt() {
     runtime.block_on(async { assert_eq!(sequences(&drive, &key(1)).await, [1]) });
 }
 
-/// Fails if what lies below a damaged block comes back: here it held that all is gone.
+/// The damaged block contains deletions, whose keys must not reappear from the older run.
 #[test]
 fn deleted_keys_stay_deleted_after_salvage() {
     let dir = formatted_dir();
@@ -582,13 +581,12 @@ fn deleted_keys_stay_deleted_after_salvage() {
         assert_eq!(
             sequences(&drive, &key(600)).await,
             [600],
-            "the gap has an end"
+            "keys after the lost range are kept"
         );
     });
 }
 
-/// Fails if the collector takes the segment that the log ends in for one that holds nothing: what
-/// is written next lies in a segment that is gone.
+/// Collecting an empty active segment would lose the next write.
 #[test]
 fn active_segment_is_never_collected() {
     let dir = formatted_dir();

@@ -1,4 +1,4 @@
-//! Disks without a free byte. Where mounting is not allowed they are not shown.
+//! Tests on a completely full disk. They are skipped if mounting is not permitted.
 
 use std::fs::File;
 use std::io::Write;
@@ -13,7 +13,7 @@ use super::tests::{commit, identity, mark_committed, open_drive, put, runtime, s
 use crate::api::{Commit, Drive, Error, MetaWrite, Status};
 use crate::files::{TestMount, format};
 
-/// A file system of 256 MiB with a drive in it.
+/// Mounts a 256 MiB file system and formats it as a drive.
 fn formatted_mount() -> Option<TestMount> {
     let disk = TestMount::new("256m")?;
     let geometry = types::Geometry::new(2, 2).unwrap();
@@ -28,7 +28,7 @@ fn formatted_mount() -> Option<TestMount> {
     Some(disk)
 }
 
-/// Leaves no byte.
+/// Uses up all free space.
 fn fill_disk(disk: &TestMount) {
     let mut file = File::create(disk.path().join("fill")).unwrap();
     for unit in [1 << 20, 4096, 1] {
@@ -42,11 +42,12 @@ fn name(number: u64) -> String {
 
 const LEN: usize = 200 << 10;
 
-/// Opens the drive, and puts until nothing more goes in and the disk has no byte; says how many went.
+/// Writes objects until the drive is full, then fills the disk. Returns the drive and the object
+/// count.
 async fn open_full_drive(disk: &TestMount) -> (LocalDrive, u64) {
     let drive = open_drive(disk.path());
     let mut stored = 0;
-    // Before the next segment is prepared there may be no room either.
+    // A write can also fail temporarily, until the next segment is ready.
     while drive.status() == Status::Online {
         let next = stored + 1;
         match drive.commit(commit(&name(next), next, LEN)).await {
@@ -69,7 +70,7 @@ fn tombstone(key: &str, sequence: u64) -> Commit {
     commit
 }
 
-/// What a start writes, record by record.
+/// Simulates the metadata KV writes of a server startup.
 async fn write_startup_metadata(drive: &LocalDrive, start: u64, records: u64) {
     for record in 0..records {
         let write = MetaWrite {
@@ -81,7 +82,7 @@ async fn write_startup_metadata(drive: &LocalDrive, start: u64, records: u64) {
     }
 }
 
-/// Waits for what goes on in the background.
+/// Polls until `condition` holds.
 fn wait_until(message: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !condition() {
@@ -90,7 +91,7 @@ fn wait_until(message: &str, condition: impl Fn() -> bool) {
     }
 }
 
-/// Fails if a full drive takes no intent, or if deletions may use up what starts need.
+/// A full drive must accept metadata KV writes, even after deletions have used all of their space.
 #[test]
 fn deletions_leave_space_for_startup_writes() {
     let Some(disk) = formatted_mount() else {
@@ -99,7 +100,7 @@ fn deletions_leave_space_for_startup_writes() {
     let runtime = runtime();
     let (drive, stored) = runtime.block_on(async {
         let (drive, stored) = open_full_drive(&disk).await;
-        // Deletions of what is not there take space, and give none back.
+        // Tombstones for missing keys use space and free none.
         let mut sequence = stored;
         let failure = loop {
             sequence += 1;
@@ -107,7 +108,7 @@ fn deletions_leave_space_for_startup_writes() {
             if let Err(error) = drive.commit(absent).await {
                 break error;
             }
-            assert!(sequence < 100_000, "a disk without an end");
+            assert!(sequence < 100_000, "the disk never filled up");
         };
         assert_eq!(failure, Error::Full);
         (drive, stored)
@@ -123,7 +124,7 @@ fn deletions_leave_space_for_startup_writes() {
     }
 }
 
-/// Fails if what starts write takes space for good, where there is no byte to write a run with.
+/// The log space used by startups must be reclaimed, even with no free space for a run.
 #[test]
 fn full_drive_restarts_repeatedly() {
     let Some(disk) = formatted_mount() else {
@@ -133,18 +134,18 @@ fn full_drive_restarts_repeatedly() {
     let (drive, stored) = runtime.block_on(open_full_drive(&disk));
     let mut written = drive.log_positions().0;
     drop(drive);
-    // Twice what is left of the log.
+    // This writes twice the remaining log space.
     for start in 0..100 {
         let drive = open_drive(disk.path());
         assert!(
             drive.spare_count() > 0,
-            "space came back before start {start}"
+            "no space was reclaimed before startup {start}"
         );
         let has_spares = drive.spare_count() == TARGET_SPARES;
         let checkpointed = drive.oldest_replay_position() > written;
         assert!(
             has_spares || checkpointed,
-            "start {start} left all to be replayed"
+            "startup {start} did not advance the replay position"
         );
         runtime.block_on(async {
             write_startup_metadata(&drive, start, 100).await;
@@ -155,7 +156,7 @@ fn full_drive_restarts_repeatedly() {
     }
 }
 
-/// Fails if a disk without a free byte gets no space back from deletions in its log.
+/// Deletions must reclaim log space even on a completely full disk.
 #[test]
 fn full_drive_accepts_data_after_deletions() {
     let Some(disk) = formatted_mount() else {
@@ -172,11 +173,13 @@ fn full_drive_accepts_data_after_deletions() {
         }
         mark_committed(&drive, 2 * stored);
     });
-    wait_until("segments come back", || {
+    wait_until("segments were not reclaimed", || {
         drive.spare_count() >= TARGET_SPARES
     });
     std::fs::remove_file(disk.path().join("fill")).unwrap();
-    wait_until("space is told", || drive.status() == Status::Online);
+    wait_until("free space was not detected", || {
+        drive.status() == Status::Online
+    });
     runtime.block_on(async {
         put(&drive, "new", 3 * stored, LEN).await;
         assert_eq!(sequences(&drive, "new").await, [3 * stored]);

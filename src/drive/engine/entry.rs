@@ -1,4 +1,4 @@
-//! The entries of a batch.
+//! The encoding of the entries in a log batch.
 
 use types::{DataId, Epoch, Slot};
 
@@ -6,7 +6,7 @@ use super::bytes::{FieldReader, len32};
 use super::log_record::{EncryptedRecord, FreedSpace};
 use crate::api::CommitWatermark;
 
-/// The kinds, as they are written.
+/// On-disk tag of a record entry. The tags of the other kinds follow.
 pub(super) const RECORD: u8 = 1;
 const FENCE: u8 = 2;
 const WATERMARK: u8 = 3;
@@ -16,15 +16,15 @@ const META: u8 = 6;
 const REBUILD_STATE: u8 = 7;
 const FILE: u8 = 8;
 
-/// The longest name in the small store.
+/// Maximum length of a metadata KV key in bytes.
 pub(super) const MAX_META_KEY_LEN: usize = 64;
 
-/// Appends the front of an entry.
+/// Appends an entry header whose length [`end_entry`] fills in.
 pub(super) fn begin_entry(out: &mut Vec<u8>, kind: u8) {
     out.extend_from_slice(&[kind, 0, 0, 0, 0, 0, 0, 0]);
 }
 
-/// Pads to eight bytes and writes the entry's length into its front.
+/// Pads the entry at `offset` to a multiple of eight bytes, and stores its length.
 pub(super) fn end_entry(out: &mut Vec<u8>, offset: usize) {
     let len = (out.len() - offset).next_multiple_of(8);
     out.resize(offset + len, 0);
@@ -38,7 +38,7 @@ pub(super) fn put_fence(out: &mut Vec<u8>, slot: Slot, epoch: Epoch) {
     put_slot_entry(out, FENCE, slot, &[epoch.as_u64()]);
 }
 
-/// Appends a settle mark.
+/// Appends a commit watermark.
 pub(super) fn put_watermark(out: &mut Vec<u8>, watermark: &CommitWatermark) {
     put_slot_entry(
         out,
@@ -52,7 +52,7 @@ pub(super) fn put_watermark(out: &mut Vec<u8>, watermark: &CommitWatermark) {
     );
 }
 
-/// Appends a floor: all epochs of the slot below are settled wholly.
+/// Appends a commit floor: the slot's records from earlier epochs are all committed.
 pub(super) fn put_floor(out: &mut Vec<u8>, slot: Slot, epoch: Epoch) {
     put_slot_entry(out, FLOOR, slot, &[epoch.as_u64()]);
 }
@@ -68,7 +68,7 @@ fn put_slot_entry(out: &mut Vec<u8>, kind: u8, slot: Slot, numbers: &[u64]) {
     end_entry(out, offset);
 }
 
-/// Appends that the row with this index key, hidden, is gone.
+/// Appends the removal of a record. `key` is its encrypted index key.
 pub(super) fn put_drop(out: &mut Vec<u8>, key: &[u8], freed: FreedSpace) {
     let offset = out.len();
     begin_entry(out, DROP);
@@ -79,7 +79,7 @@ pub(super) fn put_drop(out: &mut Vec<u8>, key: &[u8], freed: FreedSpace) {
     end_entry(out, offset);
 }
 
-/// Appends a write to the small store.
+/// Appends a metadata KV write.
 pub(super) fn put_meta(out: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
     let offset = out.len();
     begin_entry(out, META);
@@ -94,7 +94,7 @@ pub(super) fn put_meta(out: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
     end_entry(out, offset);
 }
 
-/// Appends which generation of a shard file counts; `None` if the file is gone for good.
+/// Appends the current generation of a shard file, or its removal if `generation` is `None`.
 pub(super) fn put_file(out: &mut Vec<u8>, data: DataId, generation: Option<u32>) {
     let offset = out.len();
     begin_entry(out, FILE);
@@ -103,7 +103,7 @@ pub(super) fn put_file(out: &mut Vec<u8>, data: DataId, generation: Option<u32>)
     end_entry(out, offset);
 }
 
-/// Appends the drive's standing in its set.
+/// Appends a change of the drive's rebuild state.
 pub(super) fn put_rebuild_state(out: &mut Vec<u8>, rebuild_state: RebuildState) {
     let offset = out.len();
     begin_entry(out, REBUILD_STATE);
@@ -111,17 +111,17 @@ pub(super) fn put_rebuild_state(out: &mut Vec<u8>, rebuild_state: RebuildState) 
     end_entry(out, offset);
 }
 
-/// Whether a drive's answers vote (commit rule 10).
+/// Whether a drive counts toward the read quorum (commit rule 10).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebuildState {
-    /// They do.
+    /// The drive counts toward the read quorum.
     InSync,
-    /// Not before its rebuild is complete.
+    /// The drive does not count toward the read quorum until its rebuild completes.
     Rebuilding,
 }
 
 impl RebuildState {
-    /// How it is written.
+    /// Returns the on-disk code.
     pub(super) fn code(self) -> u8 {
         match self {
             Self::InSync => 0,
@@ -129,7 +129,7 @@ impl RebuildState {
         }
     }
 
-    /// The inverse of [`Standing::code`].
+    /// Parses an on-disk code.
     pub(super) fn from_code(code: u8) -> Option<Self> {
         match code {
             0 => Some(Self::InSync),
@@ -139,38 +139,38 @@ impl RebuildState {
     }
 }
 
-/// An entry that was read.
+/// A decoded log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Entry<'b> {
-    /// A row.
+    /// A version record.
     Record(EncryptedRecord<'b>),
     /// A raised fence.
     Fence(Slot, Epoch),
-    /// A settle mark.
+    /// A commit watermark.
     Watermark(CommitWatermark),
-    /// A settle floor.
+    /// A commit floor.
     Floor(Slot, Epoch),
-    /// A row that is gone.
+    /// The removal of a record.
     Drop {
-        /// Its index key, hidden.
+        /// The encrypted index key.
         key: &'b [u8],
-        /// What went with it.
+        /// The log space that the record occupied.
         freed: FreedSpace,
     },
-    /// A write to the small store.
+    /// A metadata KV write.
     Meta {
-        /// The name.
+        /// The key.
         key: &'b [u8],
-        /// The value, hidden; `None` if it was removed.
+        /// The encrypted value, or `None` for a deletion.
         value: Option<&'b [u8]>,
     },
-    /// The drive's standing from then on.
+    /// A change of the drive's rebuild state.
     RebuildState(RebuildState),
-    /// Which generation of a shard file counts; `None` if the file is gone.
+    /// The current generation of a shard file, or `None` if the file was removed.
     File(DataId, Option<u32>),
 }
 
-/// The entry at the front of `bytes`, and what follows. `None` if it does not parse.
+/// Decodes the first entry and returns it with the remaining bytes, or `None` if it is malformed.
 pub(super) fn decode(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
     let mut fields = FieldReader(bytes);
     let kind = fields.u8()?;

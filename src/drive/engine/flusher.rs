@@ -1,4 +1,4 @@
-//! The thread that writes tables to runs, keeps segments ready, and sees to what is overdue.
+//! The flusher thread: writes memtables to runs, prepares spare segments and runs periodic checks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,13 +12,13 @@ use super::shared::TaskState;
 use crate::api::Error;
 use crate::os_error::from_io;
 
-/// A table with something in it is flushed after this long without a full one.
+/// A non-empty memtable is flushed after this long without another flush.
 const IDLE_FLUSH_DELAY: Duration = Duration::from_secs(5);
-/// What was told is durable after this long at the latest.
+/// How long commit watermarks may wait for a batch before one is written for them.
 const WATERMARK_SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// A drive is full when less than a segment is free, or this part of the disk if that is less.
+/// A drive is full when its free space is below both one segment and the disk size divided by this.
 const MIN_FREE_DIVISOR: u64 = 50;
-/// Or when so few files can be made.
+/// A drive is also full when no more than this many inodes are free.
 const MIN_FREE_INODES: u64 = 64;
 /// How long an idle drive sleeps between checks: other programs can fill or remount its disk.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +43,8 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>) {
         }
         let prepared = prepare_spares(checkpointer);
         if !flush_all(checkpointer) || !prepared {
-            // Full, most likely: others may make space meanwhile. What can be written may be all that it takes.
+            // The disk is probably full, and space may be freed meanwhile. If flushing still works,
+            // wake up for the next flush, which may free enough by itself.
             shared.tasks.wait(Some(RETRY_INTERVAL), |tasks| {
                 let has_work = tasks.manifest_due || !tasks.frozen.is_empty();
                 tasks.stop || !tasks.flush_failed && has_work
@@ -62,7 +63,8 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>) {
             .tasks
             .with_state(|tasks| std::mem::take(&mut tasks.probe_due))
         {
-            // One that takes no writes either is out of service, and not full of damage.
+            // Test a write. If it fails too, the drive goes offline instead of reporting all of its
+            // data as corrupt.
             let (reply_tx, _) = oneshot::channel();
             shared.queue.push(Job::Sync(Force::Yes, reply_tx));
         }
@@ -73,7 +75,7 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>) {
     }
 }
 
-/// Whether there is something to look after from time to time.
+/// Returns whether any work needs the periodic timer.
 fn has_periodic_work(tasks: &TaskState) -> bool {
     tasks.memtable_dirty || tasks.watermarks_pending || tasks.hung || tasks.probe_due
 }
@@ -82,7 +84,7 @@ fn has_urgent_work(tasks: &TaskState) -> bool {
     tasks.stop || tasks.manifest_due || tasks.segments_changed || !tasks.frozen.is_empty()
 }
 
-/// Writes every frozen table to a run; `false` if that failed.
+/// Flushes all frozen memtables and writes the manifest if it is due. Returns `false` on failure.
 pub(super) fn flush_all(checkpointer: &Checkpointer) -> bool {
     let tasks = &checkpointer.shared.tasks;
     let mut flushed = Ok(());
@@ -102,12 +104,12 @@ pub(super) fn flush_all(checkpointer: &Checkpointer) -> bool {
     }
     tasks.update(|tasks| tasks.flush_failed = flushed.is_err());
     if let Err(error) = &flushed {
-        checkpointer.handle_error("flushing the index", error);
+        checkpointer.handle_error("flush the index", error);
     }
     flushed.is_ok()
 }
 
-/// Writes the oldest frozen table to a run.
+/// Writes the oldest frozen memtable to a run.
 fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
     let shared = &checkpointer.shared;
     let tree = shared.tree();
@@ -137,7 +139,7 @@ fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
             });
         let opened = written.and_then(|meta| Ok((checkpointer.open_run(&path, &meta)?, meta)));
         if opened.is_err() {
-            // What is left of it is removed at the next start if it cannot be now.
+            // If this fails, the next startup removes the partial file.
             checkpointer.remove_run(id);
         }
         shared.failpoints.hit("flush.after-run");
@@ -155,18 +157,18 @@ fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
         }
         update.tree().frozen.pop();
     })?;
-    // The tidier may have something to merge or to collect now. The next start begins behind
-    // whatever was wrong at this one.
+    // The compactor may have new work, and the replay position is now past any damage found at
+    // startup.
     shared.tasks.update(|tasks| {
         tasks.compaction_due = true;
         tasks.damaged = false;
-        // Where space is short, what the manifest before this one needs is given up at once.
+        // When space is low, write another manifest to release what only the previous one needs.
         tasks.manifest_due |= shared.is_low_on_space();
     });
     Ok(())
 }
 
-/// Keeps segments ready to be written to; `false` if there is no space for them.
+/// Creates the missing spare segments. Returns `false` on failure, usually for lack of space.
 fn prepare_spares(checkpointer: &Checkpointer) -> bool {
     let shared = &checkpointer.shared;
     shared
@@ -174,8 +176,8 @@ fn prepare_spares(checkpointer: &Checkpointer) -> bool {
         .with_state(|tasks| tasks.segments_changed = false);
     while shared.segments.spare_count() < TARGET_SPARES {
         if let Err(error) = shared.segments.create_spare() {
-            checkpointer.handle_error("preparing a segment", &from_io(&error));
-            // Segments that hold little must give their space back.
+            checkpointer.handle_error("create a log segment", &from_io(&error));
+            // Reclaim space from sparse segments.
             shared.tasks.update(|tasks| tasks.compaction_due = true);
             return false;
         }
@@ -183,25 +185,24 @@ fn prepare_spares(checkpointer: &Checkpointer) -> bool {
     true
 }
 
-/// Fills prepared segments, until there is something else to do. That only makes syncs faster: the drive can do without.
+/// Zero-fills the next spare segment until other work arrives. This only speeds up syncs, so errors
+/// are not fatal.
 fn zero_fill_spares(checkpointer: &Checkpointer) {
     let shared = &checkpointer.shared;
     while !shared.tasks.with_state(|tasks| has_urgent_work(tasks)) {
         match shared.segments.zero_fill_step() {
             Ok(true) => {}
             Ok(false) => return,
-            Err(error) => return tracing::debug!(%error, "a segment is not filled"),
+            Err(error) => return tracing::debug!(%error, "failed to zero-fill a log segment"),
         }
     }
 }
 
-/// Notes whether there is space for new bytes, and whether the drive can be trusted to take them.
+/// Updates the drive's health from sync failures, the mount flags and free space.
 pub(super) fn check_disk(checkpointer: &Checkpointer) {
     let shared = &checkpointer.shared;
     if shared.shards.sync_failed() {
-        shared
-            .health
-            .mark_failed("a shard file could not be synced");
+        shared.health.mark_failed("failed to sync a shard file");
     }
     if shared.root.is_read_only() == Ok(true) {
         shared.health.set_read_only();
@@ -214,29 +215,30 @@ pub(super) fn check_disk(checkpointer: &Checkpointer) {
         .segment_len()
         .min(space.total / MIN_FREE_DIVISOR);
     let full = shared.health.is_full();
-    // Twice as much must be free again before new bytes are welcome.
+    // Hysteresis: a full drive needs twice the minimum before it accepts data again.
     let enough = space.free > if full { 2 * min_free } else { min_free }
         && space.inodes_free > MIN_FREE_INODES;
     shared.health.set_full(!enough || shared.is_low_on_space());
     shared.health.log_space(&space);
-    // What was given up is set aside again before it is missed.
+    // Restore a released reserve before it is needed again.
     let missing_reserve = checkpointer.reserve.missing_bytes();
     if missing_reserve > 0
         && space.free > 2 * min_free + missing_reserve
         && space.inodes_free > MIN_FREE_INODES
         && let Err(error) = checkpointer.reserve.allocate()
     {
-        tracing::warn!(%error, "no space was set aside");
+        tracing::warn!(%error, "failed to allocate the space reserve");
     }
 }
 
-/// Finds out whether a hung drive answers again: a write, a sync and a read, or what is left of these.
+/// Tests whether a hung drive has recovered, with a write, a sync and a metadata read. A read-only
+/// drive needs to pass only the read.
 fn probe_hung_drive(checkpointer: &Checkpointer) {
     let shared = &checkpointer.shared;
     let (reply_tx, reply_rx) = oneshot::channel();
     shared.queue.push(Job::Sync(Force::Yes, reply_tx));
     let read_only = shared.health.is_read_only();
-    // This thread may hang as long as the disk does: it has nothing better to do.
+    // Blocking is acceptable: this thread has no useful work while the disk hangs.
     let wrote = reply_rx.blocking_recv().is_ok_and(|result| result.is_ok());
     if (wrote || read_only)
         && shared.root.check_attached().is_ok()
@@ -247,7 +249,7 @@ fn probe_hung_drive(checkpointer: &Checkpointer) {
     }
 }
 
-/// Has a table that nobody adds to any more flushed, so that an idle drive holds little memory.
+/// Freezes a memtable that fills slowly, so that an idle drive uses little memory.
 fn freeze_if_idle(checkpointer: &Checkpointer, active_since: &mut Option<(Instant, u64)>) {
     let shared = &checkpointer.shared;
     if !shared.tasks.with_state(|tasks| tasks.memtable_dirty) {

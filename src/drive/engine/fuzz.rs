@@ -16,7 +16,9 @@ pub fn log_batch(input: &[u8]) -> Option<()> {
     let mut bytes = [&[0; HEADER_LEN], input].concat();
     let drive = DriveId::from_bytes([2; 16]);
     batch::finalize(&mut bytes, drive, 1, 1, 0, &[0; MAX_PEERS]);
-    let mut rest = batch::decode(&bytes).expect("a sealed batch opens").body;
+    let mut rest = batch::decode(&bytes)
+        .expect("a finalized batch decodes")
+        .body;
     assert_eq!(rest, input);
     while !rest.is_empty() {
         let (parsed, next) = entry::decode(rest)?;
@@ -41,7 +43,7 @@ pub fn log_batch(input: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Reads a row without verifying its hash, and checks the index entry that it yields.
+/// Reads a record without verifying its hash, and checks the index entry that it yields.
 fn check_record(encrypted: &EncryptedRecord<'_>) -> Option<()> {
     let record = encrypted.decrypt_unverified(&plaintext_keys().derive("fuzz"));
     let variable_len =

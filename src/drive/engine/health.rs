@@ -1,4 +1,4 @@
-//! Whether a drive is fit for service.
+//! Health tracking for a local drive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
@@ -14,14 +14,14 @@ use crate::files::DiskSpace;
 /// Percentage points by which usage must drop before the warning is logged again.
 const NEARLY_FULL_HYSTERESIS: u64 = 2;
 
-/// Why a drive is out of service that neither votes nor can be made to.
-const CANNOT_REBUILD: &str = "it is to be rebuilt, and takes no writes";
+/// The offline reason of a drive that neither counts toward quorum nor can be rebuilt.
+const CANNOT_REBUILD: &str = "the drive needs a rebuild but is read-only";
 
-/// What a drive's threads and callers found out about it.
+/// A drive's health, as observed by its threads and callers.
 pub(super) struct Health {
-    /// Says in logs which drive it is.
+    /// Identifies the drive in log messages.
     span: Span,
-    /// Why the drive is out of service until it is opened anew.
+    /// The reason why the drive failed. Only reopening the drive clears it.
     failure: RwLock<Option<Arc<str>>>,
     read_only: AtomicBool,
     full: AtomicBool,
@@ -35,8 +35,8 @@ pub(super) struct Health {
 }
 
 impl Health {
-    /// Of a drive that was just opened, in the span of its name. After `timeouts_max` requests in a row that were not
-    /// answered in time it counts as hung.
+    /// Creates the state for a newly opened drive, which logs in the current span. The drive is
+    /// considered hung after `max_timeouts` consecutive timeouts.
     pub(super) fn new(rebuild_state: RebuildState, read_only: bool, max_timeouts: u32) -> Self {
         let health = Self {
             span: Span::current(),
@@ -57,7 +57,8 @@ impl Health {
         health
     }
 
-    /// Takes the drive out of service for good: what a failed sync left behind is unknown.
+    /// Takes the drive offline until it is reopened. After a failed sync, for example, the state of
+    /// the disk is unknown.
     pub(super) fn mark_failed(&self, reason: &str) {
         let mut failure = self.failure.write();
         if failure.is_none() {
@@ -66,12 +67,12 @@ impl Health {
         }
     }
 
-    /// Whether it is out of service until it is opened anew.
+    /// Returns whether the drive is offline until it is reopened.
     pub(super) fn is_failed(&self) -> bool {
         self.failure.read().is_some()
     }
 
-    /// Fails if the drive answers nothing.
+    /// Returns [`Error::Offline`] if the drive has failed or is hung.
     pub(super) fn check(&self) -> Result<(), Error> {
         if let Some(reason) = &*self.failure.read() {
             return Err(Error::Offline(Arc::clone(reason)));
@@ -82,7 +83,7 @@ impl Health {
         Ok(())
     }
 
-    /// Fails if the drive takes no writes.
+    /// Returns an error if the drive is offline or read-only.
     pub(super) fn check_write(&self) -> Result<(), Error> {
         self.check()?;
         if self.is_read_only() {
@@ -92,7 +93,7 @@ impl Health {
         }
     }
 
-    /// Fails if the drive takes no new bytes.
+    /// Returns an error if the drive is offline, read-only or full.
     pub(super) fn check_data_write(&self) -> Result<(), Error> {
         self.check_write()?;
         if self.is_full() {
@@ -102,26 +103,26 @@ impl Health {
         }
     }
 
-    /// Whether the mount takes no writes.
+    /// Returns whether the drive is read-only.
     pub(super) fn is_read_only(&self) -> bool {
         self.read_only.load(Ordering::Relaxed)
     }
 
-    /// Notes that the mount takes no writes any more. Only a new start finds out otherwise.
+    /// Marks the drive read-only until it is reopened. A rebuilding drive fails instead.
     pub(super) fn set_read_only(&self) {
         if self.rebuild_state() == RebuildState::Rebuilding {
             self.mark_failed(CANNOT_REBUILD);
         } else if !self.read_only.swap(true, Ordering::Relaxed) {
-            tracing::error!(parent: &self.span, "drive is read-only now");
+            tracing::error!(parent: &self.span, "drive became read-only");
         }
     }
 
-    /// Whether there is no space for new bytes.
+    /// Returns whether the drive has no space for new object data.
     pub(super) fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Notes whether there is space.
+    /// Sets whether the drive is full.
     pub(super) fn set_full(&self, full: bool) {
         self.full.store(full, Ordering::Relaxed);
     }
@@ -150,61 +151,62 @@ impl Health {
         }
     }
 
-    /// Whether answers vote.
+    /// Returns the rebuild state.
     pub(super) fn rebuild_state(&self) -> RebuildState {
         RebuildState::from_code(self.rebuild_state.load(Ordering::Relaxed))
             .unwrap_or(RebuildState::Rebuilding)
     }
 
-    /// Notes whether answers vote.
+    /// Sets the in-memory rebuild state.
     pub(super) fn set_rebuild_state(&self, rebuild_state: RebuildState) {
         self.rebuild_state
             .store(rebuild_state.code(), Ordering::Relaxed);
     }
 
-    /// Whether it gave rows up, and no rebuild began since.
+    /// Returns whether records were discarded as damaged since the last rebuild started.
     pub(super) fn has_lost_records(&self) -> bool {
         self.lost_records.load(Ordering::SeqCst)
     }
 
-    /// Notes whether it did.
+    /// Sets the flag that [`Self::has_lost_records`] returns.
     pub(super) fn set_lost_records(&self, lost: bool) {
         self.lost_records.store(lost, Ordering::SeqCst);
     }
 
-    /// Notes that a request was answered.
+    /// Resets the count of consecutive timeouts.
     pub(super) fn record_response(&self) {
         if self.timeouts.load(Ordering::Relaxed) > 0 {
             self.timeouts.store(0, Ordering::Relaxed);
         }
     }
 
-    /// Notes that a request was not answered in time; `true` if the drive counts as hung from
-    /// now on: it was `silent`, or left too many in a row without an answer.
+    /// Counts a timeout. The drive is hung if its log has `stalled` or there were too many
+    /// consecutive timeouts. Returns `true` if it has just become hung.
     pub(super) fn record_timeout(&self, stalled: bool) -> bool {
         let timeouts = self.timeouts.fetch_add(1, Ordering::Relaxed) + 1;
         let is_hung = stalled || timeouts >= self.max_timeouts;
         let became_hung = is_hung && !self.hung.swap(true, Ordering::Relaxed);
         if became_hung {
-            tracing::error!(parent: &self.span, timeouts, "drive hangs");
+            tracing::error!(parent: &self.span, timeouts, "drive is not responding");
         }
         became_hung
     }
 
-    /// Whether the drive counts as hung.
+    /// Returns whether the drive is considered hung.
     pub(super) fn is_hung(&self) -> bool {
         self.hung.load(Ordering::Relaxed)
     }
 
-    /// A probe wrote, synced and read: the drive serves again.
+    /// Returns a hung drive to service after a successful probe.
     pub(super) fn clear_hung(&self) {
         self.timeouts.store(0, Ordering::Relaxed);
         if self.hung.swap(false, Ordering::Relaxed) {
-            tracing::warn!(parent: &self.span, "drive answers again");
+            tracing::warn!(parent: &self.span, "drive is responding again");
         }
     }
 
-    /// All of it in the contract's words: whether it votes before whether it is full.
+    /// Returns the drive's status. Rebuilding takes precedence over full, because it affects the
+    /// read quorum.
     pub(super) fn status(&self) -> Status {
         match self.check() {
             Err(Error::Offline(reason)) => Status::Offline(reason),
@@ -228,7 +230,7 @@ mod tests {
         assert!(!health.record_timeout(false) && !health.record_timeout(false));
         assert_eq!(health.status(), Status::Online);
         assert!(health.record_timeout(false));
-        assert!(!health.record_timeout(true), "told once");
+        assert!(!health.record_timeout(true), "reported only once");
         assert_eq!(health.status(), Status::Offline("hung".into()));
         health.clear_hung();
         assert_eq!(health.check(), Ok(()));
@@ -242,7 +244,7 @@ mod tests {
         assert_eq!(
             (health.status(), health.check_data_write()),
             (Status::Rebuilding, Err(Error::Full)),
-            "full or not, it does not vote"
+            "rebuilding takes precedence over full"
         );
         health.mark_failed("a sync failed");
         health.mark_failed("other");
@@ -254,6 +256,6 @@ mod tests {
             (Status::ReadOnly, Err(Error::ReadOnly))
         );
         let health = Health::new(RebuildState::Rebuilding, true, 3);
-        assert!(health.is_failed(), "it can neither be rebuilt nor vote");
+        assert!(health.is_failed(), "a read-only drive cannot be rebuilt");
     }
 }

@@ -1,4 +1,4 @@
-//! The bytes of a row's head, and of the value that the index keeps for a row.
+//! The encoding of record headers and of a record's value in the index.
 
 use types::{
     DataId, DataLocation, Etag, Geometry, RecordHeader, RecordKind, SequenceNumber, Slot,
@@ -7,45 +7,45 @@ use types::{
 
 use super::bytes::FieldReader;
 
-/// Bytes of a head without its birth and order, which the row's key holds.
+/// Length of an encoded header. It excludes `created_seq` and `seq`, which are in the index key.
 pub(super) const RECORD_HEADER_LEN: usize = 96;
-/// Bytes of a row's value in the index: the head and where the rest lies.
+/// Length of a record's index value: the header and the log location.
 pub(super) const VALUE_LEN: usize = RECORD_HEADER_LEN + 24;
-/// The first byte of a value of the small store; a row's is its kind.
+/// First byte of a metadata KV value in the index. A record's value starts with its kind.
 pub(super) const META_TAG: u8 = 0x10;
 
-/// Where in the log a row's entry lies.
+/// The location of a record's entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LogLocation {
-    /// The segment's number.
+    /// The segment ID.
     pub(super) segment: u64,
-    /// Where in it the entry begins.
+    /// Byte offset of the entry in the segment.
     pub(super) offset: u32,
-    /// Bytes from there to the end of the row's hash.
+    /// Length of the entry up to the end of the record's hash.
     pub(super) record_len: u32,
-    /// Bytes of the frame behind them; 0 if there is none.
+    /// Length of the inline frame that follows, or 0.
     pub(super) inline_len: u32,
 }
 
 impl LogLocation {
-    /// Bytes of the segment that are there for this row.
+    /// Returns the length of the record and its inline frame.
     pub(super) fn bytes(&self) -> u64 {
         u64::from(self.record_len) + u64::from(self.inline_len)
     }
 }
 
-/// What the index keeps for a row.
+/// The decoded index value of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct IndexValue {
-    /// The head.
+    /// The record's header.
     pub(super) header: RecordHeader,
-    /// The slot of its register.
+    /// The slot of the record key.
     pub(super) slot: Slot,
-    /// Where the rest is.
+    /// The location of the full record.
     pub(super) location: LogLocation,
 }
 
-/// The bytes of a head and its slot.
+/// Encodes a record header and its slot.
 pub(super) fn encode_header(header: &RecordHeader, slot: Slot) -> [u8; RECORD_HEADER_LEN] {
     let mut bytes = [0; RECORD_HEADER_LEN];
     let (version_form, version) = match header.version {
@@ -90,7 +90,7 @@ pub(super) fn encode_header(header: &RecordHeader, slot: Slot) -> [u8; RECORD_HE
     bytes
 }
 
-/// The inverse of [`encode_head`]; `None` if the bytes are no head.
+/// Reverses [`encode_header`]. Returns `None` if the bytes are malformed.
 pub(super) fn decode_header(
     bytes: &[u8],
     created_seq: SequenceNumber,
@@ -156,7 +156,7 @@ pub(super) fn decode_header(
     Some((header, slot))
 }
 
-/// The bytes of a row's value.
+/// Encodes a record's index value.
 pub(super) fn encode_value(
     header: &[u8; RECORD_HEADER_LEN],
     location: LogLocation,
@@ -170,7 +170,7 @@ pub(super) fn encode_value(
     bytes
 }
 
-/// The row whose value and key (only its last 32 bytes matter) these are.
+/// Decodes a record's index entry. Only the last 32 bytes of `key` are used.
 pub(super) fn decode_value(key: &[u8], value: &[u8]) -> Option<IndexValue> {
     let (created_seq, seq) = decode_seqs(key)?;
     let (header, slot) = decode_header(value, created_seq, seq)?;
@@ -181,7 +181,7 @@ pub(super) fn decode_value(key: &[u8], value: &[u8]) -> Option<IndexValue> {
     })
 }
 
-/// Where the row of a value lies; cheaper than [`decode_value`].
+/// Decodes only the log location, which is cheaper than [`decode_value`].
 pub(super) fn decode_location(value: &[u8]) -> Option<LogLocation> {
     let mut fields = FieldReader(value.get(RECORD_HEADER_LEN..)?);
     Some(LogLocation {
@@ -192,7 +192,7 @@ pub(super) fn decode_location(value: &[u8]) -> Option<LogLocation> {
     })
 }
 
-/// Birth and order at the end of a row's key.
+/// Decodes `(created_seq, seq)` from the end of an index key.
 pub(super) fn decode_seqs(key: &[u8]) -> Option<(SequenceNumber, SequenceNumber)> {
     let (key, seq) = key.split_last_chunk::<16>()?;
     let (_, created_seq) = key.split_last_chunk::<16>()?;

@@ -1,18 +1,18 @@
-//! Index keys that are no rows, and their values.
+//! Index keys and values of the metadata KV and of shard file generations.
 
 use types::DataId;
 
 use super::index_value::META_TAG;
 
-/// Keys below this one are no rows: they begin with the bucket id that no bucket has.
+/// The lower bound of record keys. Smaller keys use the reserved bucket ID 0.
 pub(super) const RECORDS_START: [u8; 8] = [0, 0, 0, 0, 0, 0, 0, 1];
-/// The bucket id that no bucket has, then the space of the small store.
+/// Bucket ID 0, followed by the key space of the metadata KV.
 const META_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 9];
-/// The bucket id that no bucket has, then the space of shard files' generations.
+/// Bucket ID 0, followed by the key space of shard file generations.
 const FILE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 8];
 const FILE_TAG: u8 = 0x11;
 
-/// The index key of a name in the small store; of a prefix of names, its prefix.
+/// Converts a metadata KV key or key prefix to its index form.
 pub(super) fn meta_key(name: &[u8]) -> Vec<u8> {
     [&META_PREFIX[..], name].concat()
 }
@@ -22,7 +22,7 @@ pub(super) fn meta_name(key: &[u8]) -> Option<&[u8]> {
     key.strip_prefix(&META_PREFIX)
 }
 
-/// The index value of a value in the small store.
+/// Encodes a metadata KV value for the index.
 pub(super) fn meta_value(value: &[u8]) -> Vec<u8> {
     [&[META_TAG], value].concat()
 }
@@ -32,12 +32,12 @@ pub(super) fn parse_meta(value: &[u8]) -> Option<&[u8]> {
     value.strip_prefix(&[META_TAG])
 }
 
-/// The index key under which the generation of a shard file is kept, if it is not 0.
+/// Returns the index key of a shard file's generation. Generation 0 is not stored.
 pub(super) fn file_key(data: DataId) -> Vec<u8> {
     [&FILE_PREFIX[..], &data.to_bytes()].concat()
 }
 
-/// The index value of a generation.
+/// Encodes a generation for the index.
 pub(super) fn file_value(generation: u32) -> Vec<u8> {
     [&[FILE_TAG], &generation.to_le_bytes()[..]].concat()
 }

@@ -1,4 +1,4 @@
-//! The drive on a mount point.
+//! [`LocalDrive`], the public entry point of the storage engine.
 
 use std::future::ready;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -34,14 +34,14 @@ use crate::api::{
 use crate::files::{StagingQueue, Workers};
 use crate::record_key::RecordKey;
 
-/// How often whoever waits for long looks whether there is still something to wait for.
+/// How often a waiting request checks whether the drive is hung.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A drive on a mount point.
+/// A [`Drive`] stored in a local directory, normally a mount point.
 ///
-/// Its blocking work is done by threads of its own: one commits, one flushes, one tidies, and a
-/// few read and stage. Dropping it stops them without flushing, as a crash would, but waits for
-/// what they are at; [`LocalDrive::close`] leaves a drive that starts at once.
+/// Blocking I/O runs on the drive's own threads: a committer, a flusher, a compactor, and small
+/// pools for reading and staging. Dropping the drive waits for their current work but does not
+/// flush, so the next startup replays the log. [`LocalDrive::close`] avoids that.
 pub struct LocalDrive {
     identity: Identity,
     pub(super) shared: Arc<Shared>,
@@ -55,9 +55,15 @@ pub struct LocalDrive {
 }
 
 impl LocalDrive {
-    /// Opens the drive that `expected` names at `path`. Blocks while the tail of its log is
-    /// read. [`Error::Offline`] says why it is not that drive, or not fit; a damaged one opens
-    /// as [`Status::Joining`], a read-only one as [`Status::ReadOnly`].
+    /// Opens the drive at `path`, blocking while its log is replayed.
+    ///
+    /// A damaged drive opens as [`Status::Rebuilding`], and one on a read-only mount as
+    /// [`Status::ReadOnly`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Offline`] if the drive does not match `expected` or is unusable, and other variants
+    /// if I/O fails.
     pub fn open(path: &Path, expected: &Identity, options: &Options) -> Result<Self, Error> {
         let span = tracing::error_span!("drive", path = %path.display());
         let _guard = span.enter();
@@ -80,7 +86,8 @@ impl LocalDrive {
             limits,
             threads: Mutex::default(),
         };
-        // Only now: if one cannot be had, the others are stopped, and let go of the drive.
+        // Start the threads after `drive` exists: if one fails to spawn, dropping `drive` stops the
+        // others and releases the directory.
         if let Some(init) = opened.committer_init {
             let crashed = init.replay_bytes > 0;
             let committer = Committer::new(Arc::clone(&drive.shared), init);
@@ -90,7 +97,7 @@ impl LocalDrive {
             );
             drive.start_thread("commit", move || committer.run())?;
             drive.start_thread("flush", move || flusher::run(&for_flusher))?;
-            drive.start_thread("tidy", move || compactor::run(&for_compactor, crashed))?;
+            drive.start_thread("compact", move || compactor::run(&for_compactor, crashed))?;
             if drive.shared.is_standalone() {
                 // The replayed batches can lack parity: it was torn, or an older build wrote them.
                 drop(drive.freeze());
@@ -105,7 +112,7 @@ impl LocalDrive {
             drive.reclaim_log_space();
         }
         if writable {
-            // Whoever asks a full drive first hears that it is.
+            // A full drive must report that from the first request on.
             flusher::check_disk(&drive.checkpointer);
         } else {
             let _ = drive.shared.measure_space();
@@ -113,11 +120,13 @@ impl LocalDrive {
         Ok(drive)
     }
 
-    /// On a full disk the log gives space back only behind what a start replays. However many starts
-    /// are cut short, each has that behind it, and what it can get back, before it writes more.
+    /// Flushes and compacts a full drive before it accepts writes.
+    ///
+    /// Log space can be reclaimed only before the replay position. Doing this at every startup
+    /// keeps a series of interrupted startups from using up the remaining space.
     fn reclaim_log_space(&self) {
         self.shared.health.set_full(true);
-        // If the committer is gone the drive is offline.
+        // If the committer has stopped, the drive is offline anyway.
         let _ = self.freeze().blocking_recv();
         self.shared.tasks.update(|tasks| tasks.manifest_due = true);
         let flushed = |tasks: &TaskState| tasks.frozen.is_empty() && !tasks.manifest_due;
@@ -130,10 +139,10 @@ impl LocalDrive {
             .wait(Some(self.limits.write_timeout), done);
     }
 
-    /// Writes what is left of a damaged log to a run, so that the next start begins behind the
-    /// damage. Until that is done the drive does not come to vote.
+    /// Flushes the surviving entries of a damaged log, so that the next startup replays from after
+    /// the damage. The drive cannot complete a rebuild before that.
     fn checkpoint_past_damage(&self) {
-        // If the committer is gone the drive is offline.
+        // If the committer has stopped, the drive is offline anyway.
         let _ = self.freeze().blocking_recv();
         let waiting = |tasks: &TaskState| tasks.damaged && !tasks.stop;
         let health = &self.shared.health;
@@ -148,21 +157,22 @@ impl LocalDrive {
         }
     }
 
-    /// Has what is in memory written to a run soon. The answer comes once it takes no more rows.
+    /// Schedules a flush of the active memtable. The reply arrives once it is frozen, not once it
+    /// is flushed.
     pub(super) fn freeze(&self) -> oneshot::Receiver<Result<(), Error>> {
         let (reply_tx, frozen) = oneshot::channel();
         self.shared.queue.push(Job::Freeze(reply_tx));
         frozen
     }
 
-    /// Writes out what only the log holds, so that the next start has nothing to replay, and
-    /// stops. Requests are refused from then on. Blocks.
+    /// Flushes the index and stops the drive, so that the next startup has nothing to replay.
+    /// Blocks. Later writes are rejected.
     pub fn close(&self) {
         if self.shared.health.check_write().is_ok() {
             let (reply_tx, written) = oneshot::channel();
             self.shared.queue.push(Job::Sync(Force::No, reply_tx));
             let frozen = self.freeze();
-            // If the committer is gone there is nothing to write out.
+            // If the committer has stopped, there is nothing to flush.
             let _ = (written.blocking_recv(), frozen.blocking_recv());
         }
         self.stop();
@@ -190,36 +200,44 @@ impl LocalDrive {
         salvage::discard_damaged_blocks(&self.checkpointer)
     }
 
-    /// Where its directory is.
+    /// Returns the drive's directory.
     pub fn path(&self) -> &Path {
         self.shared.root.path()
     }
 
-    /// Whether the drive's answers vote from now on (commit rule 10): [`Standing::Voting`] once
-    /// its rebuild is complete, [`Standing::Joining`] to begin one. Durable on return.
+    /// Durably sets whether the drive counts toward the read quorum (commit rule 10).
+    ///
+    /// # Errors
+    ///
+    /// Setting [`RebuildState::InSync`] fails with [`Error::Corrupt`] if [`Self::has_lost_records`]
+    /// is true, or if log damage has not been checkpointed yet.
     pub fn set_rebuild_state(&self, rebuild_state: RebuildState) -> DriveFuture<()> {
         self.submit_write(|reply_tx| Job::SetRebuildState(rebuild_state, reply_tx))
     }
 
-    /// Whether it gave up a damaged part of its index since it was opened or admitted. It takes no vote then: a
-    /// rebuild that is under way may have counted those rows.
+    /// Returns whether damaged index blocks were discarded since the drive was opened or admitted.
+    ///
+    /// A running rebuild may already have counted the lost records, so it cannot complete.
     pub fn has_lost_records(&self) -> bool {
         self.shared.health.has_lost_records()
     }
 
-    /// Notes that its rebuild begins anew.
+    /// Records that the drive was admitted for a new rebuild, which clears
+    /// [`Self::has_lost_records`].
     pub fn record_admission(&self) {
         self.shared.health.set_lost_records(false);
     }
 
-    /// Finds out whether the drive takes writes: one batch and its sync. Durable on return is everything
-    /// that it was told, too.
+    /// Tests that the drive is writable by writing and syncing one batch. This also makes pending
+    /// commit watermarks durable.
     pub fn probe_write(&self) -> DriveFuture<()> {
         self.submit_write(|reply_tx| Job::Sync(Force::Yes, reply_tx))
     }
 
-    /// Has the log go on behind a position that its seat reached before this drive sat there, as its peers
-    /// remember. Only for one that never voted there: with one that did, something is lost.
+    /// Continues the log after `position`, which the peers recorded for this drive's predecessor.
+    ///
+    /// Use this only for a drive that has never counted toward quorum at its position. For any
+    /// other, being behind means that it lost acknowledged writes.
     pub fn advance_log_past(&self, position: u64) -> DriveFuture<()> {
         self.shared
             .predecessor_position
@@ -227,44 +245,54 @@ impl LocalDrive {
         self.probe_write()
     }
 
-    /// Finds out whether all of it is still there, which else only a write asks. A drive that was removed or swapped, or lost
-    /// a part of its log, is out of service from then on; one that lost directories of shard files gets them back.
+    /// Checks that the drive's files still exist, which otherwise only a write would notice.
+    /// Missing shard directories are created again.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Offline`] if the drive was removed or swapped, or lost a log or index file. It then
+    /// stays offline.
     pub fn check_files(&self) -> DriveFuture<()> {
         self.submit_read(Shared::check_files)
     }
 
-    /// Whether it found files removed since this was asked last, shards or a part of its log, while its index has their heads.
+    /// Returns and clears a flag that is set when shard files or log entries are found missing
+    /// while the index still lists their records.
     pub fn take_lost_files(&self) -> bool {
         self.shared.root.take_lost_files()
     }
 
-    /// Whether it is out of service until it is opened anew. One that hangs is not: it may answer again.
+    /// Returns whether the drive is offline until it is reopened. A hung drive has not failed,
+    /// because it may recover.
     pub fn is_failed(&self) -> bool {
         self.shared.health.is_failed()
     }
 
-    /// Whether its answers vote, whatever else is wrong with it.
+    /// Returns the rebuild state, even if the drive is offline.
     pub fn rebuild_state(&self) -> RebuildState {
         self.shared.health.rebuild_state()
     }
 
-    /// The highest epoch that any holder ever showed it.
+    /// Returns the highest fence of any slot.
     pub fn highest_fence(&self) -> Epoch {
         let fences = self.shared.fences.iter();
         let fences = fences.map(|fence| fence.load(Ordering::Acquire));
         Epoch::from_u64(fences.max().unwrap_or(0))
     }
 
-    /// Stops without writing anything out, and waits until nothing of the drive is open any more: its
-    /// threads and the reads under way, however long the disk takes. Says the last position that was
-    /// acknowledged: whoever opens the drive again knows then what it must hold.
+    /// Stops the drive without flushing, and blocks without a timeout until its threads and running
+    /// reads have released all files.
+    ///
+    /// Returns the last acknowledged log position, which the drive must still have when it is
+    /// reopened.
     pub fn abandon(self) -> u64 {
         self.signal_stop();
         self.join();
         let position = self.shared.position.load(Ordering::Acquire);
         let mut shared = Arc::clone(&self.shared);
         drop(self);
-        // Dropped here: on another thread the count would be nought before the lock is given back.
+        // Drop the last reference on this thread. Waiting for another thread to drop it could
+        // return before the directory lock is released.
         while let Err(still_shared) = Arc::try_unwrap(shared) {
             shared = still_shared;
             thread::sleep(Duration::from_millis(10));
@@ -272,7 +300,7 @@ impl LocalDrive {
         position
     }
 
-    /// What it has done and what it holds.
+    /// Returns a snapshot of the drive's metrics.
     pub fn stats(&self) -> Stats {
         let counters = &self.shared.counters;
         let tree = self.shared.tree();
@@ -303,7 +331,7 @@ impl LocalDrive {
         }
     }
 
-    /// Has what is in memory written to a run, and waits for it.
+    /// Flushes the active memtable and waits for completion.
     #[cfg(test)]
     pub(super) fn flush(&self) {
         self.freeze().blocking_recv().unwrap().unwrap();
@@ -313,13 +341,13 @@ impl LocalDrive {
             .wait(limit, |tasks| tasks.frozen.is_empty());
     }
 
-    /// Its runs, newest first.
+    /// Returns the runs, newest first.
     #[cfg(test)]
     pub(super) fn runs(&self) -> Vec<Arc<crate::index::Run>> {
         self.shared.tree().runs.clone()
     }
 
-    /// From now on nothing of the segment that is written to can be read.
+    /// Makes all reads from the active segment fail.
     #[cfg(test)]
     pub(super) fn make_log_unreadable(&self) {
         let segments = &self.shared.segments;
@@ -327,19 +355,19 @@ impl LocalDrive {
         segments.insert(Arc::new(active.unreadable()));
     }
 
-    /// The first batch that a start would replay.
+    /// Returns the number of the earliest batch that a restart could replay.
     #[cfg(test)]
     pub(super) fn oldest_replay_position(&self) -> u64 {
         self.checkpointer.oldest_replay_position().next_batch
     }
 
-    /// How many segments are prepared.
+    /// Returns the number of spare segments.
     #[cfg(test)]
     pub(super) fn spare_count(&self) -> usize {
         self.shared.segments.spare_count()
     }
 
-    /// Has everything tidied that can be.
+    /// Runs one pass of compaction and log garbage collection.
     #[cfg(test)]
     pub(super) fn compact(&self) {
         compactor::compact_once(&self.checkpointer);
@@ -353,7 +381,7 @@ impl LocalDrive {
 
     fn stop(&self) {
         self.signal_stop();
-        // If it hangs they may never return. What they hold goes when they do.
+        // The threads of a hung drive may never exit. They release their resources if they do.
         if !self.shared.health.is_hung() {
             self.join();
         }
@@ -366,12 +394,12 @@ impl LocalDrive {
 
     fn join(&self) {
         for thread in self.threads.lock().drain(..) {
-            // A panic in one of them has ended the process.
+            // A panic in these threads aborts the process, so this cannot fail.
             let _ = thread.join();
         }
     }
 
-    /// Puts a job into the committer's queue now; the reply is its answer.
+    /// Queues a job for the committer immediately, without waiting for the future to be polled.
     fn submit_write<T: Send + 'static>(
         &self,
         job: impl FnOnce(ReplySender<T>) -> Job,
@@ -395,7 +423,7 @@ impl LocalDrive {
         })
     }
 
-    /// Has a thread of the drive read; the reply is what it found.
+    /// Runs `read` on the drive's read pool.
     fn submit_read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Shared) -> Result<T, Error> + Send + 'static,
@@ -420,8 +448,8 @@ impl Drop for LocalDrive {
     }
 }
 
-/// Starts a thread whose panic ends the process: what it left half done is safe at any instant,
-/// going on without it is not.
+/// Spawns a thread that aborts the process on panic. A crash is safe at any point, but continuing
+/// without the thread is not.
 fn spawn(
     name: String,
     work: impl FnOnce() + Send + 'static,
@@ -437,8 +465,10 @@ fn spawn(
     spawned.map_err(|error| Error::Io(error.kind()))
 }
 
-/// An answer within a limit. A drive that writes no batch for the time of `silence` hangs, and for one that hangs
-/// nobody waits any longer.
+/// Waits at most `limit` for a reply.
+///
+/// The drive is marked hung if it writes no batch for `stall_timeout`. All waiting requests time
+/// out once it is hung.
 async fn await_reply<T>(
     shared: &Shared,
     limit: Duration,
@@ -457,7 +487,7 @@ async fn await_reply<T>(
             Ok(Err(_)) => return Err(Error::Offline(Arc::from("stopped"))),
             Err(_) => {}
         }
-        // Not by the clock: a process that stood still gave the drive no time.
+        // Count steps instead of elapsed time, so that a paused process does not blame the drive.
         waited += step;
         let stalled =
             waited >= stall_timeout && shared.position.load(Ordering::Relaxed) == position;
@@ -471,7 +501,7 @@ async fn await_reply<T>(
     }
 }
 
-/// Where a drive's reads go.
+/// The thread pool and limits for a drive's blocking reads.
 #[derive(Clone)]
 pub(super) struct ReadPool {
     workers: Arc<Workers>,
@@ -491,7 +521,7 @@ impl ReadPool {
     }
 }
 
-/// What a read needs, so that its reply can outlive the call.
+/// Owned references that let a read's future outlive the call that started it.
 pub(super) struct ReadHandle {
     pub(super) shared: Arc<Shared>,
     pub(super) read_pool: ReadPool,
@@ -516,21 +546,21 @@ impl ReadHandle {
                 let result = read(&shared);
                 shared.counters.read_latency.record(start, Instant::now());
                 drop(shared);
-                // Whoever asked may have stopped waiting.
+                // The caller may have stopped waiting.
                 let _ = reply_tx.send(result);
             }
         }));
         if let Err(error) = submitted {
             return Box::pin(ready(Err(error)));
         }
-        // What was read says nothing of what is written.
+        // Reads do not advance the log, so stall detection does not apply.
         let stall_timeout = Duration::MAX;
         Box::pin(async move {
             await_reply(&self.shared, read_pool.timeout, stall_timeout, reply_rx).await
         })
     }
 
-    /// Rows, at once if they are in memory.
+    /// Reads records, on the calling thread if they are cached.
     fn read_records(self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
         match self.shared.read_records_cached(&request) {
             Some(records) => Box::pin(ready(Ok(records))),
@@ -538,7 +568,8 @@ impl ReadHandle {
         }
     }
 
-    /// Bytes of a shard file of a generation above that one, at once if they are in memory.
+    /// Reads from a shard file whose generation is above `newer_than`, on the calling thread if the
+    /// data is cached.
     pub(super) fn read_shard(self, read: ShardRead, newer_than: Option<u32>) -> DriveFuture<Bytes> {
         if let Err(error) = self.shared.health.check() {
             return ready_error(error);

@@ -1,4 +1,4 @@
-//! The end of the log, where batches are appended.
+//! Appends batches to the log.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -12,20 +12,20 @@ use super::parity::parity_of;
 use super::segment::{Segment, Segments, WritePurpose};
 use crate::failpoint::Failpoints;
 
-/// A place in the log, and what must come there.
+/// A location in the log, and the batch that is expected there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LogPosition {
-    /// The segment's number.
+    /// The segment ID.
     pub(super) segment: u64,
-    /// From its beginning.
+    /// Byte offset in the segment.
     pub(super) offset: u32,
     /// The number of the batch that begins there.
     pub(super) next_batch: u64,
-    /// The checksum of the batch before.
+    /// The checksum of the previous batch.
     pub(super) prev_crc: u64,
 }
 
-/// The end of the log. Only the committer has it.
+/// The append side of the log, owned by the committer.
 pub(super) struct LogWriter {
     drive: DriveId,
     segments: Arc<Segments>,
@@ -35,7 +35,7 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
-    /// Goes on at `at`, which is the end of `active`.
+    /// Creates a writer that continues at `end`, after the last batch of `active`.
     pub(super) fn new(
         drive: DriveId,
         segments: Arc<Segments>,
@@ -52,23 +52,23 @@ impl LogWriter {
         }
     }
 
-    /// Where the next batch goes.
+    /// Returns the position of the next batch.
     pub(super) fn end(&self) -> LogPosition {
         self.end
     }
 
-    /// Numbers batches on behind `reached`, if they are not that far.
+    /// Ensures that the next batch number is greater than `position`.
     pub(super) fn advance_past(&mut self, position: u64) {
         self.end.next_batch = self.end.next_batch.max(position + 1);
     }
 
-    /// The segment that the next batch goes to.
+    /// Returns the segment that receives the next batch.
     pub(super) fn active(&self) -> &Arc<Segment> {
         &self.active
     }
 
-    /// Makes room for a batch with that many bytes of entries: in this segment or the next.
-    /// `false` if there is no space for that purpose.
+    /// Ensures that a batch with `body_len` bytes of entries fits, switching to the next segment if
+    /// necessary. Returns `false` if no space is available for `purpose`.
     pub(super) fn reserve(&mut self, body_len: usize, purpose: WritePurpose) -> bool {
         let parity_len = usize::from(self.segments.has_parity()) * batch::ALIGN;
         let len = (HEADER_LEN + body_len + parity_len).next_multiple_of(batch::ALIGN) as u64;
@@ -92,8 +92,8 @@ impl LogWriter {
         u64::from(self.end.offset) + len <= self.segments.limit(&self.active, purpose)
     }
 
-    /// Writes and syncs a batch: `buffer` holds room for a header and then the entries. It is
-    /// durable on return, in a file that still has its name.
+    /// Writes and syncs a batch, then checks that the segment has not been unlinked. `buffer` holds
+    /// space for the header, followed by the entries.
     pub(super) fn append(
         &mut self,
         buffer: &mut Vec<u8>,
@@ -111,9 +111,9 @@ impl LogWriter {
             let parity = parity_of(buffer);
             buffer.extend_from_slice(&parity);
         }
-        // A start takes a segment that has grown for a damaged one.
+        // Never grow the file: startup would treat the segment as damaged.
         if u64::from(self.end.offset) + buffer.len() as u64 > self.active.len {
-            return Err(io::Error::other("a batch is longer than its room"));
+            return Err(io::Error::other("batch exceeds its reserved space"));
         }
         self.failpoints.hit("commit.before-write");
         self.active

@@ -1,4 +1,4 @@
-//! Rows as they lie in the log.
+//! The encoding of record entries in the log.
 
 use bytes::Bytes;
 use types::{DataId, SequenceNumber};
@@ -10,26 +10,26 @@ use crate::api::Record;
 use crate::encryption::SivKey;
 use crate::record_key::RecordKey;
 
-/// Where the part of a row's entry begins that its hash covers and that a move copies.
+/// Offset of the part of an entry that the hash covers and that a move copies.
 const HASHED_OFFSET: usize = 24;
-/// Bytes from there on that are not encrypted: the lengths.
+/// Size of the length fields at `HASHED_OFFSET`, which are not encrypted.
 const PLAINTEXT_LEN: usize = 16;
-/// Where a row's register begins.
+/// Offset of the record key in an entry.
 const KEY_OFFSET: usize = 168;
-/// Bytes of a row's hash.
+/// Length of a record's hash in bytes.
 const HASH_LEN: usize = 32;
 
-/// Bytes of a segment that nobody needs any more.
+/// Space in a segment that has become garbage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FreedSpace {
-    /// The segment's number.
+    /// The segment ID.
     pub(super) segment: u64,
-    /// How many bytes.
+    /// The size in bytes.
     pub(super) bytes: u32,
 }
 
 impl FreedSpace {
-    /// What a row at that place frees when it goes.
+    /// Returns the space freed by removing the record at `location`.
     pub(super) fn from_location(location: LogLocation) -> Self {
         Self {
             segment: location.segment,
@@ -38,18 +38,18 @@ impl FreedSpace {
     }
 }
 
-/// Where a row's entry lies within its batch, and how long its parts are.
+/// The position and size of a record entry within its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordExtent {
-    /// From the beginning of the batch.
+    /// Byte offset from the start of the batch.
     pub(super) offset: usize,
-    /// To the end of its hash.
+    /// Length of the entry up to the end of the hash.
     pub(super) record_len: u32,
-    /// Of the frame behind that.
+    /// Length of the inline frame that follows.
     pub(super) inline_len: u32,
 }
 
-/// Bytes that a row's entry takes at most.
+/// Returns an upper bound on the size of a record's entry.
 pub(super) fn max_encoded_len(
     record_key: &RecordKey,
     record: &Record,
@@ -66,7 +66,7 @@ pub(super) fn max_encoded_len(
         + 8
 }
 
-/// Appends a row. The frame is copied here and nowhere else.
+/// Appends an encrypted record entry. This is the only place where the inline frame is copied.
 pub(super) fn put_record(
     out: &mut Vec<u8>,
     key: &SivKey,
@@ -81,7 +81,7 @@ pub(super) fn put_record(
     put_record_prefix(out, replaces);
     out.extend_from_slice(
         &u16::try_from(record_key.as_bytes().len())
-            .expect("a register is short")
+            .expect("record key length fits in 16 bits")
             .to_le_bytes(),
     );
     out.extend_from_slice(&[0; 2]);
@@ -109,8 +109,8 @@ pub(super) fn put_record(
     }
 }
 
-/// Appends a row that lies elsewhere in the log, byte by byte: damage is not made good here.
-/// `entry` is as long as `at` says.
+/// Appends a copy of the entry read from `location`. The hash is copied rather than recomputed, so
+/// corruption stays detectable.
 pub(super) fn put_moved(out: &mut Vec<u8>, entry: &[u8], location: LogLocation) -> RecordExtent {
     let offset = out.len();
     put_record_prefix(out, Some(FreedSpace::from_location(location)));
@@ -134,14 +134,14 @@ fn put_record_prefix(out: &mut Vec<u8>, replaces: Option<FreedSpace>) {
     out.extend_from_slice(&[0; 4]);
 }
 
-/// A row as it lies in the log.
+/// A parsed record entry that has not been decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EncryptedRecord<'b> {
-    /// What it replaced.
+    /// The space of the earlier copy that this entry replaced.
     pub(super) replaces: Option<FreedSpace>,
-    /// To the end of its hash.
+    /// Length of the entry up to the end of the hash.
     pub(super) record_len: u32,
-    /// Of the frame behind that.
+    /// Length of the inline frame that follows.
     pub(super) inline_len: u32,
     key_len: usize,
     files_len: usize,
@@ -150,7 +150,7 @@ pub(super) struct EncryptedRecord<'b> {
 }
 
 impl<'b> EncryptedRecord<'b> {
-    /// Reads an entry that ends anywhere behind its hash.
+    /// Parses an entry. `entry` must include the hash, but may omit the inline frame.
     pub(super) fn decode(entry: &'b [u8]) -> Option<Self> {
         let mut fields = FieldReader(entry.get(8..).filter(|_| entry.first() == Some(&RECORD))?);
         let freed = FreedSpace {
@@ -175,7 +175,7 @@ impl<'b> EncryptedRecord<'b> {
         })
     }
 
-    /// Where it is, if its entry begins there.
+    /// Returns the record's location, given the start of its entry.
     pub(super) fn location(&self, segment: u64, offset: u32) -> LogLocation {
         LogLocation {
             segment,
@@ -185,14 +185,14 @@ impl<'b> EncryptedRecord<'b> {
         }
     }
 
-    /// The row, if its hash is right.
+    /// Decrypts the record. Returns `None` if its hash does not match.
     pub(super) fn decrypt(&self, key: &SivKey) -> Option<DecryptedRecord> {
         let mut record = self.copy_ciphertext();
         let is_valid = key.decrypt(&mut record.bytes, PLAINTEXT_LEN, &[], self.hash);
         is_valid.then_some(record)
     }
 
-    /// The row, of a batch whose checksum was right.
+    /// Decrypts the record without checking its hash. The batch's checksum must have been verified.
     pub(super) fn decrypt_unverified(&self, key: &SivKey) -> DecryptedRecord {
         let mut record = self.copy_ciphertext();
         key.apply_keystream(&mut record.bytes, PLAINTEXT_LEN, self.hash);
@@ -209,37 +209,37 @@ impl<'b> EncryptedRecord<'b> {
     }
 }
 
-/// What a row says.
+/// The plaintext of a record entry.
 pub(super) struct DecryptedRecord {
-    /// What its hash covers.
+    /// The bytes that the hash covers.
     bytes: Vec<u8>,
-    /// From the entry's beginning, as FORMAT.md counts.
+    /// Offsets are relative to the start of the entry, as in `FORMAT.md`.
     files_offset: usize,
     metadata_offset: usize,
 }
 
 impl DecryptedRecord {
-    /// When its version was born.
+    /// Returns the sequence number at which the version was created.
     pub(super) fn created_seq(&self) -> SequenceNumber {
         SequenceNumber::from_bytes(*self.field(40))
     }
 
-    /// Its order.
+    /// Returns the record's sequence number.
     pub(super) fn seq(&self) -> SequenceNumber {
         SequenceNumber::from_bytes(*self.field(56))
     }
 
-    /// Head and slot.
+    /// Returns the encoded header and slot.
     pub(super) fn header(&self) -> &[u8; RECORD_HEADER_LEN] {
         self.field(72)
     }
 
-    /// The register's bytes.
+    /// Returns the encoded record key.
     pub(super) fn record_key(&self) -> &[u8] {
         self.slice(KEY_OFFSET, self.files_offset)
     }
 
-    /// The data ids of its files.
+    /// Returns the data IDs of the record's shard files.
     pub(super) fn file_ids(&self) -> impl Iterator<Item = DataId> {
         let (ids, _) = self
             .slice(self.files_offset, self.metadata_offset)
@@ -247,12 +247,12 @@ impl DecryptedRecord {
         ids.iter().map(|id| DataId::from_bytes(*id))
     }
 
-    /// The tail.
+    /// Returns the object metadata.
     pub(super) fn metadata(&self) -> &[u8] {
         self.slice(self.metadata_offset, HASHED_OFFSET + self.bytes.len())
     }
 
-    /// The row's index key.
+    /// Builds the record's index key.
     pub(super) fn index_key(&self) -> Vec<u8> {
         let mut key = Vec::with_capacity(self.record_key().len() + RecordKey::SEQ_SUFFIX_LEN);
         key.extend_from_slice(self.record_key());
@@ -263,7 +263,7 @@ impl DecryptedRecord {
 
     fn field<const LEN: usize>(&self, offset: usize) -> &[u8; LEN] {
         let field = self.slice(offset, offset + LEN).first_chunk();
-        field.expect("no row is shorter than its fixed part")
+        field.expect("every record contains the fixed fields")
     }
 
     fn slice(&self, from: usize, to: usize) -> &[u8] {
@@ -317,7 +317,7 @@ mod tests {
         assert!(bytes.len() - 16 <= max_encoded_len(&record_key, &record, Some(&frame)));
         let entry = bytes.split_off(16);
         let Some((Entry::Record(read), [])) = decode(&entry) else {
-            panic!("a row")
+            panic!("expected a record entry")
         };
         assert_eq!((read.replaces, read.inline_len), (Some(freed), 100));
         let location = read.location(1, 16);
@@ -351,7 +351,7 @@ mod tests {
             (location.record_len, location.inline_len)
         );
         let Some((Entry::Record(read), [])) = decode(&moved) else {
-            panic!("a row")
+            panic!("expected a record entry")
         };
         assert_eq!(read.replaces, Some(FreedSpace::from_location(location)));
         assert_eq!(verified(&moved).unwrap().metadata(), b"tail of it");

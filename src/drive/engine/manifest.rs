@@ -1,4 +1,4 @@
-//! The manifest: everything that a start needs beside the tail of the log.
+//! The manifest: a checkpoint from which startup restores a drive by replaying the log tail.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -22,44 +22,44 @@ const HASH_LEN: usize = 32;
 const PREFIX: &str = "MANIFEST-";
 const TEMP_NAME: &str = "MANIFEST.new";
 
-/// What the manifest knows of a segment that holds rows.
+/// The manifest's entry for a log segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentState {
-    /// The segment's number.
+    /// The segment ID.
     pub(super) id: u64,
-    /// Bytes of rows in it that the index refers to.
+    /// Bytes of records that the index refers to.
     pub(super) live: u64,
-    /// Where its last batch ends.
+    /// End offset of the last batch.
     pub(super) used: u64,
     /// The number of its last batch.
     pub(super) last_batch: u64,
 }
 
-/// What a manifest says.
+/// The decoded contents of a manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Manifest {
-    /// Counts manifests of this drive.
+    /// Incremented for each manifest that the drive writes.
     pub(super) generation: u64,
-    /// Whether the drive's answers vote.
+    /// Whether the drive counts toward the read quorum.
     pub(super) rebuild_state: RebuildState,
-    /// The number that the next run gets.
+    /// The ID of the next run.
     pub(super) next_run: u64,
     /// Where to replay from: everything before is in the runs and in this manifest.
     pub(super) replay: LogPosition,
     /// The stored fences, by slot.
     pub(super) fences: Vec<(Slot, Epoch)>,
-    /// What is settled, and the positions of peers.
+    /// Commit watermarks and peer log positions.
     pub(super) watermarks: Watermarks,
     /// The segments, as they were at `replay`.
     pub(super) segments: Vec<SegmentState>,
-    /// The highest order in the runs, by slot.
+    /// The highest sequence number in the runs, by slot.
     pub(super) max_seq: Vec<(Slot, SequenceNumber)>,
     /// The runs, newest first.
     pub(super) runs: Vec<RunMeta>,
 }
 
 impl Manifest {
-    /// That of a drive which was never written to.
+    /// Returns the manifest of a new drive.
     pub(super) fn empty(rebuild_state: RebuildState) -> Self {
         Self {
             generation: 0,
@@ -217,7 +217,7 @@ fn decode_list<T>(
     Some(list)
 }
 
-/// The manifests of a drive, in its index directory.
+/// Reads and writes the manifest files in a drive's index directory.
 pub(super) struct ManifestStore {
     directory: PathBuf,
     key: SivKey,
@@ -225,19 +225,19 @@ pub(super) struct ManifestStore {
     pub(super) is_duplicated: bool,
 }
 
-/// What was found at a start.
+/// The result of loading the manifest at startup.
 #[derive(Debug)]
 pub(super) enum LoadedManifest {
-    /// None: the drive was never written to, or all are gone.
+    /// There is no manifest: the drive is new, or the files were deleted.
     Missing,
-    /// The newest that reads well. A newer one that does not is overwritten by the next.
+    /// The newest valid manifest. The next write replaces any newer, damaged one.
     Valid(Box<Manifest>),
-    /// There are some, the newest of this generation, and none reads well.
+    /// All manifests are damaged. Holds the newest generation.
     Damaged(u64),
 }
 
 impl ManifestStore {
-    /// Those in `directory`.
+    /// Creates a store for the manifests in `directory`.
     pub(super) fn new(directory: &Path, keys: &DriveKeys) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -246,7 +246,7 @@ impl ManifestStore {
         }
     }
 
-    /// Reads the newest.
+    /// Loads the newest valid manifest.
     pub(super) fn load(&self) -> io::Result<LoadedManifest> {
         let generations = self.generations()?;
         let mut unreadable = Ok(());
@@ -290,7 +290,7 @@ impl ManifestStore {
         written.is_ok()
     }
 
-    /// The generations of which there is a file, newest first.
+    /// Lists the generations on disk, newest first.
     fn generations(&self) -> io::Result<Vec<u64>> {
         let mut generations = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
@@ -302,7 +302,7 @@ impl ManifestStore {
         Ok(generations)
     }
 
-    /// Makes a manifest durable as the newest, and removes all but the one before it.
+    /// Writes a manifest atomically and durably, then removes all others except its predecessor.
     pub(super) fn write(&self, manifest: &Manifest, failpoints: &Failpoints) -> io::Result<()> {
         let temp_path = self.directory.join(TEMP_NAME);
         let mut file = File::create(&temp_path)?;
@@ -321,7 +321,7 @@ impl ManifestStore {
         Ok(())
     }
 
-    /// `false` if there surely is no file of that generation.
+    /// Returns `false` if the file of `generation` definitely does not exist.
     pub(super) fn may_exist(&self, generation: u64) -> bool {
         self.path(generation).try_exists().unwrap_or(true)
     }
@@ -417,7 +417,7 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
         fs::write(manifests.path(4), b"junk").unwrap();
         assert_loads(3);
-        // A copy under another name is not that generation.
+        // A manifest is invalid if its file name does not match its generation.
         fs::copy(manifests.path(3), manifests.path(9)).unwrap();
         assert_loads(3);
         fs::write(manifests.path(3), b"").unwrap();
@@ -428,6 +428,10 @@ mod tests {
                 .unwrap();
             assert_loads(generation);
         }
-        assert_eq!(manifests.generations().unwrap(), [11, 10], "no damaged one");
+        assert_eq!(
+            manifests.generations().unwrap(),
+            [11, 10],
+            "damaged files are removed"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Files and directories are removed, cut or swapped behind a drive's back.
+//! Tests in which a drive's files are removed, truncated or swapped externally.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -15,7 +15,7 @@ use crate::encryption::tests::secret;
 use crate::files::TempDir;
 use crate::index::ReadMode;
 
-/// Rows enough for three segments.
+/// Enough records to use three segments.
 const RECORD_COUNT: u64 = 45;
 
 fn open(path: &Path) -> LocalDrive {
@@ -40,7 +40,7 @@ fn segment_path(dir: &TempDir, id: u64) -> PathBuf {
     dir.path().join(format!("index/log/{id:016x}.log"))
 }
 
-/// The sequences of the rows that a scan shows bare.
+/// Returns the sequences of the records that a scan reports as incomplete.
 fn incomplete_sequences(drive: &LocalDrive) -> Vec<u64> {
     let scan = Scan {
         start: Vec::new(),
@@ -88,7 +88,7 @@ fn removing_segment_or_run_fails_drive() {
         let files = fs::read_dir(dir.path().join(directory)).unwrap();
         let mut files: Vec<_> = files.map(|entry| entry.unwrap().path()).collect();
         files.sort();
-        // Runs that were merged may still lie there.
+        // Compacted runs may still be on disk, so remove all runs.
         files.truncate(if directory == "index/log" {
             1
         } else {
@@ -128,7 +128,8 @@ fn records_of_lost_segment_are_incomplete_until_rewritten() {
     }
 }
 
-/// Rows of one length lie at the same places in both. Fails if a sound row of another key passes for the one that is written again.
+/// Records of equal length have the same offsets in both segments. A valid record of another key
+/// must not be mistaken for the one being rewritten.
 #[test]
 fn records_of_swapped_segments_can_be_rewritten() {
     let dir = populated_dir();
@@ -150,7 +151,7 @@ fn ignores_stray_directories_in_index() {
     assert!(drive.status() == Status::Online && incomplete_sequences(&drive).is_empty());
 }
 
-/// Fails if each try of a flush takes more of a disk that has no room for the manifest.
+/// Otherwise each flush attempt would leak space on a disk that is too full for the manifest.
 #[test]
 fn removes_new_run_when_manifest_write_fails() {
     let dir = formatted_dir();
@@ -168,7 +169,7 @@ fn removes_new_run_when_manifest_write_fails() {
     assert_eq!(runs().count(), before);
 }
 
-/// Fails if one bad read costs a drive its vote, or the place where it happened is kept.
+/// One bad read must not force a rebuild, but the affected file must be replaced.
 #[test]
 fn transient_read_error_rewrites_run_without_rebuild() {
     let dir = populated_dir();

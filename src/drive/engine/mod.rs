@@ -1,7 +1,7 @@
-//! The drive on a mount point: a log of batches, and an index of what it holds.
+//! The storage engine behind [`LocalDrive`]: a log of batches and an LSM index over it.
 //!
-//! Every byte is written once, to the log, by one thread; the index says where. `FORMAT.md`
-//! draws the files.
+//! One thread appends records and inline data to the log. The index stores each record's header and
+//! log location, so that compacting it does not rewrite the data. `FORMAT.md` specifies the files.
 
 mod batch;
 mod bytes;

@@ -1,4 +1,4 @@
-//! From a directory to a running drive.
+//! Startup recovery: loads the manifest, opens the runs and replays the log.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -36,17 +36,17 @@ use crate::index::{BlockCache, Memtable, Run, RunKeys, copy_path};
 use crate::os_error::from_io;
 use crate::record_key::RecordKey;
 
-/// A drive whose state was read, and whose threads do not run yet.
+/// A recovered drive whose threads have not been started.
 pub(super) struct RecoveredDrive {
     pub(super) shared: Arc<Shared>,
     pub(super) checkpointer: Checkpointer,
     /// `None` on a read-only mount.
     pub(super) committer_init: Option<CommitterInit>,
-    /// Why a part of what the drive held may be lost.
+    /// The damage found, if some of the drive's data may be lost.
     pub(super) damage: Option<&'static str>,
 }
 
-/// What the tail of the log adds to the manifest.
+/// The manifest's state with the replayed batches applied.
 struct RecoveryState {
     log_keys: LogKeys,
     run_keys: RunKeys,
@@ -60,12 +60,12 @@ struct RecoveryState {
     replay_bytes: u64,
 }
 
-/// A row of the tail.
+/// A record found during replay.
 struct ReplayedRecord {
     slot: Slot,
     seq: SequenceNumber,
     record_key: RecordKey,
-    /// Whether the tail had a row of the register before.
+    /// Whether an earlier replayed entry has the same record key.
     has_earlier: bool,
 }
 
@@ -77,15 +77,16 @@ pub(super) fn open(
 ) -> Result<RecoveredDrive, Error> {
     let root = DriveRoot::open(path, expected)?;
     let keys = root.formatted().keys(&options.secret);
-    let keys = keys.ok_or_else(|| Error::Offline("it is sealed with another secret".into()))?;
+    let keys =
+        keys.ok_or_else(|| Error::Offline("the drive is encrypted with another secret".into()))?;
     let writable = is_writable(&root, options);
     let failpoints = options.failpoints.for_drive(expected.drive_index);
     let shards = ShardFiles::open(&root, &keys)?.with_open_file_limit(options.limits.open_files);
     let shards = Arc::new(shards.with_failpoints(failpoints.clone()));
     let index = path.join("index");
     let runs = runs_directory(&index);
-    // What a disk cannot read at a start is not given up as damage: a drive that is offline can be tried
-    // again, and one that dropped what it could not read has lost it.
+    // Read errors at startup are not treated as corruption. An offline drive can be retried,
+    // whereas discarding unreadable data loses it permanently.
     let io = |error: io::Error| from_io(&error);
     let segments = open_log(&root, &index, options).map_err(io)?;
     let ids = segments.list(writable).map_err(io)?;
@@ -118,7 +119,7 @@ pub(super) fn open(
     check_damage_policy(&root, options, damage)?;
     let behind = replayed.end.next_batch <= options.expected_position;
     replayed.end.next_batch = replayed.end.next_batch.max(options.expected_position + 1);
-    let behind = behind.then_some("it knows less than its peers remember of it");
+    let behind = behind.then_some("the log is behind the position recorded by the other drives");
     // A replacement is always behind the drive that it replaces.
     let is_new = damage.is_none()
         && state.rebuild_state == RebuildState::Rebuilding
@@ -164,8 +165,8 @@ fn check_damage_policy(
     match damage.filter(|_| refuses) {
         None => Ok(()),
         Some(damage) => Err(Error::Offline(Arc::from(format!(
-            "the drive is damaged beyond automatic repair ({damage}); \
-             `sarsen ledger recover --trust-drives` lists the affected objects"
+            "the drive is damaged beyond automatic repair ({damage}); `sarsen cluster-state \
+             recover --accept-stale-drives` lists the affected objects"
         )))),
     }
 }
@@ -183,7 +184,7 @@ fn refresh_manifests(
     }
 }
 
-/// Creates the directories below `index` and opens that of the log.
+/// Creates the subdirectories of `index` and opens the log directory.
 fn open_log(root: &DriveRoot, index: &Path, options: &Options) -> io::Result<Segments> {
     let (log, runs) = (index.join("log"), runs_directory(index));
     let writable = is_writable(root, options);
@@ -202,7 +203,7 @@ fn open_log(root: &DriveRoot, index: &Path, options: &Options) -> io::Result<Seg
     Ok(segments)
 }
 
-/// The manifest to begin with, and what is wrong if it is not the newest there should be.
+/// Loads the manifest. If it is lost, returns an empty one and a description of the damage.
 fn load_manifest(
     manifests: &ManifestStore,
     segments: &[u64],
@@ -211,13 +212,13 @@ fn load_manifest(
     let fallback = |newest, damage| {
         let mut manifest = Manifest::empty(RebuildState::Rebuilding);
         manifest.generation = newest;
-        // What is in the log is all that is left: it is read from its first segment on.
+        // Only the log is left, so replay it from its first segment.
         manifest.replay.segment = segments.first().copied().unwrap_or(1);
         (manifest, Some(damage))
     };
     Ok(match manifests.load().map_err(|error| from_io(&error))? {
         LoadedManifest::Valid(manifest) => (*manifest, None),
-        LoadedManifest::Damaged(newest) => fallback(newest, "no manifest reads well"),
+        LoadedManifest::Damaged(newest) => fallback(newest, "all manifests are damaged"),
         LoadedManifest::Missing if segments.is_empty() => {
             (Manifest::empty(options.initial_state), None)
         }
@@ -225,7 +226,8 @@ fn load_manifest(
     })
 }
 
-/// Opens the runs that the manifest lists; those that cannot be are taken off the list.
+/// Opens the manifest's runs. Damaged or missing runs are removed from `manifest` and reported in
+/// `damage`.
 fn open_runs(
     directory: &Path,
     manifest: &mut Manifest,
@@ -248,7 +250,7 @@ fn open_runs(
                 lost.insert(meta.id);
             }
             Err(Error::Io(io::ErrorKind::NotFound)) => {
-                *damage = damage.or(Some("a run is missing"));
+                *damage = damage.or(Some("an index run is missing"));
                 lost.insert(meta.id);
             }
             Err(error) => return Err(error),
@@ -275,8 +277,9 @@ fn remove_unlisted_runs(directory: &Path, manifest: &Manifest) -> io::Result<()>
     Ok(())
 }
 
-/// Opens the segments in front of the log's tail; says which files there are behind. One that the
-/// manifest lists may be gone: what lived in it was moved, and no manifest was written since.
+/// Opens the segments before the replay position, and returns the IDs of the rest.
+///
+/// A listed segment may be missing if it was garbage-collected after the manifest was written.
 fn open_segments(
     segments: &Segments,
     manifest: &Manifest,
@@ -292,7 +295,7 @@ fn open_segments(
     for id in ids.iter().copied().filter(|id| *id < replay_start) {
         match listed.get(&id) {
             Some(state) => segments.open_immutable(id, state.live, state.used, state.last_batch)?,
-            // Collected, and then the server stopped.
+            // Garbage-collected, but not removed before the server stopped.
             None if writable => segments.remove(id)?,
             None => {}
         }
@@ -304,7 +307,8 @@ fn open_segments(
         .collect())
 }
 
-/// Rows are read on from a segment that the manifest lists, though its header is damaged.
+/// Opens listed segments that replay skipped because of a damaged header, so that their records
+/// stay readable.
 fn open_damaged_segments(
     segments: &Segments,
     manifest: &Manifest,
@@ -313,7 +317,7 @@ fn open_damaged_segments(
     let listed = manifest.segments.iter();
     for state in listed.filter(|state| tail_ids.contains(&state.id)) {
         if segments.get(state.id).is_none() {
-            // What is live in it is counted with the tail.
+            // `update_live_bytes` adds the live bytes later.
             segments.open_immutable(state.id, 0, state.used, state.last_batch)?;
             if let Some(segment) = segments.get(state.id) {
                 segment.suspect.store(true, Ordering::Relaxed);
@@ -323,7 +327,8 @@ fn open_damaged_segments(
     Ok(())
 }
 
-/// Readies the segment that the next batch goes to; `None` on a read-only mount.
+/// Prepares the active and spare segments. Returns the active segment and its append offset, or
+/// `None` on a read-only mount.
 fn prepare_active_segment(
     segments: &Segments,
     replayed: ReplayOutcome,
@@ -351,7 +356,7 @@ fn prepare_active_segment(
     };
     while segments.spare_count() < TARGET_SPARES {
         match segments.create_spare() {
-            // What is deleted makes room.
+            // Open the drive anyway, so that deletions can free space.
             Err(error) if from_io(&error) == Error::Full => break,
             prepared => prepared?,
         }
@@ -396,7 +401,7 @@ impl RecoveryState {
         }
     }
 
-    /// Takes in a batch; `None` if an entry of it does not parse.
+    /// Applies a replayed batch. Returns `None` if an entry is malformed.
     fn apply(&mut self, batch: &Batch<'_>, segment: &Segment, offset: u32) -> Option<()> {
         self.replay_bytes += u64::from(batch.header.len);
         for (drive_index, position) in (0..).zip(&batch.header.peers) {
@@ -483,7 +488,7 @@ impl RecoveryState {
         *self.live_deltas.entry(freed.segment).or_default() -= i128::from(freed.bytes);
     }
 
-    /// Applies the damage found at startup to the drive's standing, and returns what to report.
+    /// Applies the damage found at startup to the rebuild state, and returns the damage to report.
     fn apply_damage(
         &mut self,
         damage: Option<&'static str>,
@@ -491,34 +496,37 @@ impl RecoveryState {
         options: &Options,
     ) -> Option<&'static str> {
         if options.on_damage == DamagePolicy::Inspect {
-            // A read-only drive that is joining would reject reads.
+            // A read-only drive that is rebuilding would reject reads.
             let rebuild_state = std::mem::replace(&mut self.rebuild_state, RebuildState::InSync);
             let is_incomplete = rebuild_state == RebuildState::Rebuilding;
             return damage.or(is_incomplete.then_some("damaged metadata was discarded earlier"));
         }
         self.require_rebuild(damage?, is_new);
-        // Even an empty table is then flushed: the next start begins behind the damage.
+        // Force a flush even of an empty memtable, to move the replay position past the damage.
         self.replay_bytes = self.replay_bytes.max(1);
         damage
     }
 
-    /// A part of what the drive held may be lost: it does not vote until it is rebuilt.
+    /// Excludes the drive from the read quorum until it is rebuilt, because it may have lost data.
     fn require_rebuild(&mut self, damage: &'static str, is_new: bool) {
         if is_new {
             tracing::info!("new drive, rebuilding");
         } else {
             tracing::error!(
                 damage,
-                "drive is damaged: it does not vote until it is rebuilt"
+                "drive is damaged; excluded from the read quorum until it is rebuilt"
             );
         }
         self.rebuild_state = RebuildState::Rebuilding;
-        // What was settled rests on rows that may be lost.
+        // The watermarks refer to records that may be lost.
         self.watermarks.clear();
     }
 
-    /// What the drive's threads share.
-    #[expect(clippy::too_many_arguments, reason = "each is a part of it, made once")]
+    /// Builds the state that the drive's threads share.
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "each argument is a component of `Shared`"
+    )]
     fn build_shared(
         &mut self,
         identity: &Identity,
@@ -566,7 +574,7 @@ impl RecoveryState {
         }
     }
 
-    /// Brings the segments' counts up to date.
+    /// Adds the changes from replay to each segment's live byte count.
     fn update_live_bytes(&self, segments: &Segments) {
         for (id, change) in &self.live_deltas {
             if let Some(segment) = segments.get(*id) {
@@ -578,7 +586,7 @@ impl RecoveryState {
         }
     }
 
-    /// What the committer begins with.
+    /// Builds the committer's initial state, and schedules the pruning of replayed keys.
     fn into_committer_init(
         self,
         shared: &Arc<Shared>,

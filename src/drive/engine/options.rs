@@ -1,4 +1,4 @@
-//! How a drive is to be run.
+//! Configuration of a local drive.
 
 use std::time::Duration;
 
@@ -8,37 +8,41 @@ use crate::encryption::Secret;
 use crate::failpoint::Failpoints;
 use crate::files::MAX_OPEN_FILES;
 
-/// The bounds within which a drive answers or counts as failing.
+/// Timeouts and resource limits of a drive.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// After this a read is [`crate::Error::Timeout`] for its caller.
+    /// Time after which a read fails with [`crate::Error::Timeout`].
     pub read_timeout: Duration,
-    /// After this a write is; it may still happen.
+    /// Time after which a write fails with [`crate::Error::Timeout`]. It may still take effect.
     pub write_timeout: Duration,
-    /// A drive that writes no batch for so long while a write waits counts as hung.
+    /// The drive is considered hung if it writes no batch for this long while a write is waiting.
     pub stall_timeout: Duration,
-    /// Threads that read, at most.
+    /// Maximum number of read threads.
     pub read_threads: usize,
-    /// Reads that wait for a thread; more are refused as timed out.
+    /// Maximum number of reads waiting for a thread. Further reads time out immediately.
     pub max_queued_reads: usize,
-    /// Requests in a row that were not answered in time before the drive counts as hung.
+    /// Number of consecutive timeouts after which the drive is considered hung.
     pub max_timeouts: u32,
     /// Bytes of index blocks kept in memory.
     pub cache_bytes: usize,
-    /// Marks of removed entries that one page of a scan passes: millions may lie side by side, and a read has its time.
+    /// Number of index deletions after which a scan page ends. Millions can be adjacent, and
+    /// skipping them all would exceed the read timeout.
     pub max_deletions: usize,
     /// Shard files kept open for reading.
     pub open_files: usize,
-    /// Buffers of 2 MiB in which short frames are gathered for long writes.
+    /// Number of 2 MiB buffers that coalesce small frames into large writes.
     pub gather_buffers: usize,
-    /// No new segment of the log is longer, whatever room the disk has. An entry that fits into
-    /// none is refused as by a full disk: less than 16 MiB is for tests.
+    /// Maximum length of a new log segment in bytes. An entry that does not fit fails as if the
+    /// disk were full, so values below 16 MiB are only for tests.
     pub max_segment_len: u64,
 }
 
 impl Limits {
-    /// For one of so many drives of a process that may have so many descriptors and bytes of memory. All together keep a quarter
-    /// of the first open at most, and gather in an eighth of the second.
+    /// Returns the limits for one of `drives` drives in a process that may use `descriptors` file
+    /// descriptors and `memory` bytes.
+    ///
+    /// Together the drives use at most a quarter of the descriptors for open shard files, and an
+    /// eighth of the memory for write buffers.
     pub fn shared_by(drives: usize, descriptors: u64, memory: u64) -> Self {
         let per_drive = |total: u64| usize::try_from(total).unwrap_or(usize::MAX) / drives.max(1);
         let defaults = Self::default();
@@ -51,7 +55,7 @@ impl Limits {
 }
 
 impl Default for Limits {
-    /// For a disk in order, SSD or HDD.
+    /// Returns limits that suit a healthy SSD or HDD.
     fn default() -> Self {
         Self {
             read_timeout: Duration::from_secs(5),
@@ -80,27 +84,28 @@ pub enum DamagePolicy {
     Discard,
 }
 
-/// How a drive is opened.
+/// Options for [`crate::LocalDrive::open`].
 #[derive(Clone)]
 pub struct Options {
-    /// What it was formatted with.
+    /// The secret that the drive was formatted with.
     pub secret: Secret,
-    /// Its bounds.
+    /// Timeouts and resource limits.
     pub limits: Limits,
-    /// What a drive is that was never written to: part of a set that is being formed, or a
-    /// replacement that must be rebuilt first.
+    /// The state of a drive that has never been written to: in sync if its set is being
+    /// bootstrapped, or rebuilding if it is a replacement.
     pub initial_state: RebuildState,
-    /// A log position that the drive's seat reached, as its peers remember. A drive that knows less
-    /// lost something, whatever it says of itself: it joins, and its log goes on behind this.
+    /// The log position that the peers recorded for this drive position. A drive whose log ends
+    /// earlier has lost acknowledged writes: it opens as rebuilding, and its log continues after
+    /// this position.
     pub expected_position: u64,
     /// What to do about damage that no other drive can repair.
     pub on_damage: DamagePolicy,
-    /// Where tests may kill the process; to be shared by all drives of a process.
+    /// Crash test failpoints, shared by all drives of a process.
     pub failpoints: Failpoints,
 }
 
 impl Options {
-    /// Default limits, a set that is being formed, no fail points.
+    /// Returns the options for a drive of a new set, with default limits and no failpoints.
     pub fn new(secret: Secret) -> Self {
         Self {
             secret,

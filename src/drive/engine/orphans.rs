@@ -1,4 +1,4 @@
-//! Shard files that no row refers to: what crashes, lost commits and failed removals leave.
+//! Removes orphans: unreferenced shard files left by crashes, lost commits and failed unlinks.
 
 use std::time::{Duration, Instant};
 
@@ -11,22 +11,25 @@ use crate::files::{ShardFileEntry, ShardFileIter};
 use crate::index::ReadMode;
 use crate::record_key::RecordKey;
 
-/// A file younger than this is left alone, unless it is of an earlier life: its commit may be sent again, and then needs no new one.
+/// Younger files are kept unless they predate this startup, because a retried commit can still use
+/// them.
 const MIN_ORPHAN_AGE: Duration = Duration::from_secs(2 * 3600);
-/// How often all shard files are walked, and how soon after a crash, which forgets those that were to be removed.
+/// Time between sweeps over all shard files.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// Delay of the first sweep after a crash, which loses the list of files awaiting removal.
 const DELAY_AFTER_CRASH: Duration = Duration::from_secs(30);
-/// The pause after each file looked at, at least, so that a walk goes unnoticed.
+/// Minimum pause after each file, to limit the effect on client requests.
 const MIN_PAUSE: Duration = Duration::from_millis(2);
-/// How long a batch is waited for. Who gives up meets the file again in the next walk.
+/// How long to wait for the current batch. After a timeout the file is left for the next sweep.
 const BATCH_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Walks over all shard files, one at a time: a walk takes hours, and its thread has other work.
+/// Sweeps the shard files one per step, because a sweep takes hours and shares the compactor
+/// thread.
 pub(super) struct OrphanSweeper<'a> {
     shared: &'a Shared,
     opened: Instant,
     walk: Option<ShardFileIter<'a>>,
-    /// When the next file is looked at, or the next walk begins.
+    /// When to check the next file or start the next sweep.
     due: Instant,
 }
 
@@ -46,18 +49,19 @@ impl<'a> OrphanSweeper<'a> {
         }
     }
 
-    /// For how long there is nothing to do.
+    /// Returns the time until the next step is due.
     pub(super) fn time_until_due(&self) -> Duration {
         self.due.saturating_duration_since(Instant::now())
     }
 
-    /// Does what is due. Says whether a walk began.
+    /// Performs the next step if it is due. Returns `true` if a new sweep started.
     pub(super) fn step(&mut self) -> bool {
         let started = Instant::now();
         if started < self.due {
             return false;
         }
-        // A drive that lost rows must not take its files for orphans.
+        // A rebuilding drive may have lost records, so unreferenced files are not necessarily
+        // orphans.
         if self.shared.health.rebuild_state() == RebuildState::Rebuilding {
             self.due = started + DELAY_AFTER_CRASH;
             return false;
@@ -72,7 +76,9 @@ impl<'a> OrphanSweeper<'a> {
             .map(|file| remove_if_orphan(self.shared, &file?, min_age))
         {
             Some(Ok(())) => {}
-            Some(Err(error)) => tracing::debug!(%error, "a shard file is not looked at"),
+            Some(Err(error)) => {
+                tracing::debug!(%error, "failed to check whether a shard file is orphaned")
+            }
             None => self.walk = None,
         }
         let pause = started.elapsed().max(MIN_PAUSE);
@@ -81,7 +87,7 @@ impl<'a> OrphanSweeper<'a> {
     }
 }
 
-/// Removes a published file, at least `age` old, that the row of no register lists.
+/// Removes a published file if it is at least `min_age` old and no record refers to it.
 fn remove_if_orphan(
     shared: &Shared,
     file: &ShardFileEntry,
@@ -92,11 +98,11 @@ fn remove_if_orphan(
         && header.age >= min_age
         && !shared.pins.is_pinned(data)
         && is_orphan(shared, data, generation, &header.record_key)?
-        // No commit is under way from here on, whatever the clock makes of the file's age.
+        // Check again with no commit in progress, so that safety does not depend on the clock.
         && let Some(_batch) = shared.batch_lock.try_lock_for(BATCH_LOCK_TIMEOUT)
         && is_orphan(shared, data, generation, &header.record_key)?
     {
-        tracing::debug!(%data, generation, "an orphan is removed");
+        tracing::debug!(%data, generation, "removing orphaned shard file");
         shared.shards.remove(data, generation)?;
         shared.obsolete_files.lock().remove(&(data, generation));
     }
@@ -121,7 +127,7 @@ fn is_orphan(
     }
 }
 
-/// Whether a row of the register lists the file.
+/// Returns whether a record of `record_key` refers to the file.
 fn is_referenced(shared: &Shared, record_key: &RecordKey, data: DataId) -> Result<bool, Error> {
     let bytes = record_key.as_bytes();
     let mut parts = Vec::new();
@@ -212,7 +218,7 @@ mod tests {
             opened,
             ..OrphanSweeper::new(shared, true)
         });
-        assert_eq!(remaining(), [true; 3], "they are of this life");
+        assert_eq!(remaining(), [true; 3], "recent files are kept");
         let batch = shared.batch_lock.lock();
         sweep(OrphanSweeper::new(shared, true));
         assert_eq!(remaining(), [true; 3]);

@@ -1,4 +1,4 @@
-//! Shard files that are being read.
+//! Pins that keep shard files on disk while they are being read.
 
 use std::collections::HashMap;
 use std::future::ready;
@@ -12,13 +12,13 @@ use super::local::{ReadHandle, ReadPool};
 use super::shared::Shared;
 use crate::api::{DriveFuture, Error, ShardRead, ShardReader};
 
-/// How many readers each file has. What is held stays on the disk when its last row goes, and is
-/// removed when its last reader has done. A start knows of no readers.
+/// The reader count of each shard file. A pinned file outlives its last record, and is removed
+/// after its last reader finishes. Pins are not persisted.
 #[derive(Default)]
 pub(super) struct FilePins(Mutex<HashMap<DataId, u32>>);
 
 impl FilePins {
-    /// Whether anybody reads the file.
+    /// Returns whether the file has a reader.
     pub(super) fn is_pinned(&self, data: DataId) -> bool {
         self.0.lock().contains_key(&data)
     }
@@ -30,7 +30,7 @@ impl FilePins {
         }
     }
 
-    /// Says which of them nobody holds any more.
+    /// Releases one pin on each file, and returns the files that are no longer pinned.
     fn unpin(&self, files: &[DataId]) -> Vec<DataId> {
         let mut pins = self.0.lock();
         let mut unpinned = Vec::new();
@@ -48,21 +48,21 @@ impl FilePins {
     }
 }
 
-/// Files that somebody reads. Between two reads it does not keep the drive open: whoever reads may be
-/// slow, and a drive that is out of service is to be opened anew.
+/// The [`ShardReader`] of a local drive. It holds only a weak reference between reads, so that a
+/// slow client cannot prevent a failed drive from being reopened.
 pub(super) struct PinnedFiles {
     drive: Weak<Shared>,
     read_pool: ReadPool,
     files: Arc<[DataId]>,
-    /// Generations that no row listed when it began; none, nearly always.
+    /// File generations that were already unreferenced when they were pinned. Usually empty.
     obsolete: Vec<(DataId, u32)>,
 }
 
 impl PinnedFiles {
-    /// Holds the files. What is to be removed already is not for new readers: they would take it
-    /// for a shard that counts.
+    /// Pins the files. Generations that already await removal are hidden, so that the reader does
+    /// not mistake them for current shards.
     pub(super) fn new(reader: ReadHandle, files: Arc<[DataId]>) -> Self {
-        // Held first: what is not doomed after that stays.
+        // Pin first, so that a file that is not obsolete at the check cannot be removed afterwards.
         reader.shared.pins.pin(&files);
         let obsolete = reader.shared.obsolete_generations(&files);
         Self {
@@ -101,7 +101,7 @@ impl Drop for PinnedFiles {
 }
 
 impl Shared {
-    /// Those of the files that no row lists any more, with their generations.
+    /// Returns the generations of `files` that await removal.
     fn obsolete_generations(&self, files: &[DataId]) -> Vec<(DataId, u32)> {
         let obsolete_files = self.obsolete_files.lock();
         if obsolete_files.is_empty() {
@@ -133,7 +133,7 @@ mod tests {
         directory.join(format!("{data}.0")).exists()
     }
 
-    /// Writes an object whose bytes are in a file; returns the file's id.
+    /// Writes an object with a shard file, and returns its data ID.
     async fn write(drive: &impl Drive, key: &str, sequence: u64) -> DataId {
         let mut commit = commit(key, sequence, 9);
         let mut header = commit.record.header;
@@ -167,7 +167,7 @@ mod tests {
     fn wait_until_removed(root: &Path, data: DataId) {
         let deadline = Instant::now() + Duration::from_secs(10);
         while file_exists(root, data) {
-            assert!(Instant::now() < deadline, "{data} is not removed");
+            assert!(Instant::now() < deadline, "{data} was not removed");
             std::thread::yield_now();
         }
     }
@@ -181,7 +181,7 @@ mod tests {
             let readers = [0, 1].map(|_| drive.read_shards([read].into()));
             discard_record(&drive, "a", 1).await;
             discard_record(&drive, "b", 2).await;
-            // Files are seen to in turn: the first one's has come by then.
+            // Files are removed in order, so the first has been processed once the second is gone.
             wait_until_removed(root, unread);
             let [first, second] = readers;
             drop(first);
@@ -196,13 +196,13 @@ mod tests {
             let late = drive.read_shards([read].into());
             assert_eq!(late.read(request).await, Err(Error::Missing));
             drop(second);
-            assert!(file_exists(root, read), "who comes late holds it too");
+            assert!(file_exists(root, read), "a late reader also pins the file");
             drop(late);
             wait_until_removed(root, read);
         });
     }
 
-    /// Fails if a drive that is out of service stays in use as long as somebody is slow to read.
+    /// A slow reader must not keep a failed drive locked.
     #[test]
     fn idle_reader_does_not_block_reopening() {
         let dir = formatted_dir();

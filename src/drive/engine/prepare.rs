@@ -1,4 +1,4 @@
-//! What each request puts into a batch, and what it is refused for.
+//! Validates the committer's jobs and encodes them into the pending batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,19 +17,20 @@ use crate::api::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Record, Wat
 use crate::index::ReadMode;
 use crate::record_key::{KeySpace, RecordKey};
 
-/// What a drop takes in a batch beside its register, from above.
+/// Upper bound on the size of a drop entry, excluding its record key.
 const DROP_ENTRY_OVERHEAD: usize = 128;
 
-/// A row of a register as of the batch in the making.
+/// A record from the index or from the pending batch.
 pub(super) struct IndexedRecord {
     pub(super) key: Vec<u8>,
     pub(super) value: IndexValue,
-    /// The row itself, where it is not yet in the log.
+    /// The full record, if it is not in the log yet.
     record: Option<Arc<Record>>,
 }
 
 impl Committer {
-    /// Takes in what was told since the last batch, and drops what is superseded by it.
+    /// Logs the watermarks received since the last batch, and prunes the records that they
+    /// supersede.
     pub(super) fn prepare_watermarks(&mut self, update: WatermarkUpdate) {
         let mut slots = Vec::new();
         for mark in &update.watermarks {
@@ -56,7 +57,7 @@ impl Committer {
         }
     }
 
-    /// Refuses a lower fence, and puts a higher one into the batch.
+    /// Rejects a lower fence, and adds a higher one to the batch (commit rule 2).
     pub(super) fn raise_fence(&mut self, fence: Fence, space: LogSpace) -> Result<(), Error> {
         let Some(stored) = self.fences.get_mut(fence.slot.index()) else {
             return Err(Error::Corrupt("no such slot"));
@@ -75,7 +76,7 @@ impl Committer {
         Ok(())
     }
 
-    /// A row.
+    /// Validates a commit, publishes its shard files and adds its record to the batch.
     pub(super) fn prepare_commit(&mut self, commit: Commit, space: LogSpace) -> Result<(), Error> {
         self.raise_fence(commit.fence, space)?;
         let Commit {
@@ -107,7 +108,7 @@ impl Committer {
         if let Some(max_seq) = self.max_seq.get_mut(fence.slot.index()) {
             *max_seq = seq.max(*max_seq);
         }
-        // The first row of a version replaces nothing, however many others the key has.
+        // The first record of a version supersedes nothing, however many versions the key has.
         let is_first = record.header.version == VersionId::Versioned(seq);
         let may_supersede =
             !is_newest || !is_first && self.tree.may_contain(record_key.as_bytes(), hash);
@@ -164,13 +165,14 @@ impl Committer {
         self.pending.push_update(key, Change::Put(bytes, record));
     }
 
-    /// What the row replaces if it is here already; refuses another row under the same order.
+    /// Returns the log space of an existing copy of `record`, which the new copy frees. Fails if a
+    /// different record has the same sequence number.
     fn check_duplicate(
         &self,
         record_key: &RecordKey,
         record: &Record,
     ) -> Result<Option<FreedSpace>, Error> {
-        // What cannot be read cannot be compared: heal must be able to write it again.
+        // Skip the comparison if the index is unreadable, so that heal can rewrite the record.
         let records = self.load_records(record_key).unwrap_or_default();
         let Some(indexed) = records
             .iter()
@@ -182,7 +184,7 @@ impl Committer {
         if indexed.value.header != record.header {
             return conflict;
         }
-        // An empty tail substitutes for metadata that was unreadable, and may be replaced by it.
+        // Empty metadata substitutes for metadata that was unreadable, and may be replaced by it.
         match &indexed.record {
             Some(existing) if **existing != *record && !existing.metadata.is_empty() => {
                 return conflict;
@@ -205,7 +207,7 @@ impl Committer {
         Ok(Some(FreedSpace::from_location(indexed.value.location)))
     }
 
-    /// Gives the row's staged files their names.
+    /// Renames the record's staged shard files to their final paths.
     fn publish(&mut self, record: &Record) -> Result<(), Error> {
         if !matches!(
             record.header.location,
@@ -220,7 +222,8 @@ impl Committer {
                 if !self.has_file(data) {
                     return Err(Error::NotStaged(data));
                 }
-                // It may have got its name in a life that ended before that was synced.
+                // A previous process may have renamed the file and crashed before syncing the
+                // directory.
                 self.pending
                     .published
                     .push(self.shared.shards.sync_handle(data)?);
@@ -248,7 +251,7 @@ impl Committer {
         let current = self.generation(data)?;
         let generation = match current {
             None if shards.len(data, 0) == Err(Error::Missing) => 0,
-            // What lies there already, even an orphan, is never replaced.
+            // Never overwrite an existing file, even an orphan.
             _ => {
                 let last = shards.generations(data)?.last().copied().max(current);
                 last.map_or(0, |last| last + 1)
@@ -268,10 +271,11 @@ impl Committer {
         Ok(())
     }
 
-    /// The generation of a file that counts, if it was ever another than 0.
+    /// Returns the current generation of a file, or `None` if the index has no entry, which means
+    /// 0.
     pub(super) fn generation(&self, data: DataId) -> Result<Option<u32>, Error> {
         let key = keys::file_key(data);
-        let malformed = Error::Corrupt("index entry does not parse");
+        let malformed = Error::Corrupt("malformed index entry");
         let value = match self.pending_change(&key) {
             Some(Change::Raw(value)) => Some(value.clone()),
             Some(_) => None,
@@ -284,7 +288,7 @@ impl Committer {
             .transpose()
     }
 
-    /// What this batch does to a key, if anything.
+    /// Returns the pending batch's last change to `key`, if any.
     fn pending_change(&self, key: &[u8]) -> Option<&Change> {
         let updates = self.pending.updates.iter().rev();
         updates
@@ -293,7 +297,7 @@ impl Committer {
             .map(|update| &update.change)
     }
 
-    /// The rows of a register, newest first, this batch included.
+    /// Returns the records of a key, newest first, with the pending batch applied.
     pub(super) fn load_records(&self, record_key: &RecordKey) -> Result<Vec<IndexedRecord>, Error> {
         let bytes = record_key.as_bytes();
         let mut records = Vec::new();
@@ -328,7 +332,8 @@ impl Committer {
         Ok(records)
     }
 
-    /// Writes to the small store. No server starts without them: they have space of their own.
+    /// Adds metadata KV writes. They have reserved space, because the server cannot start without
+    /// them.
     pub(super) fn prepare_meta(
         &mut self,
         writes: &[MetaWrite],
@@ -354,7 +359,7 @@ impl Committer {
         Ok(())
     }
 
-    /// Rows that the caller may take away.
+    /// Adds the removals that a discard requests.
     pub(super) fn prepare_discard(
         &mut self,
         discard: &Discard,
@@ -375,14 +380,15 @@ impl Committer {
         Ok(())
     }
 
-    /// Drops the rows of a register that a settled one of the same version replaces, as far as the batch has room.
+    /// Drops the records that a newer committed record of the same version supersedes (commit rule
+    /// 6). Drops that do not fit in this batch are deferred.
     pub(super) fn prune_superseded(&mut self, record_key: &RecordKey) {
         let budget = MAX_DROP_BYTES.saturating_sub(self.pending.drop_bytes);
         let max_drops = budget / (record_key.as_bytes().len() + DROP_ENTRY_OVERHEAD);
         if max_drops == 0 {
             return self.pending.deferred_prunes.push(record_key.clone());
         }
-        // Unreadable for now: found again when its runs are merged.
+        // If the key is unreadable now, compaction finds it again later.
         let Ok(records) = self.load_records(record_key) else {
             return;
         };
@@ -416,7 +422,7 @@ impl Committer {
         }
     }
 
-    /// Takes rows away, and their files unless `rest` or the caller needs them.
+    /// Removes records, and those of their files that neither `remaining` nor `keep` refers to.
     fn remove_records(
         &mut self,
         record_key: &RecordKey,
@@ -441,7 +447,7 @@ impl Committer {
         if files.is_empty() {
             return;
         }
-        // A list that cannot be read could hold any of them. What stays behind is an orphan.
+        // An unreadable record could refer to any of the files, so leave them to the orphan sweep.
         let Some(mut referenced) = self.referenced_files(remaining) else {
             return;
         };
@@ -462,12 +468,12 @@ impl Committer {
         }
     }
 
-    /// The files that parts share with their object, as far as the other ones list them: an upload
-    /// that is completed may still be there, and be completed again.
+    /// Returns the files referenced by a part's object, or by an object's parts. Both share files,
+    /// and a completed upload may still exist and be completed again.
     fn shared_part_files(&self, record_key: &RecordKey) -> Result<Vec<DataId>, Error> {
         if let Some(object) = record_key.object_of_upload() {
             let records = self.load_records(&object)?;
-            let unreadable = Error::Corrupt("a row that lists files cannot be read");
+            let unreadable = Error::Corrupt("a record that refers to shard files is unreadable");
             return self.referenced_files(&records).ok_or(unreadable);
         }
         let mut files = Vec::new();
@@ -498,7 +504,8 @@ impl Committer {
         let Ok(generation) = self.generation(data) else {
             return;
         };
-        // Without its note a few bytes stay in the index, of a file that nothing lists.
+        // If the batch has no space for the entry, a few bytes leak in the index, which is
+        // harmless.
         if generation.is_some() && self.pending.file_removals < MAX_FILE_REMOVALS {
             self.pending.file_removals += 1;
             entry::put_file(&mut self.pending.buffer, data, None);
@@ -510,7 +517,7 @@ impl Committer {
             .push((data, generation.unwrap_or(0)));
     }
 
-    /// The files that rows list; `None` if one of them cannot be read.
+    /// Returns the files that `records` refer to, or `None` if a record is unreadable.
     fn referenced_files(&self, records: &[IndexedRecord]) -> Option<Vec<DataId>> {
         let mut files = Vec::new();
         for indexed in records {
@@ -535,7 +542,8 @@ impl Committer {
         Some(files)
     }
 
-    /// Rows that the collector wants elsewhere, if they still are where it found them.
+    /// Copies records for log garbage collection, skipping those that were moved or removed since
+    /// they were read.
     pub(super) fn prepare_moves(
         &mut self,
         moves: &[MovedRecord],
@@ -561,7 +569,7 @@ impl Committer {
             else {
                 continue;
             };
-            let malformed = Error::Corrupt("index entry does not parse");
+            let malformed = Error::Corrupt("malformed index entry");
             let bytes = current
                 .first_chunk::<RECORD_HEADER_LEN>()
                 .ok_or(malformed)?;
@@ -576,7 +584,7 @@ impl Committer {
         Ok(())
     }
 
-    /// Whether the drive votes from now on.
+    /// Adds a change of the rebuild state. A rebuild cannot complete while damage is outstanding.
     pub(super) fn prepare_rebuild_state(
         &mut self,
         rebuild_state: RebuildState,
@@ -587,10 +595,12 @@ impl Committer {
         }
         let damaged = self.shared.tasks.with_state(|tasks| tasks.damaged);
         if damaged && rebuild_state == RebuildState::InSync {
-            return Err(Error::Corrupt("the next start would find the damage again"));
+            return Err(Error::Corrupt("log damage has not been checkpointed yet"));
         }
         if self.shared.health.has_lost_records() && rebuild_state == RebuildState::InSync {
-            return Err(Error::Corrupt("rows were lost since its rebuild began"));
+            return Err(Error::Corrupt(
+                "records were lost after the rebuild started",
+            ));
         }
         entry::put_rebuild_state(&mut self.pending.buffer, rebuild_state);
         self.pending.rebuild_state = Some(rebuild_state);
@@ -598,7 +608,7 @@ impl Committer {
     }
 }
 
-/// The last 32 bytes of a row's index key.
+/// Returns the last 32 bytes of a record's index key.
 fn seq_suffix(record: &Record) -> [u8; RecordKey::SEQ_SUFFIX_LEN] {
     let mut suffix = [0; RecordKey::SEQ_SUFFIX_LEN];
     suffix[..16].copy_from_slice(&encode_descending(record.header.created_seq));

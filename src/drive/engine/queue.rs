@@ -1,4 +1,4 @@
-//! What waits for a drive's committer.
+//! The job queue of a drive's committer.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,62 +14,62 @@ use crate::api::{Commit, Committed, Discard, Error, Fence, MetaWrite};
 use crate::encryption::MAC_LEN;
 use crate::record_key::RecordKey;
 
-/// Bytes of jobs taken into one batch, unless a single one is larger.
+/// Maximum size of the jobs in one batch, unless a single job is larger.
 const MAX_BATCH_BYTES: usize = 8 << 20;
-/// Jobs taken into one batch.
+/// Maximum number of jobs in one batch.
 const MAX_BATCH_JOBS: usize = 4096;
-/// Bytes that may wait; more are refused, since a drive that far behind is as good as hung.
+/// Jobs are rejected above this backlog, because a drive that far behind is effectively hung.
 const MAX_QUEUE_BYTES: usize = 256 << 20;
 
-/// About what a fence takes in a batch.
+/// Upper bound on the size of a fence entry.
 const FENCE_ENTRY_BYTES: usize = 64;
 
-/// Where an answer goes.
+/// The channel for a job's result.
 pub(super) type ReplySender<T> = oneshot::Sender<Result<T, Error>>;
 
-/// A row that the collector wants elsewhere.
+/// A live record that log garbage collection copies to the end of the log.
 pub(super) struct MovedRecord {
     /// Its index key.
     pub(super) key: Vec<u8>,
-    /// Where it was when its bytes were read.
+    /// The location that `bytes` was read from.
     pub(super) location: LogLocation,
     /// Its entry and frame.
     pub(super) bytes: Vec<u8>,
 }
 
-/// Something to be made durable.
+/// A request to the committer.
 pub(super) enum Job {
-    /// A row.
+    /// Stores a record.
     Commit(Box<Commit>, ReplySender<Committed>),
-    /// A higher fence.
+    /// Raises a fence.
     RaiseFence(Fence, ReplySender<()>),
-    /// Writes to the small store.
+    /// Writes to the metadata KV.
     Meta(Vec<MetaWrite>, ReplySender<()>),
-    /// Rows to take away.
+    /// Removes records.
     Discard(Box<Discard>, ReplySender<()>),
-    /// Rows to copy to the end of the log.
+    /// Copies records to the end of the log.
     Move(Vec<MovedRecord>, ReplySender<()>),
-    /// Whether the drive votes from now on.
+    /// Changes the drive's rebuild state.
     SetRebuildState(RebuildState, ReplySender<()>),
-    /// Registers in which something may be superseded.
+    /// Drops the superseded records of these keys.
     Prune(Vec<RecordKey>),
-    /// Writes out what was told. With `force`, a batch even if nothing was.
+    /// Writes the pending commit watermarks.
     Sync(Force, ReplySender<()>),
-    /// Starts a new table in memory.
+    /// Freezes the active memtable.
     Freeze(ReplySender<()>),
 }
 
-/// Whether a batch is written though there is nothing to say.
+/// Whether [`Job::Sync`] writes an empty batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Force {
-    /// Only if there is something.
+    /// Write a batch only if it has entries.
     No,
-    /// To find out whether the disk still writes.
+    /// Always write a batch, to test the disk.
     Yes,
 }
 
 impl Job {
-    /// About how many bytes of a batch it takes, from above.
+    /// Returns an upper bound on the job's size in a batch.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Commit(commit, _) => {
@@ -101,7 +101,8 @@ impl Job {
         }
     }
 
-    /// The same, of what it takes where there is room for that purpose alone.
+    /// Like [`Self::bytes`], but counts only what is written if the log has space for `purpose`
+    /// only.
     pub(super) fn bytes_for(&self, purpose: WritePurpose) -> usize {
         let is_object = |commit: &Commit| commit.record.header.kind == RecordKind::Object;
         match (purpose, self) {
@@ -116,7 +117,7 @@ impl Job {
         }
     }
 
-    /// Whether it is still to be done: not if a caller stopped waiting before it was begun.
+    /// Returns `false` for a client request whose caller has stopped waiting.
     pub(super) fn should_run(&self) -> bool {
         match self {
             Self::Commit(_, reply_tx) => !reply_tx.is_closed(),
@@ -131,9 +132,9 @@ impl Job {
         }
     }
 
-    /// Answers with an error.
+    /// Fails the job with `error`.
     pub(super) fn reject(self, error: Error) {
-        // Nobody waits any more: then nobody needs to know.
+        // The caller may have stopped waiting.
         let _ = match self {
             Self::Commit(_, reply_tx) => reply_tx.send(Err(error)).is_err(),
             Self::RaiseFence(_, reply_tx)
@@ -148,7 +149,7 @@ impl Job {
     }
 }
 
-/// The queue in front of a committer.
+/// A size-limited FIFO queue of jobs.
 #[derive(Default)]
 pub(super) struct Queue {
     state: Mutex<QueueState>,
@@ -163,7 +164,7 @@ struct QueueState {
 }
 
 impl Queue {
-    /// Appends a job; refuses it if the committer is gone or too far behind.
+    /// Appends a job, or rejects it if the queue is closed or full.
     pub(super) fn push(&self, job: Job) {
         let bytes = job.bytes();
         let mut state = self.state.lock();
@@ -182,8 +183,8 @@ impl Queue {
         self.not_empty.notify_one();
     }
 
-    /// Takes what is to go into the next batch, in order; waits for something to come. `None`
-    /// once the queue is closed and empty.
+    /// Blocks until there are jobs, moves one batch of them into `batch`, and returns their size in
+    /// bytes. Returns `None` once the queue is closed and empty.
     pub(super) fn take_batch(&self, batch: &mut Vec<Job>) -> Option<usize> {
         let mut state = self.state.lock();
         while state.jobs.is_empty() {
@@ -205,12 +206,12 @@ impl Queue {
         Some(taken)
     }
 
-    /// How many jobs wait.
+    /// Returns the number of queued jobs.
     pub(super) fn depth(&self) -> usize {
         self.state.lock().jobs.len()
     }
 
-    /// Refuses everything from now on. What waits is still done.
+    /// Rejects all new jobs. Queued jobs are still processed.
     pub(super) fn close(&self, reason: &str) {
         let mut state = self.state.lock();
         state.closed.get_or_insert_with(|| Arc::from(reason));

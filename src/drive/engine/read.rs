@@ -1,4 +1,4 @@
-//! Reading rows, pages of them, and small values.
+//! The read path: record lookups, scans, shard reads and the metadata KV.
 
 use std::sync::Arc;
 
@@ -20,19 +20,19 @@ use crate::index::ReadMode;
 use crate::os_error::UNREADABLE;
 use crate::record_key::RecordKey;
 
-/// How often a row that moves away while it is read is looked up again.
+/// How often a lookup is attempted if its records keep moving in the log.
 const MAX_LOOKUP_ATTEMPTS: usize = 8;
-/// More rows are not looked at on the thread of whoever asks.
+/// Lookups that visit more records than this run on the read pool instead of the caller's thread.
 const MAX_NON_BLOCKING_RECORDS: usize = 256;
 
-/// Collects the rows that a request wants, newest first.
+/// Applies a [`VersionSelector`] to the records of one key, newest first.
 struct RecordFilter {
     selector: VersionSelector,
     created_seq: Option<SequenceNumber>,
     decided: bool,
 }
 
-/// What becomes of a row in a walk.
+/// The filter's decision about a record.
 enum Choice {
     Take,
     Skip,
@@ -48,7 +48,7 @@ impl RecordFilter {
         }
     }
 
-    /// Looks at the next row of the register. `settled` is asked only where it matters.
+    /// Decides on the key's next record. `committed` is called only if the result depends on it.
     fn choose(&mut self, header: &RecordHeader, committed: impl FnOnce() -> bool) -> Choice {
         match self.selector {
             VersionSelector::Latest => {
@@ -86,11 +86,11 @@ impl RecordFilter {
 /// Why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ReadError {
-    /// The row is no longer where the index said.
+    /// The record is no longer at the location that the index returned.
     Moved,
-    /// It would have to wait for the disk.
+    /// A non-blocking read would have to wait for the disk.
     WouldBlock,
-    /// For good.
+    /// An error that is returned to the caller.
     Failed(Error),
 }
 
@@ -100,13 +100,14 @@ impl From<Error> for ReadError {
     }
 }
 
-/// A row of the log, and its frame.
+/// A record read from the log, and its inline frame.
 type RecordAndFrame = (Option<Arc<Record>>, Option<Bytes>);
 
 impl Shared {
-    /// Reads rows; the fence was raised before. May wait for the disk.
+    /// Reads records, blocking on the disk if necessary. The caller has already raised the fence.
     pub(super) fn read_records(&self, request: &RecordsRequest) -> Result<DriveRecords, Error> {
-        // A row may move or go between its lookup and its reading: then the index says so now.
+        // A record can be moved or dropped between the index lookup and the log read. A new lookup
+        // sees the change.
         for _ in 0..MAX_LOOKUP_ATTEMPTS {
             match self.try_read_records(&self.tree(), request, ReadMode::Point) {
                 Ok(records) => return Ok(records),
@@ -117,13 +118,14 @@ impl Shared {
         Err(Error::Timeout)
     }
 
-    /// Reads rows if that takes no disk: `None` if it does, or is not sure.
+    /// Reads records without blocking. Returns `None` if the caller must use a blocking read.
     pub(super) fn read_records_cached(&self, request: &RecordsRequest) -> Option<DriveRecords> {
         self.try_read_records(&self.tree(), request, ReadMode::NonBlocking)
             .ok()
     }
 
-    /// Reads a part of a shard file of a generation above that one. May wait for the disk.
+    /// Reads from a shard file whose generation is above `newer_than`, blocking on the disk if
+    /// necessary.
     pub(super) fn read_shard(
         &self,
         read: &ShardRead,
@@ -143,7 +145,7 @@ impl Shared {
         bytes.map_err(|error| self.track_error(error))
     }
 
-    /// As [`Shared::read_shard`], if that takes no disk; else `None`.
+    /// Like [`Shared::read_shard`], but returns `None` instead of blocking.
     pub(super) fn read_shard_cached(
         &self,
         read: &ShardRead,
@@ -158,7 +160,8 @@ impl Shared {
             .read_cached(read.data, generation, read.offset, read.len)
     }
 
-    /// The generation of a file that counts or, when its row went while it was read, counted last.
+    /// Returns a file's current generation, or its last one if its record was removed while it was
+    /// pinned.
     fn generation_to_read(
         &self,
         data: DataId,
@@ -177,6 +180,7 @@ impl Shared {
         }
     }
 
+    /// Counts a corrupt read, schedules repair or a disk probe if needed, and returns `error`.
     fn track_error(&self, error: Error) -> Error {
         if matches!(error, Error::Corrupt(_)) {
             Counters::add(&self.counters.corrupt_reads, 1);
@@ -255,8 +259,8 @@ impl Shared {
         Ok(records)
     }
 
-    /// A row, or nothing where a whole history is wanted and the row is damaged: the index tells
-    /// all the same that it is one of this drive's.
+    /// Reads a record. For `VersionSelector::All`, a damaged record yields `(None, None)`, because
+    /// its index entry still proves that the drive received it.
     fn read_record_or_skip(
         &self,
         request: &RecordsRequest,
@@ -267,7 +271,7 @@ impl Shared {
         let record_key = request.record_key.as_bytes();
         let read = match self.read_record(record_key, value, part, mode) {
             Err(ReadError::Moved) if self.is_location_current(record_key, value)? => {
-                Err(Error::Corrupt("row lies in a segment that is gone").into())
+                Err(Error::Corrupt("the record's log segment is missing").into())
             }
             read => read,
         };
@@ -286,7 +290,7 @@ impl Shared {
         }
     }
 
-    /// Whether the index leads to the same place still.
+    /// Returns whether the index still points to the same log location.
     fn is_location_current(&self, record_key: &[u8], value: &IndexValue) -> Result<bool, Error> {
         let (hash, mut is_current) = (self.run_keys.filter_hash(record_key), false);
         let created_seq = value.header.created_seq;
@@ -338,26 +342,27 @@ impl Shared {
         self.watermarks.read().covers(slot, seq)
     }
 
-    /// Reads a page of a scan, which ends early behind so many marks of entries that are gone.
+    /// Reads one page of a scan. The page ends early after `max_deletions` deleted entries.
     pub(super) fn read_page(&self, scan: &Scan, max_deletions: usize) -> Result<ScanPage, Error> {
         self.try_read_page(scan, max_deletions)
             .map_err(|error| self.track_error(error))
     }
 
-    /// Whether a row has no shard, or no more of it is left than the index has.
+    /// Returns whether a record was stored without its shard, or only its index entry remains.
     fn is_incomplete(&self, record_key: &[u8], value: &IndexValue) -> Result<bool, Error> {
         let is_lost = self.is_lost_from_log(record_key, value)?;
         if is_lost {
             self.log_loss_reported.call_once(|| {
                 let path = self.root.path().display();
-                tracing::error!(%path, "a part of the log is gone: its rows are rebuilt");
+                tracing::error!(%path, "part of the log is missing; its records will be rebuilt");
                 self.root.set_lost_files();
             });
         }
         Ok(is_lost || value.location.inline_len == len32(NO_SHARD.len()))
     }
 
-    /// Whether a row is gone from the log. Only what lies in no sound segment is read for that.
+    /// Returns whether a record's log entry is lost. Reads it only if its segment is missing or
+    /// suspect.
     fn is_lost_from_log(&self, record_key: &[u8], value: &IndexValue) -> Result<bool, Error> {
         if self.segments.is_healthy(value.location.segment) {
             return Ok(false);
@@ -379,7 +384,7 @@ impl Shared {
         loop {
             let next = iter.next_entry()?;
             let Some((key, value)) = next.filter(|(key, _)| key.starts_with(&scan.prefix)) else {
-                // The last register of all, or of the prefix.
+                // End of the index or of the prefix.
                 builder.end_key(&self.watermarks.read());
                 return Ok(builder.page);
             };
@@ -406,15 +411,14 @@ impl Shared {
                 builder.begin_key(record_key);
             }
             let Some(value) = value else { continue };
-            let value =
-                decode_value(key, value).ok_or(Error::Corrupt("index entry does not parse"))?;
+            let value = decode_value(key, value).ok_or(Error::Corrupt("malformed index entry"))?;
             let incomplete =
                 scan.selector == VersionSelector::All && self.is_incomplete(record_key, &value)?;
             builder.push_record(&value, incomplete, &self.watermarks.read());
         }
     }
 
-    /// Reads the small store.
+    /// Returns the metadata KV entries whose key starts with `prefix`.
     pub(super) fn read_meta(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Error> {
         self.try_read_meta(prefix)
             .map_err(|error| self.track_error(error))
@@ -428,19 +432,18 @@ impl Shared {
             let Some(name) = keys::meta_name(key) else {
                 break;
             };
-            let value =
-                keys::parse_meta(value).ok_or(Error::Corrupt("index entry does not parse"))?;
+            let value = keys::parse_meta(value).ok_or(Error::Corrupt("malformed index entry"))?;
             found.push((Bytes::copy_from_slice(name), Bytes::copy_from_slice(value)));
         }
         Ok(found)
     }
 }
 
-/// A page in the making.
+/// Builds a [`ScanPage`].
 struct PageBuilder<'s> {
     scan: &'s Scan,
     page: ScanPage,
-    /// Where the register's bytes begin in the page's names, and its first row.
+    /// The current key's offset in `page.key_bytes`, and the index of its first record.
     key_start: Option<(usize, usize)>,
     filter: RecordFilter,
     stopped: bool,
@@ -501,7 +504,8 @@ impl<'s> PageBuilder<'s> {
         }
     }
 
-    /// Ends a register. Says where to go on if names may be skipped behind it.
+    /// Finishes the current key. Returns the key to seek to if the rest of its common prefix can be
+    /// skipped.
     fn end_key(&mut self, watermarks: &Watermarks) -> Option<Vec<u8>> {
         let (from, first_record) = self.key_start.take()?;
         let delimiter = self.scan.delimiter.as_deref()?;
@@ -520,7 +524,8 @@ fn offset(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
-/// A register's name up to and including the first delimiter behind the prefix, in its key.
+/// Returns the record key up to and including the first delimiter that follows `prefix` within the
+/// object key.
 fn common_prefix<'r>(record_key: &'r [u8], prefix: &[u8], delimiter: &[u8]) -> Option<&'r [u8]> {
     let name = record_key.get(RecordKey::PREFIX_LEN..)?;
     let key = name.split(|byte| *byte == 0).next()?;
@@ -535,7 +540,7 @@ fn find_subslice(bytes: &[u8], part: &[u8]) -> Option<usize> {
         .position(|window| window == part)
 }
 
-/// The lowest bytes above everything that begins with `prefix`.
+/// Returns the smallest key that sorts after every key starting with `prefix`.
 fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let len = prefix.iter().rposition(|byte| *byte != 0xff)? + 1;
     let mut next = prefix.get(..len)?.to_vec();

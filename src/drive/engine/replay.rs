@@ -1,4 +1,4 @@
-//! Reading the log's tail at a start.
+//! Log replay at startup, and sequential reading of segments.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,37 +18,39 @@ use super::parity::{correct, parity_of, xor_into};
 use super::segment::{Contents, FIRST_BATCH_OFFSET, MAX_ENTRY_LEN, Segment, Segments};
 use crate::os_error::is_unreadable;
 
-/// How far behind the end of what is whole a later batch is looked for. No batch is longer, so
-/// whatever follows a damaged one begins within this.
+/// How many bytes past the last valid batch to search for another. This exceeds the maximum batch
+/// length, so the successor of a damaged batch starts within it.
 const LOOK_AHEAD: u64 = 2 * MAX_ENTRY_LEN as u64;
-/// Bytes read at first: most segments that a start looks into are empty. It is more than a system
-/// reads ahead of a segment's header, which then no longer counts as a hole.
+/// Size of the first read. It is small because most segments examined at startup are empty. It
+/// still exceeds the kernel's read-ahead after the segment header, which is no longer reported as a
+/// hole.
 const WINDOW_MIN: usize = 64 << 10;
-/// Each read is twice as long as the one before, up to this.
+/// Maximum read size. Each read doubles the size of the previous one.
 const WINDOW_MAX: usize = 1 << 20;
 
-/// What the tail of a log turned out to be.
+/// The result of replaying the log tail.
 pub(super) struct ReplayOutcome {
     /// Where the next batch goes.
     pub(super) end: LogPosition,
-    /// The segment that `end` lies in; `None` if it is missing or unreadable.
+    /// The segment that contains `end`, or `None` if it is missing or unreadable.
     pub(super) active: Option<Arc<Segment>>,
-    /// Prepared segments behind it, in order.
+    /// The spare segments that follow it, in order.
     pub(super) spares: Vec<Arc<Segment>>,
-    /// What is wrong, if a batch in the middle is missing or damaged.
+    /// The first damage found. A torn final batch is not damage.
     pub(super) damage: Option<&'static str>,
 }
 
-/// Hands every whole batch from `from` on to `apply`, with the segment and the offset where it
-/// lies. `ids` are the segments that have a file, in order. A tail that was torn by a crash ends
-/// the log; a gap in front of a later batch is damage, and the rest is handed over all the same.
-/// `apply` answers whether it could make sense of the entries.
+/// Calls `apply` for each valid batch from `from` on, with its segment and offset.
 ///
-/// What a killed process left on its way to the disk is synced first, since it is shown from here on. Then only
-/// what is read from the disk counts: where a sync failed, in an earlier life too, memory may go on
-/// showing bytes that never got there, and the next sync says nothing of them.
+/// `ids` lists the segment files in order. `apply` returns whether the entries were well-formed. A
+/// batch torn by a crash ends the log. A gap before a later batch is reported as damage, and replay
+/// continues after it.
 ///
-/// Up to `unreadable_max` unreadable blocks per segment are left to parity; more fail the replay.
+/// Each segment is synced first, because unsynced writes of a killed process are about to become
+/// visible. It is then read from the disk: after a failed sync, even in an earlier process, the
+/// page cache can hold data that never reached the disk, and later syncs report no error.
+///
+/// Up to `max_unreadable` unreadable blocks per segment are left to parity; more fail the replay.
 pub(super) fn replay(
     segments: &Segments,
     drive: DriveId,
@@ -76,10 +78,10 @@ pub(super) fn replay(
             _ => Contents::Batches,
         };
         let Some(segment) = segments.open_segment(id, writable, contents)? else {
-            // An unreadable header in front of batches is damage; a spare's is none, but which
-            // of the two it was cannot be told. The log goes on behind it, so that the next start
-            // does not meet it again.
-            out.damage = out.damage.or(Some("a segment's header is damaged"));
+            // Without its header, a segment with batches cannot be distinguished from a spare, so
+            // assume damage. The log continues after it, so that the next startup does not see it
+            // again.
+            out.damage = out.damage.or(Some("a log segment header is damaged"));
             expected = id + 1;
             segments.reserve_id(id);
             let previous = out.active.take().into_iter().chain(out.spares.drain(..));
@@ -87,7 +89,7 @@ pub(super) fn replay(
             continue;
         };
         if id != expected {
-            out.damage = out.damage.or(Some("a segment of the log is missing"));
+            out.damage = out.damage.or(Some("a log segment is missing"));
         }
         expected = id + 1;
         segment
@@ -104,7 +106,7 @@ pub(super) fn replay(
             if let Some(previous) = out.active.replace(Arc::clone(&segment)) {
                 segments.insert(previous);
             }
-            // Unused segments before one in use are not given out again.
+            // Empty segments before a used one must not become spares.
             out.spares
                 .drain(..)
                 .for_each(|unused| segments.insert(unused));
@@ -127,7 +129,7 @@ pub(super) fn replay(
     Ok(out)
 }
 
-/// Reads one segment; `true` if it holds a batch that belongs to the log's tail.
+/// Replays one segment. Returns `true` if it contains a batch of the log tail.
 fn replay_segment(
     reader: &mut SegmentReader<'_>,
     start_offset: u32,
@@ -141,13 +143,13 @@ fn replay_segment(
         let next = out.end.next_batch;
         let valid = match reader.load(pos)? {
             Some(batch) if batch.header.number >= next => {
-                // Numbers may leap, the chain does not.
+                // Batch numbers may skip, so detect gaps by the checksum chain.
                 if batch.header.prev_crc != out.end.prev_crc && out.damage.is_none() {
-                    out.damage = Some("a batch of the log is damaged or missing");
+                    out.damage = Some("a log batch is damaged or missing");
                 }
                 let offset = u32::try_from(pos).map_err(io::Error::other)?;
                 if !apply(&batch.as_batch(), segment, offset) {
-                    out.damage = out.damage.or(Some("an entry of the log does not parse"));
+                    out.damage = out.damage.or(Some("malformed log entry"));
                 }
                 Some((batch.header, batch.crc, batch.end))
             }
@@ -174,12 +176,12 @@ fn replay_segment(
     }
 }
 
-/// Where bytes come from.
+/// Whether a read may use the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// From memory, if they are there.
+    /// A buffered read.
     PageCache,
-    /// From the disk.
+    /// A direct read.
     Disk,
 }
 
@@ -218,9 +220,9 @@ pub(super) struct SegmentReader<'s> {
     /// Offsets of unreadable blocks, which read as zeros and so fail their batch's checksum.
     unreadable: BTreeSet<u64>,
     max_unreadable: usize,
-    /// The same file, past what memory holds of it.
+    /// The segment's file, opened with `O_DIRECT`.
     direct: Option<File>,
-    /// Whole blocks; it begins somewhere in `memory`, where a direct read may put them.
+    /// The loaded blocks, as a range of `buffer` that is aligned for direct I/O.
     window: Range<usize>,
     window_offset: u64,
     window_source: Source,
@@ -228,7 +230,7 @@ pub(super) struct SegmentReader<'s> {
 }
 
 impl<'s> SegmentReader<'s> {
-    /// A reader of a segment that was opened with its header.
+    /// Creates a buffered reader. The segment's header must have been read, to supply its nonce.
     pub(super) fn new(segment: &'s Segment, drive: DriveId) -> Self {
         Self {
             segment,
@@ -245,8 +247,8 @@ impl<'s> SegmentReader<'s> {
         }
     }
 
-    /// A reader of a segment of the tail: `direct` is the same file, read from the disk. Without it what
-    /// memory holds is dropped, as far as the system does that.
+    /// Creates a reader that bypasses the page cache through `direct`. Without a direct handle, it
+    /// asks the kernel to drop the cached pages instead.
     pub(super) fn uncached(
         segment: &'s Segment,
         drive: DriveId,
@@ -374,7 +376,7 @@ impl<'s> SegmentReader<'s> {
     fn drop_page_cache(&mut self) -> io::Result<()> {
         self.direct = None;
         match rustix::fs::fadvise(&self.segment.file, 0, None, Advice::DontNeed) {
-            // A file system in memory alone.
+            // Not supported by in-memory file systems.
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(()),
             dropped => Ok(dropped?),
         }
@@ -387,7 +389,7 @@ impl<'s> SegmentReader<'s> {
         }
     }
 
-    /// The whole batch at `at`, if there is one of this segment's life.
+    /// Returns the batch at `pos` if it is valid and has the segment's current nonce.
     fn read_batch(&mut self, pos: u64) -> io::Result<Option<Batch<'_>>> {
         let source = self.best_source();
         let Some((header, _)) = self.read_header(pos, source)? else {
@@ -411,13 +413,13 @@ impl<'s> SegmentReader<'s> {
         }))
     }
 
-    /// Where behind `at` a whole batch of that number or a later one begins, if any does.
+    /// Returns the offset of the first valid batch after `pos` whose number is at least `number`.
     pub(super) fn find_later_batch(&mut self, pos: u64, number: u64) -> io::Result<Option<u64>> {
         let end = pos.saturating_add(LOOK_AHEAD);
         let mut pos = pos;
         while let Some(next) = self.next_block(pos, end)? {
             pos = next;
-            // Only a look: what is found is read again by whoever relies on it.
+            // A buffered read suffices for the search, because a match is read again from the disk.
             let is_candidate = self
                 .read_header(pos, Source::PageCache)?
                 .is_some_and(|(header, _)| header.number >= number);
@@ -466,7 +468,7 @@ impl<'s> SegmentReader<'s> {
         Ok(())
     }
 
-    /// Reads a window that begins at `at`.
+    /// Loads a window of at least `len` bytes at `pos`.
     fn fill(&mut self, pos: u64, len: usize, source: Source) -> io::Result<()> {
         let rest = usize::try_from(self.segment.len - pos).unwrap_or(usize::MAX);
         let ahead = (2 * self.window.len()).clamp(WINDOW_MIN, WINDOW_MAX);
@@ -485,7 +487,8 @@ impl<'s> SegmentReader<'s> {
             && let Some(direct) = &self.direct
         {
             match read_exact(direct, window, pos) {
-                // Blocks larger than ours, say: then as where there are no direct reads.
+                // Direct I/O was rejected, for example because the device has larger blocks. Fall
+                // back to buffered reads.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                     self.drop_page_cache()?
                 }
@@ -497,19 +500,19 @@ impl<'s> SegmentReader<'s> {
     }
 }
 
-/// Where the next bytes lie that were ever written, from `at` on: most of a prepared segment is a
-/// hole, and a start need not read through it.
+/// Returns the first offset at or after `pos` that is not in a hole. Spare segments are mostly
+/// holes, which startup need not read.
 fn next_data(file: &File, pos: u64) -> io::Result<Option<u64>> {
     match rustix::fs::seek(file, SeekFrom::Data(pos)) {
         Ok(data) => Ok(Some(data)),
         Err(Errno::NXIO) => Ok(None),
-        // A file system that does not tell.
+        // The file system does not support `SEEK_DATA`.
         Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(Some(pos)),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Reads all of `bytes`; what a file lacks is zero.
+/// Fills `bytes` from `pos`, or zeroes it if the file is too short.
 fn read_exact(file: &File, bytes: &mut [u8], pos: u64) -> io::Result<()> {
     match file.read_exact_at(bytes, pos) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -535,7 +538,7 @@ mod tests {
         batch
     }
 
-    /// Fails if a batch counts that memory holds and the disk does not, or the other way round.
+    /// Two files stand in for the disk and the page cache.
     #[test]
     fn ignores_batches_that_exist_only_in_page_cache() {
         let dir = TempDir::new();
@@ -568,7 +571,11 @@ mod tests {
         let mut reader = SegmentReader::uncached(&segment, DRIVE, Some(disk)).unwrap();
         assert!(reader.read_batch(pos).unwrap().is_some());
         assert!(reader.read_batch(second_pos).unwrap().is_none());
-        assert_eq!(reader.find_later_batch(pos, 2).unwrap(), None, "nor behind");
+        assert_eq!(
+            reader.find_later_batch(pos, 2).unwrap(),
+            None,
+            "the search must ignore it too"
+        );
         let mut buffered = SegmentReader::uncached(&segment, DRIVE, None).unwrap();
         assert!(buffered.read_batch(second_pos).unwrap().is_some());
     }

@@ -1,4 +1,4 @@
-//! Space set aside, so that a disk without a free byte can write what gives space back.
+//! Reserved disk space that lets a full drive write the files needed to reclaim space.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -12,13 +12,13 @@ use crate::api::Error;
 
 /// The file's name in the index directory.
 const FILE_NAME: &str = "reserve";
-/// It takes this part of the disk.
+/// The reserve is the disk size divided by this.
 const DISK_SHARE_DIVISOR: u64 = 32;
-/// But no more.
+/// Maximum size of the reserve in bytes.
 const MAX_LEN: u64 = 64 << 20;
 
-/// A file of zeros that is given up when a run or a manifest finds no space. It is no more than must
-/// be free again before a full drive takes new bytes.
+/// A preallocated file that is deleted when writing a run or manifest runs out of space. It is no
+/// larger than the free space that a full drive needs before it accepts data again.
 pub(super) struct SpaceReserve {
     path: PathBuf,
     len: u64,
@@ -26,7 +26,7 @@ pub(super) struct SpaceReserve {
 }
 
 impl SpaceReserve {
-    /// The one in an index directory, on a disk of that length.
+    /// Opens the reserve in `index`, for a disk of `disk_len` bytes.
     pub(super) fn open(index: &Path, disk_len: u64) -> Self {
         let (path, len) = (
             index.join(FILE_NAME),
@@ -40,7 +40,7 @@ impl SpaceReserve {
         }
     }
 
-    /// How much is to be set aside, and is not.
+    /// Returns the number of bytes that still have to be allocated.
     pub(super) fn missing_bytes(&self) -> u64 {
         match self.allocated.load(Ordering::Relaxed) {
             true => 0,
@@ -48,7 +48,7 @@ impl SpaceReserve {
         }
     }
 
-    /// Sets the space aside.
+    /// Creates and preallocates the file.
     pub(super) fn allocate(&self) -> io::Result<()> {
         let mut options = OpenOptions::new();
         let file = options.write(true).create(true).truncate(true).mode(0o600);
@@ -57,14 +57,14 @@ impl SpaceReserve {
             .map_err(io::Error::from)
             .and_then(|()| file.sync_all());
         if result.is_err() {
-            // A file of another length is none.
+            // `open` treats a file of the wrong length as not allocated.
             let _ = file.set_len(0);
         }
         self.allocated.store(result.is_ok(), Ordering::Relaxed);
         result
     }
 
-    /// Does something once more with the space given up, if there was none for it.
+    /// Runs `attempt`. If it fails with [`Error::Full`], releases the reserve and retries once.
     pub(super) fn retry_if_full<T>(
         &self,
         attempt: impl Fn() -> Result<T, Error>,
@@ -79,7 +79,7 @@ impl SpaceReserve {
         let allocated = self.allocated.swap(false, Ordering::Relaxed);
         let truncate = |path| OpenOptions::new().write(true).open(path)?.set_len(0);
         if allocated {
-            tracing::warn!("the drive's reserve of space is given up");
+            tracing::warn!("disk is full; releasing the space reserve");
         }
         allocated
             && truncate(&self.path)
@@ -110,7 +110,7 @@ mod tests {
             Err(Error::Missing)
         );
         let reopened = SpaceReserve::open(dir.path(), 32 << 20);
-        assert_eq!(reopened.missing_bytes(), 0, "found");
+        assert_eq!(reopened.missing_bytes(), 0, "the existing file is detected");
         let write = || {
             if file.exists() {
                 Err(Error::Full)

@@ -1,7 +1,8 @@
-//! What becomes of a run of the index in which a block does not read well.
+//! Recovery of index runs with damaged blocks.
 //!
-//! To give the block up costs the drive its rows and its vote, and where no other drive has them, the store. So it is the last
-//! thing that is tried: a disk may fail to read for a while and have lost nothing. Until then reads that meet the block fail.
+//! Discarding a block loses its records and forces a rebuild. If no other drive has them, they are
+//! lost permanently. Read errors can be transient, so discarding is the last resort. Until then,
+//! reads of the block fail.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,29 +16,29 @@ use crate::api::Error;
 use crate::index::{Run, copy_run, salvage};
 use crate::os_error::UNREADABLE;
 
-/// How long a disk has to read a block after all.
+/// How long to wait before the last attempt to read an unreadable block.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Runs that the disk could not read, by their numbers, and until when they are left alone.
+/// Rewrites damaged runs, and tracks the retry time of unreadable ones by run ID.
 #[derive(Default)]
 pub(super) struct Salvager {
     retry_at: HashMap<u64, Instant>,
 }
 
 impl Salvager {
-    /// Whether a run is left alone for now.
+    /// Returns whether a run is waiting for its retry.
     pub(super) fn is_waiting(&self) -> bool {
         self.retry_at.values().any(|until| *until > Instant::now())
     }
 
-    /// Whether patience with a run has ended.
+    /// Returns whether a retry is due.
     pub(super) fn is_due(&self) -> bool {
         self.retry_at.values().any(|until| *until <= Instant::now())
     }
 
-    /// Writes damaged runs again, the oldest first.
+    /// Rewrites the damaged runs, oldest first.
     pub(super) fn salvage(&mut self, checkpointer: &Checkpointer) {
-        // What lies below a damaged block is read, and may turn out damaged then.
+        // Salvaging reads older runs and may find damage in them, so a run can need two attempts.
         for _ in 0..2 * checkpointer.shared.tree().runs.len() {
             let tree = checkpointer.shared.tree();
             let oldest = tree.runs.iter().rposition(|run| run.is_damaged());
@@ -51,7 +52,9 @@ impl Salvager {
             }
             match self.rewrite_run(checkpointer, run, older_runs) {
                 Ok(()) | Err(Error::Corrupt(_)) => {}
-                Err(error) => return checkpointer.handle_error("salvaging a damaged run", &error),
+                Err(error) => {
+                    return checkpointer.handle_error("salvage a damaged index run", &error);
+                }
             }
         }
     }
@@ -66,11 +69,11 @@ impl Salvager {
         let has_waited = self.retry_at.remove(&id).is_some();
         match replace_runs(checkpointer, metas, |writer| copy_run(run, writer)) {
             Ok(()) => {
-                tracing::warn!(run = id, "a block of the index was read at another try");
+                tracing::warn!(run = id, "recovered an index block on retry");
                 Ok(())
             }
             Err(error) if !has_waited && (error == UNREADABLE || error == Error::Full) => {
-                tracing::warn!(run = id, "a block of the index cannot be read for now");
+                tracing::warn!(run = id, "failed to recover an index block; will retry");
                 self.retry_at.insert(id, Instant::now() + RETRY_DELAY);
                 Ok(())
             }
@@ -94,8 +97,8 @@ pub(super) fn discard_damaged_blocks(checkpointer: &Checkpointer) -> Result<(), 
     Ok(())
 }
 
-/// Writes a run that lies above these again, without its damaged blocks. What they held is lost to this drive: it does not
-/// vote until it is rebuilt.
+/// Rewrites a run without its damaged blocks. The drive loses their records, so it is marked as
+/// rebuilding first.
 fn rewrite_without_damage(
     checkpointer: &Checkpointer,
     run: &Run,
@@ -104,7 +107,7 @@ fn rewrite_without_damage(
     let shared = &checkpointer.shared;
     tracing::error!(
         run = run.meta().id.0,
-        "a block of the index is damaged: the drive does not vote until it is rebuilt"
+        "index block is damaged; drive is excluded from the read quorum until it is rebuilt"
     );
     let mark_rebuilding = || {
         run_job(shared, |reply_tx| {
@@ -114,7 +117,8 @@ fn rewrite_without_damage(
     mark_rebuilding()?;
     replace_runs(checkpointer, std::slice::from_ref(run.meta()), |writer| {
         let written = salvage(run, older_runs, writer)?;
-        // That may have taken as long as a rebuild, which found the rows in the cache.
+        // A rebuild may have completed meanwhile, having found the lost records in the block cache.
+        // Require a new one.
         shared.health.set_lost_records(true);
         mark_rebuilding().map(|()| written)
     })

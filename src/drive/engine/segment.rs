@@ -1,4 +1,4 @@
-//! One file of the log, and the directory of all of them.
+//! Log segment files: their headers, preallocation, recycling and space reservations.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -22,11 +22,11 @@ use crate::os_error::is_unreadable;
 
 const MAGIC: [u8; 8] = *b"sarsens1";
 const CRC_OFFSET: usize = ALIGN - 8;
-/// Segments of a disk with room are this long.
+/// Length of a segment in bytes, except on small disks.
 pub(super) const SEGMENT_LEN: u64 = 64 << 20;
-/// And no shorter than this on a small one: the longest entry must fit.
+/// Minimum segment length, which must hold the largest entry.
 const MIN_SEGMENT_LEN: u64 = 16 << 20;
-/// No entry is longer.
+/// Maximum length of a log entry in bytes.
 pub(super) const MAX_ENTRY_LEN: usize = 12 << 20;
 /// Where a segment's first batch begins.
 pub(super) const FIRST_BATCH_OFFSET: u32 = ALIGN as u32;
@@ -44,19 +44,19 @@ pub fn min_drive_bytes(disk_len: u64) -> u64 {
 /// The block at the front of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
-    /// Whose log it is part of.
+    /// The drive that owns the segment.
     pub(super) drive: DriveId,
-    /// Its number, which its file name repeats.
+    /// The segment ID, which must match the file name.
     pub(super) id: u64,
-    /// Random; every batch in it repeats this, so that bytes which a client stored, or an
-    /// earlier life of the file left behind, never look like one.
+    /// A random value that every batch repeats. It prevents client data, and stale batches in a
+    /// recycled file, from being mistaken for valid batches.
     pub(super) nonce: u64,
     /// The length of the file.
     pub(super) len: u64,
 }
 
 impl SegmentHeader {
-    /// The block.
+    /// Encodes the header as one checksummed block.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&self.drive.to_bytes());
@@ -69,7 +69,7 @@ impl SegmentHeader {
         bytes
     }
 
-    /// The inverse; `None` for anything else.
+    /// Decodes a header. Returns `None` if the magic or checksum is wrong.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, crc) = bytes.get(..ALIGN)?.split_last_chunk::<8>()?;
         let mut fields = FieldReader(body);
@@ -85,25 +85,25 @@ impl SegmentHeader {
     }
 }
 
-/// A file of the log.
+/// An open log segment.
 #[derive(Debug)]
 pub(super) struct Segment {
-    /// Its number.
+    /// The segment ID.
     pub(super) id: u64,
-    /// See [`SegmentHeader`]. Zero where nobody appends any more.
+    /// See [`SegmentHeader::nonce`]. Zero for an immutable segment whose header was not read.
     pub(super) nonce: u64,
     /// The length of the file.
     pub(super) len: u64,
     /// The file.
     pub(super) file: File,
-    /// Bytes of rows in it that the index refers to. A hint when to collect it; what is in use
-    /// is looked up before anything is given up.
+    /// Bytes of records that the index refers to. This is only a hint for garbage collection, which
+    /// checks each record against the index.
     pub(super) live: AtomicU64,
-    /// Where its last batch ends.
+    /// End offset of the last batch.
     pub(super) used: AtomicU64,
     /// The number of its last batch.
     pub(super) last_batch: AtomicU64,
-    /// Whether its file was found to be another or a shorter one than was written.
+    /// Whether the file was found truncated or with an invalid header.
     pub(super) suspect: AtomicBool,
 }
 
@@ -121,7 +121,7 @@ impl Segment {
         }
     }
 
-    /// The same segment on a disk that cannot read it.
+    /// Returns a copy of the segment whose reads fail.
     #[cfg(test)]
     pub(super) fn unreadable(&self) -> Self {
         let header = SegmentHeader {
@@ -136,8 +136,10 @@ impl Segment {
         }
     }
 
-    /// Whether its file still has a name. Nothing else is asked: once its times were looked at, Linux gives the next write a
-    /// finer one (since 6.13), and so each batch would dirty the inode.
+    /// Returns whether the file has not been unlinked.
+    ///
+    /// Only the link count is requested. Since Linux 6.13, reading timestamps makes the next write
+    /// use a fine-grained one, so every batch would dirty the inode.
     pub(super) fn is_linked(&self) -> io::Result<bool> {
         match rustix::fs::statx(&self.file, "", AtFlags::EMPTY_PATH, StatxFlags::NLINK) {
             Err(Errno::NOSYS) => Ok(rustix::fs::fstat(&self.file)?.st_nlink > 0),
@@ -145,21 +147,21 @@ impl Segment {
         }
     }
 
-    /// The segment and where its first hole begins, if it has one. A file system that cannot tell
-    /// has none.
+    /// Returns the segment and the offset of its first hole, or `None` if the file system reports
+    /// no hole.
     fn with_hole(self: Arc<Self>) -> Option<(Arc<Self>, u64)> {
         let hole = rustix::fs::seek(&self.file, SeekFrom::Hole(0)).ok()?;
-        // The header stays, whatever the file system says of it.
+        // Never overwrite the header, even if it is reported as a hole.
         let hole = hole.max(FIRST_BATCH_OFFSET.into());
         (hole < self.len).then_some((self, hole))
     }
 
-    /// Counts bytes in.
+    /// Increases the live byte count.
     pub(super) fn add_live(&self, bytes: u64) {
         self.live.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts bytes out.
+    /// Decreases the live byte count, saturating at zero.
     pub(super) fn sub_live(&self, bytes: u64) {
         let _ = self
             .live
@@ -169,26 +171,27 @@ impl Segment {
     }
 }
 
-/// The name of a segment's file.
+/// Returns the file name of a segment.
 pub(super) fn file_name(id: u64) -> String {
     format!("{id:016x}.log")
 }
 
-/// The segment whose file has this name.
+/// Parses the segment ID from a file name.
 pub(super) fn parse_name(name: &str) -> Option<u64> {
     let id = name.strip_suffix(".log").filter(|id| id.len() == 16)?;
     u64::from_str_radix(id, 16).ok()
 }
 
-/// All segments of a drive, those prepared for use among them.
+/// A drive's log segments, both in use and spare.
 pub(super) struct Segments {
     directory: OwnedFd,
     drive: DriveId,
-    /// The length of new segments but for the first.
+    /// Length of new segments, except the first.
     len: u64,
     in_use: RwLock<BTreeMap<u64, Arc<Segment>>>,
     spares: Mutex<Spares>,
-    /// How many there are: each batch asks, and a lock may be held as long as a disk takes.
+    /// Lock-free copy of the number of spares. Every batch reads it, and `spares` can be locked
+    /// during disk I/O.
     spare_count: AtomicUsize,
     /// Whether each new batch is followed by a parity block.
     has_parity: bool,
@@ -203,31 +206,33 @@ struct Spares {
     next_id: u64,
 }
 
-/// How many prepared segments there are to be: one for anything, and what is kept.
+/// Number of spare segments to maintain: one for any write, plus the reserved ones.
 pub(super) const TARGET_SPARES: usize = RESERVED_SPARES + 1;
-/// How many are kept for what frees space on a full disk: deletions that come faster than
-/// segments come back do not get to the last one at once.
+/// Spares reserved for writes that free space on a full disk. With two, deletions that outpace
+/// garbage collection do not reach the last segment immediately.
 const RESERVED_SPARES: usize = 2;
-/// Of a segment with no other behind it, this part is kept for the collector and for intent.
+/// With no spares left, one part in this many of the segment is reserved for garbage collection and
+/// the metadata KV.
 const GC_RESERVE_DIVISOR: u64 = 2;
-/// And this part for intent alone.
+/// With no spares left, one part in this many of the segment is reserved for the metadata KV.
 const META_RESERVE_DIVISOR: u64 = 8;
 
-/// A fresh segment is filled in steps of this length.
+/// Bytes of a spare that are zero-filled per step.
 const ZERO_FILL_STEP: usize = 1 << 20;
-/// And not before this part of the one before it is used.
+/// Zero-filling starts once one part in this many of the active segment is used.
 const ZERO_FILL_DIVISOR: u64 = 4;
 
-/// What the next segment is wanted for.
+/// The kind of a write, which determines how much reserved log space it may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WritePurpose {
-    /// New bytes: some spares stay, and where one of these went nothing follows it.
+    /// New object data. It never uses reserved spares, and is rejected while one is missing.
     Data,
-    /// Fences, marks, deletions: all spares may go, but for what the others need of the last.
+    /// Fences, watermarks and deletions. They may use all spares, except the reserved part of the
+    /// last.
     Maintenance,
-    /// Rows of a segment that gives all of its space back once they are elsewhere.
+    /// Live records moved out of a segment so that it can be freed.
     Gc,
-    /// The small store, without which no server starts: all there is.
+    /// Metadata KV writes. They may use all space, because the server cannot start without them.
     Meta,
 }
 
@@ -244,12 +249,13 @@ pub(super) enum Contents {
 
 fn random_nonce() -> io::Result<u64> {
     let mut nonce = [0; 8];
-    getrandom::fill(&mut nonce).map_err(|_| io::Error::other("no randomness"))?;
+    getrandom::fill(&mut nonce)
+        .map_err(|_| io::Error::other("failed to generate a random nonce"))?;
     Ok(u64::from_le_bytes(nonce))
 }
 
 impl Segments {
-    /// Opens the directory, whose segments are still unknown.
+    /// Opens the log directory without loading its segments.
     pub(super) fn open(path: &Path, drive: DriveId, limits: &Limits) -> io::Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let directory = rustix::fs::open(path, flags, Mode::empty())?;
@@ -322,8 +328,8 @@ impl Segments {
         }
     }
 
-    /// The numbers of all segments that have a file, in order; other files are removed: they are
-    /// what an interrupted preparation left.
+    /// Returns the sorted IDs of all segment files. If `writable`, removes other files, which are
+    /// left over from interrupted preparations.
     pub(super) fn list(&self, writable: bool) -> io::Result<Vec<u64>> {
         let mut ids = Vec::new();
         for entry in rustix::fs::Dir::read_from(&self.directory)? {
@@ -333,7 +339,7 @@ impl Segments {
                 Ok(name) => match parse_name(name) {
                     Some(id) => ids.push(id),
                     None if writable => {
-                        // A directory is none of ours.
+                        // The engine creates no subdirectories here, so leave them alone.
                         let removed = rustix::fs::unlinkat(&self.directory, name, AtFlags::empty());
                         removed
                             .or_else(|errno| (errno == Errno::ISDIR).then_some(()).ok_or(errno))?;
@@ -346,13 +352,12 @@ impl Segments {
         Ok(ids)
     }
 
-    /// Opens a segment's file; its header is not looked at.
+    /// Opens a segment's file without checking its header.
     pub(super) fn open_file(&self, id: u64, writable: bool) -> io::Result<File> {
         Ok(self.open_with(id, writable, OFlags::empty())?)
     }
 
-    /// Opens a segment's file past the page cache, whatever memory holds of it; `None` where that
-    /// cannot be had.
+    /// Opens a segment's file with `O_DIRECT`. Returns `None` if that is unsupported.
     pub(super) fn open_direct(&self, id: u64, writable: bool) -> io::Result<Option<File>> {
         match self.open_with(id, writable, OFlags::DIRECT) {
             Ok(file) => Ok(Some(file)),
@@ -438,7 +443,8 @@ impl Segments {
         Ok(Some(header))
     }
 
-    /// Opens a segment that is only read, from what the manifest knows of it.
+    /// Opens a segment that is no longer appended to, using the manifest's counters instead of its
+    /// header.
     pub(super) fn open_immutable(
         &self,
         id: u64,
@@ -463,29 +469,29 @@ impl Segments {
         Ok(())
     }
 
-    /// Takes a segment among those in use.
+    /// Registers a segment as in use.
     pub(super) fn insert(&self, segment: Arc<Segment>) {
         self.reserve_id(segment.id);
         self.in_use.write().insert(segment.id, segment);
     }
 
-    /// Makes sure that no new segment gets this number.
+    /// Ensures that new segments get IDs above `id`.
     pub(super) fn reserve_id(&self, id: u64) {
         let mut spares = self.spares.lock();
         spares.next_id = spares.next_id.max(id + 1);
     }
 
-    /// The segment of that number, if it is in use.
+    /// Returns the segment if it is in use.
     pub(super) fn get(&self, id: u64) -> Option<Arc<Segment>> {
         self.in_use.read().get(&id).cloned()
     }
 
-    /// All segments in use, in order.
+    /// Returns the segments in use, oldest first.
     pub(super) fn all(&self) -> Vec<Arc<Segment>> {
         self.in_use.read().values().cloned().collect()
     }
 
-    /// Whether it is in use, and nothing is known against it.
+    /// Returns whether the segment is in use and not suspect.
     pub(super) fn is_healthy(&self, id: u64) -> bool {
         let in_use = self.in_use.read();
         in_use
@@ -493,12 +499,12 @@ impl Segments {
             .is_some_and(|found| !found.suspect.load(Ordering::Relaxed))
     }
 
-    /// Takes a segment out of use. Whoever still reads from it holds it.
+    /// Removes a segment from use. Running reads keep their reference to it.
     pub(super) fn retire(&self, id: u64) -> Option<Arc<Segment>> {
         self.in_use.write().remove(&id)
     }
 
-    /// How many segments are prepared.
+    /// Returns the number of spare segments.
     pub(super) fn spare_count(&self) -> usize {
         self.spare_count.load(Ordering::Relaxed)
     }
@@ -509,7 +515,7 @@ impl Segments {
             .store(spares.ready.len(), Ordering::Relaxed);
     }
 
-    /// How far a segment may be filled for that purpose while the log ends in it.
+    /// Returns the offset up to which the active `segment` may be filled for `purpose`.
     pub(super) fn limit(&self, segment: &Segment, purpose: WritePurpose) -> u64 {
         match (purpose, self.spare_count()) {
             (WritePurpose::Data, spares) if spares < RESERVED_SPARES => 0,
@@ -519,7 +525,7 @@ impl Segments {
         }
     }
 
-    /// The next segment to write to, now in use; `None` if there is none for that purpose.
+    /// Puts the next spare into use. Returns `None` if none is available for `purpose`.
     pub(super) fn activate_spare(&self, purpose: WritePurpose) -> Option<Arc<Segment>> {
         let segment = {
             let mut spares = self.spares.lock();
@@ -540,11 +546,12 @@ impl Segments {
         Some(segment)
     }
 
-    /// Prepares a new segment, durably.
+    /// Creates, preallocates and syncs a spare segment.
     pub(super) fn create_spare(&self) -> io::Result<()> {
         let len = self.new_segment_len(self.spares.lock().next_id);
         let disk = rustix::fs::fstatvfs(&self.directory)?;
-        // A try that fails may hold all that there is for a while, and a run's last byte with it.
+        // A failing `fallocate` can briefly take all free space, and make a concurrent run write
+        // fail.
         if disk.f_bavail.saturating_mul(disk.f_frsize) < len {
             return Err(Errno::NOSPC.into());
         }
@@ -556,15 +563,17 @@ impl Segments {
             .map_err(io::Error::from)
             .and_then(|()| self.install_spare(file.into(), len, name));
         if result.is_err() {
-            // What is left is removed at the next start if it cannot be now.
+            // If this fails, the next startup removes the file.
             let _ = rustix::fs::unlinkat(&self.directory, name, AtFlags::empty());
         }
         result
     }
 
-    /// Writes a step of zeros to the segment that comes next if it was never written to; `false` if
-    /// there is nothing to fill, or no hurry. What a disk gave space but no bytes is a hole, and
-    /// the sync of a batch in a hole has to write the file's metadata too.
+    /// Writes one step of zeros to the next spare. Returns `false` if it has no holes or is not
+    /// needed soon.
+    ///
+    /// Preallocated space consists of unwritten extents, and syncing a batch there also has to
+    /// write file system metadata.
     pub(super) fn zero_fill_step(&self) -> io::Result<bool> {
         let needed_soon = self
             .in_use
@@ -584,19 +593,20 @@ impl Segments {
         let zeros = vec![0; step + ALIGN];
         let aligned = zeros.as_ptr().align_offset(ALIGN);
         let zeros = zeros.get(aligned..aligned + step).unwrap_or_default();
-        // Else a quarter of the CPU went into copies of zeros that nobody reads.
+        // With buffered I/O, copying the zeros took a quarter of the CPU time.
         let direct = self.open_direct(segment.id, true)?;
-        // A failed sync is told once for each open file, and the log must hear of it, too.
+        // A writeback error is reported once per open file. Use a separate one, so that the
+        // committer also sees it.
         let buffered = self.open_file(segment.id, true)?;
         let spares = self.spares.lock();
-        // Once in use it holds batches.
+        // The segment may have become active meanwhile, and must then not be overwritten.
         if spares.ready.iter().any(|ready| ready.id == segment.id) {
             match direct
                 .as_ref()
                 .unwrap_or(&buffered)
                 .write_all_at(zeros, hole)
             {
-                // Opened directly but refused at the first write: its blocks are larger.
+                // Direct I/O was rejected because the device has larger blocks.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                     buffered.write_all_at(zeros, hole)?;
                 }
@@ -608,8 +618,8 @@ impl Segments {
         Ok(true)
     }
 
-    /// Prepares a segment that was taken out of use and that nobody reads any more for another
-    /// life. Its blocks were written before.
+    /// Turns a retired segment without readers into a spare. Its written blocks need no
+    /// zero-filling.
     pub(super) fn recycle(&self, id: u64, len: u64) -> io::Result<()> {
         let (old, name) = (file_name(id), "old");
         let file = self.open_file(id, true)?;
@@ -618,7 +628,7 @@ impl Segments {
         self.install_spare(file, len, name)
     }
 
-    /// Gives a segment's space back to the disk.
+    /// Deletes a segment's file.
     pub(super) fn remove(&self, id: u64) -> io::Result<()> {
         Ok(rustix::fs::unlinkat(
             &self.directory,
@@ -645,13 +655,14 @@ impl Segments {
         Ok(())
     }
 
-    /// Takes a segment that holds no batch among the prepared ones. They must come in order.
+    /// Registers an empty segment as a spare. Must be called in ID order.
     pub(super) fn adopt_spare(&self, segment: Arc<Segment>) {
         self.reserve_id(segment.id);
         self.add_spare(&mut self.spares.lock(), segment);
     }
 
-    /// The length of a new segment. The first is in use before it can be filled, so it is short.
+    /// Returns the length of a new segment. The first is short, because it is used before it can be
+    /// zero-filled.
     fn new_segment_len(&self, id: u64) -> u64 {
         if id == 1 {
             MIN_SEGMENT_LEN.min(self.len)
@@ -660,7 +671,7 @@ impl Segments {
         }
     }
 
-    /// How many bytes may still be written for that purpose, from above.
+    /// Returns an upper bound on the log space available for `purpose`.
     pub(super) fn available_bytes(&self, purpose: WritePurpose) -> u64 {
         let newest = self.in_use.read().values().next_back().cloned();
         let remaining = newest.map_or(0, |newest| {
@@ -670,7 +681,7 @@ impl Segments {
         remaining + self.spare_count() as u64 * self.len
     }
 
-    /// The length that new segments get, but for the first.
+    /// Returns the length of new segments, except the first.
     pub(super) fn segment_len(&self) -> u64 {
         self.len
     }
@@ -722,10 +733,13 @@ mod tests {
         let active = segments.activate_spare(WritePurpose::Data).unwrap();
         let next = || segments.spares.lock().ready.front().cloned().unwrap();
         if next().with_hole().is_none() {
-            // A file system whose files have no holes.
+            // The file system does not report holes.
             return;
         }
-        assert!(!segments.zero_fill_step().unwrap(), "no hurry");
+        assert!(
+            !segments.zero_fill_step().unwrap(),
+            "the spare is not needed yet"
+        );
         active.used.store(active.len / 2, Ordering::Relaxed);
         while segments.zero_fill_step().unwrap() {}
         let filled = segments.activate_spare(WritePurpose::Data).unwrap();
@@ -734,7 +748,7 @@ mod tests {
         filled.file.read_exact_at(&mut header, 0).unwrap();
         assert!(
             SegmentHeader::decode(&header).is_some(),
-            "it is overwritten"
+            "the header was overwritten"
         );
         assert!(next().with_hole().is_some(), "one at a time");
     }

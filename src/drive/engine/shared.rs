@@ -1,4 +1,4 @@
-//! What the threads of a drive share.
+//! State shared by the threads of a drive.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::os::unix::fs::FileExt;
@@ -30,67 +30,69 @@ use crate::files::{DiskSpace, DriveRoot, ShardFiles};
 use crate::index::{ReadMode, RunKeys};
 use crate::os_error::{from_io, from_io_read};
 
-/// Everything about an open drive that more than one thread needs.
+/// The state of an open drive that more than one thread uses.
 pub(super) struct Shared {
-    /// Who it is.
+    /// The drive's ID.
     pub(super) drive: DriveId,
-    /// Its root directory.
+    /// The root directory.
     pub(super) root: DriveRoot,
-    /// Its shard files.
+    /// The shard files.
     pub(super) shards: Arc<ShardFiles>,
-    /// Its log's files.
+    /// The log segments.
     pub(super) segments: Arc<Segments>,
-    /// Its index. Replaced as a whole when a table or run comes or goes.
+    /// The index. The snapshot is replaced whenever a memtable or run is added or removed.
     pub(super) tree: RwLock<Arc<Tree>>,
-    /// Keys of its runs.
+    /// Encryption keys for the runs.
     pub(super) run_keys: RunKeys,
-    /// Keys of its log.
+    /// Encryption keys for the log.
     pub(super) log_keys: LogKeys,
     /// The durable fences, by slot.
     pub(super) fences: Vec<AtomicU64>,
-    /// What is settled, as far as this drive was told.
+    /// All commit watermarks received, including those that are not durable yet.
     pub(super) watermarks: RwLock<Watermarks>,
-    /// What of it is not yet in a batch.
+    /// Watermarks waiting for the next batch.
     pub(super) unsynced_watermarks: Mutex<WatermarkUpdate>,
-    /// What waits for the committer.
+    /// The committer's job queue.
     pub(super) queue: Queue,
-    /// Whether it is fit.
+    /// The drive's health.
     pub(super) health: Health,
-    /// What the keeper is to do.
+    /// Pending work for the background threads.
     pub(super) tasks: BackgroundTasks,
     /// Counters.
     pub(super) counters: Counters,
-    /// Where tests may kill the process.
+    /// Crash test failpoints.
     pub(super) failpoints: Failpoints,
     /// The number of the last durable batch.
     pub(super) position: AtomicU64,
-    /// What other drives reached on this seat: batches are numbered on behind it.
+    /// The log position reached by the drives that this one replaced. New batches get higher
+    /// numbers.
     pub(super) predecessor_position: AtomicU64,
-    /// The peers' positions that durable batches name.
+    /// The peers' log positions as of the last durable batch.
     pub(super) peers: Mutex<[u64; MAX_PEERS]>,
-    /// Files that no row lists any more, until they are removed.
+    /// Unreferenced shard files that await removal, as `(data ID, generation)`.
     pub(super) obsolete_files: Mutex<BTreeSet<(DataId, u32)>>,
     /// Files that are being read.
     pub(super) pins: FilePins,
-    /// For the first row that is seen to lie in no segment.
+    /// Ensures that lost log entries are reported only once.
     pub(super) log_loss_reported: parking_lot::Once,
-    /// Locked while files have their names that no row in the index lists yet.
+    /// Held while a batch has published files that the index does not refer to yet, to exclude the
+    /// orphan sweep.
     pub(super) batch_lock: Mutex<()>,
 }
 
-/// The keys of what has a name in the log.
+/// The encryption keys for log entries.
 #[derive(Clone)]
 pub(super) struct LogKeys {
-    /// Of rows.
+    /// For records.
     pub(super) records: SivKey,
-    /// Of the index keys of those that are dropped.
+    /// For the index keys in drop entries.
     pub(super) drops: SivKey,
-    /// Of values of the small store.
+    /// For metadata KV values.
     pub(super) values: SivKey,
 }
 
 impl LogKeys {
-    /// Those of one drive.
+    /// Derives the log keys of a drive.
     pub(super) fn new(keys: &DriveKeys) -> Self {
         Self {
             records: keys.derive("sarsen drive log row v1"),
@@ -100,64 +102,64 @@ impl LogKeys {
     }
 }
 
-/// A table that no entry goes to any more, and what was true when it ended.
+/// The state at the time a memtable was frozen, for the manifest that its flush writes.
 pub(super) struct FlushTask {
-    /// Where the log goes on behind its entries.
+    /// The log position after the memtable's last entry.
     pub(super) end: LogPosition,
     /// The segments at that moment.
     pub(super) segments: Vec<SegmentState>,
-    /// The highest order of each slot so far.
+    /// The highest sequence number of each slot so far.
     pub(super) max_seq: Vec<(Slot, SequenceNumber)>,
 }
 
-/// Work for the keeper's threads.
+/// Signals work to the background threads.
 #[derive(Default)]
 pub(super) struct BackgroundTasks {
     state: Mutex<TaskState>,
     changed: Condvar,
 }
 
-/// What there is to do.
+/// Pending background work and its progress.
 #[derive(Default)]
 pub(super) struct TaskState {
-    /// Tables to flush, oldest first; as many as the tree's frozen ones.
+    /// One task per frozen memtable, oldest first.
     pub(super) frozen: VecDeque<FlushTask>,
-    /// The last try to flush one, or to write the manifest, failed.
+    /// The last flush or manifest write failed.
     pub(super) flush_failed: bool,
-    /// The tidier is at what it was asked for.
+    /// The compactor is running a requested pass.
     pub(super) compacting: bool,
     /// Files to remove.
     pub(super) obsolete_files: Vec<(DataId, u32)>,
-    /// The committer took a spare segment, or freed much.
+    /// A spare segment was used or recycled, or the log is low on space.
     pub(super) segments_changed: bool,
     /// A manifest is to be written, whether or not there is something to flush.
     pub(super) manifest_due: bool,
     /// There may be runs to merge, or segments to collect.
     pub(super) compaction_due: bool,
-    /// Something was told that no batch holds yet.
+    /// Some commit watermarks have not been written to the log.
     pub(super) watermarks_pending: bool,
-    /// Entries went to the active table since it was last looked at.
+    /// The active memtable has received entries since the last idle flush.
     pub(super) memtable_dirty: bool,
-    /// The log's tail is damaged, and the next start would still begin before the damage.
+    /// The log tail is damaged, and the replay position is still before the damage.
     pub(super) damaged: bool,
     /// The drive counts as hung.
     pub(super) hung: bool,
-    /// Something could not be read: perhaps nothing else can be either.
+    /// A read failed with a media error, so the whole disk may have failed.
     pub(super) probe_due: bool,
     /// A full verification was requested.
     pub(super) verify: bool,
-    /// The drive closes.
+    /// The drive is closing.
     pub(super) stop: bool,
 }
 
 impl BackgroundTasks {
-    /// Changes what there is to do and wakes whoever does it.
+    /// Modifies the state and wakes all waiting threads.
     pub(super) fn update(&self, change: impl FnOnce(&mut TaskState)) {
         change(&mut self.state.lock());
         self.changed.notify_all();
     }
 
-    /// Notes that the active table holds something.
+    /// Records that the active memtable is not empty.
     pub(super) fn mark_memtable_dirty(&self) {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.memtable_dirty, true) {
@@ -165,12 +167,12 @@ impl BackgroundTasks {
         }
     }
 
-    /// Looks at it.
+    /// Runs `f` on the locked state without waking any thread.
     pub(super) fn with_state<T>(&self, f: impl FnOnce(&mut TaskState) -> T) -> T {
         f(&mut self.state.lock())
     }
 
-    /// Notes that something was told; it need not be written at once.
+    /// Schedules a delayed write of the pending watermarks.
     pub(super) fn mark_watermarks_pending(&self) {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.watermarks_pending, true) {
@@ -178,7 +180,7 @@ impl BackgroundTasks {
         }
     }
 
-    /// Waits until `due` holds, or for `at_most`; with no bound if that is `None`.
+    /// Blocks until `condition` holds or the optional `timeout` expires.
     pub(super) fn wait(
         &self,
         timeout: Option<std::time::Duration>,
@@ -199,17 +201,17 @@ impl BackgroundTasks {
     }
 }
 
-/// A row that was read from the log.
+/// The unverified bytes of a record entry read from the log.
 pub(super) struct RawRecord {
     bytes: Vec<u8>,
     location: LogLocation,
 }
 
 pub(super) const RECORD_MISMATCH: Error =
-    Error::Corrupt("row in the log is not the one that the index names");
+    Error::Corrupt("log record does not match its index entry");
 
 impl RawRecord {
-    /// The row; its hash is checked, and that it is the one of this value of the index.
+    /// Decrypts the record, and verifies its hash and that it matches the index `value`.
     pub(super) fn decrypt(
         &self,
         keys: &LogKeys,
@@ -218,7 +220,7 @@ impl RawRecord {
         let encrypted = EncryptedRecord::decode(&self.bytes)
             .filter(|record| record.record_len == self.location.record_len);
         let record = encrypted.and_then(|record| record.decrypt(&keys.records));
-        let record = record.ok_or(Error::Corrupt("row has a wrong hash"))?;
+        let record = record.ok_or(Error::Corrupt("record checksum mismatch"))?;
         match decode_header(record.header(), record.created_seq(), record.seq())
             == Some((value.header, value.slot))
         {
@@ -227,12 +229,12 @@ impl RawRecord {
         }
     }
 
-    /// All of its bytes, given away.
+    /// Returns all bytes that were read.
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
 
-    /// The bytes behind the row's part, given away.
+    /// Returns the inline frame, which is empty if there is none or it was not read.
     pub(super) fn into_frame(self) -> bytes::Bytes {
         let record_len = usize::try_from(self.location.record_len).unwrap_or(usize::MAX);
         let bytes = bytes::Bytes::from(self.bytes);
@@ -244,12 +246,12 @@ impl RawRecord {
     }
 }
 
-/// Which part of a row's entry is wanted.
+/// How much of a record entry to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadExtent {
-    /// All but the frame.
+    /// The record without its inline frame.
     RecordOnly,
-    /// The frame too.
+    /// The record and its inline frame.
     WithFrame,
 }
 
@@ -266,13 +268,13 @@ impl Shared {
         }
     }
 
-    /// Whether the disk is full and has fewer prepared segments than there are to be. After each
-    /// switch one is missing for a moment, and nothing is amiss.
+    /// Returns whether the disk is full and spare segments are missing. A missing spare alone is
+    /// normal just after a segment switch.
     pub(super) fn is_low_on_space(&self) -> bool {
         self.segments.spare_count() < TARGET_SPARES && self.health.is_full()
     }
 
-    /// Finds out how much room the disk has, and notes it. May wait for the disk.
+    /// Queries the file system's free space and updates the counters. May block.
     pub(super) fn measure_space(&self) -> Result<DiskSpace, Error> {
         let space = self.root.space()?;
         let counters = &self.counters;
@@ -286,19 +288,23 @@ impl Shared {
         Ok(space)
     }
 
-    /// What the index is now.
+    /// Returns the current index snapshot.
     pub(super) fn tree(&self) -> Arc<Tree> {
         Arc::clone(&self.tree.read())
     }
 
-    /// The durable fence of a slot.
+    /// Returns the durable fence of a slot.
     pub(super) fn fence(&self, slot: Slot) -> Epoch {
         let fence = self.fences.get(slot.index());
         Epoch::from_u64(fence.map_or(u64::MAX, |fence| fence.load(Ordering::Acquire)))
     }
 
-    /// Reads a row's bytes. [`Error::Missing`] if its segment is not in use: the row was moved or
-    /// dropped since its value was read, or the segment is lost.
+    /// Reads a record entry, reconstructing it from parity on a standalone drive if necessary.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Missing`] if the segment is not in use: either the record was moved or dropped
+    /// after the index lookup, or the segment is lost.
     pub(super) fn read_log(
         &self,
         location: LogLocation,
@@ -322,7 +328,7 @@ impl Shared {
         Ok(RawRecord { bytes, location })
     }
 
-    /// As [`Shared::read_log`], if that takes no disk; else `None`.
+    /// Like [`Shared::read_log`], but returns `None` instead of blocking.
     pub(super) fn read_log_cached(
         &self,
         location: LogLocation,
@@ -344,12 +350,14 @@ impl Shared {
             ReadExtent::WithFrame => location.bytes(),
         };
         if u64::from(location.offset) + len > segment.len {
-            return Err(Error::Corrupt("index entry leads out of the log"));
+            return Err(Error::Corrupt(
+                "index entry points past the end of its segment",
+            ));
         }
         Ok((segment, vec![0; usize::try_from(len).unwrap_or(usize::MAX)]))
     }
 
-    /// See [`LocalDrive::look`](super::LocalDrive::look).
+    /// See [`LocalDrive::check_files`](super::LocalDrive::check_files).
     pub(super) fn check_files(&self) -> Result<(), Error> {
         let result = self
             .root
@@ -367,32 +375,31 @@ impl Shared {
         }
     }
 
-    /// A segment or a run without a name reads well until the next start.
+    /// Fails if a run or segment was unlinked. Open files stay readable, so this would otherwise go
+    /// unnoticed until a restart.
     fn check_linked(&self) -> Result<(), Error> {
         for run in &self.tree().runs {
-            // One that was merged leaves the tree before its file goes.
+            // A compacted run leaves the tree before its file is removed, so check the tree again.
             if !run.is_linked()? && self.tree().runs.iter().any(|it| Arc::ptr_eq(it, run)) {
-                return Err(Error::Offline("a part of its index was removed".into()));
+                return Err(Error::Offline("an index file was removed".into()));
             }
         }
-        // None is recycled while it is held here.
+        // A segment cannot be recycled while it is referenced here.
         for segment in self.segments.all() {
             if !segment.is_linked().map_err(|error| from_io(&error))? {
-                return Err(Error::Offline("a part of its log was removed".into()));
+                return Err(Error::Offline("a log segment was removed".into()));
             }
         }
         Ok(())
     }
 
-    /// The generation of a shard file that counts.
+    /// Returns the current generation of a shard file.
     pub(super) fn generation(&self, data: DataId, mode: ReadMode) -> Result<u32, Error> {
         let key = keys::file_key(data);
         let found = self.tree().get(&self.run_keys, &key, mode)?;
         match found {
             None => Ok(0),
-            Some(value) => {
-                keys::parse_file(&value).ok_or(Error::Corrupt("index entry does not parse"))
-            }
+            Some(value) => keys::parse_file(&value).ok_or(Error::Corrupt("malformed index entry")),
         }
     }
 }

@@ -16,30 +16,30 @@ pub fn used_percent(total: u64, free: u64) -> u64 {
         .div_ceil(total.max(1))
 }
 
-/// What a drive has done since it was opened, and what it holds: for metrics.
+/// A snapshot of a drive's metrics. Counters start at zero when the drive is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Batches written to the log, each with one sync.
     pub batches: u64,
-    /// Rows committed.
+    /// Records committed.
     pub commits: u64,
     /// Bytes written to the log.
     pub log_bytes_written: u64,
     /// Requests that wait for the committer.
     pub queue_depth: u64,
-    /// Index entries in runs and memory, marks and superseded ones included.
+    /// Index entries in runs and memtables, including deletions and superseded entries.
     pub entries: u64,
     /// Sorted runs.
     pub runs: u64,
     /// Bytes of the log's segments in use.
     pub log_bytes: u64,
-    /// Bytes in them that the index refers to.
+    /// Bytes of the log that the index refers to.
     pub log_bytes_live: u64,
     /// Reads that found damage.
     pub corrupt_reads: u64,
     /// Files and log blocks repaired from the drive's own redundancy.
     pub repairs: u64,
-    /// Requests that were not answered in time.
+    /// Requests that timed out.
     pub timeouts: u64,
     /// Mean duration of the last minute's uncached reads, including time in the queue.
     pub read_latency: Duration,
@@ -47,9 +47,9 @@ pub struct Stats {
     pub write_latency: Duration,
     /// Size of the file system without its reserved blocks, as last measured in the background.
     pub disk_total: u64,
-    /// Those that may still be written.
+    /// Available bytes.
     pub disk_free: u64,
-    /// Files that may still be made.
+    /// Available inodes.
     pub inodes_free: u64,
 }
 
@@ -69,12 +69,12 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    /// Adds to one of them.
+    /// Increments a counter.
     pub(super) fn add(counter: &AtomicU64, amount: u64) {
         counter.fetch_add(amount, Ordering::Relaxed);
     }
 
-    /// Reads one of them.
+    /// Reads a counter.
     pub(super) fn read(counter: &AtomicU64) -> u64 {
         counter.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! The engine as a whole, on a directory.
+//! End-to-end tests of the engine, and helpers for its other tests.
 
 use std::fs;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub(super) fn identity() -> Identity {
     }
 }
 
-/// A directory with a drive in it.
+/// Creates a temporary directory and formats it.
 pub(super) fn formatted_dir() -> TempDir {
     let dir = TempDir::new();
     let geometry = Geometry::new(2, 2).unwrap();
@@ -61,7 +61,7 @@ pub(super) fn test_key(key: &str) -> Arc<RecordKey> {
     Arc::new(RecordKey::object(BucketId::from_u64(7), &key))
 }
 
-/// The null version of that sequence, with a frame of that length.
+/// Builds a commit of a null version with an inline frame of `len` bytes.
 pub(super) fn commit(key: &str, sequence: u64, len: usize) -> Commit {
     let header = RecordHeader {
         kind: RecordKind::Object,
@@ -119,7 +119,7 @@ pub(super) async fn read_selected(
         .await
 }
 
-/// The sequences of a key's rows; each is checked to be what was put.
+/// Returns the sequences of a key's records, after verifying their content.
 pub(super) async fn sequences(drive: &LocalDrive, key: &str) -> Vec<u64> {
     let records = try_records(drive, key).await.unwrap();
     let check = |record: &DriveRecord| {
@@ -149,14 +149,14 @@ pub(super) fn mark_committed(drive: &LocalDrive, committed: u64) {
     });
 }
 
-/// Fails if a settle drops more in one batch than that has room for: here more than a whole segment holds.
+/// The drop entries for this one watermark exceed a whole segment.
 #[test]
 fn large_prune_is_split_across_batches() {
     let dir = formatted_dir();
     let mut options = Options::new(secret());
     options.limits.max_segment_len = 1 << 20;
     let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
-    // One key with many rows, and many with two.
+    // One key with many records, and many keys with two.
     let name = |sequence: u64| format!("{:01000}", sequence.saturating_sub(1_200) / 2);
     runtime().block_on(async {
         for sequence in 1..4_000 {
@@ -226,7 +226,6 @@ fn deleted_drive_rejects_writes() {
     }
 }
 
-/// Fails if only writes find out.
 #[test]
 fn check_files_detects_deleted_drive() {
     let dir = formatted_dir();
@@ -257,12 +256,13 @@ fn close_flushes_index_and_watermarks() {
     runtime().block_on(async {
         assert_eq!(drive.log_positions().0, 101);
         let records = try_records(&drive, "key 7").await.unwrap();
-        assert!(records[0].committed, "told before the close");
+        assert!(records[0].committed, "close persists watermarks");
         assert_eq!(sequences(&drive, "key 7").await, [7]);
     });
 }
 
-/// Fails if a new drive on an old seat repeats positions, or takes the leap for a loss at its next start.
+/// A replacement drive must not reuse log positions, or mistake the jump for damage after a
+/// restart.
 #[test]
 fn log_continues_after_predecessor_position() {
     let dir = formatted_dir();
@@ -309,8 +309,8 @@ fn rebuild_state_survives_restart() {
     assert_eq!(open().status(), Status::Online);
 }
 
-/// Fails if what a disk cannot read is as good as unknown, and never written again; and if a drive
-/// that reads nothing is not asked whether it still writes.
+/// A read error must be reported as corruption so that the record is healed, and must trigger a
+/// test of whether the disk still writes.
 #[test]
 fn unreadable_record_is_corrupt_and_triggers_write_probe() {
     let dir = formatted_dir();
@@ -324,19 +324,19 @@ fn unreadable_record_is_corrupt_and_triggers_write_probe() {
         let history = try_records(&drive, "a").await.unwrap();
         assert!(
             history[0].record.is_none(),
-            "a history shows that it is there"
+            "the history contains the header only"
         );
         assert_eq!(drive.stats().corrupt_reads, before.corrupt_reads + 2);
         let limit = std::time::Instant::now() + std::time::Duration::from_secs(10);
         while drive.stats().batches == before.batches {
-            assert!(std::time::Instant::now() < limit, "it was not tried");
+            assert!(std::time::Instant::now() < limit, "no write probe ran");
             std::thread::yield_now();
         }
         assert_eq!(drive.status(), Status::Online);
     });
 }
 
-/// Fails if a row refers to a file whose name was given in a life that ended before it was synced.
+/// A previous process may have renamed the file and crashed before syncing the directory.
 #[test]
 fn commit_syncs_directory_of_existing_file() {
     let dir = formatted_dir();
@@ -383,7 +383,7 @@ fn rejects_oversized_entries() {
     });
 }
 
-/// A scrub keeps the name at which it stands there.
+/// Values can contain object keys, such as the scrub's resume position.
 #[test]
 fn metadata_kv_values_are_encrypted() {
     let (dir, name) = (formatted_dir(), Bytes::from_static(b"name"));

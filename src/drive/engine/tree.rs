@@ -1,4 +1,4 @@
-//! The index as one thing: a table that grows, tables that wait to be flushed, and runs.
+//! The LSM tree of a drive: the active memtable, the frozen memtables and the runs.
 
 use std::sync::Arc;
 
@@ -10,35 +10,36 @@ use crate::api::Error;
 use crate::index::{FilterHash, Memtable, MergeIter, ReadMode, Run, RunKeys, filter_key};
 use crate::record_key::RecordKey;
 
-/// A table behind its lock.
+/// A memtable shared between threads.
 pub(super) type SharedMemtable = Arc<RwLock<Memtable>>;
 
-/// What the index consists of at a moment. The committer alone puts entries into `active`.
+/// A snapshot of the index's components. Only the committer writes to `active`.
 #[derive(Clone)]
 pub(super) struct Tree {
-    /// Where new entries go.
+    /// The memtable that receives new entries.
     pub(super) active: SharedMemtable,
-    /// Full tables that are not yet in a run, newest first.
+    /// Memtables waiting to be flushed, newest first.
     pub(super) frozen: Vec<SharedMemtable>,
     /// Runs, newest first.
     pub(super) runs: Vec<Arc<Run>>,
 }
 
-/// The value of a row that cannot be parsed though its block's hash is right.
-const MALFORMED_VALUE: Error = Error::Corrupt("index entry does not parse");
+/// The error for a value that cannot be decoded although its block's hash is valid.
+const MALFORMED_VALUE: Error = Error::Corrupt("malformed index entry");
 
 impl Tree {
-    /// All tables, newest first.
+    /// Returns all memtables, newest first.
     fn tables(&self) -> impl Iterator<Item = &SharedMemtable> {
         std::iter::once(&self.active).chain(&self.frozen)
     }
 
-    /// A walk over everything from `start` on.
+    /// Returns an iterator over all entries at or after `start`.
     pub(super) fn iter_from(&self, start: &[u8]) -> Result<MergeIter, Error> {
         MergeIter::new(self.tables().cloned(), &self.runs, start, ReadMode::Scan)
     }
 
-    /// A walk from `start` on that misses nothing whose filter part has this hash.
+    /// Returns an iterator that skips the runs whose Bloom filter excludes `hash`. It is complete
+    /// only for keys with that hash.
     fn iter_filtered(
         &self,
         start: &[u8],
@@ -49,19 +50,19 @@ impl Tree {
         MergeIter::new(self.tables().cloned(), runs, start, mode)
     }
 
-    /// Whether the answer to anything about this part of the key space lies in memory.
+    /// Returns whether every run's Bloom filter excludes `hash`.
     pub(super) fn is_absent_from_runs(&self, hash: FilterHash) -> bool {
         !self.runs.iter().any(|run| run.may_contain(hash))
     }
 
-    /// Whether there may be an entry of the register.
+    /// Returns `false` if the index definitely has no entry for the record key.
     pub(super) fn may_contain(&self, record_key: &[u8], hash: FilterHash) -> bool {
         self.tables()
             .any(|table| table.read().has_prefix(record_key))
             || !self.is_absent_from_runs(hash)
     }
 
-    /// The value under a key.
+    /// Looks up the value of an index key.
     pub(super) fn get(
         &self,
         run_keys: &RunKeys,
@@ -75,7 +76,8 @@ impl Tree {
             .map(|(_, value)| value.to_vec()))
     }
 
-    /// The rows of a register, all or from a birth on, newest first, as long as `more` wants them.
+    /// Visits the records of a key, newest first, until `visit` returns `false`. Versions created
+    /// after `from` are skipped.
     pub(super) fn visit_records(
         &self,
         record_key: &[u8],
@@ -99,13 +101,13 @@ impl Tree {
     }
 }
 
-/// An order as it is in a row's key: the newest comes first.
+/// Encodes a sequence number so that the newest sorts first.
 pub(super) fn encode_descending(seq: SequenceNumber) -> [u8; 16] {
     seq.to_bytes().map(|byte| !byte)
 }
 
-/// Whether `key` is a row's key of this register. Registers are prefixes of no other registers,
-/// but the rows of one whose upload id happens to look like orders could be.
+/// Returns whether `key` is the index key of a record of `record_key`. The length is checked too,
+/// so that an upload ID is never mistaken for sequence numbers.
 pub(super) fn is_record_of(record_key: &[u8], key: &[u8]) -> bool {
     key.len() == record_key.len() + RecordKey::SEQ_SUFFIX_LEN && key.starts_with(record_key)
 }

@@ -1,4 +1,4 @@
-//! What a drive was told is on W drives.
+//! A drive's record of which sequence numbers have reached their write quorum.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use types::{Epoch, SequenceNumber, Slot};
 use super::batch::MAX_PEERS;
 use crate::api::{CommitWatermark, WatermarkUpdate};
 
-/// Settle marks and floors of all slots, and the positions of peers.
+/// The commit watermarks and floors of all slots, and the peers' log positions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Watermarks {
     slots: BTreeMap<u16, SlotWatermarks>,
@@ -21,7 +21,7 @@ struct SlotWatermarks {
 }
 
 impl Watermarks {
-    /// Whether an order of that slot is on W drives.
+    /// Returns whether `seq` is marked committed in `slot`.
     pub(super) fn covers(&self, slot: Slot, seq: SequenceNumber) -> bool {
         self.slots.get(&slot.number()).is_some_and(|marks| {
             seq.epoch < marks.floor
@@ -32,7 +32,7 @@ impl Watermarks {
         })
     }
 
-    /// Takes in a mark; `true` if it says something new.
+    /// Applies a watermark. Returns `true` if the stored one advanced.
     pub(super) fn advance(&mut self, mark: &CommitWatermark) -> bool {
         let slot = self.slots.entry(mark.slot.number()).or_default();
         let (committed, complete) = slot.epochs.entry(mark.epoch).or_default();
@@ -42,7 +42,7 @@ impl Watermarks {
         advanced
     }
 
-    /// Takes in a floor; `true` if it says something new. Marks below it say no more.
+    /// Applies a floor and drops the watermarks below it. Returns `true` if the floor advanced.
     pub(super) fn raise_floor(&mut self, slot: Slot, epoch: Epoch) -> bool {
         let slot = self.slots.entry(slot.number()).or_default();
         if epoch <= slot.floor {
@@ -53,19 +53,19 @@ impl Watermarks {
         true
     }
 
-    /// Takes in the position of a peer.
+    /// Records a peer's log position if it is higher than the stored one.
     pub(super) fn record_peer(&mut self, drive_index: u8, position: u64) {
         if let Some(current) = self.peers.get_mut(usize::from(drive_index)) {
             *current = position.max(*current);
         }
     }
 
-    /// The highest positions of the peers, by place.
+    /// Returns the highest log position of each peer, by drive index.
     pub(super) fn peers(&self) -> &[u64; MAX_PEERS] {
         &self.peers
     }
 
-    /// Takes in all of a message.
+    /// Applies all parts of an update.
     pub(super) fn apply(&mut self, update: &WatermarkUpdate) {
         for mark in &update.watermarks {
             self.advance(mark);
@@ -78,7 +78,7 @@ impl Watermarks {
         }
     }
 
-    /// All that is known, as one message.
+    /// Returns the whole state as one update.
     pub(super) fn to_update(&self) -> WatermarkUpdate {
         let mut update = WatermarkUpdate {
             peer_positions: known_positions(&self.peers),
@@ -103,13 +103,13 @@ impl Watermarks {
         update
     }
 
-    /// Forgets every mark and floor: they came from a log that turned out damaged.
+    /// Drops all watermarks and floors, after the log was found damaged. Peer positions are kept.
     pub(super) fn clear(&mut self) {
         self.slots.clear();
     }
 }
 
-/// The peers whose positions are known, with these.
+/// Returns `(drive index, log position)` for each peer whose position is known.
 pub(super) fn known_positions(peers: &[u64; MAX_PEERS]) -> Vec<(u8, u64)> {
     let peers = (0u8..).zip(*peers);
     peers.filter(|(_, position)| *position > 0).collect()

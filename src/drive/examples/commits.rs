@@ -1,7 +1,7 @@
-//! How many commits a second drives take, and what each costs: `commits [seconds]`.
+//! Measures commit throughput and CPU cost: `commits [seconds]`.
 //!
-//! Concurrent committers put 2 KiB frames (a 4 KiB object, 2+2) on one drive, and on four at once
-//! as a set does, in directories below the current one.
+//! Concurrent clients commit 2 KiB frames (a 4 KiB object at 2+2) to one drive, and then to a set
+//! of four. The drives are created below the current directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ fn main() {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "a program meant to print")]
+#[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn report(line: &str) {
     println!("{line}");
 }
@@ -104,7 +104,7 @@ fn open(root: &Path, drive_index: u8) -> LocalDrive {
     LocalDrive::open(&path, &identity, &Options::new(secret)).expect("a drive")
 }
 
-/// One object on all drives; answered by all.
+/// Commits one object to all drives, and waits for all of them.
 async fn put(drives: &[LocalDrive], sequence: u64) {
     let epoch = Epoch::new(0, 1);
     let slot = Slot::new(u16::try_from(sequence % 1024).unwrap_or(0));
@@ -162,7 +162,7 @@ async fn put(drives: &[LocalDrive], sequence: u64) {
     }
 }
 
-/// What this process has used of all processors.
+/// Returns the user and system CPU time of this process.
 fn cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = text

@@ -17,16 +17,16 @@ use drive::{Drive, Identity, LocalDrive, Options, RecordKey};
 use rustix::fs::OFlags;
 use types::{BucketId, DataId, DeploymentId, DriveId, Geometry, ObjectKey};
 
-/// A 1 MiB block's shard of two, with its hash.
+/// One of the two data shards of a 1 MiB block, plus its hash.
 const FRAME_LEN: usize = (512 << 10) + 32;
 const MIB: usize = 1 << 20;
 const DRIVES: u8 = 4;
-/// A second in the kernel's process statistics (`USER_HZ`).
+/// Clock ticks per second in `/proc` (`USER_HZ`).
 const CLOCK_TICKS: f64 = 100.0;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// What is to be written.
+/// The benchmark parameters.
 #[derive(Clone, Copy)]
 struct Workload {
     uploads: usize,
@@ -93,7 +93,7 @@ fn cpu_seconds() -> Result<f64, BoxError> {
     Ok(f64::from(ticks) / CLOCK_TICKS)
 }
 
-/// Four files at once, 1 MiB a write, each synced at its end.
+/// Writes four files in parallel with 1 MiB writes, and syncs each at the end.
 fn write_raw(directory: &Path, mib: usize) -> Result<(), BoxError> {
     thread::scope(|scope| {
         let write = |drive_index: u8| {
@@ -142,7 +142,7 @@ async fn stage_all(directory: &Path, load: Workload) -> Result<(), BoxError> {
                 (Arc::clone(&drives), Arc::clone(&started), frame.clone());
             tokio::spawn(async move {
                 while started.fetch_add(1, Ordering::Relaxed) < load.objects {
-                    // The same id again: what was staged before gives way.
+                    // Reuse the ID, so that each file replaces the previously staged one.
                     let data = DataId::from_bytes((upload as u128).to_be_bytes());
                     upload_one(&drives, data, &frame, load.object_mib).await?;
                 }
@@ -172,7 +172,7 @@ fn open_drive(directory: &Path, drive_index: u8) -> Result<LocalDrive, BoxError>
     Ok(LocalDrive::open(&path, &identity, &Options::new(secret))?)
 }
 
-/// One object: a frame for each drive and block, then all files synced at once.
+/// Stages one object, with a frame per drive and block, then syncs all files in parallel.
 async fn upload_one(
     drives: &[LocalDrive],
     data: DataId,

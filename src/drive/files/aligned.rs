@@ -1,4 +1,4 @@
-//! Memory that `O_DIRECT` accepts.
+//! Aligned buffers for `O_DIRECT` I/O.
 
 use std::alloc::{Layout, handle_alloc_error};
 use std::os::fd::OwnedFd;
@@ -8,20 +8,21 @@ use memmap2::{Advice, MmapMut};
 use rustix::fs::OFlags;
 use rustix::io::{Errno, pread, retry_on_intr};
 
-/// Offsets, lengths and addresses of direct reads and writes are multiples of this: the largest logical
-/// block that disks in use have.
+/// Alignment of the offsets, lengths and addresses of direct I/O: the largest common logical block
+/// size.
 pub(super) const ALIGNMENT: usize = 4096;
-/// A huge page, as x86-64 and most of ARM have it. From one, a write reaches the device in one piece, and not page by page.
+/// The huge page size on x86-64 and most ARM systems. A write from a huge page reaches the device
+/// as one contiguous range.
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
-/// So much of a buffer lies before its huge page: one that only joins the ends of frames takes none, nor one that holds a
-/// single frame of eight data shards or more.
+/// Length of the part of a buffer that uses normal pages. No huge page is allocated for a buffer
+/// that only joins frame ends, or that holds one frame of a code with eight or more data shards.
 const SMALL_PAGE_PREFIX_LEN: usize = (128 << 10) + 2 * ALIGNMENT;
 
-/// A buffer that begins at a multiple of [`ALIGNMENT`]. A drive has few, each lent to
-/// one write at a time, so that memory does not grow with the files being written.
+/// A buffer aligned to [`ALIGNMENT`]. Each drive shares a few among its writes, so that memory does
+/// not grow with the number of open files.
 #[derive(Debug)]
 pub(crate) struct AlignedBuffer {
-    // Takes memory only where it is written: the buffer begins at `start`.
+    // Pages are allocated on first write. The buffer begins at `start`.
     bytes: MmapMut,
     start: usize,
     capacity: usize,
@@ -29,11 +30,11 @@ pub(crate) struct AlignedBuffer {
 }
 
 impl AlignedBuffer {
-    /// An empty buffer for `capacity` bytes, a multiple of [`ALIGNMENT`].
+    /// Creates an empty buffer. `capacity` must be a non-zero multiple of [`ALIGNMENT`].
     pub(crate) fn new(capacity: usize) -> Self {
         assert!(
             capacity > 0 && capacity.is_multiple_of(ALIGNMENT),
-            "whole blocks only"
+            "capacity must be a non-zero multiple of the alignment"
         );
         let huge_len = capacity.next_multiple_of(HUGE_PAGE_LEN);
         let bytes = MmapMut::map_anon(SMALL_PAGE_PREFIX_LEN + HUGE_PAGE_LEN + huge_len)
@@ -41,7 +42,7 @@ impl AlignedBuffer {
         let start = bytes[SMALL_PAGE_PREFIX_LEN..]
             .as_ptr()
             .align_offset(HUGE_PAGE_LEN);
-        // A system that says no has small pages, which do.
+        // Huge pages are only an optimisation.
         let _ = bytes.advise_range(Advice::HugePage, start + SMALL_PAGE_PREFIX_LEN, huge_len);
         Self {
             bytes,
@@ -51,7 +52,7 @@ impl AlignedBuffer {
         }
     }
 
-    /// Forgets the content.
+    /// Empties the buffer.
     pub(super) fn clear(&mut self) {
         self.len = 0;
     }
@@ -65,24 +66,24 @@ impl AlignedBuffer {
         rest
     }
 
-    /// Whether nothing more fits.
+    /// Returns whether the buffer is at capacity.
     pub(super) fn is_full(&self) -> bool {
         self.len == self.capacity
     }
 
-    /// What was put in.
+    /// Returns the buffered bytes.
     pub(super) fn content(&self) -> &[u8] {
         &self.bytes[self.start..self.start + self.len]
     }
 
-    /// The whole blocks in it, and the bytes of the last, unfinished one.
+    /// Splits the content into whole blocks and the remainder.
     pub(super) fn split(&self) -> (&[u8], &[u8]) {
         self.content().split_at(self.len - self.len % ALIGNMENT)
     }
 }
 
-/// `len` bytes from `offset` on, past the page cache; the descriptor stays direct. [`Errno::INVAL`] where they are not to
-/// be had that way.
+/// Reads `len` bytes at `offset`, and leaves the descriptor in `O_DIRECT` mode. [`Errno::INVAL`]
+/// means that the caller must use a buffered read.
 pub(super) fn read_direct(file: &OwnedFd, offset: u64, len: usize) -> Result<Bytes, Errno> {
     rustix::fs::fcntl_setfl(file, OFlags::DIRECT)?;
     let lead_len = usize::try_from(offset % ALIGNMENT as u64).map_err(|_| Errno::INVAL)?;

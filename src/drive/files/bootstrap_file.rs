@@ -1,10 +1,10 @@
-//! What a node must know before its drives are open, or are drives at all.
+//! Small files that a node needs before its drives are opened or formatted.
 //!
-//! Small files in the directory of each drive, replaced whole. They count as nothing: a directory with
-//! notes may be formatted.
+//! They are stored in each drive's directory and replaced atomically. A directory that contains
+//! only bootstrap files counts as empty and can be formatted.
 //!
-//! A standalone drive keeps a checksummed copy of each note. The copy is written first and is
-//! authoritative while it is intact. Removing the note itself invalidates the copy.
+//! A standalone drive keeps a checksummed copy of each file. The copy is written first and is
+//! authoritative while it is intact. Removing the original invalidates the copy.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -16,25 +16,25 @@ use rustix::io::Errno;
 use super::fs_util;
 use super::inspect::{INDEX, PathState, examine_root, open_root};
 
-/// The longest note.
+/// Maximum length of a bootstrap file in bytes.
 const MAX_LEN: usize = 4 << 20;
 
-/// Appended to the name of a note to name its copy.
+/// Suffix of the copy's file name.
 const COPY_SUFFIX: &str = ".copy";
 const CHECKSUM_LEN: usize = 32;
 
-/// What is noted.
+/// A small file in a drive's directory that is readable without opening the drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BootstrapFile {
-    /// What a node promised before its directories are drives: how nodes agree on one deployment.
+    /// The node's Paxos acceptor state for bootstrapping a deployment.
     AcceptorState,
-    /// The numbers of nodes and pools.
+    /// The numbering of nodes and pools.
     Layout,
-    /// This drive's share of the cluster secret, without which no drive is opened.
+    /// This drive's share of the cluster secret, which is needed to open the drives.
     SecretShare,
     /// The master keys that objects need.
     MasterKeys,
-    /// That other drives of this node are mounts, though this one is none.
+    /// Marks a drive that is not a mount point although others on the node are.
     Mounts,
 }
 
@@ -47,7 +47,7 @@ impl BootstrapFile {
         Self::Mounts,
     ];
 
-    /// Its file, and the same while it is being written.
+    /// Returns the final and the temporary file name.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::AcceptorState => ("sarsen.pledge", "sarsen.pledge.new"),
@@ -58,8 +58,13 @@ impl BootstrapFile {
         }
     }
 
-    /// Keeps it in the directory at `path`. Durable on return. For a pledge or a layout that may be missing; the others
-    /// need a drive there, and not what lay below its mount.
+    /// Replaces the file in the directory `path`, atomically and durably. The directory is created
+    /// if necessary for the acceptor state and the layout.
+    ///
+    /// # Errors
+    ///
+    /// Fails on I/O errors. The other files also require a formatted drive, so that they are never
+    /// written beneath a missing mount.
     pub fn write(self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let needs_drive = matches!(self, Self::SecretShare | Self::MasterKeys | Self::Mounts);
         if !needs_drive {
@@ -72,7 +77,7 @@ impl BootstrapFile {
         Ok(self.set(&root, Some(bytes))?)
     }
 
-    /// Makes it these bytes, or gone.
+    /// Replaces the file, or removes it if `bytes` is `None`.
     pub(super) fn set(self, root: &OwnedFd, bytes: Option<&[u8]>) -> Result<(), Errno> {
         let (name, temp_name) = self.names();
         let _lock = UpdateLock::acquire(root);
@@ -88,7 +93,12 @@ impl BootstrapFile {
         }
     }
 
-    /// The note in the directory at `path`, if there is one.
+    /// Reads the file from the directory `path`. Returns `None` if it is missing or the directory
+    /// cannot be opened.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable and has no intact copy.
     pub fn read(self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let Ok(root) = open_root(path) else {
             return Ok(None);
@@ -122,7 +132,7 @@ impl BootstrapFile {
         fs_util::replace_file(root, &self.copy_name(), self.names().1, &copy)
     }
 
-    /// Makes each note and its copy agree, and passes the names of damaged ones to `repaired`.
+    /// Makes each file and its copy agree, and passes the names of damaged ones to `on_repair`.
     pub(super) fn repair_all(root: &OwnedFd, on_repair: impl Fn(&str)) {
         let _lock = UpdateLock::acquire(root);
         for kind in Self::ALL {
@@ -145,7 +155,11 @@ impl BootstrapFile {
         }
     }
 
-    /// Takes it away.
+    /// Removes the file and its copy if they exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an existing file cannot be removed.
     pub fn remove(self, path: &Path) -> io::Result<()> {
         match open_root(path) {
             Ok(root) => Ok(self.set(&root, None)?),
@@ -154,7 +168,8 @@ impl BootstrapFile {
     }
 }
 
-/// Serialises updates and repairs of notes. Locks `index/`, since an open drive locks its root.
+/// Serialises updates and repairs of bootstrap files. Locks `index/`, since an open drive locks its
+/// root.
 struct UpdateLock(OwnedFd);
 
 impl UpdateLock {
@@ -176,7 +191,7 @@ fn read_file(root: &OwnedFd, name: &str) -> Result<Vec<u8>, Errno> {
     fs_util::read_up_to(fs_util::open_file(root, name)?, 0, MAX_LEN + CHECKSUM_LEN)
 }
 
-/// Whether a file is a note, or was to be one.
+/// Returns whether `name` is a bootstrap file, its copy or its temporary file.
 pub(super) fn is_bootstrap_file(name: &str) -> bool {
     let name = name.strip_suffix(COPY_SUFFIX).unwrap_or(name);
     let mut names = BootstrapFile::ALL.into_iter().map(BootstrapFile::names);

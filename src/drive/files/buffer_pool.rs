@@ -1,4 +1,4 @@
-//! Buffers that frames are read into, used again.
+//! A pool of buffers for reading frames.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,18 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Buffers kept while nobody needs them: about as many as one long body has on its way.
+/// Maximum number of idle buffers: about as many as one large download has in flight.
 const MAX_IDLE_BUFFERS: usize = 8;
-/// Shorter ones are not worth a turn in the pool.
+/// Smaller buffers are not worth pooling.
 const MIN_POOLED_LEN: usize = 64 << 10;
 
-/// Buffers that were read into before. Fresh memory of that size costs a twelfth of a long read: it
-/// is zeroed, and its pages are found one by one.
+/// Reusable read buffers. Zeroing and faulting in new memory costs about a twelfth of a large read.
 #[derive(Debug, Clone, Default)]
 pub(super) struct BufferPool(Arc<Mutex<VecDeque<Vec<u8>>>>);
 
 impl BufferPool {
-    /// `len` bytes as `read` leaves them, if it fills them.
+    /// Returns `len` bytes filled by `read`, or `None` if it fails.
     pub(super) fn read(
         &self,
         len: usize,
@@ -37,8 +36,8 @@ impl BufferPool {
         Some(Bytes::from_owner(pooled))
     }
 
-    /// The buffer that was used last, since it is in a core's cache, if it is long enough and not
-    /// much too long.
+    /// Takes the most recently used buffer of a suitable size, which is probably still in a CPU
+    /// cache, or allocates one.
     fn take(&self, len: usize) -> Vec<u8> {
         let mut idle = self.0.lock();
         let fits = |bytes: &Vec<u8>| (len..=2 * len).contains(&bytes.len());
@@ -49,10 +48,10 @@ impl BufferPool {
     }
 }
 
-/// A buffer on loan; it goes home when the last view of it is gone.
+/// A buffer that returns to its pool on drop.
 struct PooledBuffer {
     bytes: Vec<u8>,
-    /// What was asked for: the buffer may be longer.
+    /// The requested length. The buffer may be longer.
     len: usize,
     pool: BufferPool,
 }
@@ -67,7 +66,7 @@ impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let mut idle = self.pool.0.lock();
         idle.push_back(std::mem::take(&mut self.bytes));
-        // What was not used for longest goes: frames may be of other lengths now.
+        // Evict the least recently used buffer, because frame sizes may have changed.
         let evicted = (idle.len() > MAX_IDLE_BUFFERS).then(|| idle.pop_front());
         drop(idle);
         drop(evicted);
@@ -93,7 +92,7 @@ mod tests {
         let view = first.slice(5..6);
         drop(first);
         let second = filled(&buffers, MIN_POOLED_LEN, 2);
-        assert_eq!(&view[..], [1], "it is still seen");
+        assert_eq!(&view[..], [1], "a referenced buffer must not be reused");
         let address = second.as_ptr();
         drop(second);
         let shorter = filled(&buffers, MIN_POOLED_LEN, 3);

@@ -1,4 +1,4 @@
-//! The directories that shard files lie in: `shards/`, `tmp/` and their fan-outs.
+//! The directories for shard files: `shards/`, `tmp/` and their fan-out subdirectories.
 
 use std::collections::HashSet;
 use std::os::fd::OwnedFd;
@@ -12,10 +12,10 @@ use super::fs_util;
 use super::inspect::{INDEX, SHARDS, TMP, TMP_FAN_OUT};
 use super::root::{DriveRoot, MountMode};
 
-/// Those of an open drive.
+/// Open handles to a drive's shard directories.
 pub(super) struct Directories {
     shards: OwnedFd,
-    // Empty on a drive that takes no writes.
+    // Empty on a read-only drive.
     tmp: Vec<Arc<OwnedFd>>,
 }
 
@@ -33,7 +33,7 @@ impl Directories {
         Ok(Self { shards, tmp })
     }
 
-    /// Whether none of them was removed.
+    /// Returns whether all directories still exist.
     pub(super) fn all_exist(&self) -> Result<bool, Errno> {
         for tmp in &self.tmp {
             if rustix::fs::fstat(tmp)?.st_nlink == 0 {
@@ -43,23 +43,23 @@ impl Directories {
         has_fan_outs(&self.shards)
     }
 
-    /// The directory in `shards/` of that number.
+    /// Opens one subdirectory of `shards/`.
     pub(super) fn open_fan_out(&self, fan_out: u8) -> Result<OwnedFd, Errno> {
         fs_util::open_directory(&self.shards, &fan_out_name(fan_out))
     }
 
-    /// Where `data` is staged.
+    /// Returns the directory in which `data` is staged.
     pub(super) fn staging_directory(&self, data: DataId) -> Result<&Arc<OwnedFd>, Errno> {
         let [.., last] = data.to_bytes();
         let tmp = self.tmp.get(usize::from(last % TMP_FAN_OUT));
         tmp.ok_or(Errno::ROFS)
     }
 
-    /// Removes all that is staged.
+    /// Removes all staged files.
     pub(super) fn clear_tmp(&self) -> Result<(), Errno> {
         for directory in &self.tmp {
             for name in fs_util::list_names(directory)? {
-                // A directory there is none of ours: it is ignored, as every stray is.
+                // This fails for unexpected directories, which are ignored.
                 let _ = rustix::fs::unlinkat(directory, &name, AtFlags::empty());
             }
         }
@@ -67,7 +67,7 @@ impl Directories {
     }
 }
 
-/// Whether `shards/` is there with all its directories.
+/// Returns whether `shards/` and all its subdirectories exist.
 pub(super) fn has_shards(root: &OwnedFd) -> Result<bool, Errno> {
     match fs_util::open_directory(root, SHARDS) {
         Err(Errno::NOENT) => Ok(false),
@@ -83,7 +83,7 @@ fn has_fan_outs(shards: &OwnedFd) -> Result<bool, Errno> {
     Ok((0..=u8::MAX).all(|fan_out| names.contains(&fan_out_name(fan_out))))
 }
 
-/// Makes whatever directories of a drive are missing. Done again it changes nothing.
+/// Creates and syncs a drive's missing directories. Idempotent.
 pub(super) fn make_directories(root: &OwnedFd) -> Result<(), Errno> {
     for name in [INDEX, SHARDS, TMP] {
         fs_util::make_directory(root, name)?;
@@ -102,12 +102,13 @@ pub(super) fn make_directories(root: &OwnedFd) -> Result<(), Errno> {
     rustix::fs::fsync(root)
 }
 
-/// Asks ext4 to put the directories that will be made in this one far from each other, as XFS
-/// does by itself. The files of a directory lie near it; if all were made in one place, each
-/// would search the same inode bitmap, and without a journal ext4 walks there past every inode
-/// that was freed in the last minute: a quarter of all CPU time under load.
+/// Asks ext4 to spread new subdirectories over the disk, as XFS does by default.
+///
+/// Files are allocated near their directory. Otherwise every file creation would search the same
+/// inode bitmap, where ext4 without a journal skips each inode freed in the last minute. That took
+/// a quarter of all CPU time under load.
 fn spread_subdirectories(directory: &OwnedFd) {
-    // Other file systems have no such flag, and none is needed to be right.
+    // Other file systems lack the flag, which is only an optimisation.
     if let Ok(flags) = rustix::fs::ioctl_getflags(directory) {
         let _ = rustix::fs::ioctl_setflags(directory, flags | IFlags::TOPDIR);
     }

@@ -1,4 +1,4 @@
-//! Making a directory a drive: directories first, identity last, nothing before all checks.
+//! Drive formatting. The checks run first, and the identity file is written last.
 
 use std::fs::File;
 use std::io;
@@ -18,44 +18,50 @@ use super::probe;
 use crate::api::Identity;
 use crate::encryption::Secret;
 
-/// Why a directory was not made a drive. Each is one line for an operator.
+/// A failure to format a drive. Each variant displays as one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
-    /// The path holds something, or cannot be looked at; nothing was written.
+    /// The path is not an empty directory or cannot be read. Nothing was written.
     #[error("{}: {found}", path.display())]
     NotEmpty {
         /// The path.
         path: PathBuf,
-        /// What it holds.
+        /// What was found there.
         found: PathState,
     },
-    /// Another process is at work on the same directory.
+    /// Another process has locked the directory.
     #[error("{}: in use by another process", path.display())]
     InUse {
         /// The path.
         path: PathBuf,
     },
-    /// The file system cannot carry a drive.
+    /// The file system lacks a required feature.
     #[error("{}: {reason}", path.display())]
     Unsupported {
         /// The path.
         path: PathBuf,
-        /// What it does not do.
+        /// The missing feature.
         reason: &'static str,
     },
-    /// The operating system refused a step.
+    /// A system call failed.
     #[error("{}: cannot be formatted: {source}", path.display())]
     Io {
         /// The path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// Makes the directory at `path`, which may be missing but not hold anything, a drive that opens with `secret` alone, and has `share` as its
-/// [`Note::Share`]. Durable on return. A crash on the way leaves a directory that [`inspect`](crate::inspect) still calls
-/// empty, so that the next start does it again.
+/// Formats an empty or missing directory as a drive that is encrypted with `secret`.
+///
+/// `share` is stored as [`BootstrapFile::SecretShare`]. The drive is durable when this returns.
+/// After a crash, [`inspect`](crate::inspect) still reports the directory as empty, so formatting
+/// can be retried.
+///
+/// # Errors
+///
+/// See [`FormatError`].
 pub fn format(
     path: &Path,
     identity: &Identity,
@@ -107,7 +113,7 @@ fn format_locked(
     };
     fs_util::make_directory(root, TMP).map_err(io)?;
     if let Some(reason) = probe::probe(root).map_err(io)? {
-        // Best effort: an empty tmp/ is no hindrance to the next attempt either.
+        // Best effort: an empty `tmp/` does not prevent another attempt.
         let _ = rustix::fs::unlinkat(root, TMP, AtFlags::REMOVEDIR);
         return Err(FormatError::Unsupported {
             path: path(),
@@ -125,7 +131,12 @@ fn format_locked(
     Ok(formatted)
 }
 
-/// Makes an empty directory of a drive that was never opened. Whatever else is at `path` stays as it is. Durable on return.
+/// Durably removes the identity of a drive that was never opened, so that it counts as empty again.
+/// Does nothing for any other path.
+///
+/// # Errors
+///
+/// Fails if the directory is locked or the file cannot be removed.
 pub fn unformat(path: &Path) -> io::Result<()> {
     let Ok(root) = inspect::open_root(path) else {
         return Ok(());
@@ -141,15 +152,15 @@ pub fn unformat(path: &Path) -> io::Result<()> {
     Ok(removed?)
 }
 
-/// Takes the drive for this process until [`unlock`], or until its last descriptor is closed.
+/// Locks the drive exclusively until [`unlock`] is called or the last descriptor is closed.
 pub(super) fn lock(root: &OwnedFd) -> Result<(), Errno> {
     rustix::fs::flock(root, FlockOperation::NonBlockingLockExclusive)
 }
 
-/// Gives the drive back. Closing the descriptor is not enough at once: a process that is being
-/// started at the same time holds a copy for a moment.
+/// Releases the lock. Closing the descriptor is not enough, because a concurrently spawned child
+/// process briefly holds a duplicate.
 pub(super) fn unlock(root: &OwnedFd) {
-    // It can only fail if there is no lock to give back.
+    // This fails only if there is no lock to release.
     let _ = rustix::fs::flock(root, FlockOperation::Unlock);
 }
 
@@ -180,11 +191,11 @@ fn write_identity(directory: &OwnedFd, formatted: &DriveFormat) -> Result<(), Er
     )
 }
 
-/// Creates `path` and what is missing above it, each new name durable.
+/// Creates `path` and its missing parents durably.
 pub(super) fn create_directories(path: &Path) -> io::Result<()> {
     match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        // Whatever it is, the checks that follow have an exact word for it.
+        // The checks that follow report any problem more precisely.
         _ => return Ok(()),
     }
     if let Some(parent) = path
@@ -253,20 +264,22 @@ mod tests {
     fn non_empty_directory_is_rejected_and_unchanged() {
         let table: [(&str, Change); 4] = [
             (
-                "a drive of MinIO, which is not read in place: name an empty directory, and copy the settings and objects (`sarsen mirror`) as docs/migrate-from-minio.md describes",
+                "contains a MinIO drive, which cannot be used in place; specify an empty \
+                 directory, then copy the settings and objects (`sarsen mirror`) as described in \
+                 docs/migrate-from-minio.md",
                 |path| {
                     fs::create_dir(path.join(".minio.sys")).unwrap();
                     fs::write(path.join("z"), b"").unwrap();
                 },
             ),
             (
-                "not empty and not a drive of sarsen: it holds \"shards\"",
+                "not empty and not a Sarsen drive: contains \"shards\"",
                 |path| {
                     fs::create_dir_all(path.join("shards/00/x")).unwrap();
                 },
             ),
             (
-                "not empty and not a drive of sarsen: it holds \"tmp\"",
+                "not empty and not a Sarsen drive: contains \"tmp\"",
                 |path| {
                     symlink("/", path.join("tmp")).unwrap();
                 },

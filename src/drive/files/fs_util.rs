@@ -1,4 +1,4 @@
-//! Names inside a drive: opened without following links, made, listed, synced.
+//! File system helpers that work relative to a directory handle and never follow symlinks.
 
 use std::io::IoSlice;
 use std::os::fd::{AsFd, OwnedFd};
@@ -6,19 +6,19 @@ use std::os::fd::{AsFd, OwnedFd};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-/// Only the server's user reads a drive.
+/// Files are accessible only to the server's user.
 pub(super) const FILE_MODE: Mode = Mode::from_raw_mode(0o600);
 const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o700);
 
-/// Opens a directory; a symlink in its place is refused.
+/// Opens a directory, rejecting symlinks.
 pub(super) fn open_directory(parent: impl AsFd, name: &str) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::openat(parent, name, flags, Mode::empty())
 }
 
-/// Opens a plain file to read; a symlink, and anything that could block, is refused.
+/// Opens a regular file for reading, rejecting symlinks and special files.
 pub(super) fn open_file(parent: impl AsFd, name: &str) -> Result<OwnedFd, Errno> {
-    // Without NONBLOCK the opening of a stray pipe would never return.
+    // Without `NONBLOCK`, opening a stray FIFO would block forever.
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = rustix::fs::openat(parent, name, flags, Mode::empty())?;
     match FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) {
@@ -27,7 +27,7 @@ pub(super) fn open_file(parent: impl AsFd, name: &str) -> Result<OwnedFd, Errno>
     }
 }
 
-/// Makes a directory unless there is one.
+/// Creates a directory unless it exists.
 pub(super) fn make_directory(parent: impl AsFd, name: &str) -> Result<(), Errno> {
     match rustix::fs::mkdirat(parent, name, DIRECTORY_MODE) {
         Err(Errno::EXIST) => Ok(()),
@@ -35,13 +35,13 @@ pub(super) fn make_directory(parent: impl AsFd, name: &str) -> Result<(), Errno>
     }
 }
 
-/// Creates a file that must not be there yet, to write.
+/// Creates a file for writing. Fails if it exists.
 pub(super) fn create_file(parent: impl AsFd, name: &str, extra: OFlags) -> Result<OwnedFd, Errno> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | extra;
     rustix::fs::openat(parent, name, flags, FILE_MODE)
 }
 
-/// Removes a file, if it is there.
+/// Removes a file if it exists.
 pub(super) fn remove_file(parent: impl AsFd, name: &str) -> Result<(), Errno> {
     match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
         Err(Errno::NOENT) => Ok(()),
@@ -49,7 +49,7 @@ pub(super) fn remove_file(parent: impl AsFd, name: &str) -> Result<(), Errno> {
     }
 }
 
-/// Makes `name` these bytes, whole and durable, by way of `new`.
+/// Replaces `name` atomically and durably, by writing `temp_name` and renaming it.
 pub(super) fn replace_file(
     parent: &OwnedFd,
     name: &str,
@@ -64,8 +64,8 @@ pub(super) fn replace_file(
     rustix::fs::fsync(parent)
 }
 
-/// The names in a directory, but for `.` and `..` and those that are not UTF-8 (which this room
-/// never makes). An unreadable directory is an error, never a short list.
+/// Lists a directory, omitting `.`, `..` and non-UTF-8 names, which this crate never creates. A
+/// read error fails the call instead of shortening the list.
 pub(super) fn list_names(directory: impl AsFd) -> Result<Vec<String>, Errno> {
     let mut names = Vec::new();
     for entry in Dir::read_from(directory)? {
@@ -77,7 +77,7 @@ pub(super) fn list_names(directory: impl AsFd) -> Result<Vec<String>, Errno> {
     Ok(names)
 }
 
-/// Whether a directory is seen to hold nothing, not even under a name that is no UTF-8.
+/// Returns whether a directory is readable and has no entries, including non-UTF-8 ones.
 pub(super) fn is_empty(directory: impl AsFd) -> bool {
     Dir::read_from(directory).is_ok_and(|mut entries| {
         entries.all(|entry| entry.is_ok_and(|it| matches!(it.file_name().to_bytes(), b"." | b"..")))
@@ -100,8 +100,7 @@ pub(super) fn write_all(file: impl AsFd, mut bytes: &[u8], mut offset: u64) -> R
     Ok(())
 }
 
-/// Writes all of two runs of bytes, one behind the other, at `offset`: with one call if the
-/// system takes them whole.
+/// Writes two buffers consecutively at `offset`, with one system call unless the write is short.
 pub(super) fn write_all_vectored(
     file: impl AsFd,
     [first, second]: [&[u8]; 2],
@@ -140,7 +139,7 @@ pub(super) fn read_up_to(file: impl AsFd, offset: u64, len: usize) -> Result<Vec
     Ok(bytes)
 }
 
-/// Sixteen random hexadecimal digits, for a name nobody else uses.
+/// Returns 16 random hexadecimal digits for a unique file name.
 pub(super) fn random_suffix() -> Result<String, Errno> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).map_err(|_| Errno::IO)?;

@@ -1,7 +1,8 @@
-//! Short frames of one shard file, gathered for one long write.
+//! Coalesces the small frames of a shard file into large writes.
 //!
-//! With twelve data shards a frame has 85 KiB, and to wake a thread for a direct write of it costs many times what a
-//! copy does. They are copied rather than kept: a frame holds its whole stripe in memory, for which other uploads wait.
+//! With twelve data shards a frame is 85 KiB, and waking a thread to write it costs far more than
+//! copying it. Frames are copied instead of referenced, because a frame keeps its whole stripe in
+//! memory while other uploads wait for that memory.
 
 use std::sync::{Arc, Weak};
 
@@ -10,14 +11,16 @@ use parking_lot::Mutex;
 
 use super::aligned::{ALIGNMENT, AlignedBuffer, HUGE_PAGE_LEN};
 
-/// Longer frames are worth a write of their own.
+/// Larger frames are written directly.
 const MAX_GATHERED_FRAME_LEN: usize = 384 << 10;
 
-/// The buffers that are not in use, the last used one last; `None` for those that were never needed.
+/// A stack of idle buffers. `None` stands for a buffer that has not been allocated yet.
 pub(super) type FreeList = Mutex<Vec<Option<AlignedBuffer>>>;
 
-/// The buffers of one drive, which go with the last of its stages and writer threads. Who finds none writes frame by frame: nobody
-/// waits for a slow client.
+/// The gather buffers of one drive, which are freed once no stager or writer thread remains.
+///
+/// If all are in use, frames are written individually, so that a slow client cannot block other
+/// uploads.
 #[derive(Debug)]
 pub(super) struct GatherPool {
     count: usize,
@@ -25,13 +28,13 @@ pub(super) struct GatherPool {
 }
 
 impl GatherPool {
-    /// So many at most.
+    /// Creates a pool of at most `count` buffers.
     pub(super) fn new(count: usize) -> Self {
         let free = Mutex::default();
         Self { count, free }
     }
 
-    /// For a file that begins.
+    /// Returns a gatherer for a new file.
     pub(super) fn gatherer(&self) -> Gatherer {
         let mut weak = self.free.lock();
         let allocate = || Arc::new(Mutex::new((0..self.count).map(|_| None).collect()));
@@ -45,11 +48,11 @@ impl GatherPool {
     }
 }
 
-/// Frames in a buffer, which lie in memory as they will in the file.
+/// Buffered frames, with the same alignment in memory as they will have in the file.
 struct GatherBuffer {
-    /// `None` once it is given back.
+    /// `None` once the buffer has been returned.
     buffer: Option<AlignedBuffer>,
-    /// What lies before the first.
+    /// Bytes of padding before the first frame.
     padding: usize,
     free: Arc<FreeList>,
 }
@@ -71,16 +74,16 @@ impl Drop for GatherBuffer {
 pub(super) struct Gatherer {
     free: Arc<FreeList>,
     current: Option<GatherBuffer>,
-    /// Bytes that came so far.
+    /// Total bytes received.
     offset: usize,
 }
 
 impl Gatherer {
-    /// Takes the next frames, and gives what is to be written now, in its order.
+    /// Adds frames, and returns the chunks that are ready to be written, in order.
     pub(super) fn add(&mut self, frames: Bytes) -> [Option<Bytes>; 2] {
         let offset = self.offset;
         self.offset = offset.wrapping_add(frames.len());
-        // The first frame is the only one of many files.
+        // Many files have only one frame, so the first is never copied.
         if offset == 0 || frames.len() > MAX_GATHERED_FRAME_LEN {
             return [self.take(), Some(frames)];
         }
@@ -92,17 +95,19 @@ impl Gatherer {
         [full, (!self.try_buffer(&frames)).then_some(frames)]
     }
 
-    /// While somebody has this, buffers stay for the next file: a fresh one costs more than it saves at first.
+    /// Returns a reference that keeps the buffers allocated for later files. A new buffer initially
+    /// costs more than it saves.
     pub(super) fn buffers(&self) -> Arc<FreeList> {
         Arc::clone(&self.free)
     }
 
-    /// What is gathered so far.
+    /// Takes the frames gathered so far.
     pub(super) fn take(&mut self) -> Option<Bytes> {
         self.current.take().map(Bytes::from_owner)
     }
 
-    /// Copies frames if there is room for them, and says so.
+    /// Copies `frames` into the current buffer. Returns `false` if there is none or they do not
+    /// fit.
     fn try_buffer(&mut self, frames: &[u8]) -> bool {
         let buffer = self
             .current
@@ -129,7 +134,7 @@ impl Gatherer {
 mod tests {
     use super::*;
 
-    /// What is written for so many frames of a set with twelve data shards.
+    /// Returns the writes for `count` frames of a code with twelve data shards.
     fn writes(buffers: &GatherPool, count: u8) -> Vec<Bytes> {
         let frames: Vec<Bytes> = (0..count).map(|index| vec![index; 87_414].into()).collect();
         let mut gatherer = buffers.gatherer();

@@ -1,10 +1,10 @@
-//! The first 4,096 bytes of a shard file: whose it is, and how long.
+//! The 4,096-byte header of a shard file, which records its identity and length.
 
 use types::{DataId, DeploymentId, DriveId};
 
 use crate::api::{Error, Identity};
 
-/// Bytes of the header; the frames follow. One block, so that frames stay aligned with the file.
+/// Length of the header. It is one block, so that the frames start aligned.
 pub(super) const HEADER_LEN: usize = 4096;
 
 const MAGIC: [u8; 8] = *b"SARSENSH";
@@ -14,22 +14,22 @@ const HASH_OFFSET: usize = HEADER_LEN - blake3::OUT_LEN;
 const KEY_OFFSET: usize = 68;
 const MAX_KEY_LEN: usize = HASH_OFFSET - KEY_OFFSET;
 
-/// What a shard file says of itself.
+/// A decoded shard file header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ShardHeader {
-    /// The deployment and the drive that wrote it: a copied file is not this drive's.
+    /// With `drive`, identifies the writer, so that a file copied from another drive is rejected.
     pub(super) deployment: DeploymentId,
     pub(super) drive: DriveId,
-    /// Whose bytes.
+    /// The data ID, which must match the file name.
     pub(super) data: DataId,
-    /// The register whose row refers to it, or will: hidden.
+    /// The encrypted key of the record that refers, or will refer, to the file.
     pub(super) record_key: Vec<u8>,
     /// Bytes of frames after the header; the file ends there.
     pub(super) frames_len: u64,
 }
 
 impl ShardHeader {
-    /// The header of a file that `identity` writes.
+    /// Creates the header for a file on the drive `identity`.
     pub(super) fn new(
         identity: &Identity,
         data: DataId,
@@ -45,9 +45,8 @@ impl ShardHeader {
         }
     }
 
-    /// The block: magic, format (2), register length (2), deployment, drive, data id (16 each),
-    /// frames' length (8), register, zeros, hash of all before it (32). Big endian. `None` if the
-    /// register is too long to fit, which no legal key makes it.
+    /// Encodes the header as specified in `FORMAT-files.md`. Returns `None` if the record key does
+    /// not fit, which cannot happen for a valid object key.
     pub(super) fn encode(&self) -> Option<[u8; HEADER_LEN]> {
         let record_key = &self.record_key;
         if record_key.len() > MAX_KEY_LEN {
@@ -68,7 +67,7 @@ impl ShardHeader {
         bytes.try_into().ok()
     }
 
-    /// Reads a block; anything but what [`Header::encode`] made is [`Error::Corrupt`].
+    /// Decodes a header. Fails with [`Error::Corrupt`] if it is damaged or has an unknown format.
     pub(super) fn decode(block: &[u8]) -> Result<Self, Error> {
         const TRUNCATED: Error = Error::Corrupt("shard file is shorter than its header");
         const DAMAGED: Error = Error::Corrupt("shard file header is damaged");
@@ -83,7 +82,7 @@ impl ShardHeader {
         }
         if u16::from_be_bytes(fields.take()?) != FORMAT {
             return Err(Error::Corrupt(
-                "shard file is of a format that this version does not know",
+                "shard file has an unsupported format version",
             ));
         }
         let key_len = usize::from(u16::from_be_bytes(fields.take()?));
@@ -102,7 +101,7 @@ impl ShardHeader {
     }
 }
 
-/// What is left to read.
+/// Consumes fixed-length fields from a slice.
 struct FieldReader<'a>(&'a [u8]);
 
 impl FieldReader<'_> {

@@ -1,4 +1,4 @@
-//! `sarsen.json`: who a drive is, in a form in which no flipped byte passes.
+//! `sarsen.json`, the checksummed identity file of a drive.
 
 use serde::{Deserialize, Serialize};
 use types::{DeploymentId, DriveId, Geometry};
@@ -8,29 +8,29 @@ use crate::encryption::{DriveKeys, MAC_LEN, Secret, requires_encryption};
 
 /// The file's name in the root of a drive. Its presence makes a directory a drive.
 pub(super) const FILE_NAME: &str = "sarsen.json";
-/// No legal file is longer.
+/// Maximum length of the file in bytes.
 pub(super) const MAX_LEN: usize = 4096;
 
-/// Why a file is refused whose bytes are not as they were written.
+/// The error for a file that fails its checksum.
 pub(super) const DAMAGED: &str = "sarsen.json is damaged";
 
-/// Of drives that are not sealed, and of those that are.
+/// The format versions of unencrypted and of encrypted drives.
 const FORMATS: [u32; 2] = [1, 2];
 const CHECKSUM_CONTEXT: &str = "sarsen drive identity v1";
 const CHECKSUM_FIELD: &str = ",\n  \"checksum\": \"";
 const END: &str = "\"\n}\n";
 
-/// What a formatted drive says of itself.
+/// The contents of a drive's `sarsen.json`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveFormat {
-    /// Who it is.
+    /// The drive's identity and position.
     pub identity: Identity,
-    /// The default code of its set when it was formatted; also says how many drives the set has.
+    /// The set's default erasure code at format time, which also gives the set size.
     pub geometry: Geometry,
-    /// Whether its directory was a mount of its own then. If so it must be one for ever: without
-    /// its mount the path leads to another disk.
+    /// Whether the directory was a mount point at format time. If so it must remain one, because
+    /// without the mount the path leads to another disk.
     pub mounted: bool,
-    /// What tells the secret that it is sealed with; none in format 1, which is not sealed.
+    /// The check value of the drive's secret. `None` in format 1, which is not encrypted.
     pub key_check: Option<[u8; MAC_LEN]>,
 }
 
@@ -64,18 +64,18 @@ impl DriveFormat {
         self.geometry.drives() == 1
     }
 
-    /// Whether the drive is sealed with this secret.
+    /// Returns whether the drive is encrypted with `secret`.
     pub fn is_encrypted_with(&self, secret: &Secret) -> bool {
         self.key_check == Some(secret.key_check_value(&self.identity))
     }
 
-    /// Its keys, unless it is sealed with another secret.
+    /// Derives the drive's keys. Returns `None` if it is encrypted with another secret.
     pub(crate) fn keys(&self, secret: &Secret) -> Option<DriveKeys> {
         let keys = DriveKeys::new(&self.identity, self.key_check.map(|_| secret));
         (self.key_check.is_none() || self.is_encrypted_with(secret)).then_some(keys)
     }
 
-    /// The bytes of the file: JSON whose last field is a keyed blake3 hash of all bytes before it.
+    /// Renders the file: JSON whose last field is a BLAKE3 checksum of the preceding bytes.
     pub(super) fn render(&self) -> String {
         let document = IdentityJson {
             format: FORMATS[usize::from(self.key_check.is_some())],
@@ -94,7 +94,8 @@ impl DriveFormat {
         format!("{body}{CHECKSUM_FIELD}{}{END}", checksum(body))
     }
 
-    /// Reads what [`Formatted::render`] wrote and nothing else; the error says what is wrong.
+    /// Parses the file, accepting only the exact output of [`Self::render`]. The error is a message
+    /// for the operator.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
         let text = std::str::from_utf8(bytes).map_err(|_| DAMAGED)?;
         let (body, sum) = text.rsplit_once(CHECKSUM_FIELD).ok_or(DAMAGED)?;
@@ -103,20 +104,21 @@ impl DriveFormat {
         }
         let json = format!("{body}\n}}");
         let version: VersionOnly =
-            serde_json::from_str(&json).map_err(|_| "sarsen.json names no format")?;
+            serde_json::from_str(&json).map_err(|_| "sarsen.json has no format version")?;
         if !FORMATS.contains(&version.format) {
-            return Err("sarsen.json is of a format that this version does not know");
+            return Err("sarsen.json has an unsupported format version");
         }
-        let document = serde_json::from_str(&json).map_err(|_| "sarsen.json has wrong fields")?;
-        let formatted = Self::from_document(&document).ok_or("sarsen.json has wrong values")?;
+        let document = serde_json::from_str(&json).map_err(|_| "sarsen.json has invalid fields")?;
+        let formatted = Self::from_document(&document).ok_or("sarsen.json has invalid values")?;
         if formatted.key_check.is_none() && requires_encryption(formatted.identity.deployment) {
             return Err(
-                "sarsen.json says that it is not sealed, and all drives of its deployment are",
+                "sarsen.json marks the drive as not encrypted, but its deployment requires \
+                 encryption",
             );
         }
-        // One identity has one spelling, so that two tools never disagree about a file.
+        // Require the canonical form, so that different parsers cannot disagree about a file.
         if formatted.render() != text {
-            return Err("sarsen.json is not in its one legal form");
+            return Err("sarsen.json is not in canonical form");
         }
         Ok(formatted)
     }
@@ -173,7 +175,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Makes a directory the drive of [`sample`].
+    /// Formats a directory with the identity of [`sample`].
     pub(in crate::files) fn format_at(path: &Path) -> Result<DriveFormat, FormatError> {
         format(path, &sample().identity, sample().geometry, &secret(), None)
     }
@@ -214,7 +216,7 @@ pub(super) mod tests {
         assert!(DriveFormat::parse(forged.render().as_bytes()).is_ok());
         forged.key_check = None;
         let result = DriveFormat::parse(forged.render().as_bytes());
-        assert!(result.unwrap_err().contains("not sealed"));
+        assert!(result.unwrap_err().contains("not encrypted"));
     }
 
     #[test]
@@ -249,36 +251,48 @@ pub(super) mod tests {
             (
                 "\"format\": 2",
                 "\"format\": 1",
-                "sarsen.json is not in its one legal form",
+                "sarsen.json is not in canonical form",
             ),
             (
                 "\"format\": 2",
                 "\"format\": 3",
-                "sarsen.json is of a format that this version does not know",
+                "sarsen.json has an unsupported format version",
             ),
-            ("\"format\"", "\"fermat\"", "sarsen.json names no format"),
+            (
+                "\"format\"",
+                "\"fermat\"",
+                "sarsen.json has no format version",
+            ),
             (
                 "\"place\": 3",
                 "\"place\": 4",
-                "sarsen.json has wrong values",
+                "sarsen.json has invalid values",
             ),
-            ("\"data\": 2", "\"data\": 0", "sarsen.json has wrong values"),
+            (
+                "\"data\": 2",
+                "\"data\": 0",
+                "sarsen.json has invalid values",
+            ),
             (
                 "dededede-",
                 "DEDEDEDE-",
-                "sarsen.json is not in its one legal form",
+                "sarsen.json is not in canonical form",
             ),
             (
                 "\"set\": 1",
                 "\"set\":  1",
-                "sarsen.json is not in its one legal form",
+                "sarsen.json is not in canonical form",
             ),
             (
                 "\"set\": 1",
                 "\"set\": 1,\n  \"extra\": 1",
-                "sarsen.json has wrong fields",
+                "sarsen.json has invalid fields",
             ),
-            ("\"set\": 1", "\"set\": -1", "sarsen.json has wrong fields"),
+            (
+                "\"set\": 1",
+                "\"set\": -1",
+                "sarsen.json has invalid fields",
+            ),
         ];
         for (from, to, reason) in cases {
             assert_eq!(

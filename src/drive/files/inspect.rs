@@ -1,4 +1,4 @@
-//! What a path holds, before anybody writes to it.
+//! Read-only classification of a path that may contain a drive.
 
 use std::fmt;
 use std::os::fd::{AsFd, OwnedFd};
@@ -20,43 +20,42 @@ pub(super) const SHARDS: &str = "shards";
 pub(super) const TMP: &str = "tmp";
 /// How many directories `tmp/` has.
 pub(super) const TMP_FAN_OUT: u8 = 16;
-/// The identity while it is being written.
+/// Temporary name of the identity file while it is written.
 pub(super) const IDENTITY_TEMP: &str = "sarsen.json.new";
-/// The probe's files in `tmp/` begin so.
+/// Name prefix of the probe files in `tmp/`.
 pub(super) const PROBE_PREFIX: &str = "probe-";
 
 /// What [`inspect`] found at a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathState {
-    /// A drive in good order.
+    /// A formatted, writable drive.
     Formatted(DriveFormat),
     /// A drive that can be read but not written.
     ReadOnly(DriveFormat),
-    /// A drive that was a mount of its own when it was formatted and is not one now: the rest of
-    /// it, or a copy, on another disk. To be left alone.
+    /// A drive that was formatted on a mount point, at a path that is not one. It is a remnant or a
+    /// copy on another disk, and must not be used.
     Unmounted(DriveFormat),
-    /// A directory that may be formatted. `mounted` says whether it is a mount of its own: if
-    /// the drives beside it are and it is not, then its mount is missing.
+    /// A directory that may be formatted. If the node's other drives are mount points and this one
+    /// is not, its mount is missing.
     Empty {
-        /// Whether the directory is a mount of its own.
+        /// Whether the directory is a mount point.
         mounted: bool,
     },
     /// There is nothing at the path.
     Missing,
-    /// Something else is at the path, and `entry` is the first of its names.
+    /// The path contains something other than a drive.
     Foreign {
-        /// The first name, in byte order, that is none of ours; empty if the path itself is no
-        /// directory.
+        /// The first unexpected name in byte order, or empty if the path is not a directory.
         entry: String,
     },
-    /// A drive of ours whose identity is gone, damaged or of an unknown format.
+    /// A drive whose identity file is missing, damaged or of an unknown version.
     Damaged(&'static str),
-    /// The operating system refuses to show it.
+    /// The path cannot be read.
     Unreadable(Errno),
 }
 
 impl fmt::Display for PathState {
-    /// One line for an operator, to be put after the path.
+    /// Formats a one-line description that follows the path in messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Formatted(drive) => write!(f, "drive {}", drive.identity.drive),
@@ -64,7 +63,7 @@ impl fmt::Display for PathState {
             Self::Unmounted(drive) => {
                 write!(
                     f,
-                    "drive {} was a mount when it was formatted and is none now",
+                    "drive {} was formatted on a mount point, but this path is not one",
                     drive.identity.drive
                 )
             }
@@ -72,11 +71,12 @@ impl fmt::Display for PathState {
             Self::Missing => f.write_str("no such directory"),
             Self::Foreign { entry } if entry.is_empty() => f.write_str("not a directory"),
             Self::Foreign { entry } if entry == ".minio.sys" => f.write_str(
-                "a drive of MinIO, which is not read in place: name an empty directory, and copy \
-                 the settings and objects (`sarsen mirror`) as docs/migrate-from-minio.md describes",
+                "contains a MinIO drive, which cannot be used in place; specify an empty \
+                 directory, then copy the settings and objects (`sarsen mirror`) as described in \
+                 docs/migrate-from-minio.md",
             ),
             Self::Foreign { entry } => {
-                write!(f, "not empty and not a drive of sarsen: it holds {entry:?}")
+                write!(f, "not empty and not a Sarsen drive: contains {entry:?}")
             }
             Self::Damaged(reason) => f.write_str(reason),
             Self::Unreadable(errno) => write!(f, "cannot be read: {errno}"),
@@ -92,12 +92,13 @@ pub(super) struct RootHandles {
     pub(super) identity_file: Mutex<OwnedFd>,
 }
 
-/// Says what is at `path`. Never writes. May block as long as the disk does.
+/// Classifies `path` without writing to it. Blocks on disk I/O.
 pub fn inspect(path: &Path) -> PathState {
     examine(path).0
 }
 
-/// What a drive would be without its identity, if it was formatted and never opened: [`Found::Empty`]. Reads only.
+/// Returns [`PathState::Empty`] if `path` is a drive that was formatted but never opened, and
+/// `None` otherwise. Does not write.
 pub fn inspect_unused(path: &Path) -> Option<PathState> {
     examine_unused(&open_root(path).ok()?)
 }
@@ -110,7 +111,7 @@ pub(super) fn examine_unused(root: &OwnedFd) -> Option<PathState> {
     matches!(state, PathState::Empty { .. }).then_some(state)
 }
 
-/// [`inspect`], with the open files where there is an identity that reads well.
+/// Like [`inspect`], but also returns open handles if the identity is valid.
 pub(super) fn examine(path: &Path) -> (PathState, Option<RootHandles>) {
     let root = match open_root(path) {
         Ok(root) => root,
@@ -129,8 +130,8 @@ pub(super) fn examine(path: &Path) -> (PathState, Option<RootHandles>) {
     }
 }
 
-/// Opens the directory at `path`. The path itself may lead through symlinks: it is the
-/// operator's; nothing below it may.
+/// Opens the directory at `path`. The operator's path may contain symlinks, but nothing inside the
+/// drive may.
 pub(super) fn open_root(path: &Path) -> Result<OwnedFd, PathState> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| match errno {
@@ -142,7 +143,7 @@ pub(super) fn open_root(path: &Path) -> Result<OwnedFd, PathState> {
     })
 }
 
-/// What is in an open directory, and its identity file if that reads well.
+/// Classifies an open directory, and returns its identity file if the identity is valid.
 pub(super) fn examine_root(root: &OwnedFd) -> Result<(PathState, Option<OwnedFd>), Errno> {
     let mounted = is_mount(root)?;
     let identity_file = match fs_util::open_file(root, identity::FILE_NAME) {
@@ -175,7 +176,7 @@ pub(super) fn examine_root(root: &OwnedFd) -> Result<(PathState, Option<OwnedFd>
     Ok((state, Some(identity_file)))
 }
 
-/// What the copy of the identity says, where that itself is damaged.
+/// Reads the backup copy of the identity from `index/`.
 fn read_identity_copy(root: &OwnedFd) -> Option<DriveFormat> {
     let index = fs_util::open_directory(root, INDEX).ok()?;
     let file = fs_util::open_file(&index, identity::FILE_NAME).ok()?;
@@ -183,7 +184,8 @@ fn read_identity_copy(root: &OwnedFd) -> Option<DriveFormat> {
     DriveFormat::parse(&bytes).ok()
 }
 
-/// The names of the empty directories at `path` that somebody made to get buckets. Never writes.
+/// Returns the names of the empty directories that the user created at `path` to become buckets.
+/// Does not write.
 pub fn precreated_buckets(path: &Path) -> Vec<String> {
     let Ok(root) = open_root(path) else {
         return Vec::new();
@@ -193,7 +195,7 @@ pub fn precreated_buckets(path: &Path) -> Vec<String> {
     names
 }
 
-/// Not a mount: that is another drive, or somebody will look for files there.
+/// Mount points are excluded: they are other drives, or the user expects files to appear there.
 fn is_precreated_bucket(root: &OwnedFd, name: &str) -> bool {
     let is_empty_dir = |it: OwnedFd| is_mount(&it) == Ok(false) && fs_util::is_empty(&it);
     ![INDEX, SHARDS, TMP, AUDIT_QUEUES].contains(&name)
@@ -201,7 +203,8 @@ fn is_precreated_bucket(root: &OwnedFd, name: &str) -> bool {
         && fs_util::open_directory(root, name).is_ok_and(is_empty_dir)
 }
 
-/// A directory without identity: empty but for what an interrupted formatting leaves and for buckets to be, or not ours.
+/// Classifies a directory without an identity file. Leftovers of an interrupted format and
+/// precreated buckets count as empty.
 fn examine_unformatted(
     root: &OwnedFd,
     mut names: Vec<String>,
@@ -214,7 +217,7 @@ fn examine_unformatted(
     for entry in names {
         let ignorable = match entry.as_str() {
             "lost+found" | AUDIT_QUEUES | IDENTITY_TEMP => true,
-            // They keep a directory in a repository, or come of looking at it.
+            // Placeholders for version control, and file manager metadata.
             ".gitkeep" | ".keep" | ".gitignore" | ".DS_Store" => true,
             file if is_bootstrap_file(file) => true,
             INDEX => contains_only(root, INDEX, |_, _| false)?,
@@ -240,7 +243,7 @@ fn examine_unformatted(
     Ok(PathState::Empty { mounted })
 }
 
-/// Whether `name` is a directory in which `allowed` holds for every entry.
+/// Returns whether `name` is a directory whose entries all satisfy `allowed`.
 fn contains_only(
     parent: impl AsFd,
     name: &str,
@@ -255,12 +258,13 @@ fn contains_only(
         .all(|entry| allowed(&directory, entry)))
 }
 
-/// Whether `name` is one of the directories over which files are fanned out, and empty.
+/// Returns whether `name` is an empty fan-out directory.
 fn is_empty_fan_out(parent: &OwnedFd, name: &str, digits: usize) -> bool {
     name.len() == digits && contains_only(parent, name, |_, _| false).unwrap_or(false)
 }
 
-/// Whether a directory is the root of a mount, bind mounts included where the kernel tells.
+/// Returns whether a directory is a mount point. Bind mounts are detected if the kernel reports
+/// them.
 pub(super) fn is_mount(root: &OwnedFd) -> Result<bool, Errno> {
     let statx = rustix::fs::statx(root, "", AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS);
     if let Ok(statx) = statx
@@ -276,13 +280,13 @@ pub(super) fn is_mount(root: &OwnedFd) -> Result<bool, Errno> {
     Ok(stat.st_dev != parent.st_dev || stat.st_ino == parent.st_ino)
 }
 
-/// Whether the file system takes no writes since it found itself damaged: ext4 does not then say so among
-/// its flags.
+/// Detects a file system that became read-only after an error, which ext4 does not show in its
+/// mount flags.
 fn rejects_sync(root: impl AsFd) -> bool {
     rustix::fs::fsync(root) == Err(Errno::ROFS)
 }
 
-/// Whether the file system takes no writes.
+/// Returns whether the file system is mounted read-only.
 pub(super) fn is_read_only(root: impl AsFd) -> Result<bool, Errno> {
     Ok(rustix::fs::fstatvfs(root)?
         .f_flag

@@ -1,6 +1,6 @@
-//! The files of a drive: its identity, and the shard files of larger objects.
+//! The files of a drive outside its log and index: the identity, bootstrap files and shard files.
 //!
-//! Knows names, bytes and syncs; nothing of rows, registers' meaning, or erasure codes.
+//! This module handles paths, bytes and syncs. It does not interpret records or erasure codes.
 
 mod aligned;
 mod bootstrap_file;

@@ -1,4 +1,4 @@
-//! Faults that need a mount of their own; where mounting is not allowed they are not shown.
+//! Tests that need their own file system. They are skipped if mounting is not permitted.
 
 use bytes::Bytes;
 use types::{BucketId, DataId, ObjectKey};

@@ -1,4 +1,4 @@
-//! Shard files kept open for reading: opening one costs six times a read.
+//! A cache of open shard files. Opening a file costs six times as much as a read.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use types::DataId;
 
-/// Which file of a drive.
+/// The data ID and generation of a shard file.
 pub(super) type ShardFileId = (DataId, u32);
 
-/// A shard file whose header was found good.
+/// An open shard file whose header has been verified.
 #[derive(Debug)]
 pub(super) struct OpenFile {
     pub(super) file: OwnedFd,
-    /// Bytes of frames, as the header says and the file's length confirmed.
+    /// Length of the frames in bytes, checked against the file size.
     pub(super) frames_len: u64,
 }
 
-/// The files read last, at most `capacity` of them. None is kept for longer than `age_max`: then
-/// its header is looked at again, which nothing else would do on a file that is never closed.
+/// An LRU cache of open files. Entries expire after `max_age`, so that the header of a frequently
+/// read file is verified again.
 #[derive(Debug)]
 pub(super) struct OpenFileCache {
     capacity: usize,
@@ -62,7 +62,7 @@ impl OpenFileCache {
         Some(Arc::clone(&entry.file))
     }
 
-    /// Keeps a file open; the one that was used longest ago makes room.
+    /// Inserts a file, evicting the least recently used one if the cache is full.
     pub(super) fn insert(&self, id: ShardFileId, file: Arc<OpenFile>) {
         let table = &mut *self.table.lock();
         table.clock += 1;
@@ -86,7 +86,7 @@ impl OpenFileCache {
         self.table.lock().files.remove(&id);
     }
 
-    /// Closes all that nobody is reading.
+    /// Empties the cache, which closes the files that are not being read.
     pub(super) fn clear(&self) {
         self.table.lock().files.clear();
     }

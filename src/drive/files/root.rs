@@ -1,4 +1,4 @@
-//! A drive's root, held by this process alone.
+//! The root directory of an open drive, locked by this process.
 
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use super::inspect::{self, INDEX, PathState, RootHandles};
 use crate::api::{Error, Identity};
 use crate::os_error::from_errno;
 
-/// Whether a drive takes writes.
+/// Whether a drive is writable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MountMode {
     /// Reads and writes.
@@ -26,16 +26,16 @@ pub(crate) enum MountMode {
     ReadOnly,
 }
 
-/// The room on the file system of a drive.
+/// The capacity and free space of a drive's file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DiskSpace {
-    /// All bytes.
+    /// Total size in bytes.
     pub(crate) total: u64,
     /// Free bytes that the file system reserves for privileged users or for itself.
     pub(crate) reserved: u64,
     /// Bytes that this process may still write.
     pub(crate) free: u64,
-    /// Inodes left; `u64::MAX` where the file system makes them as it goes.
+    /// Available inodes, or `u64::MAX` if the file system allocates them dynamically.
     pub(crate) inodes_free: u64,
 }
 
@@ -46,7 +46,7 @@ impl DiskSpace {
     }
 }
 
-/// An open, locked drive. The lock and the descriptors go with the value.
+/// An open, locked drive directory. Dropping it releases the lock.
 #[derive(Debug)]
 pub(crate) struct DriveRoot {
     path: PathBuf,
@@ -60,9 +60,12 @@ pub(crate) struct DriveRoot {
 }
 
 impl DriveRoot {
-    /// Opens the drive at `path`, which must be the one that `expected` names, sound, still the
-    /// mount it was, and open nowhere else. Everything else is [`Error::Offline`] with a line
-    /// that says why. A read-only drive opens too.
+    /// Opens and locks the drive at `path`, which may be read-only.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Offline`] if the drive does not match `expected`, is damaged, has lost its mount or
+    /// is already open.
     pub(crate) fn open(path: &Path, expected: &Identity) -> Result<Self, Error> {
         let offline =
             |reason: String| Error::Offline(Arc::from(format!("{}: {reason}", path.display())));
@@ -75,7 +78,7 @@ impl DriveRoot {
         if let Some(reason) = describe_mismatch(&formatted.identity, expected) {
             return Err(offline(reason));
         }
-        let handles = handles.ok_or_else(|| offline("its identity is gone".to_owned()))?;
+        let handles = handles.ok_or_else(|| offline("sarsen.json is missing".to_owned()))?;
         format::lock(&handles.root).map_err(|errno| match errno {
             Errno::WOULDBLOCK => offline("in use by another process".to_owned()),
             other => offline(format!("cannot be locked: {other}")),
@@ -103,7 +106,7 @@ impl DriveRoot {
         Ok(root)
     }
 
-    /// Restores both copies of the identity and, on a standalone drive, of the notes.
+    /// Restores both copies of the identity and, on a standalone drive, of the bootstrap files.
     pub(crate) fn repair_bootstrap_files(&self) -> Result<(), Error> {
         self.check_attached()?;
         self.repair_identity().map_err(from_errno)?;
@@ -138,50 +141,52 @@ impl DriveRoot {
         self.repairs.load(Ordering::Relaxed)
     }
 
-    /// A directory that somebody removed comes back empty: what it held is missing shards, which other drives make good.
+    /// Recreates missing directories. Their shards are then healed from the other drives.
     pub(super) fn make_directories(&self) -> Result<(), Errno> {
         let had_shards = has_shards(&self.handles.root)?;
         make_directories(&self.handles.root)?;
         if !had_shards {
-            tracing::error!(path = %self.path.display(), "directories of shard files were removed: what they held is rebuilt");
+            tracing::error!(path = %self.path.display(), "shard directories were removed; their contents will be rebuilt");
             self.set_lost_files();
         }
         Ok(())
     }
 
-    /// Notes that files are gone which rows may refer to.
+    /// Records that files which records may refer to are missing.
     pub(crate) fn set_lost_files(&self) {
         self.lost_files.store(true, Ordering::Relaxed);
     }
 
-    /// Whether that was noted since this was asked last.
+    /// Returns and clears the flag set by [`Self::set_lost_files`].
     pub(crate) fn take_lost_files(&self) -> bool {
         self.lost_files.swap(false, Ordering::Relaxed)
     }
 
-    /// The path it was opened at.
+    /// Returns the path at which the drive was opened.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What the drive said of itself when it was opened.
+    /// Returns the contents of the identity file when the drive was opened.
     pub(crate) fn formatted(&self) -> &DriveFormat {
         &self.formatted
     }
 
-    /// Whether it took writes when it was opened.
+    /// Returns the mount mode when the drive was opened.
     pub(crate) fn access(&self) -> MountMode {
         self.access
     }
 
-    /// The held root directory.
+    /// Returns the handle of the root directory.
     pub(crate) fn directory(&self) -> &OwnedFd {
         &self.handles.root
     }
 
-    /// Whether the path still leads to the directory that is open here, and its identity is
-    /// still linked: `rm -rf` under a live server, a swapped or lost mount, must not be
-    /// acknowledged. Two system calls; to be asked after the sync and before it counts.
+    /// Checks that the path still leads to the open directory, and that the identity file is still
+    /// linked.
+    ///
+    /// Call this between a sync and its acknowledgement, so that no write is acknowledged after `rm
+    /// -rf` or after the mount was swapped or lost. It costs two system calls.
     pub(crate) fn check_attached(&self) -> Result<(), Error> {
         let offline =
             |reason: &str| Error::Offline(Arc::from(format!("{}: {reason}", self.path.display())));
@@ -192,13 +197,13 @@ impl DriveRoot {
         }
         match rustix::fs::stat(&self.path) {
             Ok(stat) if device_and_inode(&stat) == (self.device, self.inode) => Ok(()),
-            Ok(_) => Err(offline("the path leads to another directory now")),
-            Err(Errno::NOENT | Errno::NOTDIR) => Err(offline("the directory is gone")),
+            Ok(_) => Err(offline("the path now refers to a different directory")),
+            Err(Errno::NOENT | Errno::NOTDIR) => Err(offline("the directory no longer exists")),
             Err(errno) => Err(from_errno(errno)),
         }
     }
 
-    /// The room left now.
+    /// Queries the current free space.
     pub(crate) fn space(&self) -> Result<DiskSpace, Error> {
         let stat = rustix::fs::fstatvfs(&self.handles.root).map_err(from_errno)?;
         Ok(DiskSpace {
@@ -208,7 +213,7 @@ impl DriveRoot {
                 .saturating_sub(stat.f_bavail)
                 .saturating_mul(stat.f_frsize),
             free: stat.f_bavail.saturating_mul(stat.f_frsize),
-            // btrfs and others report none at all.
+            // btrfs and some others report zero inodes.
             inodes_free: if stat.f_files == 0 {
                 u64::MAX
             } else {
@@ -217,7 +222,7 @@ impl DriveRoot {
         })
     }
 
-    /// Whether the file system takes no writes now.
+    /// Returns whether the file system is currently mounted read-only.
     pub(crate) fn is_read_only(&self) -> Result<bool, Error> {
         inspect::is_read_only(&self.handles.root).map_err(from_errno)
     }
@@ -233,17 +238,17 @@ fn device_and_inode(stat: &Stat) -> (u64, u64) {
     (stat.st_dev, stat.st_ino)
 }
 
-/// How the drive that is there differs from the one that should be.
+/// Describes how the identity differs from the expected one, if it does.
 fn describe_mismatch(found: &Identity, expected: &Identity) -> Option<String> {
     if found.deployment != expected.deployment {
         return Some(format!(
-            "a drive of another deployment, {}",
+            "the drive belongs to another deployment, {}",
             found.deployment
         ));
     }
     if found.drive != expected.drive {
         return Some(format!(
-            "drive {} is here instead of {}",
+            "found drive {} instead of {}",
             found.drive, expected.drive
         ));
     }
@@ -255,7 +260,7 @@ fn describe_mismatch(found: &Identity, expected: &Identity) -> Option<String> {
             ..
         } = found;
         format!(
-            "drive {} belongs to pool {pool}, set {set}, place {drive_index}",
+            "drive {} belongs to pool {pool}, set {set}, index {drive_index}",
             found.drive
         )
     })
@@ -296,7 +301,8 @@ mod tests {
         };
         assert_eq!(
             open_error(dir.path(), &other),
-            "offline: D: a drive of another deployment, dededede-dede-dede-dede-dededededede"
+            "offline: D: the drive belongs to another deployment, \
+             dededede-dede-dede-dede-dededededede"
         );
         let other = Identity {
             drive: DriveId::from_bytes([1; 16]),
@@ -310,7 +316,7 @@ mod tests {
             drive_index: 0,
             ..expected.clone()
         };
-        assert!(open_error(dir.path(), &other).ends_with("belongs to pool 0, set 1, place 3"));
+        assert!(open_error(dir.path(), &other).ends_with("belongs to pool 0, set 1, index 3"));
         let empty = TempDir::new();
         assert_eq!(open_error(empty.path(), &expected), "offline: D: empty");
         assert_eq!(
@@ -342,7 +348,6 @@ mod tests {
         }
     }
 
-    /// Fails if there is no copy, or if it is not used, or not made good itself.
     #[test]
     fn repairs_either_identity_copy_from_the_other() {
         let dir = formatted_dir();
@@ -378,10 +383,10 @@ mod tests {
                 fs::copy(path.join("sarsen.json"), path.join("copy")).unwrap();
                 fs::rename(path.join("copy"), path.join("sarsen.json")).unwrap();
             }),
-            ("the directory is gone", |path| {
+            ("the directory no longer exists", |path| {
                 fs::rename(path, path.with_extension("away")).unwrap()
             }),
-            ("the path leads to another directory now", |path| {
+            ("the path now refers to a different directory", |path| {
                 fs::rename(path, path.with_extension("away")).unwrap();
                 fs::create_dir(path).unwrap();
             }),

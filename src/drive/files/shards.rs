@@ -1,4 +1,4 @@
-//! The shard files of a drive: staged in `tmp/`, published under `shards/`, read, removed.
+//! The life cycle of shard files: staged in `tmp/`, published in `shards/`, read and removed.
 
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
@@ -27,23 +27,23 @@ use crate::failpoint::Failpoints;
 use crate::os_error::{from_errno, from_read_errno};
 use crate::record_key::RecordKey;
 
-/// Descriptors kept open for reading, per drive, where there are enough.
+/// Default number of shard files that a drive keeps open.
 pub(crate) const MAX_OPEN_FILES: usize = 256;
-/// How long one is kept open at most, so that its header is read again now and then.
+/// Cached files are reopened after this long, which verifies their header again.
 const MAX_OPEN_FILE_AGE: Duration = Duration::from_secs(3600);
-const READ_PAST_END: Error = Error::Corrupt("shard file ends before the bytes asked for");
+const READ_PAST_END: Error = Error::Corrupt("read past the end of a shard file");
 
-/// The shard files of one drive. All methods block as long as the disk does.
+/// The shard files of one drive. Methods block on disk I/O.
 pub(crate) struct ShardFiles {
     identity: Identity,
-    // Hides the registers in headers.
+    // Encrypts the record keys in file headers.
     key: SivKey,
     directories: RwLock<Directories>,
     open_files: OpenFileCache,
     buffers: BufferPool,
     pub(super) syncs: SyncTracker,
     failpoints: Failpoints,
-    // Whole and synced, waiting for their commit.
+    // Complete, synced files that are waiting for their commit.
     staged: Mutex<HashMap<DataId, StagedEntry>>,
 }
 
@@ -54,7 +54,7 @@ struct StagedEntry {
     staged_at: Instant,
 }
 
-/// A file that has its name but not yet for ever: see [`ShardFiles::sync_directories`].
+/// A published file whose directory entry is not durable until [`ShardFiles::sync_directories`].
 #[derive(Debug)]
 pub(crate) struct Published {
     fan_out: u8,
@@ -62,7 +62,7 @@ pub(crate) struct Published {
 }
 
 impl ShardFiles {
-    /// The shard files of an open drive. What was staged and never committed before is removed.
+    /// Opens the shard directories, and removes the uncommitted files of earlier processes.
     pub(crate) fn open(root: &DriveRoot, keys: &DriveKeys) -> Result<Self, Error> {
         let directories = Directories::open(root).map_err(from_errno)?;
         directories.clear_tmp().map_err(from_errno)?;
@@ -78,30 +78,30 @@ impl ShardFiles {
         })
     }
 
-    /// The same, of which so many are kept open.
+    /// Sets the capacity of the open file cache.
     pub(crate) fn with_open_file_limit(self, files: usize) -> Self {
         let open_files = OpenFileCache::new(files, MAX_OPEN_FILE_AGE);
         Self { open_files, ..self }
     }
 
-    /// The same, with places at which a test may kill the process.
+    /// Sets the crash test failpoints.
     pub(crate) fn with_failpoints(self, failpoints: Failpoints) -> Self {
         Self { failpoints, ..self }
     }
 
-    /// Makes directories again that somebody removed while the drive was open.
+    /// Recreates directories that were removed while the drive was open.
     pub(crate) fn ensure_directories(&self, root: &DriveRoot) -> Result<(), Error> {
         if self.directories.read().all_exist().map_err(from_errno)? {
             return Ok(());
         }
-        // No file gets its name in one that is not durable yet.
+        // Hold the lock so that no file is published into a directory that is not durable yet.
         let mut directories = self.directories.write();
         root.make_directories().map_err(from_errno)?;
         *directories = Directories::open(root).map_err(from_errno)?;
         Ok(())
     }
 
-    /// Begins a file for `data`. Invisible, and gone after a crash.
+    /// Creates a staging file for `data`. It is invisible to readers and removed after a crash.
     pub(crate) fn create(
         &self,
         data: DataId,
@@ -118,13 +118,13 @@ impl ShardFiles {
         .map_err(from_errno)
     }
 
-    /// Now and then syncs what a file has so far, so that its end finds less to wait for.
+    /// Syncs a partly written file if an early sync is due, to shorten the final sync.
     pub(super) fn sync_early(&self, file: StagingFile) -> Result<StagingFile, Error> {
         file.sync_early(&self.syncs)
     }
 
-    /// Appends the last frames, syncs the file and keeps it for its commit. A file staged before
-    /// for the same data id gives way.
+    /// Appends the last frames, syncs the file and registers it for its commit. Replaces any file
+    /// already staged for the same data ID.
     pub(crate) fn finish(
         &self,
         mut file: StagingFile,
@@ -141,7 +141,7 @@ impl ShardFiles {
             staged_at: Instant::now(),
         };
         let replaced = self.staged.lock().insert(data, staged);
-        // Its file is removed here, outside the lock.
+        // Delete the replaced file outside the lock.
         drop(replaced);
         self.failpoints.hit("stage.after-sync");
         Ok(StagedShard {
@@ -150,7 +150,7 @@ impl ShardFiles {
         })
     }
 
-    /// The bytes of frames staged for `data`, if a whole and synced file waits for its commit.
+    /// Returns the length of the frames if a complete file is staged for `data`.
     pub(crate) fn staged_len(&self, data: DataId) -> Option<u64> {
         self.staged
             .lock()
@@ -158,13 +158,13 @@ impl ShardFiles {
             .map(|staged| staged.frames_len)
     }
 
-    /// Removes what is staged for `data`.
+    /// Removes the file staged for `data`, if any.
     pub(crate) fn discard_staged(&self, data: DataId) {
         let staged = self.staged.lock().remove(&data);
         drop(staged);
     }
 
-    /// Removes what has waited for its commit for `age` or longer, and says how many.
+    /// Removes the files that have been staged for at least `age`, and returns their number.
     pub(crate) fn discard_stale(&self, age: Duration) -> usize {
         let stale: Vec<StagedEntry> = {
             let mut staged = self.staged.lock();
@@ -176,10 +176,15 @@ impl ShardFiles {
         stale.len()
     }
 
-    /// Gives the file staged for `data` its name of this generation. Visible at once, durable
-    /// after [`ShardFiles::sync_directories`]; a crash before leaves an orphan or nothing.
-    /// [`Error::NotStaged`] if nothing whole and synced is staged; a generation that exists is
-    /// never replaced. For one thread alone: the committer.
+    /// Renames the file staged for `data` to its final path. Only the committer may call this.
+    ///
+    /// The file is visible immediately, and durable after [`ShardFiles::sync_directories`]. A crash
+    /// in between leaves at most an orphan.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotStaged`] if no complete file is staged, and [`Error::Io`] if the generation
+    /// exists.
     pub(crate) fn publish(&self, data: DataId, generation: u32) -> Result<Published, Error> {
         let staged = self.staged.lock().remove(&data);
         let StagedEntry { tmp_file, .. } = staged.ok_or(Error::NotStaged(data))?;
@@ -199,7 +204,7 @@ impl ShardFiles {
         Ok(Published { fan_out, directory })
     }
 
-    /// A file that has its name already.
+    /// Returns a handle for syncing the directory that `data` is published in.
     pub(crate) fn sync_handle(&self, data: DataId) -> Result<Published, Error> {
         let fan_out = fan_out(data);
         let directory = self.retry_on_fd_limit(|| self.open_fan_out(fan_out));
@@ -209,7 +214,7 @@ impl ShardFiles {
         })
     }
 
-    /// Makes the names of one batch durable: each directory is synced once.
+    /// Makes a batch's published files durable, syncing each directory once.
     pub(crate) fn sync_directories(&self, mut published: Vec<Published>) -> Result<(), Error> {
         published.sort_unstable_by_key(|file| file.fan_out);
         published.dedup_by_key(|file| file.fan_out);
@@ -224,14 +229,14 @@ impl ShardFiles {
         Ok(())
     }
 
-    /// Whether a sync ever failed with an I/O error. The file it was about is not used, but the
-    /// drive is suspect from then on.
+    /// Returns whether any sync has failed with an I/O error. The affected file is never used, but
+    /// the drive can no longer be trusted.
     pub(crate) fn sync_failed(&self) -> bool {
         self.syncs.failed()
     }
 
-    /// `len` bytes of frames from `offset`. The header and the exact length of the file are
-    /// checked; the frames are not.
+    /// Reads `len` bytes of frames at `offset`. Verifies the header and file length, but not the
+    /// frames.
     pub(crate) fn read(
         &self,
         data: DataId,
@@ -243,7 +248,7 @@ impl ShardFiles {
         read_frames(&file, offset, len)
     }
 
-    /// As [`ShardFiles::read`], past the page cache where the file system allows it.
+    /// Like [`ShardFiles::read`], but bypasses the page cache if the file system supports it.
     pub(crate) fn read_direct(
         &self,
         data: DataId,
@@ -251,7 +256,7 @@ impl ShardFiles {
         offset: u64,
         len: usize,
     ) -> Result<Bytes, Error> {
-        // A descriptor of its own: those that are kept open are shared with other readers.
+        // Open a new descriptor, because `O_DIRECT` would affect other readers of a cached one.
         let (file, _) = self.open_verified((data, generation))?;
         match aligned::read_direct(&file.file, file_offset(&file, offset, len)?, len) {
             Err(Errno::INVAL) => self.read(data, generation, offset, len),
@@ -259,7 +264,7 @@ impl ShardFiles {
         }
     }
 
-    /// As [`ShardFiles::read`], if that takes no disk; else `None`.
+    /// Like [`ShardFiles::read`], but returns `None` instead of blocking.
     pub(crate) fn read_cached(
         &self,
         data: DataId,
@@ -272,18 +277,19 @@ impl ShardFiles {
         let read = self
             .buffers
             .read(len, |bytes| read_cached(&file.file, bytes, pos))?;
-        // Only now: a file system that cannot read without waiting, as FUSE, may wait to tell a length, too.
+        // Check the length last: on file systems without non-blocking reads, such as FUSE, `fstat`
+        // can block too.
         check_len(&file).ok().map(|()| read)
     }
 
-    /// Bytes of frames of a published file.
+    /// Returns the length in bytes of a published file's frames.
     pub(crate) fn len(&self, data: DataId, generation: u32) -> Result<u64, Error> {
         self.open_file((data, generation))
             .map(|file| file.frames_len)
     }
 
-    /// Removes a published file; one that is not there is no error. It may come back after a
-    /// power cut, as an orphan.
+    /// Removes a published file if it exists. The removal is not synced, so the file may reappear
+    /// as an orphan after a power cut.
     pub(crate) fn remove(&self, data: DataId, generation: u32) -> Result<(), Error> {
         let name = (data, generation);
         let directory = self
@@ -297,7 +303,8 @@ impl ShardFiles {
         }
     }
 
-    /// The generations of `data` that have a file, in order. Reads a directory: for heal.
+    /// Returns the sorted generations of `data` on disk. This lists a directory, so it is meant
+    /// only for heal.
     pub(crate) fn generations(&self, data: DataId) -> Result<Vec<u32>, Error> {
         let names = self.list_fan_out(fan_out(data))?;
         let mut found: Vec<u32> = names
@@ -309,7 +316,8 @@ impl ShardFiles {
         Ok(found)
     }
 
-    /// The published files whose names say that they belong in this fan-out directory, in order.
+    /// Returns the sorted IDs of the files in a fan-out directory, ignoring stray and misplaced
+    /// files.
     pub(super) fn list_fan_out(&self, fan_out: u8) -> Result<Vec<ShardFileId>, Error> {
         let directory = self
             .retry_on_fd_limit(|| self.open_fan_out(fan_out))
@@ -339,7 +347,7 @@ impl ShardFiles {
         }
         if header.data != name.0 {
             return Err(Error::Corrupt(
-                "shard file holds other data than its name says",
+                "shard file header does not match the file name",
             ));
         }
         let open = OpenFile {
@@ -350,11 +358,13 @@ impl ShardFiles {
         Ok((open, header))
     }
 
-    /// The register that a header names.
+    /// Decrypts the record key in a file header.
     pub(super) fn decrypt_record_key(&self, header: &ShardHeader) -> Result<RecordKey, Error> {
         let record_key = self.key.decrypt_with_mac(&header.record_key);
         let record_key = record_key.and_then(|record_key| RecordKey::from_bytes(&record_key));
-        record_key.ok_or(Error::Corrupt("shard file names no register"))
+        record_key.ok_or(Error::Corrupt(
+            "shard file header has an invalid record key",
+        ))
     }
 
     #[cfg(test)]
@@ -364,7 +374,7 @@ impl ShardFiles {
 
     fn open_file(&self, name: ShardFileId) -> Result<Arc<OpenFile>, Error> {
         if let Some(file) = self.open_files.get(name) {
-            // Removed, replaced, cut or grown behind our back: the name decides, not what we hold.
+            // If the file was removed, replaced or resized externally, open it again by name.
             match check_len(&file) {
                 Ok(()) => return Ok(file),
                 Err(_) => self.open_files.remove(name),
@@ -373,15 +383,15 @@ impl ShardFiles {
         let (file, _) = self.open_verified(name)?;
         let file = Arc::new(file);
         self.open_files.insert(name, Arc::clone(&file));
-        // A removal that ran since has cleared the entry before it was made; its file would
-        // keep its space as long as it stays open.
+        // A concurrent removal may have cleared the cache entry before this insert. The open file
+        // would then keep its disk space.
         if check_len(&file).is_err() {
             self.open_files.remove(name);
         }
         Ok(file)
     }
 
-    /// Tries again without the open files if the process has no descriptors left.
+    /// Runs `attempt`. If descriptors are exhausted, closes the cached files and retries once.
     fn retry_on_fd_limit<T>(&self, attempt: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
         match attempt() {
             Err(Errno::MFILE | Errno::NFILE) => {
@@ -397,7 +407,7 @@ impl ShardFiles {
     }
 }
 
-/// Where in a file these bytes of its frames begin, if it has them.
+/// Converts a frame offset to a file offset, checking that the range is in bounds.
 fn file_offset(file: &OpenFile, offset: u64, len: usize) -> Result<u64, Error> {
     let end = offset.checked_add(len as u64);
     end.filter(|end| *end <= file.frames_len)
@@ -405,7 +415,7 @@ fn file_offset(file: &OpenFile, offset: u64, len: usize) -> Result<u64, Error> {
     Ok(offset + HEADER_LEN as u64)
 }
 
-/// Bytes of an open file's frames.
+/// Reads a range of an open file's frames.
 pub(super) fn read_frames(file: &OpenFile, offset: u64, len: usize) -> Result<Bytes, Error> {
     let pos = file_offset(file, offset, len)?;
     let bytes = fs_util::read_up_to(&file.file, pos, len).map_err(from_read_errno)?;
@@ -416,7 +426,7 @@ pub(super) fn read_frames(file: &OpenFile, offset: u64, len: usize) -> Result<By
     }
 }
 
-/// Linked, and exactly as long as its header says.
+/// Checks that the file is still linked and has the length recorded in its header.
 fn check_len(file: &OpenFile) -> Result<(), Error> {
     let stat = rustix::fs::fstat(&file.file).map_err(from_errno)?;
     if stat.st_nlink == 0 {
@@ -425,7 +435,7 @@ fn check_len(file: &OpenFile) -> Result<(), Error> {
     let expected = file.frames_len.checked_add(HEADER_LEN as u64);
     if u64::try_from(stat.st_size).ok() != expected {
         return Err(Error::Corrupt(
-            "shard file is not as long as its header says",
+            "shard file length does not match its header",
         ));
     }
     Ok(())

@@ -83,7 +83,7 @@ impl Fixture {
     }
 }
 
-/// The same bytes at an address that lies in its page as `at` does in its block of the file.
+/// Copies `bytes` to an address with the same alignment as file offset `pos`.
 fn copy_with_alignment(bytes: &[u8], pos: usize) -> Bytes {
     let mut buffer = vec![0; bytes.len() + 2 * 4096];
     let start = buffer.as_ptr().align_offset(4096) + pos % 4096;
@@ -103,7 +103,7 @@ fn aligned_and_unaligned_frames_read_back() {
             let mut frames = Vec::new();
             for len in pair {
                 let bytes = content(*len);
-                // Some lie elsewhere, and go by way of the buffer.
+                // Misalign some frames, so that they are copied through the buffer.
                 let skew = if expected.len() % 3 == 0 { skew } else { 0 };
                 frames.push(copy_with_alignment(&bytes, expected.len() + skew));
                 expected.extend_from_slice(&bytes);
@@ -247,7 +247,7 @@ fn removal_is_immediate_and_idempotent() {
     assert_eq!(
         fixture.read_all(2),
         Err(Error::Missing),
-        "removed by somebody else"
+        "removed externally"
     );
     assert!(!path.exists());
 }
@@ -260,7 +260,7 @@ fn detects_corruption_in_every_header_byte() {
     for pos in 0..HEADER_LEN {
         let mut flipped = original.clone();
         flipped[pos] ^= 1 << (pos % 8);
-        // A new inode, so that the open file does not hide it.
+        // Use a new inode, so that the open file cache does not hide the change.
         let new = path.with_extension("new");
         fs::write(&new, flipped).unwrap();
         fs::rename(&new, &path).unwrap();
@@ -318,7 +318,7 @@ fn file_with_wrong_drive_or_data_id_is_corrupt() {
     assert_eq!(
         fixture.read_all(1),
         Err(Error::Corrupt(
-            "shard file holds other data than its name says"
+            "shard file header does not match the file name"
         ))
     );
     let mut identity = sample().identity;
@@ -381,7 +381,7 @@ fn rejects_symlinks_fifos_and_directories() {
     ));
 }
 
-/// Fails if what a disk cannot read is an answer that nobody repairs.
+/// A read error must be reported as corruption, or the shard would never be healed.
 #[test]
 fn unreadable_frames_are_corrupt() {
     let file = OpenFile {
@@ -425,5 +425,5 @@ fn walk_yields_every_file_and_skips_strays() {
 
     fs::remove_dir(shards.join("aa")).unwrap();
     let errors = fixture.files.walk().filter(Result::is_err).count();
-    assert_eq!(errors, 1, "a walk that missed a directory says so");
+    assert_eq!(errors, 1, "a missing directory is reported");
 }

@@ -1,4 +1,4 @@
-//! How fast a drive writes a file and reads it back.
+//! The sequential write and read speed test of a drive.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -11,9 +11,15 @@ use rustix::io::Errno;
 use super::fs_util;
 use super::inspect::{PROBE_PREFIX, TMP, open_root};
 
-/// Writes a file of `len` bytes, which are `block` again and again, to the drive at `path`, syncs it, and reads it back from
-/// the disk. Says how long it took to write, and to read. Blocks. Nothing is left.
-/// Where that would take more than half of the room, nothing is written: clients need it.
+/// Measures how long it takes to write and sync `len` bytes on the drive at `path`, and to read
+/// them back from the disk.
+///
+/// The temporary file repeats `block`. Blocks, and returns the write and read durations.
+///
+/// # Errors
+///
+/// Fails if `len` exceeds half of the free space, which clients need, if another test is running,
+/// or on I/O errors.
 pub fn measure_speed(path: &Path, len: u64, block: &[u8]) -> io::Result<(Duration, Duration)> {
     let root = open_root(path).map_err(|found| io::Error::other(found.to_string()))?;
     let space = rustix::fs::fstatvfs(&root)?;
@@ -22,12 +28,12 @@ pub fn measure_speed(path: &Path, len: u64, block: &[u8]) -> io::Result<(Duratio
     }
     let tmp = fs_util::open_directory(&root, TMP)?;
     let name = format!("{PROBE_PREFIX}speed");
-    // One at a time, or each would take half.
+    // Concurrent tests could each take half of the free space.
     rustix::fs::flock(&tmp, FlockOperation::NonBlockingLockExclusive)?;
     fs_util::remove_file(&tmp, &name)?;
     let writer = fs_util::create_file(&tmp, &name, OFlags::empty())?;
     let reader = fs_util::open_file(&tmp, &name);
-    // Without a name its room comes back however this process ends.
+    // Unlink the file now, so that its space is freed even if the process crashes.
     fs_util::remove_file(&tmp, &name)?;
     Ok((
         time_write(&writer, len, block)?,
@@ -48,9 +54,9 @@ fn time_write(file: &OwnedFd, len: u64, block: &[u8]) -> Result<Duration, Errno>
     }
     rustix::fs::fsync(file)?;
     let elapsed = started.elapsed();
-    // It is to be read from the disk, and not from memory.
+    // Drop the cached pages, so that the read goes to the disk.
     match rustix::fs::fadvise(file, 0, None, Advice::DontNeed) {
-        // A file system in memory alone.
+        // Not supported by in-memory file systems.
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(elapsed),
         dropped => dropped.map(|()| elapsed),
     }

@@ -1,4 +1,4 @@
-//! A shard file while it is written: in `tmp/`, past the page cache, gone if not finished.
+//! Writes a shard file in `tmp/` with direct I/O. An unfinished file is removed.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::os_error::from_errno;
 /// A shorter file is synced once, at its end.
 const EARLY_SYNC_MIN_LEN: u64 = 1 << 20;
 
-/// A file in `tmp/`, removed when this is dropped unless it moved on.
+/// A file in `tmp/` that is removed on drop unless it was renamed.
 #[derive(Debug)]
 pub(super) struct TmpFile {
     tmp: Arc<OwnedFd>,
@@ -38,23 +38,23 @@ impl TmpFile {
 impl Drop for TmpFile {
     fn drop(&mut self) {
         if !self.moved {
-            // What stays behind is removed when the drive is opened next.
+            // If this fails, the file is removed when the drive is next opened.
             let _ = rustix::fs::unlinkat(&self.tmp, &self.name, AtFlags::empty());
         }
     }
 }
 
-/// Writes one shard file. Every method blocks; after an error the file is useless and the value
-/// is to be dropped, which removes it.
+/// Writes one shard file with blocking I/O. After an error it must be dropped, which removes the
+/// file.
 #[derive(Debug)]
 pub(crate) struct StagingFile {
     tmp_file: TmpFile,
     file: OwnedFd,
     header: ShardHeader,
     direct: bool,
-    // Everything before this offset, a multiple of the alignment, is in the file.
+    // Bytes written to the file so far. Always a multiple of the alignment.
     written: u64,
-    // What comes there: less than one block.
+    // The bytes that follow `written`: at most one block.
     tail: Vec<u8>,
 }
 
@@ -67,7 +67,7 @@ impl StagingFile {
     ) -> Result<Self, Errno> {
         let name = format!("{data}.{}", fs_util::random_suffix()?);
         let (file, direct) = match fs_util::create_file(tmp, &name, OFlags::DIRECT) {
-            // Some kernels make the file before they refuse the flag.
+            // Some kernels create the file before they reject the flag.
             Err(Errno::INVAL) => {
                 let _ = rustix::fs::unlinkat(tmp, &name, AtFlags::empty());
                 (fs_util::create_file(tmp, &name, OFlags::empty())?, false)
@@ -91,13 +91,13 @@ impl StagingFile {
         })
     }
 
-    /// Whose file it is.
+    /// Returns the file's data ID.
     pub(crate) fn data(&self) -> DataId {
         self.header.data
     }
 
-    /// Appends frames, whole blocks of them to the disk: those that lie in memory as in the file
-    /// from where they are, others by way of `buffer`.
+    /// Appends frames and writes all complete blocks. Suitably aligned frames are written without
+    /// copying; others are copied through `buffer`.
     pub(crate) fn append(
         &mut self,
         frames: &[Bytes],
@@ -112,7 +112,10 @@ impl StagingFile {
                 let front = buffer.fill(front);
                 let (blocks, tail) =
                     remainder.split_at(remainder.len() - remainder.len() % ALIGNMENT);
-                assert!(front.is_empty(), "a block that was begun has room");
+                assert!(
+                    front.is_empty(),
+                    "the buffer has space to complete a partial block"
+                );
                 self.write_all(buffer.split().0, blocks)?;
                 buffer.clear();
                 rest = tail;
@@ -133,7 +136,7 @@ impl StagingFile {
         Ok(())
     }
 
-    /// Appends the last frames and writes the header: the file is whole, but not yet synced.
+    /// Appends the last frames and writes the header. The file is then complete, but not synced.
     pub(super) fn complete(
         &mut self,
         frames: &[Bytes],
@@ -141,7 +144,7 @@ impl StagingFile {
     ) -> Result<(), Error> {
         let rewrite_header = self.written > 0;
         if !rewrite_header {
-            // Nothing is out yet: the true header goes out with the frames.
+            // Nothing has been written yet, so write the final header together with the frames.
             let added: usize = frames.iter().map(Bytes::len).sum();
             let header = ShardHeader {
                 frames_len: added as u64,
@@ -156,14 +159,15 @@ impl StagingFile {
             self.write_at([buffer.split().0, &[]], 0)?;
         }
         if !self.tail.is_empty() {
-            // Less than a block cannot go out directly, and padding would have to be cut off.
+            // Direct I/O cannot write a partial block, and padding would need a truncation.
             self.disable_direct_io()?;
             fs_util::write_all(&self.file, &self.tail, self.written).map_err(from_errno)?;
         }
         Ok(())
     }
 
-    /// Syncs what a long file has so far, if it is time. An error ends the file: the next sync would not tell it again.
+    /// Syncs a large, partly written file if an early sync is due. An error consumes the file,
+    /// because a later sync would not report it again.
     pub(super) fn sync_early(self, syncs: &SyncTracker) -> Result<Self, Error> {
         if self.written >= EARLY_SYNC_MIN_LEN {
             syncs.run_early(|| rustix::fs::fdatasync(&self.file))?;
@@ -177,7 +181,7 @@ impl StagingFile {
         Ok((self.tmp_file, self.header))
     }
 
-    /// Writes whole blocks behind those that are out.
+    /// Appends whole blocks to the file.
     fn write_all(&mut self, first: &[u8], second: &[u8]) -> Result<(), Error> {
         self.write_at([first, second], self.written)?;
         self.written += (first.len() + second.len()) as u64;
@@ -186,7 +190,7 @@ impl StagingFile {
 
     fn write_at(&mut self, blocks: [&[u8]; 2], offset: u64) -> Result<(), Error> {
         match fs_util::write_all_vectored(&self.file, blocks, offset) {
-            // Opened directly but refused at the first write, or blocks larger than ours.
+            // The file system accepted `O_DIRECT` only on open, or needs a larger alignment.
             Err(Errno::INVAL) if self.direct => {
                 self.disable_direct_io()?;
                 fs_util::write_all_vectored(&self.file, blocks, offset).map_err(from_errno)
@@ -205,8 +209,8 @@ impl StagingFile {
     }
 }
 
-/// How many of the bytes finish the block that was begun with `begun`, if whole blocks follow
-/// them that are aligned in memory.
+/// Returns how many bytes complete a partial block of `partial_len` bytes, provided that the rest
+/// of `bytes` is aligned in memory and at least one block long.
 fn aligned_split(partial_len: usize, bytes: &[u8]) -> Option<usize> {
     let front = partial_len.next_multiple_of(ALIGNMENT) - partial_len;
     let remainder = bytes.get(front..)?;
@@ -215,9 +219,12 @@ fn aligned_split(partial_len: usize, bytes: &[u8]) -> Option<usize> {
 }
 
 fn encode(header: &ShardHeader) -> Result<[u8; HEADER_LEN], Error> {
-    header
-        .encode()
-        .ok_or(Error::Corrupt("register is too long for a shard file"))
+    header.encode().ok_or(Error::Corrupt(
+        "record key is too long for a shard file header",
+    ))
 }
 
-const _: () = assert!(HEADER_LEN == ALIGNMENT, "frames begin at a block");
+const _: () = assert!(
+    HEADER_LEN == ALIGNMENT,
+    "frames must start at a block boundary"
+);

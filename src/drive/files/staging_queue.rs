@@ -1,4 +1,4 @@
-//! Staging as the async side sees it: a queue in front of the drive's writer threads.
+//! The async interface for staging: a bounded queue in front of a drive's writer threads.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -19,13 +19,13 @@ use super::workers::{BUFFER_LEN, Submitter, ThreadBuffer, Workers};
 use crate::api::{DriveFuture, Error, ShardStager, StagedShard};
 use crate::record_key::RecordKey;
 
-/// Threads that write a drive's shard files: enough for the disk's queue, and for their syncs to
-/// share a journal's commit.
+/// Number of threads that write shard files: enough to fill the disk's queue, and for syncs to
+/// share a journal commit.
 pub(super) const MAX_WRITER_THREADS: usize = 4;
-/// KiB of frames that wait for a drive's threads, over all its stages.
+/// Maximum size of the queued frames of all files on a drive, in KiB.
 const MAX_QUEUED_KIB: u32 = 8 << 10;
 
-/// Begins stages on one drive. Dropping it lets what is queued be written.
+/// Stages shard files on one drive. Queued frames are still written after it is dropped.
 pub(crate) struct StagingQueue {
     files: Arc<ShardFiles>,
     workers: Workers,
@@ -35,8 +35,10 @@ pub(crate) struct StagingQueue {
 }
 
 impl StagingQueue {
-    /// For the drive of `files`. Whatever takes longer than `deadline` is [`Error::Timeout`] for
-    /// its caller, while the thread that hangs keeps the bytes it writes. Frames are gathered in so many `buffers`.
+    /// Creates a queue with `buffers` gather buffers.
+    ///
+    /// An operation that exceeds `deadline` fails with [`Error::Timeout`]. A hung thread keeps the
+    /// frames that it is writing.
     pub(crate) fn new(files: Arc<ShardFiles>, deadline: Duration, buffers: usize) -> Self {
         let budget = Arc::new(Semaphore::new(MAX_QUEUED_KIB as usize));
         Self {
@@ -48,8 +50,8 @@ impl StagingQueue {
         }
     }
 
-    /// Begins a shard file. Does no I/O itself: the file is created with its first frames. A
-    /// drive that hangs is refused at once.
+    /// Starts a shard file, which is created when its first frames are written. Fails immediately
+    /// if the drive is hung.
     pub(crate) fn begin(
         &self,
         data: DataId,
@@ -81,13 +83,13 @@ impl StagingQueue {
         &self.workers
     }
 
-    /// How long the slowest write or sync under way has been at it.
+    /// Returns how long the oldest running write or sync has taken so far.
     pub(crate) fn busy_for(&self) -> Duration {
         self.workers.busy_for()
     }
 }
 
-/// One stage, shared by its handle and the thread that is at it.
+/// The state of one file, shared by its stager and the writer threads.
 struct StagingTask {
     buffers: Arc<FreeList>,
     files: Arc<ShardFiles>,
@@ -102,25 +104,26 @@ struct Progress {
     queued: VecDeque<QueuedFrames>,
     file: Option<StagingFile>,
     end: Option<End>,
-    // A job for this stage is queued or runs: at most one, so that frames stay in order.
+    // Whether a job is queued or running. There is at most one, to keep frames in order.
     scheduled: bool,
     failed: Option<Error>,
 }
 
 struct QueuedFrames {
     frames: Bytes,
-    // Given back when the frames are written or dropped. What was gathered last has none: its buffer bounds it.
+    // Released when the frames are written or dropped. The final gathered chunk has no permit,
+    // because the gather pool bounds it.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// How a stage ends.
+/// What to do with the file after the queued frames.
 enum End {
     Finish(oneshot::Sender<Result<StagedShard, Error>>),
     Discard,
 }
 
 impl StagingTask {
-    /// Changes what is to be done and sees to it that a thread does it.
+    /// Applies `change`, and schedules a job if one is needed.
     fn update(self: &Arc<Self>, change: impl FnOnce(&mut Progress)) -> Result<(), Error> {
         {
             let progress = &mut *self.progress.lock();
@@ -144,13 +147,14 @@ impl StagingTask {
         submitted.inspect_err(|error| self.progress.lock().fail(error.clone()))
     }
 
-    /// One turn of a thread: a buffer full of frames, and the end if nothing is left before it.
+    /// Writes about one buffer of frames, and ends the file if that was requested and the queue is
+    /// empty.
     fn run(self: &Arc<Self>, buffer: &mut ThreadBuffer) {
         buffer.gather_buffers = Some(Arc::clone(&self.buffers));
         let (batch, file, end) = self.progress.lock().take_batch();
         let result = match end {
             None => self.append(file, batch, buffer).map(Some),
-            // Its file goes with it.
+            // Dropping the file deletes it.
             Some(End::Discard) => Ok(None),
             Some(End::Finish(reply_tx)) => {
                 self.finish(file, &batch, buffer, reply_tx);
@@ -168,7 +172,7 @@ impl StagingTask {
                 return;
             }
         }
-        // A refusal is kept in the progress, where the handle finds it.
+        // A failure is stored in `progress`, where the stager finds it.
         let _ = self.schedule();
     }
 
@@ -180,7 +184,7 @@ impl StagingTask {
     ) -> Result<StagingFile, Error> {
         let mut file = self.ensure_file(file)?;
         file.append(&frames_of(&batch), buffer.aligned())?;
-        // Their room and their buffers are free for others meanwhile.
+        // Release the permits and buffers before syncing.
         drop(batch);
         if self.progress.lock().end.is_some() {
             return Ok(file);
@@ -202,7 +206,7 @@ impl StagingTask {
             .ensure_file(file)
             .and_then(|file| self.files.finish(file, &frames_of(batch), buffer.aligned()));
         if let Err(Ok(_)) = reply_tx.send(finished) {
-            // Whoever wanted it gave up meanwhile.
+            // The caller stopped waiting, so the file will never be committed.
             self.files.discard_staged(self.data);
         }
     }
@@ -213,7 +217,7 @@ impl StagingTask {
 }
 
 impl Progress {
-    /// Nothing to write and nothing to remove.
+    /// Returns whether there is nothing to write or remove.
     fn is_idle(&self) -> bool {
         let not_started = self.queued.is_empty() && self.file.is_none();
         matches!(self.end, None | Some(End::Discard)) && not_started
@@ -260,7 +264,7 @@ fn frames_of(batch: &[QueuedFrames]) -> Vec<Bytes> {
     batch.iter().map(|queued| queued.frames.clone()).collect()
 }
 
-/// The async end of a stage.
+/// The [`ShardStager`] of a local drive.
 struct LocalShardStager {
     task: Arc<StagingTask>,
     gatherer: Gatherer,
@@ -328,7 +332,7 @@ impl ShardStager for LocalShardStager {
 impl Drop for LocalShardStager {
     fn drop(&mut self) {
         if !self.finished {
-            // A stage that failed has discarded itself already.
+            // A failed task has already discarded its file.
             let _ = self
                 .task
                 .update(|progress| progress.end = Some(End::Discard));

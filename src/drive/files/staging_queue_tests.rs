@@ -1,4 +1,4 @@
-//! Stages on real files and threads.
+//! Tests for the staging queue, with real files and threads.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -55,7 +55,7 @@ impl Fixture {
             .unwrap()
     }
 
-    /// Waits for what has no answer to wait for.
+    /// Polls for background cleanup, which sends no notification.
     fn wait_until_tmp_is_empty(&self) {
         let since = Instant::now();
         while self.dir.staged_file_count() > 0 {
@@ -167,7 +167,7 @@ async fn first_error_fails_all_later_calls() {
     assert_eq!(
         fixture.begin(2).finish().await,
         Err(Error::Missing),
-        "also when it comes last"
+        "an error during finish is reported too"
     );
 }
 
@@ -184,17 +184,21 @@ async fn hung_drive_times_out_with_bounded_memory() {
             Err(error) => break error,
         }
     };
-    assert_eq!((result, accepted), (Error::Timeout, 8), "8 MiB may wait");
+    assert_eq!(
+        (result, accepted),
+        (Error::Timeout, 8),
+        "the queue holds 8 MiB"
+    );
     assert_eq!(late.append(content(2, 1)).await, Err(Error::Timeout));
     assert_eq!(late.finish().await, Err(Error::Timeout));
     let key = ObjectKey::parse("a").unwrap();
     let next = fixture
         .stages
         .begin(data(3), RecordKey::object(BucketId::from_u64(1), &key));
-    assert_eq!(next.err(), Some(Error::Timeout), "refused without waiting");
+    assert_eq!(next.err(), Some(Error::Timeout), "rejected without waiting");
 
     drop((hung, early));
-    // What waited is worked off first, and on a busy disk that misses the short deadline, too.
+    // The backlog is processed first, which on a busy disk can also exceed the short timeout.
     let stage = async |number| {
         let record_key = RecordKey::object(BucketId::from_u64(1), &key);
         let mut stage = fixture.stages.begin(data(number), record_key)?;
@@ -210,7 +214,7 @@ async fn hung_drive_times_out_with_bounded_memory() {
     assert_eq!(
         fixture.files.staged_len(data(2)),
         None,
-        "what timed out does not come back"
+        "a timed-out file is not staged later"
     );
     (4..=number).for_each(|number| fixture.files.discard_staged(data(number)));
     fixture.wait_until_tmp_is_empty();

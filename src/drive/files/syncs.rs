@@ -1,7 +1,8 @@
-//! The syncs of a drive's shard files: whether one failed, and how often one may be spent ahead of need.
+//! Tracks failed shard file syncs, and rate-limits early syncs.
 //!
-//! Direct writes end in the disk's cache. That of a virtual disk holds whole uploads and keeps them until it is told otherwise,
-//! so each upload would end with a wait for all of its bytes, while the disk was idle as they came (decision 0029).
+//! Direct writes stop in the disk's cache. A virtual disk can cache entire uploads until it is
+//! flushed. Without early syncs it would be idle during an upload, which would then wait for all
+//! its data at the end (decision 0029).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,23 +13,24 @@ use rustix::io::Errno;
 use crate::api::Error;
 use crate::os_error::from_errno;
 
-/// Early syncs are so many times their own cost apart: a disk that seeks for each gives them a fiftieth of its time.
+/// Minimum interval before an early sync, as a multiple of a sync's cost. A disk that seeks for
+/// each one spends 2% of its time on them.
 const EARLY_SYNC_INTERVAL_FACTOR: u32 = 50;
-/// And they are taken to cost at least this.
+/// Lower bound of the estimated cost of a sync.
 const MIN_SYNC_COST: Duration = Duration::from_millis(1);
 
-/// What the syncs of one drive have shown.
+/// The sync history of one drive.
 pub(super) struct SyncTracker {
     failed: AtomicBool,
     limiter: Mutex<SyncRateLimiter>,
-    /// Held during an early one: on a slow disk they must not take all threads.
+    /// Allows one early sync at a time, so that they cannot occupy all threads on a slow disk.
     early_lock: Mutex<()>,
 }
 
 struct SyncRateLimiter {
-    /// When the last one ended.
+    /// When the last sync ended.
     last: Instant,
-    /// What one takes beside its bytes: as much as the fastest of late.
+    /// The fixed cost of a sync, estimated from the fastest recent one.
     cost: Duration,
 }
 
@@ -53,7 +55,7 @@ impl SyncTracker {
         }
     }
 
-    /// Does one. If it fails it is not to be tried again: what it lost is unknown.
+    /// Runs a sync. A failed sync must not be retried, because it is unknown which data was lost.
     pub(super) fn run(&self, sync: impl FnOnce() -> Result<(), Errno>) -> Result<(), Error> {
         let started = Instant::now();
         let result = sync().map_err(from_errno);
@@ -64,20 +66,20 @@ impl SyncTracker {
         result
     }
 
-    /// Does one that nobody needs yet, unless another is under way or was too recent.
+    /// Runs an optional sync, unless another early one is running or the last sync was too recent.
     pub(super) fn run_early(&self, sync: impl FnOnce() -> Result<(), Errno>) -> Result<(), Error> {
         let guard = self.early_lock.try_lock();
         let is_due = guard.is_some() && self.limiter.lock().is_due(Instant::now());
         if is_due { self.run(sync) } else { Ok(()) }
     }
 
-    /// When the last one ended.
+    /// Returns when the last sync ended.
     #[cfg(test)]
     pub(super) fn last_sync(&self) -> Instant {
         self.limiter.lock().last
     }
 
-    /// Whether one ever failed with an I/O error.
+    /// Returns whether any sync has failed with an I/O error.
     pub(super) fn failed(&self) -> bool {
         self.failed.load(Ordering::Relaxed)
     }
@@ -87,7 +89,8 @@ impl SyncTracker {
 mod tests {
     use super::*;
 
-    /// How many early syncs a minute has if one is wanted all the time, and the nth takes so many milliseconds.
+    /// Simulates a minute of constant demand, in which sync `n` takes `duration_ms(n)`, and counts
+    /// the syncs.
     fn syncs_per_minute(duration_ms: impl Fn(u64) -> u64) -> u64 {
         let mut limiter = SyncTracker::new().limiter.into_inner();
         let (mut now, mut count) = (limiter.last, 0);

@@ -1,4 +1,4 @@
-//! A directory for one test, gone afterwards.
+//! A temporary directory for tests, removed on drop.
 
 use std::path::{Path, PathBuf};
 
@@ -16,13 +16,13 @@ impl TempDir {
         &self.0
     }
 
-    /// How many files of a drive there are in its `tmp/`.
+    /// Counts the files below `tmp/`.
     pub(crate) fn staged_file_count(&self) -> usize {
         let staged = |path: &&String| path.starts_with("tmp/") && self.0.join(path).is_file();
         self.listing().iter().filter(staged).count()
     }
 
-    /// Every path below, relative, in order.
+    /// Returns the sorted relative paths of all descendants.
     pub(crate) fn listing(&self) -> Vec<String> {
         let mut paths = Vec::new();
         let mut pending = vec![self.0.clone()];

@@ -1,15 +1,15 @@
-//! A file system for one test, gone afterwards.
+//! Temporary file systems for tests.
 
 use std::path::Path;
 use std::process::Command;
 
 use super::TempDir;
 
-/// A tmpfs.
+/// A tmpfs that is unmounted on drop.
 pub(crate) struct TestMount(TempDir);
 
 impl TestMount {
-    /// One of that size, as `mount` takes it; `None` where mounting is not allowed.
+    /// Mounts a tmpfs of `size`, in `mount` syntax. Returns `None` if mounting is not permitted.
     pub(crate) fn new(size: &str) -> Option<Self> {
         let dir = TempDir::new();
         let size = format!("size={size}");
@@ -36,7 +36,7 @@ impl Drop for TestMount {
     }
 }
 
-/// Runs a program on a path; whether it succeeded.
+/// Runs a program with `path` as its last argument, and returns whether it succeeded.
 pub(crate) fn run(program: &str, arguments: &[&str], path: &Path) -> bool {
     let output = Command::new(program).args(arguments).arg(path).output();
     output.is_ok_and(|output| output.status.success())

@@ -1,4 +1,4 @@
-//! All shard files of a drive, one after another: for finding those that no row refers to.
+//! Iteration over all shard files of a drive, for the orphan sweep.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,28 +13,30 @@ use crate::record_key::RecordKey;
 /// One shard file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ShardFileEntry {
-    /// Whose.
+    /// The file's data ID.
     pub(crate) data: DataId,
-    /// Which of its files.
+    /// The file's generation.
     pub(crate) generation: u32,
-    /// What its header says; an error if that does not hold.
+    /// The file's details, or the error from verifying it.
     pub(crate) header: Result<ShardFileInfo, Error>,
 }
 
-/// What a sound header and file say.
+/// Details of a shard file with a valid header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ShardFileInfo {
-    /// The register whose row refers to it, if any does.
+    /// The record key that the file was staged for.
     pub(crate) record_key: RecordKey,
     /// Bytes of frames.
     pub(crate) frames_len: u64,
-    /// How long ago it was written, by the wall clock; zero if that was set back since.
+    /// Wall-clock time since the file was written, or zero if the clock was set back.
     pub(crate) age: Duration,
 }
 
-/// Goes through the files in the order of their names, one read each; the caller sets the pace.
-/// Files that come or go meanwhile may be seen or not. A directory that cannot be read is an
-/// item of its own, so that nobody takes a walk for complete that was not.
+/// Iterates over shard files in ID order, reading one header per item. The caller does any
+/// throttling.
+///
+/// Files that are added or removed concurrently may or may not appear. An unreadable directory
+/// yields an error, so that a partial iteration is never mistaken for a complete one.
 pub(crate) struct ShardFileIter<'a> {
     files: &'a ShardFiles,
     fan_outs: std::ops::RangeInclusive<u8>,
@@ -42,7 +44,7 @@ pub(crate) struct ShardFileIter<'a> {
 }
 
 impl ShardFiles {
-    /// All published files.
+    /// Returns an iterator over all published files.
     pub(crate) fn walk(&self) -> ShardFileIter<'_> {
         ShardFileIter {
             files: self,

@@ -1,4 +1,4 @@
-//! Threads of one drive for calls that block: a hung disk holds these and nobody else.
+//! A per-drive thread pool for blocking I/O, so that a hung disk blocks only its own threads.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,32 +12,32 @@ use super::aligned::AlignedBuffer;
 use super::gather::FreeList;
 use crate::api::Error;
 
-/// A thread that had nothing to do for so long ends, and its buffer with it.
+/// A thread exits, freeing its buffer, after being idle for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes that a thread writes in one call.
 pub(super) const BUFFER_LEN: usize = 1 << 20;
 
-/// What a thread runs. It may use the thread's buffer while it runs.
+/// A unit of work, which may use the thread's buffer.
 pub(crate) type Job = Box<dyn FnOnce(&mut ThreadBuffer) + Send>;
 
-/// A thread's own aligned buffer, made when first used.
+/// A thread's aligned buffer, allocated on first use.
 #[derive(Debug, Default)]
 pub(crate) struct ThreadBuffer {
     buffer: Option<AlignedBuffer>,
-    /// Those that stages gather in, to stay as long as the thread does.
+    /// Keeps the gather buffers allocated while the thread lives.
     pub(super) gather_buffers: Option<Arc<FreeList>>,
 }
 
 impl ThreadBuffer {
-    /// The buffer, with whatever is in it.
+    /// Returns the buffer without clearing it.
     pub(crate) fn aligned(&mut self) -> &mut AlignedBuffer {
         self.buffer
             .get_or_insert_with(|| AlignedBuffer::new(BUFFER_LEN))
     }
 }
 
-/// A few threads, started when there is work and gone when there is none. Dropping the value
-/// lets them finish what is queued; it does not wait for them, since a disk may never return.
+/// A pool that starts threads on demand. Dropping it lets queued jobs finish, but does not wait for
+/// them, because a disk may hang forever.
 #[derive(Debug)]
 pub(crate) struct Workers {
     pool: Arc<Pool>,
@@ -52,11 +52,11 @@ struct Pool {
 
 #[derive(Default)]
 struct State {
-    // Bounded by what its submitters have under way: each has one job here at most.
+    // The submitters bound its length: each has at most one queued job.
     queue: VecDeque<Job>,
     threads: usize,
     idle: usize,
-    // The jobs that run, by a number of their own, and since when.
+    // The start time of each running job, by job number.
     running: BTreeMap<u64, Instant>,
     jobs_started: u64,
     closed: bool,
@@ -71,7 +71,7 @@ impl std::fmt::Debug for Pool {
 }
 
 impl Workers {
-    /// No threads yet; up to `threads_max`, named `name`, as work comes.
+    /// Creates a pool of up to `max_threads` threads called `name`.
     pub(crate) fn new(name: &str, max_threads: usize) -> Self {
         let pool = Pool {
             name: name.to_owned(),
@@ -84,18 +84,18 @@ impl Workers {
         }
     }
 
-    /// Has a thread run the job, in the order of submission. Never blocks on the disk. Fails
-    /// only if there is no thread and none can be started.
+    /// Queues a job in FIFO order without blocking on the disk. Fails only if no thread is running
+    /// and none can be started.
     pub(crate) fn submit(&self, job: Job) -> Result<(), Error> {
         submit(&self.pool, job)
     }
 
-    /// For jobs that submit what is left of their work.
+    /// Returns a handle with which jobs can submit follow-up work.
     pub(crate) fn submitter(&self) -> Submitter {
         Submitter(Arc::clone(&self.pool))
     }
 
-    /// How long the job that takes longest has been running; zero if none is.
+    /// Returns how long the oldest running job has been running, or zero if there is none.
     pub(crate) fn busy_for(&self) -> Duration {
         let since = self.pool.state.lock().running.values().min().copied();
         since.map_or(Duration::ZERO, |since| since.elapsed())
@@ -137,14 +137,14 @@ fn submit(pool: &Arc<Pool>, job: Job) -> Result<(), Error> {
                 state.queue.pop_back();
                 return Err(Error::Io(error.kind()));
             }
-            // Those that run will come to it.
+            // An existing thread will run the job.
             Err(_) => {}
         }
     }
     Ok(())
 }
 
-/// The life of a thread.
+/// Runs jobs until the pool is closed or the thread has been idle for too long.
 fn worker_loop(pool: &Pool) {
     let mut buffer = ThreadBuffer::default();
     let mut state = pool.state.lock();
@@ -154,7 +154,7 @@ fn worker_loop(pool: &Pool) {
             let number = state.jobs_started;
             state.running.insert(number, Instant::now());
             drop(state);
-            // A panic ends the job; whoever waits for it finds its channel closed.
+            // After a panic, the job's caller sees its reply channel close.
             let result = catch_unwind(AssertUnwindSafe(|| job(&mut buffer)));
             if result.is_err() {
                 tracing::error!(pool = pool.name, "a job panicked");

@@ -1,17 +1,16 @@
-//! One block of a run: a few hundred entries in order, each key without what it shares with the
-//! one before.
+//! A block of a run: sorted entries with prefix-compressed keys.
 
 use std::ops::Range;
 
 use super::varint;
 use crate::api::Error;
 
-/// Every that many entries a key stands whole, so that a search need not begin at the first.
+/// Number of entries between restart points, which store the full key to allow binary search.
 const RESTART_INTERVAL: u32 = 16;
 
-const MALFORMED_BLOCK: Error = Error::Corrupt("index block does not parse");
+const MALFORMED_BLOCK: Error = Error::Corrupt("malformed index block");
 
-/// Collects entries into the bytes of a block.
+/// Encodes entries into a block.
 #[derive(Default)]
 pub(super) struct BlockBuilder {
     bytes: Vec<u8>,
@@ -20,18 +19,18 @@ pub(super) struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// Bytes of the block if it ended here.
+    /// Returns the encoded length in bytes if the block were finished now.
     pub(super) fn len(&self) -> usize {
         self.bytes.len() + 4 * self.restarts.len() + 4
     }
 
-    /// Whether it holds no entry.
+    /// Returns whether the block has no entries.
     pub(super) fn is_empty(&self) -> bool {
         self.entries == 0
     }
 
-    /// Appends an entry; `last` is the key of the entry before it. [`Error::Corrupt`] if a
-    /// length does not fit 32 bits.
+    /// Appends an entry after the one with `prev_key`. Fails with [`Error::Corrupt`] if a length
+    /// exceeds 32 bits.
     pub(super) fn add(
         &mut self,
         prev_key: &[u8],
@@ -59,7 +58,7 @@ impl BlockBuilder {
         Ok(())
     }
 
-    /// Moves the finished block to the end of `out` and is empty again.
+    /// Appends the finished block to `out` and resets the builder.
     pub(super) fn finish_into(&mut self, out: &mut Vec<u8>) {
         out.append(&mut self.bytes);
         let restarts = u32::try_from(self.restarts.len()).unwrap_or(u32::MAX);
@@ -70,7 +69,7 @@ impl BlockBuilder {
     }
 }
 
-/// How many bytes both begin with.
+/// Returns the length of the common prefix of two keys.
 pub(super) fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
     let limit = left.len().min(right.len());
     let mut pos = 0;
@@ -93,8 +92,8 @@ fn read_word(bytes: &[u8], pos: usize) -> Option<u64> {
         .map(|chunk| u64::from_le_bytes(*chunk))
 }
 
-/// A place in a block. The block's bytes are given to each call: they may live in a buffer of
-/// the caller or in the cache.
+/// A position in a block. Each call takes the block's bytes, because they may belong to the caller
+/// or to the cache.
 #[derive(Default)]
 pub(super) struct BlockCursor {
     key: Vec<u8>,
@@ -104,7 +103,7 @@ pub(super) struct BlockCursor {
     restarts: usize,
 }
 
-/// An entry's header: shared and own bytes of the key, the value if there is one.
+/// A parsed entry: the shared prefix length, and the ranges of the key suffix and the value.
 struct Entry {
     shared: usize,
     key: Range<usize>,
@@ -112,7 +111,7 @@ struct Entry {
 }
 
 impl BlockCursor {
-    /// Stands before the first entry of `block`.
+    /// Positions the cursor before the first entry of `block`.
     pub(super) fn reset(&mut self, block: &[u8]) -> Result<(), Error> {
         let (rest, count) = block.split_last_chunk().ok_or(MALFORMED_BLOCK)?;
         let restarts = usize::try_from(u32::from_le_bytes(*count)).map_err(|_| MALFORMED_BLOCK)?;
@@ -125,17 +124,17 @@ impl BlockCursor {
         Ok(())
     }
 
-    /// The key of the entry stood on.
+    /// Returns the current key.
     pub(super) fn key(&self) -> &[u8] {
         &self.key
     }
 
-    /// The value of the entry stood on, as a range of the block; `None` for a mark.
+    /// Returns the current value as a range of the block, or `None` for a deletion.
     pub(super) fn value(&self) -> Option<Range<usize>> {
         self.value.clone()
     }
 
-    /// Goes to the next entry; `false` at the block's end.
+    /// Moves to the next entry. Returns `false` at the end of the block.
     #[inline]
     pub(super) fn advance(&mut self, block: &[u8]) -> Result<bool, Error> {
         if self.next >= self.entries_end {
@@ -156,7 +155,7 @@ impl BlockCursor {
         Ok(true)
     }
 
-    /// Goes to the first entry whose key is not below `key`; `false` if the block has none.
+    /// Moves to the first entry at or after `key`. Returns `false` if there is none.
     pub(super) fn seek(&mut self, block: &[u8], key: &[u8]) -> Result<bool, Error> {
         let (mut low, mut high) = (0, self.restarts);
         while low < high {

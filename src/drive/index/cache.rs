@@ -1,4 +1,4 @@
-//! Blocks that point reads touched lately, verified, within a bound of bytes.
+//! A size-limited cache of verified index blocks, for point reads.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ const SHARDS: usize = 8;
 
 type BlockId = (RunId, u64);
 
-/// A cache of blocks for all runs of a drive. Evicts by the clock rule: a block that was used
-/// since the hand last passed stays for another round.
+/// The block cache for all runs of a drive. It uses CLOCK eviction: a block that was read since the
+/// hand last passed stays for another round.
 pub(crate) struct BlockCache {
     shards: [Mutex<Shard>; SHARDS],
 }
@@ -33,7 +33,7 @@ struct Slot {
 }
 
 impl BlockCache {
-    /// A cache that holds at most about `bytes_max` bytes of blocks.
+    /// Creates a cache for at most `max_bytes` of block data.
     pub(crate) fn new(max_bytes: usize) -> Self {
         let shard = || {
             Mutex::new(Shard {
@@ -46,7 +46,7 @@ impl BlockCache {
         }
     }
 
-    /// The block, if it is here.
+    /// Returns the block if it is cached.
     pub(super) fn get(&self, run: RunId, block: u64) -> Option<Arc<[u8]>> {
         let mut shard = self.shard(block).lock();
         let index = *shard.slot_by_id.get(&(run, block))?;
@@ -55,7 +55,7 @@ impl BlockCache {
         Some(Arc::clone(&slot.block))
     }
 
-    /// Keeps a verified block; others may go for it.
+    /// Inserts a verified block, evicting others if necessary.
     pub(super) fn insert(&self, run: RunId, block: u64, bytes: &Arc<[u8]>) {
         self.shard(block).lock().insert((run, block), bytes);
     }

@@ -1,4 +1,4 @@
-//! Fewer, larger runs: which to merge, and merging them.
+//! Size-tiered compaction of runs.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -9,17 +9,18 @@ use super::run::{ReadMode, Run, SalvageItem};
 use super::writer::RunWriter;
 use crate::api::Error;
 
-/// Runs of about one size are merged once there are this many of them.
+/// Number of runs in one size tier that triggers a compaction.
 const FAN_OUT: usize = 8;
-/// Runs up to this size count as the smallest, whatever their size.
+/// Runs below this size belong to the lowest tier.
 const BASE_TIER_BYTES: u64 = 4 * 1024 * 1024;
-/// With more runs than this, the cheapest merge is done though no size has enough of them.
+/// Above this many runs, the cheapest compaction runs even if no tier is full.
 const MAX_RUNS: usize = 20;
-/// Marks in this part of all entries (and no fewer than `MARKS_MIN`) call for a merge of all.
+/// All runs are compacted once one in this many entries is a deletion, provided that there are at
+/// least `MIN_DELETIONS`.
 const DELETION_SHARE_DIVISOR: u64 = 3;
 const MIN_DELETIONS: u64 = 10_000;
 
-/// Which adjacent runs to merge next, if any; `runs` come newest first.
+/// Chooses the adjacent runs to compact next, if any. `runs` is ordered newest first.
 pub(crate) fn pick_compaction(runs: &[RunMeta]) -> Option<Range<usize>> {
     let tiers: Vec<u32> = runs.iter().map(|run| tier(run.bytes)).collect();
     let top = tiers.iter().max().copied().unwrap_or(0);
@@ -35,7 +36,8 @@ fn tier(bytes: u64) -> u32 {
         .map_or(0, |log| log + 1)
 }
 
-/// Neighbours of which enough are of that tier and none is above it; smaller ones go along.
+/// Finds adjacent runs of which at least `FAN_OUT` are in `tier` and none is larger. Smaller
+/// neighbours are included.
 fn pick_in_tier(tiers: &[u32], tier: u32) -> Option<Range<usize>> {
     let mut from = 0;
     let ends =
@@ -54,7 +56,7 @@ fn pick_by_deletions(runs: &[RunMeta]) -> Option<Range<usize>> {
         .then_some(0..runs.len())
 }
 
-/// With too many runs: the neighbours whose merge writes the fewest bytes for each run saved.
+/// If there are too many runs, finds the range that writes the fewest bytes per run eliminated.
 fn pick_cheapest(runs: &[RunMeta]) -> Option<Range<usize>> {
     if runs.len() <= MAX_RUNS {
         return None;
@@ -71,34 +73,35 @@ fn pick_cheapest(runs: &[RunMeta]) -> Option<Range<usize>> {
     })
 }
 
-/// What lies below the runs that are merged.
+/// Whether a compaction includes the oldest run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Nothing: the oldest run is among them, so marks have nothing left to hide.
+    /// The oldest run is an input, so deletions can be dropped.
     Bottom,
-    /// Older runs, in which marks still hide something.
+    /// Older runs remain, so deletions must be kept.
     Above,
 }
 
-/// What becomes of a row in a merge.
+/// A compaction filter's decision about an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FilterDecision {
-    /// It stays.
+    /// Keep the entry.
     Keep,
-    /// It is gone: no reader wants it any more.
+    /// Delete the entry.
     #[cfg_attr(
         not(test),
         expect(
             dead_code,
-            reason = "the engine's rows leave through the log, with their files"
+            reason = "the engine removes records through the log, together with their files"
         )
     )]
     Drop,
 }
 
-/// Merges adjacent runs, newest first, into one. `filter` is asked for every living row; its
-/// error stops the merge. Where older runs lie below, a dropped row becomes a mark, since one
-/// with the same key may lie there.
+/// Merges adjacent runs, ordered newest first, into one.
+///
+/// `filter` is called for every live entry, and its error aborts the merge. If older runs remain, a
+/// dropped entry becomes a deletion, because they may contain the same key.
 pub(crate) fn compact(
     inputs: &[Arc<Run>],
     depth: Depth,
@@ -118,7 +121,7 @@ pub(crate) fn compact(
     writer.finish()
 }
 
-/// Copies a run of which a block could not be read, if all can now.
+/// Copies a run after a read error. Fails if a block is still unreadable.
 pub(crate) fn copy_run(run: &Run, mut writer: RunWriter) -> Result<RunMeta, Error> {
     run.for_each_salvageable(|item| match item {
         SalvageItem::Entry(key, value) => writer.add(key, value),
@@ -127,8 +130,10 @@ pub(crate) fn copy_run(run: &Run, mut writer: RunWriter) -> Result<RunMeta, Erro
     writer.finish()
 }
 
-/// Copies what still reads well of a damaged run. A block that does not may have held marks: what
-/// the runs below, newest first, have of its keys is hidden, lest it come back.
+/// Copies the readable blocks of a damaged run.
+///
+/// A lost block may have contained deletions. All keys in its range that exist in `older_runs`
+/// (newest first) are therefore deleted, so that none reappears.
 pub(crate) fn salvage(
     run: &Run,
     older_runs: &[Arc<Run>],
@@ -193,13 +198,13 @@ mod tests {
         assert_eq!(
             pick_compaction(&runs(&sizes)),
             Some(0..13),
-            "small ones in front go along"
+            "adjacent smaller runs are included"
         );
         let sizes = [9000, 1, 1, 1, 1, 1, 1, 1, 1, 700].map(|size| size * MIB);
         assert_eq!(
             pick_compaction(&runs(&sizes)),
             Some(1..9),
-            "never across a larger one"
+            "a larger run ends the range"
         );
     }
 

@@ -1,4 +1,4 @@
-//! Tests: whatever happens to a run's file, a read is right or fails.
+//! Tests that reading a damaged run returns either correct data or an error.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -34,7 +34,7 @@ fn write_model(path: &Path, id: RunId, model: &Model) -> RunMeta {
     )
 }
 
-/// Reads everything in every way; what is read must be in the model, in order, without a gap.
+/// Checks that point reads and a full scan match the model, up to the first error.
 fn check_against_model(
     path: &Path,
     meta: &RunMeta,
@@ -44,7 +44,7 @@ fn check_against_model(
     let run = open_run(path, meta)?;
     for key in model.keys().step_by(11) {
         let key_hash = test_run_keys().filter_hash(super::filter_key(key));
-        assert!(run.may_contain(key_hash), "a filter that lies");
+        assert!(run.may_contain(key_hash), "false negative in the filter");
         let Ok(iter) = run.iter_from(key, access) else {
             continue;
         };
@@ -59,7 +59,7 @@ fn check_against_model(
             assert_eq!(
                 merge.next().err(),
                 Some(error.clone()),
-                "a failure that passes"
+                "errors must be sticky"
             );
             return Err(error);
         }
@@ -73,7 +73,7 @@ fn check_against_model(
     }
 }
 
-/// Flips so many bits of each byte, one at a time.
+/// Flips `bits` bits of each byte, one at a time, and expects a corruption error.
 fn assert_bit_flips_detected(name: &str, model: &Model, bits: usize) {
     let dir = TestDir::new(name);
     let path = dir.path(RunId(1));
@@ -153,7 +153,7 @@ fn rejects_file_with_wrong_length() {
     );
 }
 
-/// Fails if what cannot be read is an answer that nobody repairs.
+/// A read error must be reported as corruption, or the block would never be repaired.
 #[test]
 fn unreadable_block_marks_run_damaged() {
     let dir = TestDir::new("unreadable");
@@ -185,9 +185,9 @@ fn rejects_valid_data_from_another_run_or_drive() {
     };
     assert!(
         open_run(&path, &renamed).is_err(),
-        "not what the manifest lists"
+        "the run differs from the manifest"
     );
-    // Run 2's first block in run 1: same bytes, same place, other run.
+    // Copy the first block of run 2 into run 1. Its content and offset are the same.
     let mut bytes = std::fs::read(&path).unwrap();
     let other_bytes = std::fs::read(&other_path).unwrap();
     bytes[..20_000].copy_from_slice(&other_bytes[..20_000]);
@@ -240,7 +240,7 @@ fn both_formats_match_fixtures() {
         }
         let meta = writer.finish().unwrap();
         let written = std::fs::read(&path).unwrap();
-        assert!(written == fixture, "the writer's form has changed");
+        assert!(written == fixture, "the on-disk format has changed");
         let run = Run::open(&path, &meta, &run_keys, Arc::new(BlockCache::new(0)));
         let mut read = Model::new();
         let collect = |item: SalvageItem<'_>| {

@@ -1,15 +1,15 @@
-//! Who a run's bytes belong to: every section of a run is sealed with that.
+//! Encryption and authentication of run sections.
 
 use crate::encryption::{DriveKeys, MAC_LEN, SivKey};
 
-/// Bytes of the hash behind every section of a run.
+/// Length in bytes of the hash that ends each section.
 pub(super) const HASH_LEN: usize = MAC_LEN;
 
-/// A run's number on its drive: grows for ever, never used twice.
+/// Identifies a run on its drive. IDs increase and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RunId(pub(crate) u64);
 
-/// The keys of a drive's runs: a correct section in another place, run, drive or deployment fails.
+/// The keys for a drive's runs. They bind each section to its position, run, drive and deployment.
 #[derive(Clone)]
 pub(crate) struct RunKeys {
     root: SivKey,
@@ -17,15 +17,15 @@ pub(crate) struct RunKeys {
 }
 
 impl RunKeys {
-    /// The keys of one drive.
+    /// Derives the run keys of a drive.
     pub(crate) fn new(keys: &DriveKeys) -> Self {
         let root = keys.derive("sarsen drive index run v1");
         let filter = root.child(b"filter");
         Self { root, filter }
     }
 
-    /// What the filters of all runs of this drive are asked with. `register` is a register's
-    /// bytes, or in general [`super::filter_part`] of a key.
+    /// Hashes a record key, or any [`super::filter_key`], for the Bloom filters of all runs on this
+    /// drive.
     pub(crate) fn filter_hash(&self, record_key: &[u8]) -> FilterHash {
         let hash = self.filter.hash(record_key, &[]);
         let word = |offset: usize| {
@@ -38,7 +38,7 @@ impl RunKeys {
         }
     }
 
-    /// The key of one run's sections.
+    /// Returns the cipher for one run.
     pub(super) fn cipher(&self, run: RunId) -> RunCipher {
         let mut name = *b"run.........";
         name[4..].copy_from_slice(&run.0.to_le_bytes());
@@ -46,19 +46,19 @@ impl RunKeys {
     }
 }
 
-/// The hash of a register, for filters.
+/// The Bloom filter hash of a record key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FilterHash {
     /// Chooses the cache line.
     pub(super) line: u64,
-    /// Chooses bits in it: six times nine.
+    /// Chooses six bits within the line, using nine bits for each.
     pub(super) bits: u64,
 }
 
 /// The parts of a run that carry a hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Section {
-    /// Block of that number, from 0.
+    /// A data block, with its zero-based index.
     Block(u64),
     Filter,
     Index,
@@ -79,18 +79,18 @@ impl Section {
     }
 }
 
-/// The key of one run's sections.
+/// Encrypts and decrypts the sections of one run.
 pub(super) struct RunCipher(SivKey);
 
 impl RunCipher {
-    /// Seals the bytes of `out` from `at` on, and appends their hash.
+    /// Encrypts `out[offset..]` in place and appends its hash.
     pub(super) fn encrypt(&self, section: Section, out: &mut Vec<u8>, offset: usize) {
         let bytes = out.get_mut(offset..).unwrap_or_default();
         let hash = self.0.encrypt(bytes, 0, &section.context());
         out.extend(hash.iter().take(HASH_LEN));
     }
 
-    /// Makes a section as it lies in the file its bytes, without their hash; `false` if that is wrong.
+    /// Decrypts a section in place and strips its hash. Returns `false` if the hash does not match.
     pub(super) fn decrypt(&self, section: Section, encrypted: &mut Vec<u8>) -> bool {
         let Some((bytes, hash)) = encrypted.split_last_chunk_mut::<HASH_LEN>() else {
             return false;

@@ -1,5 +1,4 @@
-//! Which registers a run surely does not hold: a Bloom filter whose questions touch one cache
-//! line each.
+//! A Bloom filter over the record keys of a run. Each lookup touches one cache line.
 
 use super::encryption::FilterHash;
 
@@ -7,17 +6,18 @@ const LINE_WORDS: usize = 8;
 const LINE_BITS: u64 = 512;
 const BITS_PER_KEY: u64 = 10;
 const PROBES: u32 = 6;
-/// A filter made for too many registers can be halved as often as this is divisible by two.
+/// The line count is rounded to a multiple of this, so that an oversized filter can be halved
+/// several times.
 const LINES_STEP: u64 = 16;
 
-/// A blocked Bloom filter: about one absent register in a hundred is let through.
+/// A blocked Bloom filter with a false positive rate of about 1%.
 pub(super) struct BloomFilter {
     lines: Vec<[u64; LINE_WORDS]>,
     key_count: u64,
 }
 
 impl BloomFilter {
-    /// An empty filter for at most that many registers (more only make it less sharp).
+    /// Creates a filter sized for `max_keys`. More keys only raise the false positive rate.
     pub(super) fn new(max_keys: u64) -> Self {
         let lines = max_keys
             .saturating_mul(BITS_PER_KEY)
@@ -35,7 +35,7 @@ impl BloomFilter {
         }
     }
 
-    /// Adds a register that was not added yet.
+    /// Adds a key that has not been added before.
     pub(super) fn insert(&mut self, hash: FilterHash) {
         self.key_count += 1;
         let index = line_index(hash, self.lines.len());
@@ -46,7 +46,7 @@ impl BloomFilter {
         }
     }
 
-    /// `false` if the register was surely not added.
+    /// Returns `false` if the key was definitely not added.
     #[inline]
     pub(super) fn may_contain(&self, hash: FilterHash) -> bool {
         match self.lines.get(line_index(hash, self.lines.len())) {
@@ -55,14 +55,14 @@ impl BloomFilter {
         }
     }
 
-    /// Halves the filter while what was added fits half of it.
+    /// Halves the filter repeatedly while its keys fit in half the space.
     pub(super) fn shrink(&mut self) {
         while self.lines.len().is_multiple_of(2) {
             let half = self.lines.len() / 2;
             if self.key_count * BITS_PER_KEY > u64::try_from(half).unwrap_or(0) * LINE_BITS {
                 return;
             }
-            // Neighbours merge: a register's line is its place scaled to the number of lines.
+            // The line index is the hash scaled to the line count, so adjacent lines merge.
             for index in 0..half {
                 let other = self.lines[2 * index + 1];
                 self.lines[index] = self.lines[2 * index];
@@ -74,14 +74,14 @@ impl BloomFilter {
         }
     }
 
-    /// Appends the bytes of the filter.
+    /// Appends the encoded filter to `out`.
     pub(super) fn write_to(&self, out: &mut Vec<u8>) {
         for word in self.lines.iter().flatten() {
             out.extend_from_slice(&word.to_le_bytes());
         }
     }
 
-    /// The filter that these bytes are; `None` if they are none.
+    /// Decodes a filter. Returns `None` if the length is invalid.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (lines, rest) = bytes.as_chunks::<{ 8 * LINE_WORDS }>();
         if lines.is_empty() || !rest.is_empty() {

@@ -57,8 +57,8 @@ pub fn index_block(input: &[u8]) -> Option<()> {
 
 /// Assembles a run file with valid hashes.
 ///
-/// The input is a list of fields, each behind its length: a mask that is XORed into the footer,
-/// the filter, the start of the block index, and then the first key and the bytes of each block.
+/// The input is a list of length-prefixed fields: a mask that is XORed into the footer, the filter,
+/// the start of the block index, and then the first key and the bytes of each block.
 fn assemble_run(input: &[u8], run_keys: &RunKeys) -> Option<(Vec<u8>, RunMeta)> {
     let mut pos = 0;
     let mut next_field = || {

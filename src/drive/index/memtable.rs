@@ -1,4 +1,4 @@
-//! Entries that are durable in the log and not yet in a run.
+//! The memtable: index entries that are durable in the log but not yet flushed to a run.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-/// What an entry costs in memory beside its bytes: map node, two boxes, allocator.
+/// Estimated bytes per entry for the map node, two boxes and allocator overhead.
 const ENTRY_OVERHEAD: usize = 96;
 
-/// An ordered table in memory. The engine holds it behind a lock, fills it, and once it is full
-/// starts another; readers keep the old one alive as long as they need it.
+/// A sorted in-memory table. The engine keeps it behind a lock and starts a new one when it is
+/// full. Readers keep the old one alive while they need it.
 #[derive(Debug, Default)]
 pub(crate) struct Memtable {
     entries: BTreeMap<Box<[u8]>, Option<Box<[u8]>>>,
@@ -18,8 +18,7 @@ pub(crate) struct Memtable {
 }
 
 impl Memtable {
-    /// Puts an entry, in place of one with that key; `None` marks the key as gone, in the runs
-    /// below too.
+    /// Inserts or replaces an entry. `None` is a deletion, which also hides the key in the runs.
     pub(crate) fn insert(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.bytes += value.map_or(0, <[u8]>::len);
         match self.entries.get_mut(key) {
@@ -34,17 +33,17 @@ impl Memtable {
         }
     }
 
-    /// About how many bytes of memory it takes.
+    /// Returns the approximate memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many entries it holds, marks included.
+    /// Returns the number of entries, including deletions.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether some key begins with `prefix`.
+    /// Returns whether any key starts with `prefix`.
     pub(crate) fn has_prefix(&self, prefix: &[u8]) -> bool {
         let mut from = self
             .entries
@@ -52,7 +51,7 @@ impl Memtable {
         from.next().is_some_and(|(key, _)| key.starts_with(prefix))
     }
 
-    /// All entries in order.
+    /// Iterates over all entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.entries
             .iter()
@@ -89,12 +88,12 @@ impl Page {
     }
 }
 
-/// A cursor over a table that is behind a lock. It copies entries page by page and holds the
-/// lock only while it copies, so that a scan does not stop commits.
+/// A cursor over a shared memtable. It copies one page at a time and holds the lock only while
+/// copying, so that a scan does not block commits.
 ///
-/// The table may grow meanwhile: an entry put behind the copied ones is seen, one put before or
-/// among them is not. A reader who joins entries with other knowledge (is this row settled?) must
-/// look that up *after* it read the entries.
+/// This is not a snapshot: concurrent inserts are visible only if they sort after the copied page.
+/// A reader that combines entries with other state, such as commit watermarks, must read that state
+/// *after* the entries.
 pub(crate) struct MemIter {
     table: Arc<RwLock<Memtable>>,
     page: Page,
@@ -103,10 +102,10 @@ pub(crate) struct MemIter {
 }
 
 impl MemIter {
-    /// The first page is small, since most readers want one register; the rest grow to this.
+    /// Initial and maximum page size. The first page is small because most readers need one key.
     const PAGE_ENTRIES: Range<usize> = 8..512;
 
-    /// A cursor on the first entry whose key is not below `key`.
+    /// Creates a cursor at the first entry at or after `key`.
     pub(crate) fn new(table: Arc<RwLock<Memtable>>, key: &[u8]) -> Self {
         let max_entries = Self::PAGE_ENTRIES.start;
         let mut iter = Self {
@@ -119,19 +118,19 @@ impl MemIter {
         iter
     }
 
-    /// The key of the entry stood on; `None` at the end.
+    /// Returns the current key, or `None` at the end.
     pub(super) fn key(&self) -> Option<&[u8]> {
         let (key, _) = self.page.entries.get(self.pos)?;
         self.page.bytes.get(key.clone())
     }
 
-    /// The value of the entry stood on; `None` for a mark (and at the end).
+    /// Returns the current value, or `None` for a deletion and at the end.
     pub(super) fn value(&self) -> Option<&[u8]> {
         let (_, value) = self.page.entries.get(self.pos)?;
         self.page.bytes.get(value.clone()?)
     }
 
-    /// Goes to the next entry; `false` at the end.
+    /// Moves to the next entry. Returns `false` at the end.
     pub(super) fn advance(&mut self) -> bool {
         self.pos += 1;
         if self.pos == self.page.entries.len() && self.pos == self.max_entries {
@@ -147,7 +146,7 @@ impl MemIter {
         self.pos < self.page.entries.len()
     }
 
-    /// Goes to the first entry whose key is not below `key`, never backwards.
+    /// Moves forward to the first entry at or after `key`. Returns `false` if there is none.
     pub(super) fn seek(&mut self, key: &[u8]) -> bool {
         let rest = self.page.entries.get(self.pos..).unwrap_or_default();
         let bytes = &self.page.bytes;

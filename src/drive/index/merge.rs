@@ -1,4 +1,4 @@
-//! Many ordered sources as one: the newest source speaks for a key.
+//! A merging iterator over memtables and runs, in which the newest source wins for each key.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -49,23 +49,24 @@ impl Source {
 
 /// A key and its value.
 type LiveEntry<'m> = (&'m [u8], &'m [u8]);
-/// A key and its value, or `None` for a mark.
+/// A key and its value, or `None` for a deletion.
 type Entry<'m> = (&'m [u8], Option<&'m [u8]>);
 
-/// An ordered walk over tables and runs. Any source's failure is the walk's, from then on.
+/// Iterates over memtables and runs in key order. Once a source fails, every call returns that
+/// error.
 pub(crate) struct MergeIter {
     /// Newest first.
     sources: Vec<Source>,
-    /// Those that stand on an entry, by key and then by age.
+    /// Indices of the sources that are not exhausted, sorted by current key and then newest first.
     order: Vec<usize>,
-    /// Whether the first of `order` was handed out already.
+    /// Whether the current entry of `order[0]` has been returned.
     yielded: bool,
     failed: Option<Error>,
 }
 
 impl MergeIter {
-    /// A walk from the first key that is not below `start`. Tables and runs come newest first,
-    /// and every table is newer than every run.
+    /// Creates an iterator that starts at or after `start`. `tables` and `runs` must be ordered
+    /// newest first, and every table must be newer than every run.
     pub(crate) fn new<'r>(
         tables: impl IntoIterator<Item = Arc<RwLock<Memtable>>>,
         runs: impl IntoIterator<Item = &'r Arc<Run>>,
@@ -89,13 +90,13 @@ impl MergeIter {
         Ok(merge)
     }
 
-    /// The next key and its newest value; keys that are gone are left out.
+    /// Returns the next key and its newest value, skipping deleted keys.
     pub(crate) fn next(&mut self) -> Result<Option<LiveEntry<'_>>, Error> {
         self.next_with_prefix(&[])
     }
 
-    /// The same as long as keys begin with `prefix`. It ends at the first that does not, be that a mark: behind a key that
-    /// was deleted with its neighbours there may be millions.
+    /// Like [`Self::next`], but stops at the first key outside `prefix`, even a deleted one. After
+    /// a bulk delete, millions of deletions may precede the next live key.
     pub(crate) fn next_with_prefix(
         &mut self,
         prefix: &[u8],
@@ -116,7 +117,7 @@ impl MergeIter {
         Ok(front.and_then(|source| Some((source.key()?, source.value()?))))
     }
 
-    /// The next key and its newest value, or `None` where that is a mark.
+    /// Returns the next entry, including deletions.
     pub(crate) fn next_entry(&mut self) -> Result<Option<Entry<'_>>, Error> {
         self.step()?;
         Ok(self
@@ -124,7 +125,7 @@ impl MergeIter {
             .and_then(|source| Some((source.key()?, source.value()))))
     }
 
-    /// Skips ahead: what comes next is not below `key`. Never goes back.
+    /// Skips the entries before `key`. Never moves backward.
     pub(crate) fn seek(&mut self, key: &[u8]) -> Result<(), Error> {
         let result = self.try_seek(key);
         self.latch_error(result)
@@ -155,7 +156,7 @@ impl MergeIter {
             return Err(error.clone());
         }
         if self.yielded {
-            // Older sources that hold the same key are silenced by the newest.
+            // Skip the same key in older sources.
             while self.compare(1, 0) == Some(Ordering::Equal) {
                 self.advance(1)?;
             }
@@ -199,15 +200,15 @@ impl MergeIter {
         });
     }
 
-    /// How the keys at two places of `order` compare; `None` if there are no two such places.
+    /// Compares the keys at two ranks of `order`. Returns `None` if a rank is out of range.
     #[inline]
     fn compare(&self, left: usize, right: usize) -> Option<Ordering> {
         let key = |rank: usize| self.sources[*self.order.get(rank)?].key();
         Some(key(left)?.cmp(key(right)?))
     }
 
-    /// Moves the source at that place of `order` on, and it to where it then belongs. One step
-    /// mostly: neighbouring keys tend to lie in the same run.
+    /// Advances the source at `rank` and restores the sort order. This usually takes one
+    /// comparison, because adjacent keys tend to be in the same run.
     fn advance(&mut self, rank: usize) -> Result<(), Error> {
         let Some(source) = self.order.get(rank).copied() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What a drive remembers of a run: enough to open exactly that one, and to plan its merging.
+//! Run metadata, used to identify a run's file and to plan compactions.
 
 use super::encryption::RunId;
 use super::varint;
@@ -6,11 +6,11 @@ use super::varint;
 /// A finished run, as the drive's manifest lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RunMeta {
-    /// Its number.
+    /// The run's ID.
     pub(crate) id: RunId,
-    /// How many entries it holds, marks included.
+    /// Number of entries, including deletions.
     pub(crate) entries: u64,
-    /// How many of them are marks.
+    /// Number of deletions.
     pub(crate) deletions: u64,
     /// The length of the file.
     pub(crate) bytes: u64,
@@ -21,8 +21,7 @@ pub(crate) struct RunMeta {
 }
 
 impl RunMeta {
-    /// Appends the form that [`RunMeta::take`] reads: four numbers of 8 bytes, little endian,
-    /// then both keys, each behind its length.
+    /// Appends the encoding: four little-endian `u64` values, then both length-prefixed keys.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         for number in [self.id.0, self.entries, self.deletions, self.bytes] {
             out.extend_from_slice(&number.to_le_bytes());
@@ -36,7 +35,7 @@ impl RunMeta {
         }
     }
 
-    /// Reads one from the front of `bytes`: it and what follows. `None` if it does not parse.
+    /// Decodes one value and returns it with the remaining bytes, or `None` if it is malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (numbers, rest) = bytes.split_first_chunk::<32>()?;
         let mut numbers = numbers

@@ -1,12 +1,11 @@
-//! The ordered map under a drive's index: a table in memory and immutable sorted runs on disk.
+//! The LSM tree components of a drive's index: memtables and immutable sorted runs.
 //!
-//! It maps *entry keys* (any bytes; mostly a register and 32 bytes of birth and order) to small
-//! values, or to a mark that the key is gone. It knows nothing of fences, logs or settle marks:
-//! the engine gives meaning to keys and values, decides when a table is flushed, and names the
-//! runs that count. `FORMAT-runs.md` draws the file.
+//! They map arbitrary keys (usually a record key and two sequence numbers) to small values or to
+//! deletions. The engine interprets keys and values, decides when to flush, and tracks the live
+//! runs. `FORMAT-runs.md` specifies the file format.
 //!
-//! What holds throughout: a damaged byte is an error to whoever needs it, and never an entry
-//! that is missing or different.
+//! Corruption always causes an error for the reads that it affects. It never appears as a missing
+//! or altered entry.
 
 mod block;
 mod cache;
@@ -40,8 +39,8 @@ pub(crate) use writer::RunWriter;
 
 use crate::record_key::RecordKey;
 
-/// The part of an entry key that a run's filter is built on: the register of a row's key. Keys
-/// too short to hold one count whole.
+/// Returns the part of an index key that Bloom filters use: the record key, or the whole key if it
+/// is too short to have a sequence number suffix.
 pub(crate) fn filter_key(key: &[u8]) -> &[u8] {
     match key.len().checked_sub(RecordKey::SEQ_SUFFIX_LEN) {
         Some(len) if len > 0 => key.get(..len).unwrap_or(key),

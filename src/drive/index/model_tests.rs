@@ -1,4 +1,4 @@
-//! Tests: tables, flushes, merges and reopening against a map of the standard library.
+//! Property tests that compare memtables, flushes, compactions and reopening with a `BTreeMap`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ enum Op {
     SkipTo(Vec<u8>, Vec<u8>),
 }
 
-/// Keys of few letters, so that they collide; some are longer than a row's suffix.
+/// Generates keys from a small alphabet so that they collide. Some are longer than the sequence
+/// number suffix.
 fn key() -> impl Strategy<Value = Vec<u8>> {
     (proptest::collection::vec(b'a'..b'd', 0..4), 0..2u8).prop_map(|(mut key, long)| {
         if long == 1 {
@@ -91,7 +92,7 @@ impl Fixture {
                     true => FilterDecision::Drop,
                     false => FilterDecision::Keep,
                 };
-                // Above the oldest first: dropped rows must not let older ones through.
+                // Compact the newer runs first: dropping an entry must not expose an older value.
                 let above = self.runs.len() / 2;
                 self.merge(0..above, decide);
                 self.merge(0..self.runs.len(), decide);

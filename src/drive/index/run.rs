@@ -1,4 +1,4 @@
-//! Reading a run.
+//! Reads and verifies run files.
 
 use std::fs::File;
 use std::io;
@@ -23,12 +23,12 @@ use crate::cached_read::read_cached;
 use crate::os_error::{UNREADABLE, from_errno, from_io, from_io_read, is_unreadable};
 
 const MAGIC: [u8; 8] = *b"sarsenr1";
-/// How often a block that the disk cannot read is tried before it is given up.
+/// How often an unreadable block is tried before it is considered lost.
 const MAX_READ_ATTEMPTS: usize = 5;
-/// Between two tries.
+/// Delay between attempts to read a block.
 const READ_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The fixed end of a run's file; the only part at a place that is known without it.
+/// The fixed-size trailer of a run file, which locates the other sections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Footer {
     pub(super) id: RunId,
@@ -41,9 +41,9 @@ pub(super) struct Footer {
 }
 
 impl Footer {
-    /// Bytes without their hash.
+    /// Length in bytes without the hash.
     const LEN: usize = 64;
-    /// Bytes in the file.
+    /// Length in bytes with the hash.
     const STORED_LEN: u64 = (Self::LEN + HASH_LEN) as u64;
 
     pub(super) fn to_bytes(self) -> Vec<u8> {
@@ -93,7 +93,7 @@ impl Footer {
         })
     }
 
-    /// Whether the sections fill a file of that length exactly.
+    /// Returns whether the sections add up to exactly `len` bytes.
     fn matches_file_len(&self, len: u64) -> bool {
         self.filter_offset
             .checked_add(self.filter_len)
@@ -103,11 +103,12 @@ impl Footer {
     }
 }
 
-/// Where blocks begin: bytes not above a block's first key and above all keys before it.
+/// Locates blocks by separator key. A block's separator is greater than all earlier keys, and not
+/// greater than its first key.
 struct BlockIndex {
-    /// The bytes of all starts, one after another.
+    /// The concatenated separators.
     starts: Box<[u8]>,
-    /// Where each start ends in `starts`.
+    /// The end offset of each separator in `starts`.
     ends: Box<[usize]>,
     /// Where each block begins in the file, and where the last one ends.
     offsets: Box<[u64]>,
@@ -148,7 +149,7 @@ impl BlockIndex {
         &self.starts[from..self.ends[block]]
     }
 
-    /// The block in which a search for `key` begins: keys not below it are there or later.
+    /// Returns the first block that can contain keys at or after `key`.
     fn find_block(&self, key: &[u8]) -> usize {
         let (mut low, mut high) = (0, self.blocks());
         while low < high {
@@ -163,11 +164,11 @@ impl BlockIndex {
     }
 }
 
-/// A part of a damaged run.
+/// An entry or a lost key range of a damaged run.
 pub(super) enum SalvageItem<'p> {
-    /// A key, and its value or `None` for a mark.
+    /// A key and its value, or `None` for a deletion.
     Entry(&'p [u8], Option<&'p [u8]>),
-    /// From that key on up to that one, nothing can be read, and why.
+    /// The inclusive start and the end of an unreadable key range, and the error.
     Gap(&'p [u8], Bound<&'p [u8]>, Error),
 }
 
@@ -200,7 +201,7 @@ impl Copies {
                 return Err(from_io(&error));
             }
             (Ok(Some(file)), _) | (_, Ok(Some(file))) => (vec![file], true),
-            (Ok(None), _) => return Err(Error::Corrupt("run has another length")),
+            (Ok(None), _) => return Err(Error::Corrupt("run file has the wrong length")),
             (Err(error), _) => return Err(from_io(&error)),
         };
         Ok(Self {
@@ -232,23 +233,23 @@ pub(crate) struct Run {
     index: BlockIndex,
     filter: BloomFilter,
     cache: Arc<BlockCache>,
-    /// Whether a block turned out damaged since it was opened.
+    /// Whether a damaged block has been found since the run was opened.
     damaged: AtomicBool,
 }
 
-/// How a reader goes about blocks.
+/// How index blocks are read and cached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadMode {
-    /// A few entries: blocks come from the cache, and go there.
+    /// A point lookup, which uses and fills the block cache.
     Point,
-    /// As `Point`, but [`Error::Timeout`] where that would have to wait for the disk.
+    /// Like `Point`, but fails with [`Error::Timeout`] instead of waiting for the disk.
     NonBlocking,
-    /// Many entries: the cache is left alone.
+    /// A range scan, which bypasses the block cache.
     Scan,
 }
 
 impl Run {
-    /// Whether at least one of its files still has a name.
+    /// Returns whether at least one of the run's files has not been unlinked.
     pub(crate) fn is_linked(&self) -> Result<bool, Error> {
         let mut is_linked = false;
         for file in &self.copies.files {
@@ -260,8 +261,12 @@ impl Run {
         Ok(is_linked)
     }
 
-    /// Opens the run that `meta` speaks of; any other, or a damaged one, is [`Error::Corrupt`].
-    /// Blocks are verified when they are read, everything else now.
+    /// Opens the run described by `meta` and verifies its footer, filter and block index. Blocks
+    /// are verified when they are read.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Corrupt`] if the file is damaged or does not match `meta`.
     pub(crate) fn open(
         path: &Path,
         meta: &RunMeta,
@@ -271,7 +276,7 @@ impl Run {
         let len = meta.bytes;
         let copies = Copies::open(path, len)?;
         let Some(footer_offset) = len.checked_sub(Footer::STORED_LEN) else {
-            return Err(Error::Corrupt("run has another length"));
+            return Err(Error::Corrupt("run file has the wrong length"));
         };
         let key = run_keys.cipher(meta.id);
         let read = |section, offset, len| {
@@ -279,20 +284,20 @@ impl Run {
         };
         let footer = Footer::from_bytes(&read(Section::Footer, footer_offset, Footer::STORED_LEN)?)
             .filter(|footer| footer.matches_file_len(len))
-            .ok_or(Error::Corrupt("run's footer does not parse"))?;
+            .ok_or(Error::Corrupt("malformed run footer"))?;
         let filter = read(Section::Filter, footer.filter_offset, footer.filter_len)?;
-        let filter = BloomFilter::from_bytes(&filter)
-            .ok_or(Error::Corrupt("run's filter does not parse"))?;
+        let filter =
+            BloomFilter::from_bytes(&filter).ok_or(Error::Corrupt("malformed run filter"))?;
         let index_offset = footer.filter_offset.saturating_add(footer.filter_len);
         let index = BlockIndex::from_bytes(&read(Section::Index, index_offset, footer.index_len)?)
             .filter(|index| index.blocks() as u64 == footer.blocks)
             .filter(|index| index.offsets.last() == Some(&footer.filter_offset))
-            .ok_or(Error::Corrupt("run's index does not parse"))?;
+            .ok_or(Error::Corrupt("malformed run block index"))?;
         let matches_meta = (footer.id, footer.entries, footer.deletions)
             == (meta.id, meta.entries, meta.deletions)
             && (&index.first, &index.last) == (&meta.first, &meta.last);
         if !matches_meta {
-            return Err(Error::Corrupt("run is not the one that the manifest lists"));
+            return Err(Error::Corrupt("run does not match the manifest"));
         }
         Ok(Self {
             copies,
@@ -306,22 +311,22 @@ impl Run {
         })
     }
 
-    /// Whether a block of it could not be read right.
+    /// Returns whether a block was found to have no intact copy.
     pub(crate) fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Relaxed)
     }
 
-    /// Whether it has a second file.
+    /// Returns whether the run has a second file.
     pub(crate) fn has_copy(&self) -> bool {
         self.copies.files.len() > 1
     }
 
-    /// Whether one of its files was found damaged or missing.
+    /// Returns whether one of the run's files was found damaged or missing.
     pub(crate) fn is_degraded(&self) -> bool {
         self.copies.degraded.load(Ordering::Relaxed)
     }
 
-    /// Whether it is readable, but not from two intact files.
+    /// Returns whether the run is readable but lacks two intact files.
     pub(crate) fn needs_second_copy(&self) -> bool {
         !self.is_damaged() && (self.is_degraded() || !self.has_copy())
     }
@@ -372,20 +377,20 @@ impl Run {
         Ok(ranges)
     }
 
-    /// Whether an intact block has a value or a deletion mark for `key`.
+    /// Returns whether an intact block has a value or a deletion for `key`.
     pub(crate) fn has_readable_entry(self: &Arc<Self>, key: &[u8]) -> bool {
         self.iter_from(key, ReadMode::Point)
             .is_ok_and(|iter| iter.key() == Some(key))
     }
 
-    /// From now on no block of it can be read.
+    /// Makes all further block reads fail.
     #[cfg(test)]
     pub(super) fn make_unreadable(&mut self) {
         self.copies.files = vec![crate::os_error::tests::unreadable_file()];
     }
 
-    /// Hands on every entry of every block that reads well, and where a block does not, which keys
-    /// it may have held. What it held is lost with that: a disk that stumbles gets its chances before.
+    /// Visits the entries of each readable block and the key range of each damaged one. Read errors
+    /// are retried first, because the caller may discard the range.
     pub(super) fn for_each_salvageable(
         &self,
         mut visit: impl FnMut(SalvageItem<'_>) -> Result<(), Error>,
@@ -422,12 +427,12 @@ impl Run {
         Ok(())
     }
 
-    /// What the manifest says of it.
+    /// Returns the run's manifest entry.
     pub(crate) fn meta(&self) -> &RunMeta {
         &self.meta
     }
 
-    /// Bytes of memory that it holds open: index and filter.
+    /// Returns the size in bytes of the in-memory block index and filter.
     #[cfg(test)]
     pub(super) fn memory_usage(&self) -> usize {
         let mut filter = Vec::new();
@@ -435,13 +440,13 @@ impl Run {
         filter.len() + self.index.starts.len() + 16 * self.index.blocks()
     }
 
-    /// `false` if the run surely holds no entry of the register.
+    /// Returns `false` if the run definitely has no entry for the record key.
     #[inline]
     pub(crate) fn may_contain(&self, key_hash: FilterHash) -> bool {
         self.filter.may_contain(key_hash)
     }
 
-    /// A cursor on the first entry whose key is not below `key`.
+    /// Returns a cursor at the first entry at or after `key`.
     pub(crate) fn iter_from(
         self: &Arc<Self>,
         key: &[u8],
@@ -479,7 +484,7 @@ impl Run {
             let is_valid = self.key.decrypt(Section::Block(block as u64), buffer);
             is_valid
                 .then_some(())
-                .ok_or(Error::Corrupt("index block has a wrong hash"))
+                .ok_or(Error::Corrupt("index block checksum mismatch"))
         });
         if matches!(read, Err(Error::Corrupt(_))) {
             self.damaged.store(true, Ordering::Relaxed);
@@ -509,7 +514,7 @@ fn read_section(
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
     file.read_exact_at(&mut bytes, offset)
         .map_err(|error| from_io(&error))?;
-    let mismatch = Error::Corrupt("run's index, filter or footer has a wrong hash");
+    let mismatch = Error::Corrupt("checksum mismatch in a run's index, filter or footer");
     key.decrypt(section, &mut bytes)
         .then_some(bytes)
         .ok_or(mismatch)
@@ -535,7 +540,7 @@ enum IterState {
     End,
 }
 
-/// A cursor in a run. Once it failed it fails for ever: a damaged block is never passed over.
+/// A cursor over a run. Errors are sticky, so that a damaged block is never skipped.
 pub(crate) struct RunIter {
     run: Arc<Run>,
     mode: ReadMode,
@@ -547,17 +552,17 @@ pub(crate) struct RunIter {
 }
 
 impl RunIter {
-    /// The key of the entry stood on; `None` at the end and after a failure.
+    /// Returns the current key, or `None` at the end and after an error.
     pub(super) fn key(&self) -> Option<&[u8]> {
         (self.state == Ok(IterState::Entry)).then(|| self.cursor.key())
     }
 
-    /// The value of the entry stood on; `None` for a mark (and where there is no entry).
+    /// Returns the current value, or `None` for a deletion.
     pub(super) fn value(&self) -> Option<&[u8]> {
         self.bytes.as_slice().get(self.cursor.value()?)
     }
 
-    /// Goes to the next entry; `false` at the end.
+    /// Moves to the next entry. Returns `false` at the end.
     #[inline]
     pub(super) fn advance(&mut self) -> Result<bool, Error> {
         if self.state == Ok(IterState::Entry)
@@ -568,7 +573,8 @@ impl RunIter {
         self.apply_step(|iter| iter.advance_slow())
     }
 
-    /// Goes to the first entry whose key is not below `key`, backwards too; `false` if none is.
+    /// Moves in either direction to the first entry at or after `key`. Returns `false` if there is
+    /// none.
     pub(super) fn seek(&mut self, key: &[u8]) -> Result<bool, Error> {
         self.apply_step(|iter| {
             if iter.run.index.blocks() == 0 {
@@ -599,14 +605,14 @@ impl RunIter {
         if self.state == Ok(IterState::End) {
             return Ok(IterState::End);
         }
-        // Asked again after an error, the block gives the same error.
+        // If the fast path failed, this call returns the same error.
         if self.cursor.advance(self.bytes.as_slice())? {
             return Ok(IterState::Entry);
         }
         self.next_block()
     }
 
-    /// Stands on the first entry of the block after this one.
+    /// Moves to the first entry of the next block.
     fn next_block(&mut self) -> Result<IterState, Error> {
         let next = self.block.map_or(0, |block| block + 1);
         if next >= self.run.index.blocks() {

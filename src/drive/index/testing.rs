@@ -1,4 +1,4 @@
-//! What the tests of this folder share: a directory that goes away, and a seal.
+//! Helpers for the index tests.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{BlockCache, Run, RunId, RunKeys, RunMeta, RunWriter};
 use crate::api::Error;
 
-/// A directory of a test's own, removed when dropped.
+/// A temporary directory that is removed on drop.
 pub(super) struct TestDir(PathBuf);
 
 impl TestDir {

@@ -1,4 +1,4 @@
-//! Lengths in one byte where they are small: LEB128, at most five bytes, 32 bits.
+//! LEB128 encoding of 32-bit integers, in one to five bytes.
 
 /// Appends `number`.
 pub(super) fn encode(bytes: &mut Vec<u8>, mut number: u32) {
@@ -9,8 +9,8 @@ pub(super) fn encode(bytes: &mut Vec<u8>, mut number: u32) {
     bytes.push(u8::try_from(number).unwrap_or(0));
 }
 
-/// Reads a number at `at`: it and where the next byte is. `None` if the bytes end too early or
-/// hold more than 32 bits.
+/// Decodes the integer at `pos` and returns it with the next offset. Returns `None` if it is
+/// truncated or exceeds 32 bits.
 #[inline]
 pub(super) fn decode(bytes: &[u8], pos: usize) -> Option<(u32, usize)> {
     let first = *bytes.get(pos)?;
@@ -31,7 +31,7 @@ fn decode_multibyte(bytes: &[u8], pos: usize) -> Option<(u32, usize)> {
     None
 }
 
-/// Reads a length at `at` and that many bytes after it: they and where the next byte is.
+/// Decodes the length-prefixed bytes at `pos` and returns them with the next offset.
 pub(super) fn decode_bytes(bytes: &[u8], pos: usize) -> Option<(&[u8], usize)> {
     let (len, pos) = decode(bytes, pos)?;
     let end = pos.checked_add(usize::try_from(len).ok()?)?;
@@ -52,7 +52,7 @@ mod tests {
                 assert_eq!(decode(&bytes[..short], 1), None);
             }
         }
-        assert_eq!(decode(&[0xff; 9], 0), None, "no end");
+        assert_eq!(decode(&[0xff; 9], 0), None, "unterminated");
         assert_eq!(decode(&[0xff, 0xff, 0xff, 0xff, 0x1f], 0), None, "33 bits");
         assert_eq!(decode_bytes(&[3, 1, 2], 0), None);
         assert_eq!(decode_bytes(&[2, 1, 2], 0), Some((&[1u8, 2][..], 3)));

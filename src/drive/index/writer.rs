@@ -1,4 +1,4 @@
-//! Writing a run, front to back, once.
+//! Writes run files sequentially.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,21 +13,21 @@ use super::{filter_key, varint};
 use crate::api::Error;
 use crate::os_error::from_io;
 
-/// A block ends with the entry that makes it that long.
+/// A block is finished once it reaches this many bytes.
 const BLOCK_LEN: usize = 16 * 1024;
-/// Bytes gathered before they are written to the file.
+/// Size of the write buffer in bytes.
 const BUFFER_LEN: usize = 512 * 1024;
-/// Bytes written before they are synced: a large merge must not leave a flood of dirty pages in
-/// front of the next commit's sync.
+/// The file is synced after this many bytes, so that the dirty pages of a large compaction do not
+/// delay the next commit's sync.
 const SYNC_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
 
-/// A run being written. Until [`RunWriter::finish`] returned, the file is junk; it is for the
-/// caller to remove it.
+/// Writes a run. The file is invalid until [`RunWriter::finish`] succeeds, and the caller must
+/// remove it after a failure.
 pub(crate) struct RunWriter {
     /// The run's file, and its copy if it has one.
     files: Vec<File>,
     buffer: Vec<u8>,
-    /// Bytes of the file so far, those in the buffer included.
+    /// Length of the file so far, including buffered bytes.
     len: u64,
     unsynced: u64,
     id: RunId,
@@ -36,7 +36,7 @@ pub(crate) struct RunWriter {
     block: BlockBuilder,
     /// The last key of the block before this one.
     prev_block_last: Vec<u8>,
-    /// What the index will say of this block's first key.
+    /// The current block's key in the block index.
     separator: Vec<u8>,
     first: Vec<u8>,
     last: Vec<u8>,
@@ -48,8 +48,8 @@ pub(crate) struct RunWriter {
 }
 
 impl RunWriter {
-    /// Creates the file, which must not exist. `entries_max` sizes the filter: the most entries
-    /// that may come. A run must never get a number that was used on this drive before.
+    /// Creates the file, which must not exist. `max_entries` sizes the Bloom filter. `id` must not
+    /// have been used on this drive before.
     pub(crate) fn create(
         path: &Path,
         id: RunId,
@@ -90,8 +90,12 @@ impl RunWriter {
             .map_err(|error| from_io(&error))
     }
 
-    /// Appends an entry; `None` marks the key as gone. Keys must strictly rise, else
-    /// [`Error::Corrupt`]: the run must then be given up.
+    /// Appends an entry, or a deletion if `value` is `None`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Corrupt`] unless keys are strictly increasing. After any error the run must be
+    /// discarded.
     pub(crate) fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
         if self.entries == 0 {
             self.first = key.to_vec();
@@ -103,7 +107,7 @@ impl RunWriter {
             self.filter.insert(self.run_keys.filter_hash(record_key));
         }
         if self.block.is_empty() {
-            // The shortest bytes above the block before and not above this block.
+            // Use the shortest prefix of this key that sorts after the previous block.
             let shared = if self.blocks == 0 {
                 0
             } else {
@@ -124,8 +128,8 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Writes the rest and syncs the file. The run counts once the caller has also synced the
-    /// directory and then made its manifest durable.
+    /// Writes the remaining sections and syncs the file. To install the run, the caller must sync
+    /// the directory and then write a manifest that lists it.
     pub(crate) fn finish(mut self) -> Result<RunMeta, Error> {
         if !self.block.is_empty() {
             self.finish_block()?;
@@ -178,7 +182,7 @@ impl RunWriter {
         self.advance(len)
     }
 
-    /// Appends a section and its hash: how many bytes both are.
+    /// Appends a section and its hash, and returns their total length.
     fn append(&mut self, section: Section, bytes: Vec<u8>) -> Result<u64, Error> {
         let offset = self.buffer.len();
         self.buffer.extend_from_slice(&bytes);

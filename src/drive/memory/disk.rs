@@ -1,4 +1,4 @@
-//! What a twin holds, and what each request does to it.
+//! The contents of an in-memory drive, and the effect of each request on them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use crate::api::{
 };
 use crate::record_key::RecordKey;
 
-/// Sorts a register's rows: newest born first, then newest order first.
+/// Sorts a key's records by descending `created_seq`, then descending `seq`.
 type SortKey = (Reverse<SequenceNumber>, Reverse<SequenceNumber>);
 
 #[derive(Debug, Clone)]
@@ -22,20 +22,20 @@ struct StoredRecord {
     record: Arc<Record>,
     inline: Option<Bytes>,
     slot: Slot,
-    /// In the index.
+    /// Simulates a damaged index entry.
     index_corrupt: bool,
-    /// In the log.
+    /// Simulates a damaged log entry.
     log_corrupt: bool,
 }
 
-/// The rows of one register; never empty.
+/// The records of one key. Never empty.
 #[derive(Debug, Clone)]
 struct KeyHistory {
     record_key: Arc<RecordKey>,
     records: BTreeMap<SortKey, StoredRecord>,
 }
 
-/// What is known to be settled.
+/// Commit watermarks and floors.
 #[derive(Debug, Clone, Default)]
 struct Watermarks {
     epochs: BTreeMap<(Slot, Epoch), u64>,
@@ -53,23 +53,23 @@ impl Watermarks {
 /// The contents of a drive.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk {
-    /// By the bytes of the register.
+    /// Keyed by the encoded record key.
     histories: BTreeMap<Vec<u8>, KeyHistory>,
     fences: BTreeMap<Slot, Epoch>,
     files: BTreeMap<DataId, Vec<u8>>,
     /// How many readers each file has.
     pins: BTreeMap<DataId, u32>,
-    /// Files that no row lists any more, until their last reader has done.
+    /// Unreferenced files that a reader still pins.
     obsolete_files: BTreeMap<DataId, Vec<u8>>,
     staged: BTreeMap<DataId, Vec<u8>>,
-    /// Files that a discard was told to keep.
+    /// Files that were listed in [`Discard::keep`].
     kept_files: BTreeSet<DataId>,
     meta: BTreeMap<Bytes, Bytes>,
-    /// As of the last batch.
+    /// The watermarks as of the last batch.
     watermarks: Watermarks,
     peers: BTreeMap<u8, u64>,
     position: u64,
-    /// Told since; a crash may forget them.
+    /// The watermarks including updates since the last batch, which a crash may lose.
     unsynced_watermarks: Option<Watermarks>,
     unsynced_peers: BTreeMap<u8, u64>,
 }
@@ -159,7 +159,7 @@ impl Disk {
             ) || likely_result == Some(pos);
             if is_full && stored.log_corrupt {
                 if request.selector != VersionSelector::All {
-                    return Err(Error::Corrupt("row has a wrong hash"));
+                    return Err(Error::Corrupt("record checksum mismatch"));
                 }
                 is_full = false;
             }
@@ -215,7 +215,7 @@ impl Disk {
                     Some(next) => next,
                     None => break,
                 },
-                // Above each of the register's row keys, and below every other register.
+                // Sorts after all index keys of this record key, and before the next record key.
                 None => [
                     record_key.as_bytes(),
                     &[0xff; RecordKey::SEQ_SUFFIX_LEN + 1],
@@ -261,12 +261,12 @@ impl Disk {
         self.staged.insert(data, bytes);
     }
 
-    /// Gives up all files that wait for their commit; says how many.
+    /// Discards all staged files and returns their number.
     pub(super) fn discard_staged(&mut self) -> usize {
         std::mem::take(&mut self.staged).len()
     }
 
-    /// Holds files for a reader; says which of them are not there for new ones.
+    /// Pins files for a reader, and returns those that are already missing or unreferenced.
     pub(super) fn pin(&mut self, files: &[DataId]) -> Vec<DataId> {
         for data in files {
             *self.pins.entry(*data).or_default() += 1;
@@ -275,7 +275,7 @@ impl Disk {
         files.iter().filter(is_missing).copied().collect()
     }
 
-    /// A reader has done.
+    /// Releases a reader's pins.
     pub(super) fn unpin(&mut self, files: &[DataId]) {
         for data in files {
             let readers = self.pins.entry(*data).or_default();
@@ -287,19 +287,19 @@ impl Disk {
         }
     }
 
-    /// Forgets all readers, as a crash does.
+    /// Releases all pins, as a crash does.
     pub(super) fn unpin_all(&mut self) {
         self.pins.clear();
         self.obsolete_files.clear();
     }
 
-    /// Reads from a file, or from one that is kept for a reader who does not count it as `gone`.
+    /// Reads from a file. An unreferenced but pinned file is readable unless it is in `missing`.
     pub(super) fn read_shard(&self, read: ShardRead, missing: &[DataId]) -> Result<Bytes, Error> {
         let pinned = || self.obsolete_files.get(&read.data);
         let file = self.files.get(&read.data);
         let file = file.or_else(|| pinned().filter(|_| !missing.contains(&read.data)));
         let file = file.ok_or(Error::Missing)?;
-        let short = Error::Corrupt("shard file is short");
+        let short = Error::Corrupt("shard file is truncated");
         let from = usize::try_from(read.offset).map_err(|_| short.clone())?;
         let bytes = from.checked_add(read.len).and_then(|to| file.get(from..to));
         bytes.map(Bytes::copy_from_slice).ok_or(short)
@@ -333,20 +333,20 @@ impl Disk {
         )
     }
 
-    /// Loses what was told since the last batch.
+    /// Drops the watermarks and peer positions received since the last batch.
     pub(super) fn drop_unsynced(&mut self) {
         self.unsynced_watermarks = None;
         self.unsynced_peers.clear();
     }
 
-    /// Makes what was told since the last batch durable.
+    /// Writes a batch if there are unsynced watermarks or peer positions.
     pub(super) fn persist_unsynced(&mut self) {
         if self.unsynced_watermarks.is_some() || !self.unsynced_peers.is_empty() {
             self.finish_batch();
         }
     }
 
-    /// Makes what was told since the last batch part of one.
+    /// Advances the log position and makes unsynced updates durable.
     pub(super) fn finish_batch(&mut self) {
         self.position += 1;
         for (drive_index, position) in std::mem::take(&mut self.unsynced_peers) {
@@ -370,12 +370,12 @@ impl Disk {
         }
     }
 
-    /// The shard files that are not removed.
+    /// Returns the IDs of the committed shard files.
     pub(super) fn files(&self) -> Vec<DataId> {
         self.files.keys().copied().collect()
     }
 
-    /// Those of them that no row lists, and that no discard was told to keep.
+    /// Returns the files that no record refers to and no discard asked to keep.
     pub(super) fn orphans(&self) -> Vec<DataId> {
         let records = self
             .histories
@@ -388,7 +388,7 @@ impl Disk {
         files
     }
 
-    /// Makes a row unreadable; `false` if there is none.
+    /// Marks a record's index entry as corrupt. Returns `false` if there is no such record.
     pub(super) fn corrupt_index_entry(
         &mut self,
         record_key: &RecordKey,
@@ -399,7 +399,7 @@ impl Disk {
         stored.map(|stored| stored.index_corrupt = true).is_some()
     }
 
-    /// Flips a bit of a row in the log; `false` if there is none.
+    /// Marks a record's log entry as corrupt. Returns `false` if there is no such record.
     pub(super) fn corrupt_log_record(
         &mut self,
         record_key: &RecordKey,
@@ -410,7 +410,7 @@ impl Disk {
         stored.map(|stored| stored.log_corrupt = true).is_some()
     }
 
-    /// Flips a bit of a row's inline frame; `false` if there is none.
+    /// Flips a bit of an inline frame. Returns `false` if there is no such byte.
     pub(super) fn corrupt_inline(
         &mut self,
         record_key: &RecordKey,
@@ -428,14 +428,14 @@ impl Disk {
         flipped
     }
 
-    /// Flips a bit of a shard file; `false` if there is none.
+    /// Flips a bit of a shard file. Returns `false` if there is no such byte.
     pub(super) fn corrupt_shard(&mut self, data: DataId, pos: usize) -> bool {
         self.files
             .get_mut(&data)
             .is_some_and(|bytes| flip_bit(bytes, pos))
     }
 
-    /// Removes a shard file; `false` if there is none.
+    /// Removes a shard file. Returns `false` if there is no such file.
     pub(super) fn remove_shard(&mut self, data: DataId) -> bool {
         self.files.remove(&data).is_some()
     }
@@ -480,7 +480,9 @@ impl Disk {
                 }
             };
             match matches {
-                true if stored.index_corrupt => return Err(Error::Corrupt("row has a wrong hash")),
+                true if stored.index_corrupt => {
+                    return Err(Error::Corrupt("record checksum mismatch"));
+                }
                 true => selected.push(stored),
                 false if selector == VersionSelector::Latest => break,
                 false => {}
@@ -489,7 +491,8 @@ impl Disk {
         Ok(selected)
     }
 
-    /// Whether the newest row of the last version in `walked` is settled and no tombstone.
+    /// Returns whether the newest record of the last selected version is committed and not a
+    /// tombstone.
     fn is_decided(&self, selected: &[&StoredRecord], slot: Slot) -> bool {
         let Some(created_seq) = selected
             .last()
@@ -505,7 +508,7 @@ impl Disk {
         })
     }
 
-    /// Whether a register surely shows in a list: see `suite`, "Delimiters".
+    /// Returns whether the key is certain to appear in a listing. See "Delimiters" in `suite`.
     fn is_listed(&self, records: &[&StoredRecord], selector: VersionSelector) -> bool {
         records.first().is_some_and(|stored| {
             selector.is_listed(&stored.record.header) && self.is_committed(stored.slot, stored)
@@ -529,7 +532,7 @@ impl Disk {
             .get_mut(&sort_key(created_seq, seq))
     }
 
-    /// Drops rows that a settled one of the same version replaces.
+    /// Drops records that a newer committed record of the same version supersedes.
     fn drop_superseded(&mut self, record_key: &RecordKey) {
         let Some(KeyHistory { records, .. }) = self.histories.get(record_key.as_bytes()) else {
             return;
@@ -566,8 +569,8 @@ impl Disk {
         }
     }
 
-    /// Whether a row of the register lists the file, or one of the parts that may become this
-    /// object, or of the object that this part may become.
+    /// Returns whether a record of this key refers to the file. For an object this includes its
+    /// parts, and for a part its object.
     fn is_referenced(&self, record_key: &RecordKey, data: &DataId) -> bool {
         let prefix = match (
             record_key.object_of_upload(),
@@ -598,7 +601,8 @@ fn flip_bit(bytes: &mut [u8], pos: usize) -> bool {
     bytes.get_mut(pos).map(|byte| *byte ^= 1).is_some()
 }
 
-/// The register's name up to and including the first delimiter behind the prefix, in its key.
+/// Returns the record key up to and including the first delimiter that follows `prefix` within the
+/// object key.
 fn common_prefix<'r>(
     record_key: &'r RecordKey,
     prefix: &[u8],
@@ -615,7 +619,7 @@ fn common_prefix<'r>(
     name.get(..from + pos + delimiter.len())
 }
 
-/// The lowest bytes above everything that begins with `prefix`.
+/// Returns the smallest key that sorts after every key starting with `prefix`.
 fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
     let len = prefix.iter().rposition(|byte| *byte != 0xff)? + 1;
     let mut next = prefix.get(..len)?.to_vec();

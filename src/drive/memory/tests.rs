@@ -1,4 +1,4 @@
-//! Tests: the twin breaks its promises exactly as it is told to.
+//! Tests for the fault injection of the in-memory drive.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -38,7 +38,7 @@ fn test_key() -> Arc<RecordKey> {
     ))
 }
 
-/// What a future says without being waited for.
+/// Polls a future once, and returns its result if it is ready.
 fn poll_once<T>(reply: &mut DriveFuture<T>) -> Option<Result<T, Error>> {
     match reply.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => Some(result),
@@ -91,9 +91,7 @@ fn read(drive: &MemoryDrive) -> DriveFuture<DriveRecords> {
 }
 
 fn sequences(drive: &MemoryDrive) -> Vec<u64> {
-    let records = poll_once(&mut read(drive))
-        .expect("an answer at once")
-        .unwrap();
+    let records = poll_once(&mut read(drive)).expect("ready").unwrap();
     records
         .iter()
         .map(|record| record.header.seq.sequence)
@@ -104,7 +102,7 @@ fn sequences(drive: &MemoryDrive) -> Vec<u64> {
 fn faults_cause_expected_errors_until_cleared() {
     let drive = new_drive(1);
     let io = Error::Io(std::io::ErrorKind::Other);
-    // fault, status, commit of an object, of a tombstone, read
+    // Columns: fault, status, and the errors of an object commit, a tombstone commit and a read.
     let table = [
         (Fault::Full, Status::Full, Some(Error::Full), None, None),
         (
@@ -164,7 +162,7 @@ fn stalled_requests_execute_when_fault_is_cleared() {
     assert_eq!(
         records.len(),
         2,
-        "a request happens though its caller is gone"
+        "a request executes even if its future is dropped"
     );
 }
 
@@ -186,7 +184,7 @@ fn crash_keeps_acknowledged_writes_and_prefix_of_queued() {
         for reply in &mut waiting {
             assert!(
                 matches!(poll_once(reply), Some(Err(Error::Offline(_)))),
-                "no answer is heard"
+                "queued requests fail after a crash"
             );
         }
         let records = sequences(&drive);
@@ -194,7 +192,7 @@ fn crash_keeps_acknowledged_writes_and_prefix_of_queued() {
         assert_eq!(records, expected, "seed {seed}");
         lengths[records.len() - 1] = true;
     }
-    assert_eq!(lengths, [true; 4], "every outcome comes up");
+    assert_eq!(lengths, [true; 4], "every outcome occurs");
 }
 
 #[test]
@@ -224,7 +222,7 @@ fn watermark_is_durable_only_after_next_batch() {
         drive.mark_committed(update());
         let _ = poll_once(&mut drive.meta_write(vec![]));
         drive.crash();
-        assert!(committed(), "in a batch it is durable");
+        assert!(committed(), "durable after a batch");
     }
     assert_eq!(outcomes, [true; 2]);
 }
@@ -256,7 +254,7 @@ fn crash_loses_writes_while_syncs_are_ignored() {
     assert_eq!(
         drive.log_positions().0,
         position,
-        "rolled back: what peers remember tells"
+        "the log position is rolled back"
     );
     let _ = poll_once(&mut drive.meta_write(vec![write(b"late")]));
     drive.clear_fault(Fault::IgnoreSync);
@@ -276,7 +274,7 @@ fn injected_corruption_is_repaired_by_commit() {
     assert_eq!(
         (inline[38], inline[39]),
         (1, 0),
-        "frames are for readers to verify"
+        "the drive does not verify frames"
     );
     assert!(!drive.corrupt_inline(&test_key(), seq_at(1), seq_at(2), 0));
     assert!(drive.corrupt_index_entry(&test_key(), seq_at(1), seq_at(1)));

@@ -1,4 +1,4 @@
-//! The small store, positions, and what a restart must leave.
+//! Checks for the metadata KV, log positions and durability across restarts.
 
 use bytes::Bytes;
 use types::{RecordKind, Slot};
@@ -19,14 +19,14 @@ async fn write(drive: &dyn Drive, writes: &[(&str, Option<&str>)]) {
     let written = drive
         .meta_write(writes.iter().map(to_write).collect())
         .await;
-    written.unwrap_or_else(|error| panic!("small writes: {error}"));
+    written.unwrap_or_else(|error| panic!("metadata KV write: {error}"));
 }
 
 async fn read(drive: &dyn Drive, prefix: &str) -> Vec<(String, String)> {
     let pairs = drive
         .meta_scan(Bytes::copy_from_slice(prefix.as_bytes()))
         .await;
-    let pairs = pairs.unwrap_or_else(|error| panic!("small reads: {error}"));
+    let pairs = pairs.unwrap_or_else(|error| panic!("metadata KV read: {error}"));
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     pairs
         .iter()
@@ -62,7 +62,7 @@ pub(super) async fn metadata_kv_writes_survive_restart(factory: &mut impl DriveF
         ],
     )
     .await;
-    // A name as long as a row's key is none, and no scan meets it.
+    // A KV key that is long enough to be a record's index key must not appear in scans.
     let name = "n".repeat(RecordKey::SEQ_SUFFIX_LEN + 1);
     write(&*drive, &[(&name, Some("x"))]).await;
     let everything = Scan {
@@ -95,7 +95,7 @@ pub(super) async fn metadata_kv_writes_survive_restart(factory: &mut impl DriveF
     assert_eq!(
         Harness::new(drive).scan(prefix_scan("")).await,
         [],
-        "nothing of it is a register"
+        "KV entries do not appear in scans"
     );
 }
 
@@ -132,7 +132,7 @@ pub(super) async fn log_positions_are_monotonic_and_durable(factory: &mut impl D
     after.sort_unstable();
     assert!(
         position >= before,
-        "a position never falls: {position} after {before}"
+        "the position decreased from {before} to {position}"
     );
     assert_eq!(after, stored, "peers' positions outlive a restart");
     let committed = harness.commit(&record_key, &RecordBuilder::new(9)).await;
@@ -175,7 +175,11 @@ pub(super) async fn acknowledged_writes_survive_restart(factory: &mut impl Drive
         rounds.push((record_key, before));
         let identity = harness.drive.identity();
         harness = Harness::new(factory.reopen(harness.drive).await);
-        assert_eq!(harness.drive.identity(), identity, "it is still itself");
+        assert_eq!(
+            harness.drive.identity(),
+            identity,
+            "the identity is unchanged"
+        );
         assert_eq!(harness.drive.status(), Status::Online);
         for (record_key, before) in &rounds {
             let after = harness.records(record_key, VersionSelector::All).await;
@@ -202,7 +206,7 @@ pub(super) async fn acknowledged_writes_survive_restart(factory: &mut impl Drive
     harness
         .fenced_read(&object("x"), fence(EPOCH + 1))
         .await
-        .expect("a raise");
+        .expect("fenced read");
     let harness = Harness::new(factory.reopen(harness.drive).await);
     let late = harness
         .try_commit(&object("x"), &RecordBuilder::new(999))

@@ -1,4 +1,4 @@
-//! Shard files: from staging to the last row that lists them.
+//! Checks for shard files, from staging to removal.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub(super) async fn file_is_readable_after_stage_and_commit(factory: &mut impl D
     let builder = RecordBuilder::new(1).file(data(1));
     let unstaged = harness.try_commit(&record_key, &builder).await;
     assert_eq!(unstaged, Err(Error::NotStaged(data(1))));
-    // Begun, and then given up.
+    // Start staging, then abort.
     let stage = harness.drive.stage(data(1), Arc::clone(&record_key)).await;
     let mut stage = stage.unwrap_or_else(|error| panic!("staging: {error}"));
     stage
@@ -39,11 +39,11 @@ pub(super) async fn file_is_readable_after_stage_and_commit(factory: &mut impl D
     assert_eq!(unfinished, Err(Error::NotStaged(data(1))), "unfinished");
     drop(stage);
     let dropped = harness.try_commit(&record_key, &builder).await;
-    assert_eq!(dropped, Err(Error::NotStaged(data(1))), "given up");
+    assert_eq!(dropped, Err(Error::NotStaged(data(1))), "aborted");
     assert_eq!(
         harness.records(&record_key, VersionSelector::All).await,
         [],
-        "a refused commit leaves no row"
+        "a rejected commit stores no record"
     );
     let content = pattern(1);
     harness.stage(data(1), &record_key, &content).await;
@@ -108,7 +108,7 @@ pub(super) async fn record_without_shard_is_incomplete_and_never_overwrites(
     assert_eq!(
         incomplete_after(&shardless).await,
         [false, false],
-        "it came late"
+        "a commit without a shard keeps the existing shard"
     );
     assert_eq!(
         harness.read(data(2), 0, 4).await.as_deref(),
@@ -129,7 +129,7 @@ pub(super) async fn staged_file_is_complete_or_absent_after_restart(
         assert_eq!(
             harness.records(&record_key, VersionSelector::All).await,
             [],
-            "no row without its file"
+            "no record without its file"
         );
         harness.stage(data(1), &record_key, &pattern(1)).await;
         harness.commit(&record_key, &builder).await;
@@ -139,7 +139,7 @@ pub(super) async fn staged_file_is_complete_or_absent_after_restart(
     assert_eq!(
         read.as_deref(),
         Ok(&pattern(1)[7..107]),
-        "committed, it stays"
+        "a committed file survives a restart"
     );
 }
 
@@ -150,7 +150,7 @@ pub(super) async fn file_is_removed_with_its_last_record(factory: &mut impl Driv
     harness
         .commit(&record_key, &RecordBuilder::new(1).file(data(1)))
         .await;
-    // A change of tags: a new order of the same version, with the same file.
+    // A tag update: a new record of the same version, with the same file.
     harness
         .commit(
             &record_key,
@@ -164,9 +164,9 @@ pub(super) async fn file_is_removed_with_its_last_record(factory: &mut impl Driv
     );
     assert!(
         harness.read(data(1), 0, 1).await.is_ok(),
-        "the row that stayed lists it"
+        "the remaining record refers to the file"
     );
-    // Replaced by another version id: both stay. Replaced by its own tombstone: gone.
+    // A newer version does not remove the file, but the version's own tombstone does.
     harness.stage(data(3), &record_key, &pattern(3)).await;
     harness
         .commit(&record_key, &RecordBuilder::new(3).file(data(3)))
@@ -179,7 +179,7 @@ pub(super) async fn file_is_removed_with_its_last_record(factory: &mut impl Driv
         .await;
     assert!(
         harness.read(data(1), 0, 1).await.is_ok(),
-        "the tombstone is not settled"
+        "the tombstone is not marked committed"
     );
     harness.mark_committed(4).await;
     assert_eq!(
@@ -189,7 +189,7 @@ pub(super) async fn file_is_removed_with_its_last_record(factory: &mut impl Driv
     );
     assert!(
         harness.read(data(3), 0, 1).await.is_ok(),
-        "another version's"
+        "other versions keep their files"
     );
     harness
         .discard(&record_key, &[(seq_at(3), seq_at(3))], &[])
@@ -213,13 +213,13 @@ pub(super) async fn file_is_removed_with_its_last_record(factory: &mut impl Driv
     }
     assert!(
         harness.read(data(5), 0, 1).await.is_ok(),
-        "the newer is not settled"
+        "the newer record is not marked committed"
     );
     harness.mark_committed(6).await;
     assert_eq!(harness.read(data(5), 0, 1).await, Err(Error::Missing));
     let harness = Harness::new(factory.reopen(harness.drive).await);
     let records = harness.summary(&null, VersionSelector::All).await;
-    assert_eq!(records, [(6, 6, true)], "the older row stays gone");
+    assert_eq!(records, [(6, 6, true)], "the older record stays removed");
     assert!(harness.read(data(6), 70_000, 1).await.is_ok());
 }
 
@@ -250,7 +250,11 @@ pub(super) async fn pinned_file_stays_readable(factory: &mut impl DriveFactory) 
             .await
     };
     let late = harness.reader(data(1));
-    assert_eq!(read(&*late, 0).await, Err(Error::Missing), "too late");
+    assert_eq!(
+        read(&*late, 0).await,
+        Err(Error::Missing),
+        "pinned after removal"
+    );
     for from in [0, 70_001 - 9] {
         let offset = u64::try_from(from).unwrap_or(0);
         let found = read(&*reader, offset).await;
@@ -261,17 +265,23 @@ pub(super) async fn pinned_file_stays_readable(factory: &mut impl DriveFactory) 
         );
     }
     drop(late);
-    assert!(read(&*reader, 0).await.is_ok(), "another reader has done");
+    assert!(
+        read(&*reader, 0).await.is_ok(),
+        "still pinned by this reader"
+    );
     drop(reader);
-    // Staged and committed again, it counts again.
+    // The data ID can be staged and committed again.
     harness.stage(data(1), &record_key, &pattern(3)).await;
     harness
         .commit(&record_key, &RecordBuilder::new(3).file(data(1)))
         .await;
     let found = harness.read(data(1), 0, 9).await;
-    assert_eq!(found.as_deref(), Ok(&pattern(3)[..9]), "anew");
+    assert_eq!(found.as_deref(), Ok(&pattern(3)[..9]), "new content");
     let harness = Harness::new(factory.reopen(harness.drive).await);
-    assert!(harness.read(data(1), 0, 9).await.is_ok(), "for good");
+    assert!(
+        harness.read(data(1), 0, 9).await.is_ok(),
+        "survives a restart"
+    );
 }
 
 pub(super) async fn heal_installs_new_file_generation(factory: &mut impl DriveFactory) {
@@ -297,7 +307,7 @@ pub(super) async fn heal_installs_new_file_generation(factory: &mut impl DriveFa
     assert_eq!(
         harness.read(data(1), 0, 9).await.as_deref(),
         Ok(&pattern(2)[..9]),
-        "for good"
+        "survives a restart"
     );
     assert_eq!(
         harness
@@ -347,11 +357,11 @@ pub(super) async fn completed_upload_keeps_part_files(factory: &mut impl DriveFa
     assert_eq!(
         harness.records(&part(1), VersionSelector::All).await,
         [],
-        "the part's row is gone"
+        "the part's record is removed"
     );
     assert!(
         harness.read(data(2), 0, 1).await.is_ok(),
-        "its file lives on in the object"
+        "the object keeps the part's file"
     );
     assert!(harness.read(data(3), 70_000, 1).await.is_ok());
     assert_eq!(harness.read(data(4), 0, 1).await, Err(Error::Missing));
@@ -383,7 +393,7 @@ pub(super) async fn completed_upload_keeps_part_files(factory: &mut impl DriveFa
         assert_eq!(
             read,
             Err(Error::Missing),
-            "part file {number} leaves with the object"
+            "part file {number} is removed with the object"
         );
     }
 }
@@ -403,12 +413,16 @@ pub(super) async fn part_and_object_share_file_references(factory: &mut impl Dri
     }
     let both = RecordBuilder::new(5).parts(&[data(2), data(3)]);
     harness.commit(&film, &both).await;
-    // The first part goes: its file is the object's. The object goes: the second is the part's.
+    // The object keeps the first file after its part is removed. The second part keeps its file
+    // after the object is removed.
     harness
         .discard(&part(1), &[(seq_at(2), seq_at(2))], &[])
         .await
         .expect("a discard");
-    assert!(harness.read(data(2), 0, 1).await.is_ok(), "the object's");
+    assert!(
+        harness.read(data(2), 0, 1).await.is_ok(),
+        "kept by the object"
+    );
     harness
         .commit(
             &film,
@@ -418,7 +432,10 @@ pub(super) async fn part_and_object_share_file_references(factory: &mut impl Dri
     harness.mark_committed(6).await;
     assert_eq!(harness.read(data(2), 0, 1).await, Err(Error::Missing));
     let harness = Harness::new(factory.reopen(harness.drive).await);
-    assert!(harness.read(data(3), 0, 1).await.is_ok(), "the part's");
+    assert!(
+        harness.read(data(3), 0, 1).await.is_ok(),
+        "kept by the part"
+    );
     harness
         .commit(&film, &RecordBuilder::new(7).parts(&[data(3)]))
         .await;

@@ -1,4 +1,4 @@
-//! Rows, names and requests of which the checks are made.
+//! Builders and helpers for the conformance checks.
 
 use std::sync::Arc;
 
@@ -15,9 +15,9 @@ use crate::api::{
 };
 use crate::record_key::{KeySpace, RecordKey};
 
-/// The epoch in which most things happen.
+/// The default epoch index.
 pub(super) const EPOCH: u64 = 10;
-/// The slot of every register but the barrier's.
+/// The slot of every key except the barrier's.
 pub(super) const SLOT: u16 = 7;
 const BARRIER_SLOT: u16 = 900;
 
@@ -36,7 +36,7 @@ pub(super) fn bucket() -> BucketId {
 }
 
 pub(super) fn object_key(text: &str) -> ObjectKey {
-    ObjectKey::parse(text).expect("the suite's keys are legal")
+    ObjectKey::parse(text).expect("test keys are valid")
 }
 
 pub(super) fn object(text: &str) -> Arc<RecordKey> {
@@ -49,7 +49,7 @@ pub(super) fn data(number: u64) -> DataId {
     DataId::from_bytes(bytes)
 }
 
-/// The order of that sequence in [`EPOCH`].
+/// Returns a sequence number in [`EPOCH`].
 pub(super) fn seq_at(sequence: u64) -> SequenceNumber {
     SequenceNumber::new(Epoch::new(1, EPOCH), sequence)
 }
@@ -61,7 +61,7 @@ pub(super) fn fence(index: u64) -> Fence {
     }
 }
 
-/// A row in the making. Its bytes follow from its order, so that no two rows are alike.
+/// Builds test records. Their content derives from the sequence number, so that all are distinct.
 #[derive(Clone)]
 pub(super) struct RecordBuilder {
     pub(super) header: RecordHeader,
@@ -70,7 +70,7 @@ pub(super) struct RecordBuilder {
 }
 
 impl RecordBuilder {
-    /// An empty object of the version that was born then.
+    /// Starts an empty object record of the version created at `created_seq`.
     pub(super) fn with_seqs(created_seq: SequenceNumber, seq: SequenceNumber) -> Self {
         let mut etag = [0; 16];
         etag[8..].copy_from_slice(&seq.sequence.to_le_bytes());
@@ -97,7 +97,7 @@ impl RecordBuilder {
         }
     }
 
-    /// An empty object, created by that sequence.
+    /// Starts the first record of a new, empty object version.
     pub(super) fn new(sequence: u64) -> Self {
         Self::with_seqs(seq_at(sequence), seq_at(sequence))
     }
@@ -112,7 +112,7 @@ impl RecordBuilder {
         self
     }
 
-    /// With a frame beside it.
+    /// Adds an inline frame with `len` bytes of data.
     pub(super) fn inline(mut self, len: usize) -> Self {
         self.header.location = DataLocation::Inline;
         self.header.size = len as u64;
@@ -121,7 +121,7 @@ impl RecordBuilder {
         self
     }
 
-    /// With one shard file.
+    /// Adds one shard file.
     pub(super) fn file(mut self, data: DataId) -> Self {
         self.header.location = DataLocation::File;
         self.header.data_id = data;
@@ -129,7 +129,7 @@ impl RecordBuilder {
         self
     }
 
-    /// Made of parts.
+    /// Adds the shard files of multipart parts.
     pub(super) fn parts(mut self, parts: &[DataId]) -> Self {
         self.header.location = DataLocation::Parts;
         self.files = parts.to_vec();
@@ -146,7 +146,7 @@ impl RecordBuilder {
     }
 }
 
-/// A drive with the suite's ways of asking.
+/// Wraps a drive with convenience methods for the checks.
 pub(super) struct Harness {
     pub(super) drive: Arc<dyn Drive>,
 }
@@ -231,10 +231,10 @@ impl Harness {
         selector: VersionSelector,
     ) -> Vec<DriveRecord> {
         let records = self.try_records(record_key, selector).await;
-        records.unwrap_or_else(|error| panic!("rows of {record_key:?}, {selector:?}: {error}"))
+        records.unwrap_or_else(|error| panic!("records of {record_key:?}, {selector:?}: {error}"))
     }
 
-    /// `(sequence of birth, sequence, settled)` of each row.
+    /// Returns `(created sequence, sequence, committed)` for each record.
     pub(super) async fn summary(
         &self,
         record_key: &Arc<RecordKey>,
@@ -251,7 +251,7 @@ impl Harness {
         records.iter().map(summarize).collect()
     }
 
-    /// All of [`EPOCH`] up to that sequence is settled, and that is in force.
+    /// Advances the watermark of [`EPOCH`], and waits until it is effective.
     pub(super) async fn mark_committed(&self, committed: u64) {
         self.apply_watermarks(WatermarkUpdate {
             watermarks: vec![watermark(EPOCH, committed)],
@@ -265,9 +265,9 @@ impl Harness {
         self.barrier().await;
     }
 
-    /// After this, what was told before is in force.
+    /// Commits an unrelated record, which makes earlier watermark updates effective.
     pub(super) async fn barrier(&self) {
-        // Positions grow with every commit, so no barrier is a repetition.
+        // The log position increases with every commit, so each barrier is a new record.
         let sequence = self.drive.log_positions().0 + 1;
         let fence = Fence {
             slot: Slot::new(BARRIER_SLOT),
@@ -311,7 +311,7 @@ impl Harness {
         assert_eq!(
             (staged.data, staged.len),
             (data, bytes.len() as u64),
-            "what was staged"
+            "staged ID and length"
         );
     }
 
@@ -326,7 +326,10 @@ impl Harness {
             })
         };
         let found = read(false).await;
-        assert!(read(true).await == found, "past the cache it is the same");
+        assert!(
+            read(true).await == found,
+            "direct and cached reads must agree"
+        );
         found
     }
 
@@ -339,7 +342,7 @@ impl Harness {
         page.unwrap_or_else(|error| panic!("scan of {scan:?}: {error}"))
     }
 
-    /// All pages of a scan: `(key, sequence, settled)` of each row.
+    /// Reads all pages of a scan, and returns `(key, sequence, committed)` for each record.
     pub(super) async fn scan(&self, mut scan: Scan) -> Vec<(String, u64, bool)> {
         let mut found = Vec::new();
         loop {
@@ -353,14 +356,14 @@ impl Harness {
                 );
                 assert!(
                     record_key.as_bytes().starts_with(&scan.prefix),
-                    "{record_key:?} is outside"
+                    "{record_key:?} is outside the prefix"
                 );
                 let key = String::from_utf8_lossy(record_key.key()).into_owned();
                 found.push((key, record.header.seq.sequence, record.committed));
             }
             match page.next {
                 Some(next) => {
-                    assert!(next > start, "a page that does not get on");
+                    assert!(next > start, "the scan must make progress");
                     scan.start = next;
                 }
                 None => return found,
@@ -369,7 +372,7 @@ impl Harness {
     }
 }
 
-/// A scanned row's register.
+/// Parses the record key of a scanned record.
 pub(super) fn scanned_key(page: &ScanPage, range: std::ops::Range<u32>) -> RecordKey {
     let range = usize::try_from(range.start)
         .ok()
@@ -377,7 +380,7 @@ pub(super) fn scanned_key(page: &ScanPage, range: std::ops::Range<u32>) -> Recor
     let bytes = range.and_then(|(from, to)| page.key_bytes.get(from..to));
     bytes
         .and_then(RecordKey::from_bytes)
-        .expect("a scanned row names a register of its page")
+        .expect("the range is a valid record key in the page")
 }
 
 pub(super) fn watermark(index: u64, committed: u64) -> CommitWatermark {
@@ -390,7 +393,7 @@ pub(super) fn watermark(index: u64, committed: u64) -> CommitWatermark {
     }
 }
 
-/// A scan of the suite's objects.
+/// Returns a scan of the test bucket's objects under `prefix`.
 pub(super) fn prefix_scan(prefix: &str) -> Scan {
     let prefix = RecordKey::prefix(bucket(), KeySpace::Objects, prefix);
     Scan {

@@ -1,4 +1,5 @@
-//! Random histories, done to the drive under test and to a twin: both must answer alike.
+//! Differential testing: applies random operations to the drive under test and to an in-memory
+//! drive, and compares the results.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ const HISTORIES: u64 = 4;
 const STEPS: u64 = 300;
 const KEY_COUNT: u64 = 24;
 
-/// A source of repeatable choices (xorshift).
+/// A deterministic random number generator (xorshift).
 struct Rng(u64);
 
 impl Rng {
@@ -87,7 +88,7 @@ impl Pair {
         }
     }
 
-    /// A change of tags or a deletion of the newest version.
+    /// Updates the metadata of the newest version, or deletes it.
     async fn change(&mut self, record_key: &Arc<RecordKey>, rng: &mut Rng) {
         let records = self.model.records(record_key, VersionSelector::All).await;
         let Some(newest) = records
@@ -112,7 +113,7 @@ impl Pair {
         self.commit_both(record_key, &builder).await;
     }
 
-    /// Heal: a row that is there already.
+    /// Commits an existing record again, as heal does.
     async fn repeat(&mut self, record_key: &Arc<RecordKey>) {
         let records = self.model.records(record_key, VersionSelector::All).await;
         if let Some(DriveRecord {
@@ -192,7 +193,7 @@ impl Pair {
             self.model.scan(scan.clone()).await,
         );
         assert_eq!(found, expected, "{scan:?}");
-        // With a delimiter a drive may return more, but every group that the twin shows.
+        // With a delimiter a drive may return more records than the model, but not fewer.
         let delimiter = Some(Arc::from(&b"/"[..]));
         let scan = Scan {
             delimiter,
@@ -227,7 +228,7 @@ pub(super) async fn random_histories_match_memory_drive(factory: &mut impl Drive
             pair.step(&mut rng).await;
             if step % 200 == 150 {
                 pair.tested = Harness::new(factory.reopen(pair.tested.drive).await);
-                // What was told last is in force on both again.
+                // Apply the last watermark to both drives again.
                 pair.sequence += 1;
                 pair.tested.mark_committed(pair.committed).await;
                 pair.model.mark_committed(pair.committed).await;

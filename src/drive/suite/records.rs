@@ -1,4 +1,4 @@
-//! Commits, fences, what rows are returned, and which are dropped.
+//! Checks for commits, fences, version selectors and the removal of records.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ pub(super) async fn committed_record_reads_back(factory: &mut impl DriveFactory)
     assert_eq!(
         harness.records(&record_key, VersionSelector::All).await,
         [],
-        "an empty drive says absent"
+        "an empty drive has no records"
     );
     let exact = harness
         .try_records(&record_key, VersionSelector::Exact(seq_at(1), seq_at(1)))
         .await;
-    assert_eq!(exact, Err(Error::Missing), "an exact row that is not there");
+    assert_eq!(exact, Err(Error::Missing), "exact read of a missing record");
     for len in [0, 1, 5_000, 128 * 1024] {
         let builder = RecordBuilder::new(10 + len as u64).inline(len);
         harness.commit(&record_key, &builder).await;
@@ -35,15 +35,15 @@ pub(super) async fn committed_record_reads_back(factory: &mut impl DriveFactory)
             VersionSelector::CreatedAt(created_seq),
         ] {
             let records = harness.records(&record_key, selector).await;
-            let first = records.first().expect("the committed row");
+            let first = records.first().expect("the committed record");
             assert_eq!(first.header, builder.header, "{selector:?}");
             assert_eq!(
                 first.record,
                 Some(builder.build()),
-                "files and tail, {selector:?}"
+                "files and metadata, {selector:?}"
             );
             assert_eq!(first.inline, builder.inline, "the frame, {selector:?}");
-            assert!(!first.committed, "settled before anybody said so");
+            assert!(!first.committed, "marked committed without a watermark");
         }
     }
     assert_eq!(
@@ -52,12 +52,12 @@ pub(super) async fn committed_record_reads_back(factory: &mut impl DriveFactory)
             .await
             .len(),
         4,
-        "unsettled rows stay"
+        "unmarked records are kept"
     );
     assert_eq!(
         harness.records(&other, VersionSelector::All).await,
         [],
-        "another register"
+        "other keys are unaffected"
     );
 }
 
@@ -77,14 +77,14 @@ pub(super) async fn commit_is_idempotent_and_rejects_conflicts(factory: &mut imp
     assert_eq!(
         conflict,
         Err(Error::SequenceConflict(seq_at(5))),
-        "the same order with other data"
+        "same sequence number with different data"
     );
     let records = harness.records(&record_key, VersionSelector::All).await;
-    assert_eq!(records.len(), 1, "a repeated commit is one row");
+    assert_eq!(records.len(), 1, "a repeated commit adds no record");
     assert_eq!(
         records[0].record,
         Some(builder.build()),
-        "a refused commit changes nothing"
+        "a rejected commit changes nothing"
     );
     let healed = RecordBuilder {
         inline: Some(vec![9; 132].into()),
@@ -94,7 +94,7 @@ pub(super) async fn commit_is_idempotent_and_rejects_conflicts(factory: &mut imp
     let records = harness.records(&record_key, VersionSelector::All).await;
     assert_eq!(
         records[0].inline, healed.inline,
-        "a repeated commit brings a new frame"
+        "a repeated commit replaces the frame"
     );
 }
 
@@ -117,7 +117,7 @@ pub(super) async fn long_history_includes_only_first_frames(factory: &mut impl D
         .await;
     assert!(
         records[0].inline == builder(2).inline,
-        "the others are asked for"
+        "omitted frames can be read individually"
     );
 }
 
@@ -130,7 +130,7 @@ pub(super) async fn stale_fences_are_rejected_across_restarts(factory: &mut impl
     assert_eq!(
         records.map(|records| records.len()),
         Ok(1),
-        "raise and read in one"
+        "a fenced read returns records"
     );
     let fenced = Error::Fenced {
         stored: fence(EPOCH + 5).epoch,
@@ -145,7 +145,7 @@ pub(super) async fn stale_fences_are_rejected_across_restarts(factory: &mut impl
     assert_eq!(
         harness.try_commit(&record_key, &builder).await.err(),
         Some(fenced.clone()),
-        "even a repeat"
+        "a repeated commit is fenced too"
     );
     assert_eq!(
         harness
@@ -160,13 +160,13 @@ pub(super) async fn stale_fences_are_rejected_across_restarts(factory: &mut impl
     assert_eq!(
         harness.summary(&record_key, VersionSelector::All).await,
         [(1, 1, false)],
-        "refused, yet done"
+        "fenced requests must have no effect"
     );
     let equal = harness
         .commit_with_fence(fence(EPOCH + 5), &record_key, &RecordBuilder::new(3))
         .await;
     assert!(equal.is_ok(), "an equal fence passes: {equal:?}");
-    // A request that fails otherwise has raised all the same.
+    // A request raises the fence even if it then fails.
     let unstaged = RecordBuilder::new(4).file(data(4));
     let higher = harness
         .commit_with_fence(fence(EPOCH + 6), &record_key, &unstaged)
@@ -188,7 +188,7 @@ pub(super) async fn stale_fences_are_rejected_across_restarts(factory: &mut impl
     let other_slot = harness
         .commit_with_fence(slot, &object("other slot"), &RecordBuilder::new(1))
         .await;
-    assert!(other_slot.is_ok(), "a fence is of one slot: {other_slot:?}");
+    assert!(other_slot.is_ok(), "fences are per slot: {other_slot:?}");
 }
 
 pub(super) async fn each_selector_returns_matching_records(factory: &mut impl DriveFactory) {
@@ -214,12 +214,12 @@ pub(super) async fn each_selector_returns_matching_records(factory: &mut impl Dr
     assert_eq!(
         harness.summary(&record_key, VersionSelector::All).await,
         all,
-        "newest born, then newest order"
+        "sorted by descending created_seq, then seq"
     );
     assert_eq!(
         harness.summary(&record_key, VersionSelector::Latest).await,
         all,
-        "nothing is settled"
+        "no record is marked committed"
     );
     assert_eq!(
         harness
@@ -250,21 +250,21 @@ pub(super) async fn each_selector_returns_matching_records(factory: &mut impl Dr
     let all = harness.records(&record_key, VersionSelector::All).await;
     assert!(
         all.iter().all(|response| response.record.is_some()),
-        "all rows come whole"
+        "all records are returned in full"
     );
     let created_seq = harness
         .records(&record_key, VersionSelector::CreatedAt(seq_at(4)))
         .await;
     assert!(
         created_seq[1].record.is_some(),
-        "the newest that is no tombstone comes whole"
+        "the newest non-tombstone is returned in full"
     );
     let exact = harness
         .records(&record_key, VersionSelector::Exact(seq_at(4), seq_at(6)))
         .await;
     assert!(
         exact[0].record.is_some(),
-        "an exact row comes whole, a tombstone too"
+        "an exact read returns the full record, even a tombstone"
     );
 }
 
@@ -281,14 +281,14 @@ pub(super) async fn latest_stops_at_committed_live_version(factory: &mut impl Dr
     assert_eq!(
         latest,
         [(3, 3, false), (2, 2, true)],
-        "past the unsettled, not past the settled"
+        "stops at the first committed version"
     );
     harness.mark_committed(3).await;
     assert_eq!(
         harness.summary(&record_key, VersionSelector::Latest).await,
         [(3, 3, true)]
     );
-    // An unsettled tombstone of the newest version: the next one may turn out current.
+    // With an unmarked tombstone on the newest version, the next version may be current.
     harness
         .commit(
             &record_key,
@@ -299,14 +299,14 @@ pub(super) async fn latest_stops_at_committed_live_version(factory: &mut impl Dr
     assert_eq!(
         latest,
         [(3, 4, false), (3, 3, true), (2, 2, true)],
-        "past a tombstone"
+        "continues past an unmarked tombstone"
     );
     harness.mark_committed(4).await;
     let latest = harness.summary(&record_key, VersionSelector::Latest).await;
     assert_eq!(
         latest,
         [(3, 4, true), (2, 2, true)],
-        "past a settled tombstone"
+        "continues past a committed tombstone"
     );
     harness
         .commit(
@@ -316,8 +316,11 @@ pub(super) async fn latest_stops_at_committed_live_version(factory: &mut impl Dr
         .await;
     harness.mark_committed(5).await;
     let latest = harness.records(&record_key, VersionSelector::Latest).await;
-    assert_eq!(latest.len(), 1, "a settled marker ends the walk");
-    assert!(latest[0].record.is_some(), "a marker is a likely answer");
+    assert_eq!(latest.len(), 1, "stops at a committed delete marker");
+    assert!(
+        latest[0].record.is_some(),
+        "a delete marker is returned in full"
+    );
 }
 
 pub(super) async fn watermark_drops_only_superseded_records(factory: &mut impl DriveFactory) {
@@ -336,7 +339,7 @@ pub(super) async fn watermark_drops_only_superseded_records(factory: &mut impl D
     let expected = [(2, 2, true), (1, 5, false), (1, 3, false), (1, 1, true)];
     assert_eq!(
         records, expected,
-        "nothing newer of version 1 is settled yet"
+        "no newer record of version 1 is committed"
     );
     harness.mark_committed(4).await;
     let records = harness.summary(&record_key, VersionSelector::All).await;
@@ -350,7 +353,7 @@ pub(super) async fn watermark_drops_only_superseded_records(factory: &mut impl D
     assert_eq!(
         records,
         [(2, 2, true), (1, 5, false), (1, 3, true)],
-        "marks never fall"
+        "watermarks never decrease"
     );
     let stale = WatermarkUpdate {
         watermarks: vec![watermark(EPOCH - 1, 99), watermark(EPOCH + 1, 99)],
@@ -361,9 +364,9 @@ pub(super) async fn watermark_drops_only_superseded_records(factory: &mut impl D
     assert_eq!(
         records,
         [(2, 2, true), (1, 5, false), (1, 3, true)],
-        "marks of other epochs"
+        "watermarks of other epochs have no effect"
     );
-    // The mark was there before the row: heal comes late.
+    // A healed record arrives after its watermark.
     harness.mark_committed(10).await;
     harness
         .commit(&record_key, &RecordBuilder::with_seqs(seq_at(2), seq_at(7)))
@@ -373,7 +376,7 @@ pub(super) async fn watermark_drops_only_superseded_records(factory: &mut impl D
     assert_eq!(
         records,
         [(2, 7, true), (1, 5, true)],
-        "a row that arrives settled replaces too"
+        "a record below the watermark supersedes older ones on arrival"
     );
     harness
         .commit(
@@ -386,13 +389,13 @@ pub(super) async fn watermark_drops_only_superseded_records(factory: &mut impl D
     assert_eq!(
         records,
         [(2, 7, true), (1, 9, true)],
-        "a settled tombstone stays"
+        "a committed tombstone is kept"
     );
     let harness = Harness::new(factory.reopen(harness.drive).await);
     assert_eq!(
         harness.summary(&record_key, VersionSelector::All).await,
         records,
-        "and all that outlives a restart"
+        "the state survives a restart"
     );
 }
 
@@ -412,7 +415,7 @@ pub(super) async fn null_versions_supersede_each_other(factory: &mut impl DriveF
     assert_eq!(
         records,
         [(4, 4, false), (3, 3, true), (2, 2, true)],
-        "of one version id"
+        "null versions share one version ID"
     );
     harness.mark_committed(4).await;
     let records = harness.summary(&record_key, VersionSelector::All).await;
@@ -439,14 +442,14 @@ pub(super) async fn floor_marks_earlier_epochs_committed(factory: &mut impl Driv
     assert_eq!(
         committed(records),
         [false, false],
-        "a floor is not below itself"
+        "a floor excludes its own epoch"
     );
     harness.apply_watermarks(floors(EPOCH)).await;
     let records = harness.summary(&record_key, VersionSelector::All).await;
     assert_eq!(
         committed(records),
         [false, true],
-        "every sequence of every epoch below"
+        "a floor covers all earlier epochs"
     );
     harness.apply_watermarks(floors(EPOCH - 5)).await;
     let harness = Harness::new(factory.reopen(harness.drive).await);
@@ -454,7 +457,7 @@ pub(super) async fn floor_marks_earlier_epochs_committed(factory: &mut impl Driv
     assert_eq!(
         committed(records),
         [false, true],
-        "floors never fall, and outlive a restart"
+        "floors never decrease, and survive a restart"
     );
 }
 
@@ -480,7 +483,7 @@ pub(super) async fn discard_removes_only_listed_records(factory: &mut impl Drive
     assert_eq!(
         harness.discard(&record_key, &targets, &[]).await,
         Ok(()),
-        "done again"
+        "discard is idempotent"
     );
     let raised = Arc::clone(&record_key);
     harness
@@ -491,12 +494,12 @@ pub(super) async fn discard_removes_only_listed_records(factory: &mut impl Drive
     assert_eq!(
         harness.summary(&record_key, VersionSelector::All).await,
         [(2, 2, false)],
-        "they stay gone"
+        "discards survive a restart"
     );
     assert_eq!(
         harness.summary(&other, VersionSelector::All).await.len(),
         3,
-        "another register"
+        "other keys are unaffected"
     );
     harness.commit(&record_key, &RecordBuilder::new(3)).await;
     assert_eq!(
@@ -505,6 +508,6 @@ pub(super) async fn discard_removes_only_listed_records(factory: &mut impl Drive
             .await
             .len(),
         2,
-        "the drive keeps no grudge"
+        "a discarded record can be committed again"
     );
 }

@@ -1,4 +1,4 @@
-//! Lists.
+//! Checks for scans.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub(super) async fn returns_sorted_keys_within_prefix(factory: &mut impl DriveFa
     harness.mark_committed(2).await;
     let records = harness.scan(prefix_scan("")).await;
     assert_eq!(keys(&records), sorted);
-    assert_eq!(records[0], ("a".into(), 1, true), "a settled row says so");
+    assert_eq!(records[0], ("a".into(), 1, true), "marked committed");
     assert_eq!(records[2], ("a/b/c".into(), 3, false));
     for (prefix, found) in [
         ("a", &sorted[..4]),
@@ -58,7 +58,11 @@ pub(super) async fn returns_sorted_keys_within_prefix(factory: &mut impl DriveFa
         prefix: uploads,
         ..prefix_scan("")
     };
-    assert_eq!(keys(&harness.scan(scan).await), ["b"], "a space of its own");
+    assert_eq!(
+        keys(&harness.scan(scan).await),
+        ["b"],
+        "key spaces are separate"
+    );
     for (start, found) in [("a", 0), ("a/", 1), ("ab", 3), ("ac", 4), ("zz", 7)] {
         let start = RecordKey::prefix(bucket(), KeySpace::Objects, start);
         let records = harness
@@ -76,7 +80,7 @@ pub(super) async fn returns_sorted_keys_within_prefix(factory: &mut impl DriveFa
             ..prefix_scan("")
         })
         .await;
-    assert_eq!(keys(&records), &sorted[4..], "the start is within");
+    assert_eq!(keys(&records), &sorted[4..], "the start is inclusive");
 }
 
 pub(super) async fn pages_have_no_gaps_or_duplicates(factory: &mut impl DriveFactory) {
@@ -106,7 +110,7 @@ pub(super) async fn pages_have_no_gaps_or_duplicates(factory: &mut impl DriveFac
                 ..prefix_scan("page/")
             })
             .await;
-        assert!(unpaged.len() >= 40, "tombstones are rows too");
+        assert!(unpaged.len() >= 40, "tombstones are returned");
         for max_records in [1, 2, 7, 39, 40] {
             let paged = harness
                 .scan(Scan {
@@ -115,7 +119,10 @@ pub(super) async fn pages_have_no_gaps_or_duplicates(factory: &mut impl DriveFac
                     ..prefix_scan("page/")
                 })
                 .await;
-            assert_eq!(paged, unpaged, "{max_records} rows a page, {selector:?}");
+            assert_eq!(
+                paged, unpaged,
+                "{max_records} records per page, {selector:?}"
+            );
         }
         let page = harness
             .page(Scan {
@@ -126,15 +133,15 @@ pub(super) async fn pages_have_no_gaps_or_duplicates(factory: &mut impl DriveFac
             .await;
         assert!(
             (1..=20).contains(&page.records.len()),
-            "about ten rows, not {}",
+            "expected about ten records, got {}",
             page.records.len()
         );
-        let next = page.next.as_ref().expect("more rows follow");
+        let next = page.next.as_ref().expect("more records follow");
         for record in &page.records {
             let record_key = scanned_key(&page, record.record_key.clone());
             assert!(
                 record_key.as_bytes() < next.as_slice(),
-                "looked at, and before `next`"
+                "returned keys sort before `next`"
             );
         }
     }
@@ -205,7 +212,7 @@ pub(super) async fn delimiter_skips_only_after_listed_key(factory: &mut impl Dri
                 ..scan.clone()
             })
             .await;
-        assert_eq!(keys(&records), expected, "{max_records} rows a page");
+        assert_eq!(keys(&records), expected, "{max_records} records per page");
     }
     let versions = harness
         .scan(Scan {
@@ -224,7 +231,7 @@ pub(super) async fn delimiter_skips_only_after_listed_key(factory: &mut impl Dri
     assert_eq!(
         keys(&inside),
         ["b/1", "b/2", "b/sub/3"],
-        "behind the prefix"
+        "delimiters within the prefix are ignored"
     );
     let long = Scan {
         delimiter: Some(Arc::from(&b"/sub/"[..])),
@@ -233,14 +240,14 @@ pub(super) async fn delimiter_skips_only_after_listed_key(factory: &mut impl Dri
     assert_eq!(
         harness.scan(long).await.len(),
         records.len(),
-        "one key holds it"
+        "only one key contains the delimiter"
     );
 }
 
 pub(super) async fn delimiter_matches_only_in_object_key(factory: &mut impl DriveFactory) {
     let harness = new_harness(factory).await;
     let slash = Some(Arc::from(&b"/"[..]));
-    // Slashes in the bucket's number and in an upload's are no delimiters.
+    // Slash bytes in the bucket ID and the upload ID are not delimiters.
     for sequence in [0x2f01, 0x2f02] {
         let upload = Arc::new(RecordKey::upload(
             bucket(),

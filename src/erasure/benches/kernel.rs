@@ -1,8 +1,8 @@
-//! Prints how fast each kernel of this CPU codes, beside reed-solomon-erasure's portable code,
-//! and what a small object's shards and frames cost.
+//! Benchmarks each available kernel against the portable code of reed-solomon-erasure, and measures
+//! the cost of encoding and checksumming a small object.
 //!
-//! `scripts/bench-rs-simd` prints the same table for that crate's `simd-accel` build, which
-//! cannot be linked together with the portable one.
+//! `scripts/bench-rs-simd` prints the same table for that crate's `simd-accel` build, which cannot
+//! be linked together with the portable one.
 #![expect(clippy::print_stdout, reason = "a program that prints a table")]
 
 mod measure;
@@ -58,8 +58,8 @@ impl Coder for ReferenceCoder {
     }
 }
 
-/// Copies as many shards as a codec computes: what memory allows. A code of two data shards and two parity
-/// shards reads and writes the same.
+/// A memory bandwidth baseline that copies as many shards as a codec would compute. A 2+2 code
+/// reads and writes the same amount.
 struct CopyBaseline(usize);
 
 impl Coder for CopyBaseline {
@@ -79,7 +79,8 @@ impl Coder for CopyBaseline {
 }
 
 fn main() {
-    // `cargo bench -p erasure --bench kernel -- NAME` measures only the codecs named alike.
+    // `cargo bench -p erasure --bench kernel -- NAME` measures only the codecs whose name contains
+    // NAME.
     let filter = env::args()
         .skip(1)
         .find(|argument| !argument.starts_with("--"));
@@ -109,7 +110,7 @@ fn main() {
     bench_md5();
 }
 
-/// What a 4 KiB object costs: parity of two shards of 2 KiB, and four frames.
+/// Measures the cost of a 4 KiB object: parity for two 2 KiB shards, and the frame checksums.
 fn bench_small_object() {
     let codec = Codec::new(geometry(2, 2));
     let block = [7u8; 4096];
@@ -146,7 +147,7 @@ fn bench_small_object() {
     }
 }
 
-/// What MD5 makes of streams side by side, summed over the streams.
+/// Measures the total throughput of multi-buffer MD5 for various numbers of streams.
 fn bench_md5() {
     println!();
     for count in [1, 2, 4, 8, 16, 32] {

@@ -1,13 +1,16 @@
-//! Parity by the additive Fourier transform, with AVX2: Lin, Chung and Han, "Novel
-//! Polynomial Basis and Its Application to Reed-Solomon Erasure Codes", FOCS 2014.
+//! Parity computation by the additive FFT, with AVX2 (Lin, Chung and Han, "Novel Polynomial Basis
+//! and Its Application to Reed-Solomon Erasure Codes", FOCS 2014).
 //!
-//! Data shards are the values of a polynomial at 0..k, and parity shards those at k and on. If k is a power of
-//! two, 0..k is a subspace of the field and k..2k a coset of it, so the inverse transform over the one and the
-//! transform over the other give the bytes of the matrix: for 8+4 by 13 products instead of 32. That pays where a
-//! product takes two shuffles, and not with GFNI.
+//! Data shards are the values of a polynomial at the points 0..k, and parity shards its values from
+//! k on. If k is a power of two, 0..k is a subspace of the field and k..2k is a coset of it. An
+//! inverse transform over the subspace and a forward transform over the coset then give the same
+//! parity as the encoding matrix, with 13 multiplications instead of 32 for 8+4. This pays off when
+//! a multiplication takes two shuffles, but not with GFNI.
 //!
-//! If m and k + m are powers of two instead, the inverse transforms of all groups of m shards add up to the polynomial's
-//! m highest coefficients, which are zero. So the sum of the data's is that of the parity: for 12+4 by 13 products instead of 48.
+//! If instead m and k + m are powers of two, the inverse transforms of all groups of m shards sum
+//! to the polynomial's m highest coefficients, which are zero. The sum over the data groups
+//! therefore equals the inverse transform of the parity, which takes 13 multiplications instead of
+//! 48 for 12+4.
 
 use std::arch::x86_64::{
     __m256i, _MM_HINT_T0, _mm_prefetch, _mm256_and_si256, _mm256_set1_epi8, _mm256_setzero_si256,
@@ -17,10 +20,12 @@ use std::arch::x86_64::{
 use super::x86::{broadcast, load, store};
 use crate::galois::{MUL, NIBBLES};
 
-/// Vectors of each shard in one step: a line of the cache. Those of all shards of a stripe fall into one set of it.
+/// Each step processes one cache line per shard. The lines of a stripe's shards all map to the same
+/// cache set.
 const VECTORS_PER_LINE: usize = 2;
 type CacheLine = [[u8; 32]; VECTORS_PER_LINE];
-/// Twelve shards are more than such a set holds: asking so far ahead makes 8+4 a seventh faster.
+/// The prefetch distance. Twelve shards exceed the cache's associativity, and prefetching makes 8+4
+/// a seventh faster.
 const PREFETCH_LINES: usize = 8;
 
 /// `FACTORS[j][x]` is `W(x) / W(2^j)`, where `W` is the polynomial whose roots are 0..2^j: the factor of the
@@ -47,8 +52,8 @@ const fn factors(span: usize) -> [u8; 16] {
     values
 }
 
-/// Computes the beginning of all parity shards, and says how many bytes that is: all but less than 64, or none
-/// for a geometry that is left to the matrix. All shards have one length.
+/// Computes a prefix of each parity shard and returns its length: the shard length rounded down to
+/// 64 bytes, or 0 for an unsupported geometry. All shards must have equal length.
 #[target_feature(enable = "avx2")]
 pub(super) fn encode(data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
     match (data.len(), parity.len()) {
@@ -64,7 +69,7 @@ pub(super) fn encode(data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
     }
 }
 
-/// For `K` data shards in groups of `G`, and `M` parity shards.
+/// Encodes `K` data shards, in groups of `G`, into `M` parity shards.
 #[target_feature(enable = "avx2")]
 fn encode_stripe<const K: usize, const M: usize, const G: usize>(
     data: &[&[u8]],
@@ -115,7 +120,8 @@ fn encode_stripe<const K: usize, const M: usize, const G: usize>(
     count * size_of::<CacheLine>()
 }
 
-/// The butterflies of the inverse transform that span `2^J`, if there are any among the `G` points from `first` on.
+/// Applies the inverse transform's butterflies of span `2^J`, if any, to the `G` points starting at
+/// `first`.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn interpolate<const G: usize, const J: usize>(values: &mut [__m256i; G], first: usize) {
@@ -128,7 +134,8 @@ fn interpolate<const G: usize, const J: usize>(values: &mut [__m256i; G], first:
     }
 }
 
-/// Those of the transform, in the blocks that lead to the `M` points from `K` on.
+/// Applies the forward transform's butterflies of span `2^J` that contribute to the `M` points
+/// starting at `K`.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn evaluate<const K: usize, const M: usize, const G: usize, const J: usize>(
@@ -143,7 +150,7 @@ fn evaluate<const K: usize, const M: usize, const G: usize, const J: usize>(
     }
 }
 
-/// `sum + factor · bytes`. The factor is known when this is compiled.
+/// Returns `sum + factor · bytes`. After inlining, `factor` is a compile-time constant.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn add_product(sum: __m256i, factor: u8, bytes: __m256i) -> __m256i {

@@ -1,4 +1,5 @@
-//! The inner loop: sums of products of whole shards, on the best instructions of this CPU.
+//! The inner loop of erasure coding: linear combinations of shards over GF(2^8), with run-time CPU
+//! dispatch.
 
 #[cfg(target_arch = "x86_64")]
 mod fourier;
@@ -8,7 +9,7 @@ mod x86;
 use crate::galois::double;
 use crate::matrix::MatrixRow;
 
-/// One way to do the arithmetic. All ways give the same bytes; they differ in speed.
+/// An implementation of the shard arithmetic. All kernels produce identical output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kernel(Backend);
 
@@ -20,7 +21,7 @@ enum Backend {
 }
 
 impl Kernel {
-    /// The fastest kernel that this CPU can run.
+    /// Returns the fastest kernel that this CPU supports.
     pub fn best() -> Self {
         #[cfg(target_arch = "x86_64")]
         if let Some(level) = x86::SimdLevel::detect().into_iter().flatten().next() {
@@ -29,7 +30,7 @@ impl Kernel {
         Self(Backend::Portable)
     }
 
-    /// Every kernel that this CPU can run, the fastest first.
+    /// Returns all kernels that this CPU supports, fastest first.
     pub fn available() -> Vec<Self> {
         #[cfg(target_arch = "x86_64")]
         let fast = x86::SimdLevel::detect()
@@ -41,7 +42,7 @@ impl Kernel {
         fast.chain([Backend::Portable]).map(Self).collect()
     }
 
-    /// A short name for logs and tables.
+    /// Returns a short name for logs and benchmarks.
     pub fn name(self) -> &'static str {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
@@ -50,10 +51,12 @@ impl Kernel {
         }
     }
 
-    /// `outputs[r] = Σ rows[r][c] · inputs[c]`, over all bytes. What the outputs held is lost.
+    /// Overwrites each output with `outputs[r] = Σ rows[r][c] · inputs[c]`.
     ///
-    /// There is a row for every output, at most 16 inputs, and all slices have one length: the
-    /// codec has checked that, and it is asserted because the loops rely on it.
+    /// # Panics
+    ///
+    /// Unless there is one row per output, there are at most 16 inputs, and all slices have equal
+    /// length. The codec has already checked this, but memory safety depends on it.
     pub(crate) fn combine(self, rows: &[MatrixRow], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
@@ -62,7 +65,8 @@ impl Kernel {
         }
     }
 
-    /// The same for the rows that make a stripe's parity of its data, which some kernels know a shorter way for.
+    /// Like [`Self::combine`] for the parity rows of the encoding matrix, for which some kernels
+    /// have a faster algorithm.
     pub(crate) fn encode(self, rows: &[MatrixRow], data: &[&[u8]], parity: &mut [&mut [u8]]) {
         match self.0 {
             #[cfg(target_arch = "x86_64")]
@@ -75,7 +79,7 @@ impl Kernel {
     }
 }
 
-/// The length that all slices have.
+/// Asserts the preconditions of [`Kernel::combine`] and returns the common slice length.
 fn checked_len(rows: &[MatrixRow], inputs: &[&[u8]], outputs: &[&mut [u8]]) -> usize {
     let Some(len) = outputs.first().map(|first| first.len()) else {
         return 0;
@@ -89,9 +93,10 @@ fn checked_len(rows: &[MatrixRow], inputs: &[&[u8]], outputs: &[&mut [u8]]) -> u
 /// Bytes of each input that the portable loop takes at a time: 16 inputs fit a small L1 cache.
 const PORTABLE_STRIDE: usize = 512;
 
-/// Horner's rule over the bits of the coefficients: double the sum, add the inputs whose
-/// coefficient has the bit. Both are loops over bytes that compilers turn into the vectors of any
-/// CPU, which makes this three times as fast as looking products up byte by byte.
+/// Applies Horner's rule to the bits of the coefficients: double the sum, then add the inputs whose
+/// coefficient has the bit set.
+///
+/// Compilers vectorise both loops on any CPU, which is three times as fast as table lookups.
 fn portable(rows: &[MatrixRow], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
     checked_len(rows, inputs, outputs);
     for (row, output) in rows.iter().zip(outputs) {
@@ -120,7 +125,7 @@ mod tests {
     use super::*;
     use crate::galois::MUL;
 
-    /// Bytes that look random and are the same in every run.
+    /// Returns deterministic pseudo-random bytes.
     fn random_bytes(len: usize, seed: u64) -> Vec<u8> {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut next = || {
@@ -132,7 +137,7 @@ mod tests {
         (0..len).map(|_| next()).collect()
     }
 
-    /// The sum by its definition, one byte at a time.
+    /// Computes one output byte directly from the definition.
     fn naive(row: &MatrixRow, inputs: &[&[u8]], index: usize) -> u8 {
         let products = row.iter().zip(inputs);
         products.fold(0, |sum, (c, input)| {
@@ -154,7 +159,7 @@ mod tests {
             row.copy_from_slice(&random_bytes(16, (r * 7 + inputs) as u64));
             row[r % inputs] = u8::try_from(r % 2).unwrap();
         }
-        // A margin on both sides shows a store outside the slice.
+        // Guard bytes on both sides detect out-of-bounds stores.
         let mut sinks = vec![vec![0xa5u8; len + 128]; outputs];
         {
             let mut outs: Vec<&mut [u8]> = sinks

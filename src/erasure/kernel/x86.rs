@@ -1,15 +1,17 @@
-//! The kernel on x86-64: GFNI or byte shuffles, each with AVX-512 or AVX2.
+//! Reed-Solomon kernels for x86-64: GFNI or byte shuffles, each with AVX-512 or AVX2.
 //!
-//! The only file of this room that holds `unsafe` for shards. Two things need it: calling a
-//! function that is compiled for instructions which the CPU might lack, and loads and stores
-//! through pointers, because bounds checks in the inner loop cost more than its arithmetic.
-//! A [`Level`] exists only if its instructions were detected. Lengths are asserted by
-//! [`Level::combine`]. Tests compare every level with the definition at odd lengths and
-//! alignments, with margins that show a store outside a slice.
+//! Stores go through the cache. Non-temporal stores were 1.4 times as fast on cold 2+2 stripes, but
+//! every shard is hashed right after encoding, and the two steps together became 5 to 20% slower.
+//! Software prefetching also slowed cold stripes down.
 //!
-//! Stores go through the caches. Stores past them gave 1.4 times the speed on cold 2+2 stripes,
-//! but every shard is hashed as soon as it is coded, and coding and hashing together became 5 to
-//! 20 % slower. Prefetches beyond those of the CPU made cold stripes slower as well.
+//! # Safety
+//!
+//! This is the only erasure coding file with `unsafe` code. It is needed to call functions compiled
+//! for optional CPU features, and for pointer loads and stores, because bounds checks would cost
+//! more than the inner loop's arithmetic. A [`SimdLevel`] exists only if the CPU supports its
+//! instructions, and [`SimdLevel::combine`] asserts the slice lengths. Tests compare every level
+//! with a naive implementation at odd lengths and alignments, using guard bytes to detect
+//! out-of-bounds stores.
 #![allow(unsafe_code)]
 
 use std::arch::x86_64::{
@@ -33,14 +35,14 @@ const INPUTS_MAX: usize = Geometry::DRIVES_MAX;
 /// next pass finds the inputs in the L2 cache.
 const WINDOW: usize = 16 << 10;
 
-/// As many sums, unrolled, as fit the registers. With AVX-512 eight would fit too, but more passes
-/// over inputs in the cache were a fifth faster.
+/// The number of unrolled accumulators that fit into registers. AVX-512 could hold eight, but more
+/// passes over cached inputs were a fifth faster.
 const OUTPUTS_PER_PASS: usize = 4;
 
 /// The truth table of `a ^ b ^ c`.
 const XOR_OF_THREE: i32 = 0x96;
 
-/// A set of instructions that this CPU was found to have.
+/// An instruction set that this CPU is known to support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SimdLevel(Isa);
 
@@ -52,11 +54,12 @@ enum Isa {
     Avx2,
 }
 
-/// A pass over bytes `.1 .. .2` of all slices, compiled for some instructions.
+/// One pass over the byte range `(start, end)` of all slices, compiled for a specific instruction
+/// set.
 type Pass = unsafe fn(&[MatrixRow], &[&[u8]], &mut [&mut [u8]], (usize, usize));
 
 impl SimdLevel {
-    /// What this CPU can do, the fastest first.
+    /// Returns the supported levels, fastest first.
     pub(super) fn detect() -> [Option<Self>; 4] {
         let avx2 = is_x86_feature_detected!("avx2");
         let gfni = is_x86_feature_detected!("gfni");
@@ -78,7 +81,8 @@ impl SimdLevel {
         }
     }
 
-    /// Computes the beginning of a stripe's parity, if there is a faster way than the matrix, and says how many bytes.
+    /// Computes a prefix of the parity with the FFT, where that beats matrix multiplication.
+    /// Returns the prefix length in bytes.
     pub(super) fn encode_fft(self, data: &[&[u8]], parity: &mut [&mut [u8]]) -> usize {
         match self.0 {
             // SAFETY: this level was detected, so the CPU has AVX2.
@@ -87,7 +91,7 @@ impl SimdLevel {
         }
     }
 
-    /// As [`super::Kernel::combine`], from byte `start` on.
+    /// Like [`super::Kernel::combine`], starting at byte `start`.
     pub(super) fn combine(
         self,
         rows: &[MatrixRow],
@@ -237,7 +241,7 @@ unsafe fn store512<const R: usize, const U: usize>(
 ) {
     for (output, sums) in outputs.iter_mut().zip(sums) {
         for (u, sum) in sums.iter().enumerate() {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that the range is in bounds.
             unsafe { _mm512_storeu_si512(output.as_mut_ptr().add(at + 64 * u).cast(), *sum) };
         }
     }
@@ -250,13 +254,13 @@ unsafe fn store512<const R: usize, const U: usize>(
 unsafe fn load512<const U: usize>(input: &[u8], at: usize) -> [__m512i; U] {
     let mut bytes = [_mm512_setzero_si512(); U];
     for (u, bytes) in bytes.iter_mut().enumerate() {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the range is in bounds.
         *bytes = unsafe { _mm512_loadu_si512(input.as_ptr().add(at + 64 * u).cast()) };
     }
     bytes
 }
 
-/// The bit matrices of the first `R` rows, those of one input side by side.
+/// Returns the GFNI bit matrices of the first `R` rows, grouped by input.
 fn affine_matrices<const R: usize>(rows: &[MatrixRow]) -> [[u64; R]; INPUTS_MAX] {
     let mut matrices = [[0; R]; INPUTS_MAX];
     for (r, row) in rows.iter().enumerate().take(R) {
@@ -291,8 +295,8 @@ unsafe fn gfni256<const R: usize, const U: usize>(
         at += 32;
     }
     if at < end && end >= 32 {
-        // SAFETY: the 32 bytes before `end` lie within every slice. What was written of them is
-        // written again, the same: outputs are never inputs.
+        // SAFETY: the 32 bytes before `end` lie within every slice. The overlap is rewritten with
+        // the same values, because outputs never alias inputs.
         unsafe { step256::<R, 1>(&matrices, inputs, outputs, end - 32) };
     } else {
         bytewise(rows, inputs, outputs, at, end);
@@ -331,7 +335,7 @@ unsafe fn step256<const R: usize, const U: usize>(
 /// Products of one coefficient with 0..16, and with the multiples of 16.
 type ShuffleTables = [[u8; 16]; 2];
 
-/// The shuffles of the first `R` rows, those of one input side by side.
+/// Returns the shuffle tables of the first `R` rows, grouped by input.
 #[inline]
 fn shuffles<const R: usize>(rows: &[MatrixRow], inputs: usize) -> [[ShuffleTables; R]; INPUTS_MAX] {
     let mut shuffles = [[[[0; 16]; 2]; R]; INPUTS_MAX];
@@ -378,7 +382,7 @@ unsafe fn avx512<const R: usize, const U: usize>(
                 }
             }
         }
-        // SAFETY: likewise.
+        // SAFETY: `64 * U` bytes are left after `at`.
         unsafe { store512(outputs, &sums, at) };
         at += 64 * U;
     }
@@ -412,8 +416,8 @@ unsafe fn avx2<const R: usize, const U: usize>(
         at += 32;
     }
     if at < end && end >= 32 {
-        // SAFETY: the 32 bytes before `end` lie within every slice. What was written of them is
-        // written again, the same: outputs are never inputs.
+        // SAFETY: the 32 bytes before `end` lie within every slice. The overlap is rewritten with
+        // the same values, because outputs never alias inputs.
         unsafe { step_shuffle::<R, 1>(&shuffles, inputs, outputs, end - 32) };
     } else {
         bytewise(rows, inputs, outputs, at, end);
@@ -502,13 +506,13 @@ unsafe fn store256<const R: usize, const U: usize>(
 ) {
     for (output, sums) in outputs.iter_mut().zip(sums) {
         for (u, sum) in sums.iter().enumerate() {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that the range is in bounds.
             unsafe { _mm256_storeu_si256(output.as_mut_ptr().add(at + 32 * u).cast(), *sum) };
         }
     }
 }
 
-/// The same sums for the few bytes of a shard shorter than a vector.
+/// The scalar fallback for shards shorter than one vector.
 fn bytewise(
     rows: &[MatrixRow],
     inputs: &[&[u8]],

@@ -1,7 +1,7 @@
-//! MD5 (RFC 1321), which S3's ETags and `Content-MD5` ask for.
+//! MD5 (RFC 1321), as required for S3 ETags and `Content-MD5`.
 //!
-//! One stream is a chain of dependent steps that no CPU can hurry; several streams side by side
-//! cost hardly more than one. [`Md5::update_together`] takes them so.
+//! A single stream is a serial dependency chain, but SIMD can hash several streams in about the
+//! same time. [`Md5::update_many`] does so.
 
 mod rounds;
 #[cfg(target_arch = "x86_64")]
@@ -14,23 +14,23 @@ const BLOCK_LEN: usize = 64;
 /// The state before the first block (RFC 1321, section 3.3).
 const INITIAL: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 
-/// An MD5 computation over bytes that arrive in pieces.
+/// An incremental MD5 hasher.
 #[derive(Debug, Clone)]
 pub struct Md5 {
     state: [u32; 4],
-    /// Bytes that do not fill a block yet; `total_len % 64` of them count.
+    /// The incomplete last block. Its first `total_len % 64` bytes are valid.
     buffer: [u8; BLOCK_LEN],
     total_len: u64,
 }
 
-/// A stream's state, and whole blocks for it.
+/// A stream's state and the complete blocks to compress next.
 struct Lane<'a> {
     state: &'a mut [u32; 4],
     blocks: &'a [[u8; BLOCK_LEN]],
 }
 
 impl Lane<'_> {
-    /// Advances by the first `count` blocks, which are there, on integer registers.
+    /// Compresses the first `count` blocks with scalar code.
     fn advance(&mut self, count: usize) {
         for block in &self.blocks[..count] {
             *self.state = compress(*self.state, &words(block));
@@ -45,7 +45,7 @@ impl Default for Md5 {
 }
 
 impl Md5 {
-    /// A computation over no bytes yet.
+    /// Creates a hasher in the initial state.
     pub fn new() -> Self {
         Self {
             state: INITIAL,
@@ -66,21 +66,23 @@ impl Md5 {
         }
     }
 
-    /// Appends to each stream its own pieces, as [`Md5::update`] would one after the other, but
-    /// side by side on the CPU's vectors. Gains most when all get about as many bytes, however these
-    /// are cut, and there are as many streams as [`Md5::lanes`].
+    /// Appends each stream's buffers to it, like [`Md5::update`], but processes the streams in
+    /// parallel with SIMD.
+    ///
+    /// This is most efficient with [`Md5::lanes`] streams of similar total length, however their
+    /// input is split.
     pub fn update_many<'a, P: AsRef<[u8]> + 'a>(
         streams: impl IntoIterator<Item = (&'a mut Self, &'a [P])>,
     ) {
         append(Kernel::best(), streams);
     }
 
-    /// How many streams this CPU advances in the time of one.
+    /// Returns the number of streams that this CPU can hash in parallel.
     pub fn lanes() -> usize {
         Kernel::best().lanes_max()
     }
 
-    /// The hash of everything appended.
+    /// Returns the digest of all input.
     pub fn finalize(mut self) -> [u8; 16] {
         // A one bit, zeros to fill all but 8 bytes of a block, and the length in bits.
         let bits = self.total_len.wrapping_mul(8);
@@ -100,8 +102,8 @@ impl Md5 {
         usize::try_from(self.total_len % 64).expect("below 64")
     }
 
-    /// Takes up what fits into the block that was begun, and keeps what follows the last whole
-    /// block. The blocks between are left for the caller: they come next.
+    /// Fills the buffered block from the start of `bytes` and buffers the incomplete end. Returns
+    /// the complete blocks in between, which the caller must compress next.
     fn buffer_partial_blocks<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [[u8; BLOCK_LEN]] {
         let buffered = self.buffered_len();
         self.total_len = self.total_len.wrapping_add(bytes.len() as u64);
@@ -120,7 +122,7 @@ impl Md5 {
     }
 }
 
-/// One way to advance lanes. All ways give the same states.
+/// An implementation of the compression function. All produce identical results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kernel {
     #[cfg(target_arch = "x86_64")]
@@ -145,7 +147,7 @@ impl Kernel {
         }
     }
 
-    /// Advances the lanes, [`Kernel::lanes_max`] at most, by `count` blocks, which all have.
+    /// Compresses `count` blocks in each of at most [`Kernel::lanes_max`] lanes.
     fn advance(self, lanes: &mut [Lane<'_>], count: usize) {
         match self {
             #[cfg(target_arch = "x86_64")]
@@ -155,7 +157,7 @@ impl Kernel {
     }
 }
 
-/// Appends to all streams, always to as many side by side as the kernel takes.
+/// Updates all streams, using as many lanes at a time as the kernel supports.
 fn append<'a, P: AsRef<[u8]> + 'a>(
     kernel: Kernel,
     streams: impl IntoIterator<Item = (&'a mut Md5, &'a [P])>,

@@ -1,15 +1,15 @@
-//! The compression function of MD5 (RFC 1321, section 3.4), over words that may be vectors with a
-//! stream in each lane.
+//! The MD5 compression function (RFC 1321, section 3.4), generic over scalar words and vectors with
+//! one stream per lane.
 
 use std::array;
 #[cfg(not(target_arch = "x86_64"))]
-use std::convert::identity as ahead;
+use std::convert::identity as precompute;
 use std::hint::black_box;
 
 #[cfg(target_arch = "x86_64")]
 use super::x86::precompute;
 
-/// A 32-bit word of one stream, or of several streams side by side.
+/// A 32-bit word of one stream, or a vector of words from several streams.
 pub(super) trait Word: Copy {
     /// The sum, modulo 2^32.
     fn add(self, other: Self) -> Self;
@@ -45,7 +45,7 @@ impl Word for u32 {
     }
 
     fn g(self, y: Self, z: Self, sum: Self) -> Self {
-        // A sum of bits that never meet: its parts need not wait for each other.
+        // The two terms have disjoint bits, so they can be added independently instead of ORed.
         precompute(sum.add(y & !z)).add(self & z)
     }
 
@@ -71,11 +71,11 @@ const SINES: &[u32; 64] = &[
     0x6fa87e4f, 0xfe2ce6e0, 0xa3014314, 0x4e0811a1, 0xf7537e82, 0xbd3af235, 0x2ad7d2bb, 0xeb86d391,
 ];
 
-/// The state after one more block, whose sixteen words are `words`.
+/// Returns the state after compressing one block of sixteen words.
 #[inline(always)]
 pub(super) fn compress<W: Word>(state: [W; 4], words: &[W; 16]) -> [W; 4] {
-    // Else the compiler would add the constants last, where each step waits for the one before:
-    // that made all kernels a fifth slower.
+    // Hide the constants from the compiler. It would otherwise add them last, on the critical path,
+    // which made all kernels a fifth slower.
     let sines = black_box(SINES);
     let [mut a, mut b, mut c, mut d] = state;
     // The word and constant of step `i` of a round that begins at `from` and takes every

@@ -1,10 +1,13 @@
-//! MD5 on x86-64 vectors: sixteen streams side by side with AVX-512, eight with AVX2. On Intel's AVX-512, fewer
-//! streams are faster on shorter vectors, and so is a lone one.
+//! Multi-buffer MD5 for x86-64: 16 streams in parallel with AVX-512, or 8 with AVX2. On Intel CPUs
+//! with AVX-512, 256-bit vectors are fastest for up to 8 streams, even for a single one.
 //!
-//! The only file of this module that holds `unsafe`. A [`Level`] exists only if its instructions
-//! were detected. A vector value is made only in functions that run behind such a level, so the
-//! methods on vectors, which need the same instructions, are safe to call. Loads through pointers
-//! read whole blocks of 64 bytes, by their type. Tests compare every level with RFC 1321.
+//! # Safety
+//!
+//! This is the only MD5 file with `unsafe` code. A [`SimdLevel`] exists only if the CPU supports
+//! its instructions. Vector values are created only in functions reached through such a level, so
+//! their methods, which need the same instructions, are safe to call. Pointer loads read from
+//! blocks whose type guarantees 64 bytes. Tests check every level against a reference
+//! implementation.
 #![allow(unsafe_code)]
 
 use std::arch::asm;
@@ -21,20 +24,21 @@ use std::arch::x86_64::{
 use super::Lane;
 use super::rounds::{Word, compress};
 
-/// A set of instructions that this CPU was found to have.
+/// An instruction set that this CPU is known to support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SimdLevel(Isa);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Isa {
-    /// With vectors of 256 bits whose instructions take one cycle: a step takes four, fewer than on integers.
+    /// AVX-512 with single-cycle 256-bit instructions. An MD5 step takes four cycles, fewer than in
+    /// scalar code.
     Avx512Vl,
     Avx512,
     Avx2,
 }
 
 impl SimdLevel {
-    /// What this CPU can do, the fastest first.
+    /// Returns the supported levels, fastest first.
     pub(super) fn detect() -> [Option<Self>; 3] {
         let avx512 = is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl");
         // Only AMD has SSE4a. From Zen 5 on, its vector instructions take two cycles.
@@ -47,7 +51,7 @@ impl SimdLevel {
         ]
     }
 
-    /// How many streams one call of [`Level::advance`] takes.
+    /// Returns the maximum number of streams per call of [`Self::advance`].
     pub(super) fn lanes_max(self) -> usize {
         match self.0 {
             Isa::Avx512Vl | Isa::Avx512 => 16,
@@ -55,8 +59,8 @@ impl SimdLevel {
         }
     }
 
-    /// Advances every lane by its first `count` blocks, which it has. Takes the first
-    /// [`Level::lanes_max`] lanes and leaves others alone.
+    /// Compresses the first `count` blocks of each lane, which must have that many. Lanes beyond
+    /// [`Self::lanes_max`] are ignored.
     pub(super) fn advance(self, lanes: &mut [Lane<'_>], count: usize) {
         match (self.0, lanes) {
             // SAFETY: AVX-512 F and VL were detected.
@@ -70,11 +74,14 @@ impl SimdLevel {
     }
 }
 
-/// The same word, computed while the step before is under way. The compiler cannot see through this: else it moves some of
-/// the terms behind the one that each step waits for, which makes the chain a third longer.
+/// An optimisation barrier that returns `word` unchanged.
+///
+/// It keeps the computation of `word` off the critical path. Otherwise the compiler reorders the
+/// additions so that they wait for the previous step, which lengthens the dependency chain by a
+/// third.
 #[inline(always)]
 pub(super) fn precompute(mut word: u32) -> u32 {
-    // SAFETY: it has no instruction.
+    // SAFETY: the assembly block is empty.
     unsafe { asm!("/* {:e} */", inout(reg) word, options(pure, nomem, nostack, preserves_flags)) };
     word
 }
@@ -85,57 +92,57 @@ const G: i32 = 0b1110_0100;
 const H: i32 = 0b1001_0110;
 const I: i32 = 0b0011_1001;
 
-/// A [`Word`] of AVX-512, by its instructions to add, make a constant, rotate, and apply a truth table. It may be made
-/// only where the CPU has AVX-512 F and VL.
+/// Implements [`Word`] from the AVX-512 intrinsics for add, broadcast, rotate and ternary logic.
+/// Values of the type may be created only if the CPU has AVX-512 F and VL.
 macro_rules! word {
     ($word:ident, $add:ident, $constant:ident, $rotate:ident, $logic:ident) => {
         impl Word for $word {
             #[inline(always)]
             fn add(self, other: Self) -> Self {
-                // SAFETY: there is a word, so the CPU has its instructions.
+                // SAFETY: a value of this type exists only if the CPU has the instructions.
                 Self(unsafe { $add(self.0, other.0) })
             }
 
             #[inline(always)]
             fn add_constant(self, constant: u32) -> Self {
-                // SAFETY: likewise.
+                // SAFETY: as in `add`.
                 Self(unsafe { $add(self.0, $constant(constant.cast_signed())) })
             }
 
             #[inline(always)]
             fn rotate<const LEFT: i32, const RIGHT: i32>(self) -> Self {
-                // SAFETY: likewise.
+                // SAFETY: as in `add`.
                 Self(unsafe { $rotate::<LEFT>(self.0) })
             }
 
             #[inline(always)]
             fn f(self, y: Self, z: Self, sum: Self) -> Self {
-                // SAFETY: likewise.
+                // SAFETY: as in `add`.
                 sum.add(Self(unsafe { $logic::<F>(self.0, y.0, z.0) }))
             }
 
             #[inline(always)]
             fn g(self, y: Self, z: Self, sum: Self) -> Self {
-                // SAFETY: likewise.
+                // SAFETY: as in `add`.
                 sum.add(Self(unsafe { $logic::<G>(self.0, y.0, z.0) }))
             }
 
             #[inline(always)]
             fn h(self, y: Self, z: Self, sum: Self) -> Self {
-                // SAFETY: likewise.
+                // SAFETY: as in `add`.
                 sum.add(Self(unsafe { $logic::<H>(self.0, y.0, z.0) }))
             }
 
             #[inline(always)]
             fn i(self, y: Self, z: Self, sum: Self) -> Self {
-                // SAFETY: likewise.
+                // SAFETY: as in `add`.
                 sum.add(Self(unsafe { $logic::<I>(self.0, y.0, z.0) }))
             }
         }
     };
 }
 
-/// One word of sixteen streams. Made only in [`sixteen`].
+/// One word from each of 16 streams. Created only in [`advance_x16`].
 #[derive(Clone, Copy)]
 struct U32x16(__m512i);
 
@@ -152,7 +159,7 @@ fn advance_x16(lanes: &mut [Lane<'_>], count: usize) {
     let mut inputs: [&[[u8; 64]]; 16] = [&[]; 16];
     let mut columns = [[0u32; 16]; 4];
     for (i, input) in inputs.iter_mut().enumerate() {
-        // Lanes that are not there repeat the first; what they compute is dropped.
+        // Unused lanes duplicate the first, and their results are discarded.
         let Some(lane) = lanes.get(i).or(lanes.first()) else {
             return;
         };
@@ -210,11 +217,11 @@ fn transpose16(mut rows: [__m512i; 16]) -> [U32x16; 16] {
     words
 }
 
-/// One word of eight streams.
+/// One word from each of 8 streams.
 #[derive(Clone, Copy)]
 struct U32x8(__m256i);
 
-// SAFETY of all methods: an `Eight` is made only in `eight`, whose caller has AVX2.
+// SAFETY of all methods: a `U32x8` is created only in `advance_x8`, which requires AVX2.
 impl Word for U32x8 {
     #[inline(always)]
     fn add(self, other: Self) -> Self {
@@ -279,11 +286,11 @@ impl Word for U32x8 {
 }
 
 impl U32x8 {
-    /// As [`ahead`].
+    /// The vector version of [`precompute`].
     #[inline]
     #[target_feature(enable = "avx2")]
     fn precompute(mut self) -> Self {
-        // SAFETY: it has no instruction.
+        // SAFETY: the assembly block is empty.
         unsafe {
             asm!("/* {} */", inout(ymm_reg) self.0, options(pure, nomem, nostack, preserves_flags))
         };
@@ -291,7 +298,7 @@ impl U32x8 {
     }
 }
 
-/// The same with the instructions of AVX-512. Made only in [`eight_short`].
+/// Like [`U32x8`], but uses AVX-512 VL. Created only in [`advance_x8_vl`].
 #[derive(Clone, Copy)]
 struct U32x8Vl(__m256i);
 
@@ -327,7 +334,7 @@ fn advance_x8_with(
     let mut inputs: [&[[u8; 64]]; 8] = [&[]; 8];
     let mut columns = [[0u32; 8]; 4];
     for (i, input) in inputs.iter_mut().enumerate() {
-        // Lanes that are not there repeat the first; what they compute is dropped.
+        // Unused lanes duplicate the first, and their results are discarded.
         let Some(lane) = lanes.get(i).or(lanes.first()) else {
             return;
         };

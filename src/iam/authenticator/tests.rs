@@ -34,7 +34,7 @@ fn drive(set: u16) -> Arc<dyn Drive> {
     Arc::new(MemoryDrive::new(identity, u64::from(set)))
 }
 
-/// A ledger in memory that knows root and eve, who may read and write.
+/// Returns an in-memory IAM with root and the user `eve`, who has the `readwrite` policy.
 async fn new_iam() -> Iam {
     let secret = ClusterSecret::generate().unwrap();
     let cluster_state =
@@ -83,7 +83,7 @@ async fn assign(iam: &Iam, policy: &str) {
     .await;
 }
 
-/// Who sends a request that is signed with this secret, and carries this token.
+/// Authenticates a request signed with the given secret and session token.
 async fn authenticate(
     iam: &Iam,
     (name, secret): (&str, SecretKey),
@@ -110,7 +110,7 @@ async fn authenticate(
     authenticated.map_err(|error| error.code)
 }
 
-/// Whether a request that is signed so is let list buckets at this time.
+/// Authenticates and authorises a ListBuckets request by `name` at `now_ms`.
 async fn authorize_list_buckets(iam: &Iam, name: &str, now_ms: u64) -> Result<Permit, ErrorCode> {
     let secret = SecretKey::new(credential(name).secret_key);
     let authenticated = authenticate(iam, (name, secret), None, now_ms).await?;
@@ -173,7 +173,7 @@ async fn service_account_is_rejected_after_expiry() {
     assert_eq!(unknown, Err(ErrorCode::InvalidAccessKeyId));
 }
 
-/// A release that comes back to an older one may have left such a policy.
+/// A downgrade can leave behind a policy that only the newer release can parse.
 #[tokio::test]
 async fn unparsable_policy_denies_everything() {
     let iam = new_iam().await;

@@ -1,5 +1,5 @@
-//! Prints what one decision costs about a user who has ten policies of a hundred statements, one of their own and three by
-//! each of three groups: from the ledger's state on, with nothing kept of the decisions before.
+//! Measures one authorisation decision for a user with ten policies of 100 statements: one attached
+//! directly, and three through each of three groups. Decision results are not cached.
 #![expect(clippy::print_stdout, reason = "a program that prints a table")]
 
 use std::collections::BTreeSet;
@@ -24,13 +24,13 @@ use types::{BucketName, DeploymentId, DriveId, ObjectKey, Timestamp};
 const POLICIES: usize = 10;
 const STATEMENTS: usize = 100;
 const GROUPS: usize = 3;
-/// Of many short rounds the fastest counts: whatever else runs here disturbs the others.
+/// The fastest of many short rounds is reported, to filter out noise from other processes.
 const ROUNDS: usize = 500;
 const DECISIONS: u32 = 200;
 const USER: &str = "eve";
 const SECRET: &str = "secret of eve";
 
-/// What a statement is about, by its number.
+/// Maps the index of a statement to its resource pattern.
 type ResourcePattern = fn(usize) -> String;
 
 async fn open_cluster_state() -> Arc<ClusterState> {
@@ -44,9 +44,9 @@ async fn open_cluster_state() -> Arc<ClusterState> {
     let drive = Arc::new(MemoryDrive::new(identity, 0)) as Arc<dyn Drive>;
     let secret = ClusterSecret::generate().expect("randomness");
     let cluster_state = ClusterState::open(ClusterStateConfig::single_node(vec![drive], secret, 1));
-    let cluster_state = cluster_state.await.expect("a ledger in memory");
+    let cluster_state = cluster_state.await.expect("in-memory cluster state");
     let ready = cluster_state.wait_ready(Duration::from_secs(10));
-    ready.await.expect("a ledger that leads itself");
+    ready.await.expect("a single node elects itself");
     cluster_state
 }
 
@@ -82,8 +82,8 @@ async fn create_users(cluster_state: &ClusterState) {
     }
 }
 
-/// Gives the user policies whose statements are about what `resource` says for each. One of ten denies what comes from
-/// elsewhere.
+/// Attaches policies whose statements cover `resource(index)`. Every tenth statement denies
+/// requests from outside 10.0.0.0/8.
 async fn attach_policies(cluster_state: &ClusterState, resource: ResourcePattern) {
     let statement = |index: usize| {
         let (effect, operator) = match index % 10 {
@@ -122,7 +122,7 @@ async fn attach_policies(cluster_state: &ClusterState, resource: ResourcePattern
     }
 }
 
-/// The user, who has signed a request.
+/// Returns the context of a request signed by the user.
 async fn request_context(iam: &Iam) -> RequestContext {
     let (method, now) = (Method::GET, Timestamp::from_millis(1_800_000_000_000));
     let mut headers = HeaderMap::new();

@@ -1,4 +1,4 @@
-//! Answers of key sources, bounded in age and number.
+//! A cache of key source responses, bounded in age and size.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::Error;
 
-/// Some 500 bytes each.
+/// Maximum number of entries, of about 500 bytes each.
 pub(super) const ENTRIES_MAX: usize = 10_000;
 
 pub(super) struct Cache<K, V> {
@@ -30,7 +30,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         Self { ttl, entries }
     }
 
-    /// What is kept, or else what `ask` answers. All who come meanwhile share that answer; a failure is not kept.
+    /// Returns the cached value, or runs `load`. Concurrent callers share its result. Errors are
+    /// not cached.
     pub(super) async fn get_or_load(
         &self,
         key: &K,
@@ -47,16 +48,16 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
             }
             result
         };
-        // Boxed, lest every request carry the room for what few of them do.
+        // Boxed, so that the rare cache miss does not enlarge the future of every request.
         Box::pin(async { entry.result.get_or_init(init).await.clone() }).await
     }
 
-    /// Says whether there was something to forget.
+    /// Removes an entry, and returns whether it existed.
     pub(super) fn remove(&self, key: &K) -> bool {
         self.entries.write().remove(key).is_some()
     }
 
-    /// Drops what is too old.
+    /// Removes the expired entries.
     pub(super) fn evict_expired(&self) {
         self.entries.write().retain(|_, entry| self.is_fresh(entry));
     }
@@ -77,7 +78,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
             return Arc::clone(entry);
         }
         if entries.len() >= ENTRIES_MAX {
-            // Any eighth: to know the least used ones would cost each request something.
+            // Evict an arbitrary eighth. Tracking recency would add a cost to every request.
             let mut numbers = (0..8).cycle();
             entries.retain(|_, _| numbers.next() != Some(0));
         }

@@ -1,4 +1,4 @@
-//! Master keys that an operator gives to each node.
+//! Master keys from the configuration of each node.
 
 use std::collections::BTreeSet;
 
@@ -7,17 +7,21 @@ use crypto::KeyEncryptionKey;
 
 use crate::{Error, GeneratedKey, KeyServer};
 
-const MANUAL_ONLY: &str = "static keys are made and rotated in SARSEN_KMS_SECRET_KEY of each node";
+const MANUAL_ONLY: &str =
+    "create and rotate static keys by editing SARSEN_KMS_SECRET_KEY on every node";
 
-/// Names and keys, the default first. Of several versions with one name the first is the newest. Bucket keys are derived, and
-/// what stands for them in envelopes is the fingerprint of the version.
+/// Named master keys, the default first. Among entries with the same name, the first is the newest
+/// version.
+///
+/// Bucket keys are derived from the master key, so an envelope stores the version's fingerprint in
+/// place of a wrapped key.
 pub struct StaticKeys(pub Vec<(String, KeyEncryptionKey)>);
 
 impl StaticKeys {
-    /// What envelopes call this source.
+    /// The name of this source in envelopes.
     pub const KIND: &str = "static";
 
-    /// All versions, as `static/NAME#FINGERPRINT`.
+    /// Returns all versions, as `static/NAME#FINGERPRINT`.
     pub fn paths(&self) -> impl Iterator<Item = String> {
         self.versions()
             .map(|version| format!("{}/{version}", Self::KIND))
@@ -30,7 +34,7 @@ impl StaticKeys {
         self.0.iter().map(version)
     }
 
-    /// The newest version that fits.
+    /// Returns the newest version of `name` that satisfies `predicate`.
     fn find(
         &self,
         name: &str,

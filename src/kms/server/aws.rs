@@ -17,7 +17,7 @@ pub(super) use kms::AwsKms;
 pub use login::{AwsCredentials, AwsLogin};
 pub(super) use secrets::SecretsManager;
 
-/// An account's services in one region.
+/// The region and credentials for AWS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AwsConfig {
     /// The region.
@@ -42,7 +42,8 @@ impl Aws {
         let response = self.send(action, body).await?;
         match exception(&response) {
             "NotFound" | "ResourceNotFound" | "Disabled" | "InvalidArn" => Err(name.not_found()),
-            // Pending deletion or import. The same exception tells of a key store that is disconnected.
+            // Pending deletion or import. A disconnected key store raises the same exception, so
+            // check the message.
             "KMSInvalidState" if response.message().to_lowercase().contains("pending") => {
                 Err(name.not_found())
             }
@@ -62,7 +63,7 @@ impl Aws {
         }
     }
 
-    /// Any answer but one that refuses the credentials themselves.
+    /// Sends a signed request. Returns error responses too, unless they reject the credentials.
     async fn exchange(&self, action: &str, body: Value) -> Result<Response, Error> {
         let login = self.config.login.credentials(&self.transport);
         let credentials = self.session.token(login).await?;
@@ -102,7 +103,7 @@ impl Aws {
     }
 }
 
-/// `NotFound` for `com.amazonaws.kms#NotFoundException`.
+/// Returns the short exception name: `NotFound` for `com.amazonaws.kms#NotFoundException`.
 fn exception(response: &Response) -> &str {
     let name = response
         .optional_text("/__type")

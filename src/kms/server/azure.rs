@@ -1,5 +1,6 @@
-//! The secrets of Azure Key Vault (<https://learn.microsoft.com/rest/api/keyvault/secrets/>). Each version of a secret is
-//! one of a master key; versions are immutable and stay.
+//! Azure Key Vault secrets (<https://learn.microsoft.com/rest/api/keyvault/secrets/>).
+//!
+//! Each secret version holds one master key version. Versions are immutable and are retained.
 
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ pub enum AzureLogin {
     ManagedIdentity {
         /// The URL of the instance metadata service.
         url: String,
-        /// Which identity, if it is user-assigned.
+        /// The client ID of a user-assigned identity.
         client_id: Option<String>,
     },
 }
@@ -110,7 +111,8 @@ impl KeyVault {
         self.transport.log_in(url, request).await?.access_token()
     }
 
-    /// What tokens are for. National clouds have domains of their own, such as `vault.azure.cn`.
+    /// Returns the OAuth resource. National clouds have their own domains, such as
+    /// `vault.azure.cn`.
     fn resource(&self) -> String {
         let host = self.transport.host().trim_end_matches(":443");
         let domain = host
@@ -122,7 +124,7 @@ impl KeyVault {
 
 #[async_trait]
 impl SecretStore for KeyVault {
-    /// The vault ignores case and policies do not, so each key has one spelling only.
+    /// Allows only lower case, because Key Vault ignores case and policies do not.
     fn is_name_char(character: char) -> bool {
         matches!(character, 'a'..='z' | '0'..='9' | '-')
     }
@@ -141,7 +143,7 @@ impl SecretStore for KeyVault {
         })
     }
 
-    /// Nodes that race add a version each, and both stay readable.
+    /// Concurrent calls add one version each, and all stay readable.
     async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let found = self.fetch(name, None).await?;
         if !is_not_found(&found) {
@@ -162,7 +164,7 @@ impl SecretStore for KeyVault {
             let secrets = page.list_field("/value", "/id").map(last_segment);
             let key_names = secrets.filter_map(|secret| secret.strip_prefix(&self.prefix));
             names.extend(key_names.map(str::to_owned));
-            // Only the query is followed: our token goes to no other host.
+            // Use only the link's query, so that the token is never sent to another host.
             match page
                 .optional_text("/nextLink")
                 .and_then(|link| link.split_once('?'))

@@ -1,4 +1,4 @@
-//! What this node shows in mutual TLS.
+//! Client certificates for mutual TLS with a key server.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use zeroize::Zeroizing;
 
-/// What stands before the seed of an Ed25519 key in PKCS #8 (RFC 8410, 10.3).
+/// The bytes before the seed of an Ed25519 key in PKCS #8 (RFC 8410, 10.3).
 const ED25519_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// A client certificate and its private key.
@@ -20,13 +20,13 @@ const ED25519_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70
 pub struct ClientCertificate(Arc<CertifiedKey>);
 
 impl ClientCertificate {
-    /// From a chain and its key.
+    /// Wraps a certificate chain and its key.
     pub fn new(key: CertifiedKey) -> Self {
         Self(Arc::new(key))
     }
 
-    /// From an API key of KES: `kes:v1:`, then in base64 a zero and the seed of an Ed25519 key. The certificate is
-    /// self-signed: KES looks at its public key alone.
+    /// Creates a certificate from a KES API key: `kes:v1:`, then a zero byte and an Ed25519 seed in
+    /// Base64. It is self-signed, because KES checks only the public key.
     pub fn from_api_key(text: &str) -> Option<Self> {
         let bytes = Zeroizing::new(BASE64_STANDARD.decode(text.strip_prefix("kes:v1:")?).ok()?);
         let seed = bytes.strip_prefix(&[0]).filter(|seed| seed.len() == 32)?;

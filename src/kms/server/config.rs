@@ -1,4 +1,4 @@
-//! Which key server is meant.
+//! Key server configuration.
 
 use std::path::PathBuf;
 
@@ -13,18 +13,18 @@ use super::transport::Transport;
 use super::vault::{Kv, Transit, VaultConfig};
 use super::{ClientCertificate, KeyServer, VendorApi};
 
-/// One key server.
+/// The configuration of one key server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerConfig {
-    /// What it is, and how to log in.
+    /// The type of the server, and how to log in.
     pub service: Service,
-    /// Its URLs, without a slash at the end. The next one takes over when one fails.
+    /// Its URLs in failover order, without trailing slashes.
     pub endpoints: Vec<String>,
     /// The master key for requests that name none.
     pub default_key: String,
     /// Files, and directories of files, with the certificate authorities to trust.
     pub ca_paths: Vec<PathBuf>,
-    /// For mutual TLS.
+    /// The client certificate for mutual TLS.
     pub certificate: Option<ClientCertificate>,
 }
 
@@ -33,7 +33,7 @@ pub struct ServerConfig {
 pub enum Service {
     /// The transit engine of Vault or OpenBao.
     VaultTransit(VaultConfig),
-    /// Their key-value engine, version 2.
+    /// The key-value engine (version 2) of Vault or OpenBao.
     VaultKv {
         /// Where the engine is, and how to log in.
         vault: VaultConfig,
@@ -46,7 +46,7 @@ pub enum Service {
     AwsSecrets {
         /// The region, and how to log in.
         aws: AwsConfig,
-        /// What the names of our secrets start with.
+        /// The name prefix of the secrets that hold master keys.
         prefix: String,
     },
     /// Google Cloud Secret Manager.
@@ -55,17 +55,17 @@ pub enum Service {
         project: String,
         /// How to log in.
         login: GcpLogin,
-        /// What the names of our secrets start with.
+        /// The name prefix of the secrets that hold master keys.
         prefix: String,
     },
     /// The secrets of an Azure Key Vault.
     AzureVault {
         /// How to log in.
         login: AzureLogin,
-        /// What the names of our secrets start with.
+        /// The name prefix of the secrets that hold master keys.
         prefix: String,
     },
-    /// KES, which knows its clients by their certificates.
+    /// KES, which authenticates clients by certificate.
     Kes,
 }
 
@@ -83,7 +83,8 @@ impl ServerConfig {
         }
     }
 
-    /// Its client, which connects when it is first called. `tls` is to trust [`authorities`](Self::authorities).
+    /// Creates a client without connecting. `tls` must trust the CAs in
+    /// [`ca_paths`](Self::ca_paths).
     pub fn client(&self, mut tls: ClientConfig) -> Box<dyn KeyServer> {
         if let Some(certificate) = &self.certificate {
             tls.client_auth_cert_resolver = certificate.resolver();

@@ -1,5 +1,6 @@
-//! Google Cloud Secret Manager (<https://cloud.google.com/secret-manager/docs/reference/rest>). Each version of a secret
-//! is one of a master key; versions are immutable and stay.
+//! Google Cloud Secret Manager (<https://cloud.google.com/secret-manager/docs/reference/rest>).
+//!
+//! Each secret version holds one master key version. Versions are immutable and are retained.
 
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ pub struct ServiceAccount {
 }
 
 impl ServiceAccount {
-    /// Reads the JSON of such a file, and wipes it.
+    /// Parses a JSON key file and zeroizes `text`. Returns `None` if it is invalid.
     pub fn parse(text: String) -> Option<Self> {
         let mut file: Value = serde_json::from_str(&Zeroizing::new(text)).ok()?;
         let fields = ["client_email", "private_key_id", "private_key", "token_uri"];
@@ -58,7 +59,7 @@ impl ServiceAccount {
         account.key_pair().and(Some(account))
     }
 
-    /// A JWT that asks for an access token (RFC 7523).
+    /// Signs the JWT that is exchanged for an access token (RFC 7523).
     fn assertion(&self) -> Option<SecretKey> {
         let now = now().as_secs();
         let header = json!({ "alg": "RS256", "typ": "JWT", "kid": self.key_id });
@@ -174,7 +175,8 @@ impl SecretStore for SecretManager {
         })
     }
 
-    /// Completes a secret that was left without a version. Nodes that race add one each, and both stay readable.
+    /// Also completes a secret that was left without a version. Concurrent calls add one version
+    /// each, and all stay readable.
     async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let request = Request::post(format!("{}?secretId={}{name}", self.secrets, self.prefix));
         let body = json!({ "replication": { "automatic": {} } });

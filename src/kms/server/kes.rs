@@ -1,4 +1,4 @@
-//! KES, by its "Server API" (<https://min.io/docs/kes/concepts/server-api/>).
+//! A client for the KES server API (<https://min.io/docs/kes/concepts/server-api/>).
 
 use async_trait::async_trait;
 use crypto::KeyEncryptionKey;
@@ -56,11 +56,11 @@ impl VendorApi for Kes {
 
     async fn rotate(&self, _: KeyName<'_>) -> Result<(), Error> {
         Err(Error::Unsupported(
-            "keys of KES have no versions; create another key and re-wrap",
+            "KES keys have no versions; create another key and re-wrap",
         ))
     }
 
-    /// Newer servers answer with a list of names, older ones with a line for each key.
+    /// Accepts both a list of names (newer servers) and one JSON line per key (older ones).
     async fn list(&self) -> Result<Vec<String>, Error> {
         let response = self
             .0

@@ -13,7 +13,7 @@ use zeroize::{Zeroize, Zeroizing};
 use super::wrap::Key;
 use crate::Error;
 
-/// Where the vendors put the text of an error.
+/// JSON pointers to the error message in the vendors' responses.
 const ERROR_MESSAGE_FIELDS: [&str; 6] = [
     "/errors/0",
     "/error/message",
@@ -23,7 +23,7 @@ const ERROR_MESSAGE_FIELDS: [&str; 6] = [
     "/__type",
 ];
 const MESSAGE_LEN_MAX: usize = 300;
-/// A body that outgrows its buffer leaves a copy behind.
+/// Initial capacity of a body. A reallocation would leave an unwiped copy behind.
 const BODY_CAPACITY: usize = 8 << 10;
 
 pub(super) struct Request {
@@ -58,7 +58,7 @@ impl Request {
         }
     }
 
-    /// A value that no header can carry is left out, and the server refuses the request.
+    /// Sets a sensitive header. An invalid value is omitted, so the server will reject the request.
     pub(super) fn header(mut self, name: &'static str, value: &str) -> Self {
         let value = Bytes::from_owner(Zeroizing::new(value.as_bytes().to_vec()));
         if let Ok(mut value) = HeaderValue::from_maybe_shared(value) {
@@ -77,7 +77,7 @@ impl Request {
 
     pub(super) fn json(mut self, mut json: Value) -> Self {
         let mut body = Zeroizing::new(Vec::with_capacity(BODY_CAPACITY));
-        serde_json::to_writer(&mut *body, &json).expect("a vector takes any JSON");
+        serde_json::to_writer(&mut *body, &json).expect("writing JSON to a Vec cannot fail");
         wipe(&mut json);
         self.body = Bytes::from_owner(body);
         self.header("content-type", "application/json")
@@ -95,7 +95,7 @@ impl Request {
     }
 }
 
-/// Fields are named by JSON pointers (RFC 6901).
+/// A buffered response. Its accessors take JSON pointers (RFC 6901).
 pub(super) struct Response {
     pub(super) status: u16,
     body: Zeroizing<Vec<u8>>,
@@ -108,7 +108,7 @@ impl Response {
         Self { status, body, json }
     }
 
-    /// Itself, if it reports success.
+    /// Converts a status other than 2xx to an error.
     pub(super) fn check_status(self) -> Result<Self, Error> {
         match self.status {
             200..300 => Ok(self),
@@ -117,7 +117,7 @@ impl Response {
         }
     }
 
-    /// The same for a login, where wrong credentials count as a bad request too.
+    /// Like `check_status`, but also treats 400 as wrong credentials.
     pub(super) fn check_login_status(self) -> Result<Self, Error> {
         match self.status {
             400 | 401 | 403 => Err(Error::Denied(format!("login: {}", self.summary()))),
@@ -125,7 +125,7 @@ impl Response {
         }
     }
 
-    /// The text of the error, or nothing.
+    /// Returns the error message, or an empty string.
     pub(super) fn message(&self) -> &str {
         let message = ERROR_MESSAGE_FIELDS
             .iter()
@@ -135,7 +135,7 @@ impl Response {
             .unwrap_or_default()
     }
 
-    /// Status and error in one short line.
+    /// Formats the status and error message as one short line.
     pub(super) fn summary(&self) -> String {
         let message = self.message().chars().take(MESSAGE_LEN_MAX);
         let line = format!("HTTP {} {}", self.status, String::from_iter(message));
@@ -157,14 +157,14 @@ impl Response {
         self.optional_text(field).ok_or_else(|| malformed(field))
     }
 
-    /// A number, in quotes or not.
+    /// Returns a numeric field, which may be quoted.
     pub(super) fn number(&self, field: &str) -> Result<u64, Error> {
         let number = self.json.pointer(field).and_then(Value::as_u64);
         let number = number.or_else(|| self.optional_text(field)?.parse().ok());
         number.ok_or_else(|| malformed(field))
     }
 
-    /// Bytes in base64.
+    /// Decodes a Base64 field.
     pub(super) fn bytes(&self, field: &str) -> Result<Vec<u8>, Error> {
         BASE64_STANDARD
             .decode(self.text(field)?)
@@ -175,7 +175,7 @@ impl Response {
         Key::from_base64(self.text(field)?).ok_or_else(|| malformed(field))
     }
 
-    /// One field of every item of a list. Vendors leave empty lists out.
+    /// Returns one field of every item of a list. A missing list counts as empty.
     pub(super) fn list_field(&self, list: &str, field: &str) -> impl Iterator<Item = &str> {
         let items = self.json.pointer(list).and_then(Value::as_array);
         items
@@ -184,14 +184,14 @@ impl Response {
             .filter_map(move |item| item.pointer(field)?.as_str())
     }
 
-    /// The text of an element, if the body is XML.
+    /// Returns the text of an element of an XML body.
     pub(super) fn xml_element(&self, name: &str) -> Result<&str, Error> {
         let rest = self.body().split_once(&format!("<{name}>"));
         let text = rest.and_then(|(_, rest)| rest.split('<').next());
         text.map(str::trim).ok_or_else(|| malformed(name))
     }
 
-    /// An OAuth 2.0 access token and its lifetime (RFC 6749, 5.1).
+    /// Returns an OAuth 2.0 access token and its lifetime (RFC 6749, 5.1).
     pub(super) fn access_token(&self) -> Result<(SecretKey, Duration), Error> {
         let ttl = Duration::from_secs(self.number("/expires_in")?);
         Ok((SecretKey::new(self.text("/access_token")?), ttl))
@@ -205,14 +205,14 @@ impl Drop for Response {
 }
 
 pub(super) fn malformed(field: &str) -> Error {
-    Error::Unavailable(format!("its answer has no valid {field}"))
+    Error::Unavailable(format!("the response has no valid {field}"))
 }
 
 pub(super) fn base64(bytes: impl AsRef<[u8]>) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-/// What follows the last slash of a resource's name.
+/// Returns the part of a resource name after the last slash.
 pub(super) fn last_segment(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }

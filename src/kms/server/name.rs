@@ -1,4 +1,4 @@
-//! Names of master keys. They come from S3 clients and end up in URLs.
+//! Validation of master key names, which come from S3 clients and are placed in URLs.
 
 use std::fmt;
 
@@ -42,7 +42,7 @@ impl fmt::Display for KeyName<'_> {
     }
 }
 
-/// The characters that most vendors allow, none of which means anything in a URL.
+/// Whether a character is allowed by most vendors and has no special meaning in a URL.
 pub(super) fn is_url_safe(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '-' | '_')
 }

@@ -1,4 +1,4 @@
-//! What all calls share: a checked name, retries, a deadline, and no trace of keys.
+//! Adds name validation, retries, a deadline and memory wiping to every key server call.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use super::{GeneratedKey, KeyName, KeyServer, ServerConfig, VendorApi};
 use crate::Error;
 use crate::zeroizing::ZeroizingFuture;
 
-/// For a whole call, with its logins and retries.
+/// Time limit of a whole call, including logins and retries.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The pauses before the retries of a call that changes nothing.
+/// Delays before the retries of a read-only call.
 const BACKOFF: &[Duration] = &[Duration::from_millis(50), Duration::from_millis(250)];
-/// A change that got no answer may have happened all the same.
+/// Mutations are not retried, because one that got no response may have succeeded.
 const NO_RETRY: &[Duration] = &[];
 
-/// Makes a [`KeyServer`] of an [`Api`].
+/// Implements [`KeyServer`] on top of a [`VendorApi`].
 pub(super) struct RetryingClient {
     pub(super) config: ServerConfig,
     pub(super) api: Box<dyn VendorApi>,
@@ -92,14 +92,15 @@ where
         let (mut delays, mut was_denied) = (delays.iter(), false);
         loop {
             match attempt().await {
-                // If the token was at fault, it is forgotten by now, and the next attempt logs in.
+                // Retry once: a rejected token has been invalidated, so the next attempt logs in
+                // again.
                 Err(Error::Denied(_)) if !was_denied => was_denied = true,
                 Err(error @ Error::Unavailable(_)) => sleep(*delays.next().ok_or(error)?).await,
                 outcome => return outcome,
             }
         }
     };
-    let timed_out = |_| Error::Unavailable(format!("no answer within {DEADLINE:?}"));
+    let timed_out = |_| Error::Unavailable(format!("no response within {DEADLINE:?}"));
     let guarded = ZeroizingFuture::new(timeout(DEADLINE, attempts));
     guarded.await.map_err(timed_out)?
 }

@@ -1,4 +1,4 @@
-//! Servers that only store secrets: a master key is fetched for each call, and wraps on this node.
+//! Key servers that only store secrets. Each call fetches the master key and wraps locally.
 
 use async_trait::async_trait;
 use crypto::KeyEncryptionKey;
@@ -16,15 +16,16 @@ pub(super) struct Version {
     pub(super) key: Key,
 }
 
-/// A version that anybody could read must stay readable, however writers race.
+/// Storage for versioned master keys. A version that was ever readable must stay readable, even
+/// with concurrent writers.
 #[async_trait]
 pub(super) trait SecretStore: Send + Sync {
-    /// See [`Api::allows`].
+    /// See [`VendorApi::is_name_char`].
     fn is_name_char(character: char) -> bool {
         is_url_safe(character)
     }
 
-    /// The version of this id, or else the newest.
+    /// Reads the version `id`, or the newest if `None`.
     async fn read(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Version, Error>;
 
     /// Stores the first version.
@@ -78,13 +79,13 @@ impl<S: SecretStore> VendorApi for S {
     }
 }
 
-/// Ids come back from drives and go into URLs.
+/// Validates a version ID, which is read from stored envelopes and placed in URLs.
 fn is_valid_version_id(text: &str) -> bool {
     KeyName::parse(text, is_url_safe).is_some()
 }
 
-/// All versions of a master key in one secret, for stores that discard old versions of secrets: base64 with commas in
-/// between, from version 1 on.
+/// All versions of a master key in one secret, for stores that discard old secret versions. The
+/// format is comma-separated Base64, starting with version 1.
 pub(super) struct History<'a>(&'a str);
 
 impl<'a> History<'a> {

@@ -1,4 +1,4 @@
-//! Credentials, and the tokens that a login gives for them.
+//! Login credentials, and the caching of access tokens.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,9 +12,9 @@ use zeroize::Zeroizing;
 
 use crate::Error;
 
-/// No token is trusted to live longer.
+/// Upper bound of a token's assumed lifetime.
 pub(super) const TOKEN_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
-/// How long a refused login is remembered, so that requests do not turn into a flood of them.
+/// How long a denied login is cached, so that requests do not cause a flood of logins.
 const DENIED_LOGIN_TTL: Duration = Duration::from_secs(1);
 
 /// A secret to log in with.
@@ -46,7 +46,7 @@ impl Credential {
     }
 }
 
-/// The outcome of the last login. The lock is held during a login, so that all who wait share it.
+/// The result of the last login. The lock is held during a login, so concurrent callers share it.
 pub(super) struct TokenCache<T>(Mutex<Option<Login<T>>>);
 
 struct Login<T> {
@@ -59,7 +59,7 @@ impl<T: Clone + PartialEq> TokenCache<T> {
         Self(Mutex::new(None))
     }
 
-    /// The present token. Runs `login` if there is none, or half of its life is over.
+    /// Returns the cached token. Runs `login` if there is none, or half of its lifetime has passed.
     pub(super) async fn token(
         &self,
         login: impl Future<Output = Result<(T, Duration), Error>>,
@@ -84,7 +84,7 @@ impl<T: Clone + PartialEq> TokenCache<T> {
     }
 }
 
-/// The time for signatures.
+/// Returns the current time in whole seconds, for signatures.
 pub(super) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     Timestamp::from_millis(since.unwrap_or_default().as_secs() * 1000)

@@ -1,5 +1,7 @@
-//! HTTP to a key server: failover, and bounds on time and size. Redirects are not followed. Each request has a connection of its
-//! own: one that stayed open would keep the last key in its buffers.
+//! The HTTP client for key servers, with failover and limits on time and size.
+//!
+//! Redirects are not followed. Connections are not reused, because an idle one would keep the last
+//! key in its buffers.
 
 use std::error::Error as StdError;
 use std::iter::successors;
@@ -29,7 +31,7 @@ type BoxError = Box<dyn StdError + Send + Sync>;
 pub(super) struct Transport {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     endpoints: Vec<String>,
-    /// The endpoint that is asked first.
+    /// The index of the endpoint to try first.
     preferred: AtomicUsize,
 }
 
@@ -50,17 +52,18 @@ impl Transport {
         }
     }
 
-    /// The host of the first endpoint, with its port if it names one.
+    /// Returns the host of the first endpoint, including any port.
     pub(super) fn host(&self) -> &str {
         let host = self.endpoints.first().and_then(|url| url.split('/').nth(2));
         host.unwrap_or_default()
     }
 
-    /// Sends a request once, to the first endpoint that takes a connection. One that fails is asked last next time.
+    /// Sends a request once, to the first endpoint that accepts a connection. An endpoint that
+    /// fails is tried last next time.
     pub(super) async fn send(&self, request: Request) -> Result<Response, Error> {
         let count = self.endpoints.len();
         let ring = self.endpoints.iter().enumerate().cycle();
-        let mut outcome = Err(Error::Unavailable("it has no endpoint".to_owned()));
+        let mut outcome = Err(Error::Unavailable("no endpoint is configured".to_owned()));
         for (index, endpoint) in ring.skip(self.preferred.load(Relaxed)).take(count) {
             let result = self.exchange(endpoint, &request).await;
             if !result.as_ref().is_ok_and(|response| response.status < 500) {
@@ -75,7 +78,7 @@ impl Transport {
         outcome
     }
 
-    /// Sends a request to another service, one that issues credentials.
+    /// Sends a request to a separate service that issues credentials.
     pub(super) async fn log_in(&self, url: &str, request: Request) -> Result<Response, Error> {
         let result = self.exchange(url, &request).await;
         result
@@ -104,7 +107,7 @@ fn is_connect_error(failure: &BoxError) -> bool {
         .is_some_and(legacy::Error::is_connect)
 }
 
-/// Names the root cause, such as a refused connection or an unknown issuer.
+/// Builds an error from the root cause, such as a refused connection or an unknown issuer.
 fn unavailable(url: &str, failure: &(dyn StdError + 'static)) -> Error {
     let cause = successors(Some(failure), |&error| error.source()).last();
     Error::Unavailable(format!("{url}: {}", cause.unwrap_or(failure)))

@@ -72,7 +72,8 @@ impl Vault {
         let token = self.session.token(self.log_in()).await?;
         let response = self.send_as(&token, request).await?;
         if response.status == 403 {
-            // A policy's refusal looks the same, and S3 clients can provoke it: that must not cost a login each time.
+            // A policy denial is also a 403, and S3 clients can provoke one. Check the token first,
+            // to avoid a login each time.
             let lookup = Request::get("/v1/auth/token/lookup-self");
             if self.send_as(&token, lookup).await?.status == 403 {
                 self.session.invalidate(&token).await;
@@ -125,7 +126,7 @@ impl Vault {
         ))
     }
 
-    /// A token that cannot be renewed is used as it is.
+    /// Renews a token. One that is not renewable is used as it is.
     async fn renew(&self, token: SecretKey) -> Result<(SecretKey, Duration), Error> {
         let request = Request::post("/v1/auth/token/renew-self").json(json!({}));
         let response = self.send_as(&token, request).await?;
@@ -148,7 +149,7 @@ impl Vault {
     }
 }
 
-/// How long a token lives. Zero stands for ever.
+/// Returns the lifetime of a token. Vault reports zero if it never expires.
 fn token_ttl(response: &Response) -> Duration {
     match response.number("/auth/lease_duration") {
         Ok(seconds @ 1..) => Duration::from_secs(seconds),
@@ -156,7 +157,8 @@ fn token_ttl(response: &Response) -> Duration {
     }
 }
 
-/// Whether the engine says that nothing is there. A missing engine comes with a message, and a proxy's page has none of Vault's fields.
+/// Whether the engine itself returned a 404. A missing engine adds an error message, and a proxy's
+/// error page lacks Vault's fields.
 fn is_not_found(response: &Response) -> bool {
     let has = |field: &&str| response.body().contains(*field);
     response.status == 404

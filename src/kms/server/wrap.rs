@@ -1,8 +1,9 @@
-//! Wrapping on this node, under a key that a server hands out.
+//! Local key wrapping, under a key fetched from a key server.
 //!
-//! A wrapped key is `1 ‖ salt (32) ‖ ciphertext (32) ‖ tag (16) ‖ reference`. The reference is text by which the server
-//! finds its key again. The cipher is AES-256-GCM with the context as associated data, under
-//! `HKDF-SHA256(salt, the server's key, "sarsen kms wrap v1" ‖ reference)`. That key is used once, so the nonce is zero.
+//! A wrapped key is `1 ‖ salt (32) ‖ ciphertext (32) ‖ tag (16) ‖ reference`. The reference is text
+//! that identifies the server's key. The cipher is AES-256-GCM with the context as associated data,
+//! under `HKDF-SHA256(salt, server's key, LABEL ‖ reference)`. That key is used only once, so the
+//! nonce is zero.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
@@ -16,7 +17,7 @@ use super::GeneratedKey;
 const FORMAT: u8 = 1;
 const LABEL: &[u8] = b"sarsen kms wrap v1";
 
-/// 32 secret bytes on their way from or to a server.
+/// A 256-bit key exchanged with a key server. Zeroized on drop.
 pub(super) struct Key(Zeroizing<[u8; 32]>);
 
 impl Key {
@@ -39,7 +40,7 @@ impl Key {
         KeyEncryptionKey::new(*self.0)
     }
 
-    /// Makes a key and wraps it under this one.
+    /// Generates a key and wraps it under this one.
     pub(super) fn generate(&self, reference: &str, context: &[u8]) -> GeneratedKey {
         let key = Self::random();
         GeneratedKey {
@@ -67,11 +68,11 @@ impl Key {
     }
 }
 
-/// A wrapped key, taken apart.
+/// A parsed wrapped key.
 pub(super) struct Wrapped<'a> {
     salt: &'a [u8; 32],
     ciphertext: &'a [u8; 48],
-    /// Not authentic until the key has opened.
+    /// Identifies the server's key. Unauthenticated until decryption succeeds.
     pub(super) reference: &'a str,
 }
 

@@ -1,4 +1,4 @@
-//! Which key a job wants an object to have.
+//! Selects the objects of a re-wrap job and the key that each should use.
 
 use auth::wildcard_match;
 use cluster_state::{Encryption, KeyRotateSpec};
@@ -7,26 +7,26 @@ use kms::{BUILT_IN, BUILT_IN_KEY, KeyServer, StaticKeys};
 use store::ObjectMetadata;
 use types::{Etag, RecordHeader};
 
-/// What a job is after.
+/// The parameters of a re-wrap job.
 pub(super) struct JobSpec<'a> {
-    /// The era that it began.
+    /// The job ID, which is also the key generation that the job started.
     pub(super) id: u64,
     pub(super) batch: Option<&'a KeyRotateSpec>,
-    /// The newest one.
+    /// The latest key generation.
     pub(super) generation: u64,
     pub(super) source: &'a dyn KeyServer,
 }
 
-/// How an object is to be encrypted.
+/// The encryption settings that an object should have.
 pub(super) struct Target {
-    /// `None`: the default key.
+    /// The master key's name, or `None` for the default key.
     pub(super) master: Option<String>,
-    /// `None`: SSE-S3.
+    /// The SSE-KMS encryption context, or `None` for SSE-S3.
     pub(super) context: Option<String>,
 }
 
 impl JobSpec<'_> {
-    /// What the keys begin with that it looks at in a bucket, if any.
+    /// Returns the key prefix to process in `bucket`, or `None` if the job skips the bucket.
     pub(super) fn prefix(&self, bucket: &str) -> Option<&str> {
         match self.batch {
             None => Some(""),
@@ -34,7 +34,7 @@ impl JobSpec<'_> {
         }
     }
 
-    /// `None` if the job is not about this object.
+    /// Returns the target settings, or `None` if the job does not apply to the object.
     pub(super) fn target(
         &self,
         kind: &EnvelopeKind,
@@ -43,7 +43,8 @@ impl JobSpec<'_> {
     ) -> Option<Target> {
         let current = kind.key()?;
         let Some(batch) = self.batch else {
-            // Nobody chose the built-in default, and no other source has a key of its name.
+            // The built-in default key was not a client's choice, and no other source has a key of
+            // that name, so it maps to the new source's default.
             let is_explicit =
                 current.master != BUILT_IN_KEY || current.source == self.source.kind();
             let context = kind.context().map(str::to_owned);
@@ -61,7 +62,8 @@ impl JobSpec<'_> {
                 metadata.headers.iter().chain(&metadata.user),
             );
         let (master, context) = match &batch.encryption {
-            // Clients take the entity tag of SSE-S3 for the MD5 of the bytes, which this one is not.
+            // Stay with SSE-KMS: clients expect an SSE-S3 ETag to be the MD5 of the plaintext, and
+            // this one is not.
             Encryption::SseS3
                 if kind.context().is_some() && matches!(header.etag, Etag::Md5(_)) =>
             {
@@ -73,11 +75,11 @@ impl JobSpec<'_> {
         is_selected.then_some(Target { master, context })
     }
 
-    /// Whether a bucket key is known to be under the same version of the same master key as a new one.
+    /// Returns whether `current` is known to use the same master key and key version as `new`.
     pub(super) fn is_up_to_date(&self, current: &WrappedKey, new: &WrappedKey) -> bool {
         let is_same_version = match new.source.as_str() {
             BUILT_IN | StaticKeys::KIND => current.wrapped == new.wrapped,
-            // A key server may rotate keys without any node hearing of it.
+            // A key server can rotate keys without notifying the cluster.
             _ => current.generation >= self.id,
         };
         (&current.source, &current.master) == (&new.source, &new.master)
@@ -86,7 +88,7 @@ impl JobSpec<'_> {
     }
 }
 
-/// Whether one of the pairs is wanted, if any are.
+/// Returns whether `filters` is empty or any of them matches one of the pairs.
 fn matches_any<'a>(
     filters: &[(String, String)],
     mut pairs: impl Iterator<Item = &'a (String, String)>,

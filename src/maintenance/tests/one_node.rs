@@ -1,4 +1,4 @@
-//! What needs store and ledger together, on one node with drives in memory.
+//! Integration tests of the store and the cluster state, on one node with in-memory drives.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -24,7 +24,7 @@ use types::{
     Timestamp,
 };
 
-/// A process that is alone, and whose store never catches up with the ledger.
+/// A single process whose store never catches up with the cluster state.
 struct Lagging;
 
 impl ForwardTransport for Lagging {
@@ -50,7 +50,7 @@ fn as_dyn_drives(drives: &[MemoryDrive]) -> Vec<Arc<dyn Drive>> {
     drives.iter().map(to_dyn).collect()
 }
 
-/// A ledger, and a store that holds all slots by it.
+/// Starts a cluster state and a store that holds the leases of all slots.
 async fn start_node(
     drives: &[MemoryDrive],
     leaseholders: Arc<dyn ForwardTransport>,
@@ -89,7 +89,7 @@ async fn start_node(
     (cluster_state, store)
 }
 
-/// Fails if uploads are given up while the bucket can still be opened again.
+/// Uploads must not be aborted while the deletion can still be cancelled.
 #[tokio::test(start_paused = true)]
 async fn bucket_is_deleted_before_its_uploads_are_aborted() {
     let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
@@ -216,7 +216,8 @@ async fn tombstones_are_collected_without_a_restart() {
     );
 }
 
-/// Else an admission would raise its fence to that of whoever got the slot meanwhile.
+/// Otherwise a drive admission would raise the old lease's fence to that of the slot's new
+/// leaseholder.
 #[tokio::test(start_paused = true)]
 async fn forced_recovery_revokes_leases() {
     let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));

@@ -1,5 +1,4 @@
-//! Nodes in one process, joined by a network whose links can be cut. Time is virtual: it goes on
-//! when nobody has anything to do.
+//! Tests of gossip over an in-memory network with partitions and message loss, in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,12 +15,12 @@ use types::{NodeId, StartId};
 struct Network {
     nodes: Mutex<BTreeMap<NodeId, Arc<Membership>>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
-    /// Of so many messages one is lost; 0 loses none.
+    /// Drops one in this many messages; 0 drops none.
     drop_one_in: Mutex<u64>,
     sent: Mutex<u64>,
 }
 
-/// One node's way into the network.
+/// The sender of one node.
 struct Link {
     from: NodeId,
     network: Arc<Network>,
@@ -31,7 +30,7 @@ impl GossipOutbox for Link {
     fn send(&self, to: NodeId, message: Bytes) {
         let mut sent = self.network.sent.lock();
         *sent += 1;
-        // Multiplied, so that losses do not fall into step with the rounds.
+        // Hash the counter, so that losses do not align with the gossip rounds.
         let hash = sent.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
         drop(sent);
         let drop_one_in = *self.network.drop_one_in.lock();
@@ -66,7 +65,7 @@ impl Network {
         members
     }
 
-    /// All nodes of a cluster, each started as process `100 * node`, once they know each other.
+    /// Starts all nodes, each with incarnation `100 * node`, and waits until they see each other.
     async fn cluster(self: &Arc<Self>, nodes: u64) -> Vec<Arc<Membership>> {
         let mut all = Vec::new();
         for node in 1..=nodes {
@@ -81,7 +80,7 @@ impl Network {
 
     async fn stop(&self, node: u64) {
         let members = self.nodes.lock().remove(&NodeId::new(node));
-        members.expect("it runs").stop().await;
+        members.expect("node is running").stop().await;
     }
 
     fn cut(&self, node: u64, others: impl Iterator<Item = u64>) {
@@ -98,7 +97,7 @@ fn alive(view: &[Member]) -> Vec<u64> {
     alive.map(|member| member.node.as_u64()).collect()
 }
 
-/// Waits for a view, and says how long that took.
+/// Waits until the view satisfies a condition, and returns the elapsed time.
 async fn wait_for_view(
     members: &Membership,
     timeout_ms: u64,
@@ -108,7 +107,7 @@ async fn wait_for_view(
     let mut changes = members.changes();
     let wait = async {
         while !condition(&members.view()) {
-            changes.changed().await.expect("members are there");
+            changes.changed().await.expect("sender is alive");
         }
     };
     let waited = timeout(Duration::from_millis(timeout_ms), wait).await;
@@ -186,9 +185,9 @@ async fn node_rejoins_after_long_partition() {
     network.cut(1, 2..=5);
     wait_for_view(&all[0], 1_500, |view| alive(view) == [1]).await;
     wait_for_view(&all[1], 1_500, |view| alive(view) == [2, 3, 4, 5]).await;
-    // Longer than anybody remembers the dead.
+    // Longer than the state of a dead process is kept.
     sleep(Duration::from_secs(200)).await;
-    assert_eq!(all[1].view().len(), 5, "they stay in the view");
+    assert_eq!(all[1].view().len(), 5, "dead nodes must stay in the view");
     network.cut.lock().clear();
     for members in &all {
         let back = |view: &[Member]| alive(view) == [1, 2, 3, 4, 5] && view[0].status == status;
@@ -214,7 +213,7 @@ async fn message_loss_and_stalls_cause_no_false_failures() {
         .iter()
         .map(|members| *members.changes().borrow())
         .collect();
-    assert_eq!(before, after, "somebody looked dead for a while");
+    assert_eq!(before, after, "a live node was considered dead");
 }
 
 #[tokio::test(start_paused = true)]
@@ -224,7 +223,11 @@ async fn idle_round_takes_two_messages() {
     sleep(Duration::from_millis(1_050)).await;
     *network.sent.lock() = 0;
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(*network.sent.lock(), 2 * 2 * 10, "each begins ten a second");
+    assert_eq!(
+        *network.sent.lock(),
+        2 * 2 * 10,
+        "each node starts ten rounds per second"
+    );
 }
 
 fn process(node: u64, start: u64) -> ChitchatId {
@@ -232,7 +235,7 @@ fn process(node: u64, start: u64) -> ChitchatId {
     ChitchatId::new(node.to_string(), start, address)
 }
 
-/// An answer with a digest, and an empty delta.
+/// Builds a SYN-ACK with a digest and an empty delta.
 fn digest(processes: impl IntoIterator<Item = ChitchatId>, heartbeat: u64) -> Bytes {
     let (mut entries, mut count) = (Vec::new(), 0_u16);
     for process in processes {
@@ -246,7 +249,7 @@ fn digest(processes: impl IntoIterator<Item = ChitchatId>, heartbeat: u64) -> By
         .into()
 }
 
-/// A message that tells what a process said, and up to which version it deleted keys.
+/// Builds an ACK with the delta of one process, whose keys are deleted up to version `deleted`.
 fn delta(process: ChitchatId, deleted: u64, ops: &[Vec<u8>]) -> Bytes {
     let mut delta = vec![0];
     process.serialize(&mut delta);
@@ -315,7 +318,7 @@ async fn flood_of_forged_processes_does_not_stop_gossip() {
         assert_eq!(alive(&members.view()), [1, 2, 3]);
     }
     assert!(all.iter().any(|members| members.rejected_messages() > 0));
-    // Nobody takes a new process while the crowd is remembered.
+    // New processes are accepted only after the forged ones expire.
     network.stop(2).await;
     network.start(2, 7, 3).await;
     let new = |view: &[Member]| view[1].alive && view[1].incarnation == StartId::new(7);
@@ -327,14 +330,14 @@ async fn invalid_messages_are_rejected_and_counted() {
     let network = Arc::new(Network::default());
     let members = network.start(1, 100, 2).await;
     let (known_node, unknown_node) = (NodeId::new(2), NodeId::new(3));
-    // Magic number, version, kind (an empty delta), end of it.
+    // Magic number, version, kind (ACK) and an empty delta.
     let good = Bytes::from_static(&[0x53, 0xb0, 0, 2, 0]);
     let foreign = b"\x53\xb0\0\0\0\0\x05\0other";
     let misnamed = ChitchatId {
         node_id: "x".repeat(40_000).into(),
         ..process(2, 7)
     };
-    // A block of a few bytes that are 63,000.
+    // A few bytes that decompress to 63,000.
     let compressed = zstd::bulk::compress(&max_version(5).repeat(7000), 0).unwrap();
     let bomb = [&good[..4], &block(1, &compressed).repeat(100), &[0]].concat();
     members.receive(known_node, good.clone());

@@ -1,6 +1,8 @@
-//! Random schedules of the founding: requests and answers are lost, repeated and reordered, nodes
-//! start again from what they stored. No two values are ever chosen, and once the faults stop one
-//! is. Each rule is then broken in turn, and the same schedules must show it.
+//! Randomised tests of the bootstrap Paxos.
+//!
+//! Messages are lost, duplicated and reordered, and nodes restart from their stored state. At most
+//! one value may be chosen, and one must be once the faults stop. The same schedules must also
+//! detect each mutant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,24 +11,24 @@ use quorum::bootstrap::{
 };
 use types::NodeId;
 
-/// Ways to lose: each breaks one rule.
+/// A deliberate violation of one Paxos rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mutant {
     /// All rules hold.
     None,
-    /// An acceptor's state is not durable before its answer leaves.
+    /// An acceptor responds before its state is durable.
     RespondBeforePersist,
-    /// A promise does not say what was taken.
+    /// A promise does not report the accepted value.
     PromiseOmitsAccepted,
-    /// A proposer goes on with the first value that was taken, not the last.
+    /// A proposer adopts the lowest accepted proposal instead of the highest.
     AdoptLowestAccepted,
-    /// An acceptor takes what is earlier than its promise.
+    /// An acceptor accepts a proposal lower than its promise.
     AcceptBelowPromise,
-    /// Answers are counted, not those who answer.
+    /// A proposer counts responses instead of distinct nodes.
     CountTwice,
-    /// A proposer that was started again begins at round 1.
+    /// A restarted proposer starts at round 1 again.
     ReuseRounds,
-    /// An answer to an earlier attempt counts for the present one.
+    /// A response to an earlier round counts for the current one.
     CountStaleResponse,
 }
 
@@ -39,7 +41,7 @@ impl Rng {
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        usize::try_from((mixed ^ (mixed >> 31)) % bound as u64).expect("fewer than a usize")
+        usize::try_from((mixed ^ (mixed >> 31)) % bound as u64).expect("the remainder fits a usize")
     }
 }
 
@@ -53,7 +55,7 @@ enum Message {
 
 struct Node {
     acceptor: Acceptor<Value>,
-    /// What a start finds.
+    /// The durable state, which survives a restart.
     stored: (Option<ProposalId>, Option<(ProposalId, Value)>),
     proposer: Proposer<Value>,
     proposal: Option<ProposalId>,
@@ -63,9 +65,9 @@ struct Simulation {
     mutant: Mutant,
     rng: Rng,
     nodes: Vec<Node>,
-    /// From, to, what.
+    /// Undelivered messages, as `(from, to, message)`.
     in_flight: Vec<(usize, usize, Message)>,
-    /// Who ever took which value at which attempt.
+    /// The nodes that have ever accepted each proposal.
     accepted: BTreeMap<(ProposalId, Value), BTreeSet<usize>>,
     chosen: BTreeSet<Value>,
     last_value: Value,
@@ -99,7 +101,7 @@ impl Simulation {
         sim
     }
 
-    /// A proposer with a wish that nobody had before.
+    /// Creates a proposer with a unique initial value.
     fn proposer(&mut self, node: usize, count: usize) -> Proposer<Value> {
         self.last_value += 1;
         Proposer::new(id(node), (0..count).map(id).collect(), self.last_value)
@@ -140,7 +142,7 @@ impl Simulation {
             node.proposer.start_round(&mut node.acceptor)
         };
         let PaxosRequest::Prepare(proposal) = request else {
-            panic!("an attempt begins with promises");
+            panic!("a round must start with Prepare");
         };
         node.proposal = Some(proposal);
         self.persist(index);
@@ -233,7 +235,7 @@ impl Simulation {
         }
     }
 
-    /// No more faults: one node tries until it knows.
+    /// Runs rounds on one node without faults, and checks that a value is chosen.
     fn converge(&mut self) {
         let known = self.chosen.clone();
         for _ in 0..3 {
@@ -248,7 +250,7 @@ impl Simulation {
     }
 }
 
-/// How many values a schedule gets chosen.
+/// Runs one schedule and returns the number of distinct values chosen.
 fn count_chosen(mutant: Mutant, seed: u64) -> usize {
     let mut sim = Simulation::new(mutant, seed);
     for _ in 0..250 {
@@ -280,6 +282,6 @@ fn detects_every_mutant() {
     ];
     for mutant in mutants {
         let found = (0..40_000).find(|seed| count_chosen(mutant, *seed) > 1);
-        assert!(found.is_some(), "{mutant:?} went unnoticed");
+        assert!(found.is_some(), "{mutant:?} was not detected");
     }
 }

@@ -87,7 +87,7 @@ pub(super) async fn authenticate_to_host(
 ///
 /// # Errors
 ///
-/// [`JoinError::Stranger`] if the caller's response is wrong or truncated. After any other error,
+/// [`JoinError::WrongKey`] if the caller's response is wrong or truncated. After any other error,
 /// the caller has tested no guess, or a correct one.
 pub(super) async fn authenticate_caller<'a>(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),

@@ -1,4 +1,4 @@
-//! Questions that no node of ours would ask.
+//! Tests with malformed requests.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ fn test_header(seq: SequenceNumber) -> RecordHeader {
     }
 }
 
-/// A sound one of each kind that goes to a drive.
+/// Returns one valid drive request of each kind.
 fn valid_requests() -> [Op; 4] {
     let seq = SequenceNumber::new(Epoch::new(0, 1), 1);
     let header = test_header(seq);
@@ -97,7 +97,7 @@ fn valid_requests() -> [Op; 4] {
     ]
 }
 
-/// Every value of every byte.
+/// Tries every value of every byte.
 #[tokio::test]
 async fn corrupt_requests_do_not_panic() {
     let identity = Identity {

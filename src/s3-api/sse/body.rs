@@ -1,4 +1,4 @@
-//! A body that is encrypted on its way into the store, and its envelope if keys are rotated meanwhile.
+//! Encrypts a body as it streams to the store, and renews its envelope if keys rotate meanwhile.
 
 use bytes::Bytes;
 use crypto::{DataKey, EncryptedPart, Envelope, EnvelopeKind, EtagContext, KeyEncryptionKey, Salt};
@@ -13,7 +13,7 @@ use super::{ObjectRef, SseMode, random, split_salts};
 use crate::error::map_store_error;
 use crate::handler::{S3Handler, now};
 
-/// A body on its way into the store: encrypted, if there is a key.
+/// A body that is encrypted if the object has a data key, and passed through otherwise.
 pub(crate) struct EncryptingBody<'a, B> {
     handler: &'a S3Handler,
     object: ObjectRef<'a>,
@@ -27,25 +27,26 @@ struct EncryptionState<'a> {
     sse_mode: &'a SseMode,
     run: EncryptedPart,
     encryptor: crypto::StreamEncryptor,
-    /// What came and is not encrypted yet.
+    /// Input that is not yet encrypted.
     pending: Bytes,
-    /// Of what came, if somebody will ask for it, and the store does not know it.
+    /// Hashes the plaintext, if `Content-MD5` must be verified and the store hashes the ciphertext.
     md5: Option<Md5>,
     checksum_salt: Salt,
-    /// What the store summed, once it has.
+    /// The MD5 that the store computed, set when the body ends.
     etag_md5: [u8; 16],
-    /// What came since the store asked last, if the entity tag is made of that.
+    /// Plaintext that the store has yet to hash, if the ETag is the plaintext's MD5.
     plaintext: Option<PlaintextBuffer>,
     renewal: Option<Box<EnvelopeRenewal>>,
-    /// The envelope that the store got, if it is not the lock's.
+    /// The envelope passed to the store, if it replaced the original one.
     renewed_envelope: Option<Box<Envelope>>,
 }
 
-/// What an envelope is to be made of anew.
+/// The kind, wrapping key and salt of a replacement envelope.
 type EnvelopeRenewal = (EnvelopeKind, KeyEncryptionKey, [u8; 32]);
 
 impl<'a, B: Body> EncryptingBody<'a, B> {
-    /// Of a body of `size` bytes that is an object or one of its parts; `summed` says whether its MD5 is checked in the end.
+    /// Wraps `size` bytes of plaintext for part `number`, which is 0 for a single PUT. `verify_md5`
+    /// is set if the inner body checks `Content-MD5`.
     pub(crate) fn new(
         handler: &'a S3Handler,
         (object, sse_mode): (ObjectRef<'a>, Option<&'a mut SseMode>),
@@ -92,20 +93,23 @@ impl<'a, B: Body> EncryptingBody<'a, B> {
         })
     }
 
-    /// How many bytes the store gets.
+    /// Returns the number of bytes that the store receives.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
-    /// The entity tag of what was written, as clients know it.
+    /// Returns the ETag to report to the client after the write.
     pub(crate) fn client_etag(&self, stored: Etag) -> Etag {
         self.state
             .as_ref()
             .map_or(stored, |state| Etag::Md5(state.etag_md5))
     }
 
-    /// Between the commit and its acknowledgement: a re-wrap that began by now may have passed this key before the version
-    /// was there, so the writer does its work. One that begins later meets it.
+    /// Re-wraps the committed version's envelope if its key is outdated. Call this before
+    /// acknowledging the write.
+    ///
+    /// A re-wrap job that has already started may have scanned this key before the version existed.
+    /// A job that starts later will find the version.
     pub(crate) async fn rewrap_if_outdated(&mut self, version: VersionId) -> Result<(), S3Error> {
         let (handler, object) = (self.handler, self.object);
         let Some(state) = self
@@ -138,7 +142,8 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
                 match state.encryptor.update(&mut state.pending) {
                     Ok(None) => {}
                     Ok(package) => return Ok(package),
-                    // More than was announced: one byte too many is what the store refuses, too.
+                    // The body is longer than declared. Pass on an extra byte, so that the store
+                    // rejects it.
                     Err(_) => return Ok(Some(Bytes::from_static(&[0]))),
                 }
             }
@@ -215,15 +220,17 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
         }
         for sum in &mut metadata.checksums {
             sum.sum = state.sse_mode.key.encrypt(&state.checksum_salt, &sum.sum);
-            // Each has a salt of its own.
+            // Each checksum needs a distinct salt.
             state.checksum_salt[0] = state.checksum_salt[0].wrapping_add(1);
         }
         Ok(metadata)
     }
 }
 
-/// A newer bucket key and a salt, if a rotation or a re-wrap began during a write: that one may not see this object.
-/// Without it the write fails: the re-wrap may be over, and have said that nothing needs the old key.
+/// Returns a current bucket key and a salt, if a rotation or re-wrap started during the write and
+/// may miss this object.
+///
+/// An error must fail the write: the re-wrap may already have reported the old key as unused.
 async fn prepare_renewal(
     handler: &S3Handler,
     bucket: BucketId,
@@ -248,7 +255,7 @@ async fn prepare_renewal(
     Ok(Some(Box::new((kind, wrapping_key, random()?))))
 }
 
-/// Replaces the envelope that a version was committed with, if that is of an earlier era.
+/// Replaces a committed version's envelope if its key generation is outdated.
 async fn rewrap(
     handler: &S3Handler,
     (bucket, key): ObjectRef<'_>,
@@ -276,7 +283,7 @@ async fn rewrap(
         Err(error) => Err(error),
     };
     match result {
-        // It is gone or replaced, or the job did meet it.
+        // The version was deleted or replaced, or the re-wrap job has already handled it.
         Err(NoSuchKey | NoSuchVersion | DeleteMarker { .. } | PreconditionFailed) => Ok(()),
         result => result.map_err(|error| map_store_error(&error)),
     }

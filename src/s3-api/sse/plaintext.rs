@@ -1,20 +1,22 @@
-//! The plain bytes of a body, held until the store sums them.
+//! Buffers a body's plaintext until the store has hashed it.
 
 use bytes::Bytes;
 
 /// A piece is small if it is shorter than this.
 const SMALL_PIECE_LEN: usize = 4096;
-/// How many small pieces are held as they came.
+/// Maximum number of small pieces that are retained without copying.
 const SMALL_PIECES_MAX: usize = 64;
 
-/// Pieces in their order. Each keeps alive the whole buffer that it was read into, so a client that sends byte by byte
-/// would have a buffer held for each: past a few, small ones are copied.
+/// Plaintext pieces, in order.
+///
+/// Each piece keeps its entire read buffer alive, so a client that sends single bytes could pin one
+/// buffer per byte. Beyond a limit, small pieces are therefore copied.
 #[derive(Default)]
 pub(super) struct PlaintextBuffer {
     pieces: Vec<Bytes>,
-    /// How many of them came small.
+    /// The number of small pieces retained without copying.
     small_count: usize,
-    /// What was copied since the last of them.
+    /// Copied bytes that follow the last entry of `pieces`.
     copied: Vec<u8>,
 }
 
@@ -31,13 +33,13 @@ impl PlaintextBuffer {
         self.pieces.push(piece.clone());
     }
 
-    /// All since it was asked last.
+    /// Takes all pieces pushed since the last call.
     pub(super) fn take(&mut self) -> Vec<Bytes> {
         self.flush_copied();
         std::mem::take(self).pieces
     }
 
-    /// Makes a piece of what was copied.
+    /// Appends the copied bytes as one piece.
     fn flush_copied(&mut self) {
         if !self.copied.is_empty() {
             let copied = std::mem::take(&mut self.copied);
@@ -50,7 +52,8 @@ impl PlaintextBuffer {
 mod tests {
     use super::*;
 
-    /// How many of the pieces that a buffer is cut into still hold it. No byte is lost or out of place.
+    /// Pushes pieces of these lengths, checks that the data is preserved, and returns how many
+    /// still share the input buffer.
     fn count_uncopied(buffer: &mut PlaintextBuffer, lens: &[usize]) -> usize {
         let input: Bytes = (0..=250_u8).cycle().take(lens.iter().sum()).collect();
         let mut rest = input.clone();

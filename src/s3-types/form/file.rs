@@ -1,4 +1,5 @@
-//! The file of a form. Nothing says how long it is, which the store must know before its first byte.
+//! The file part of a POST form. A form does not declare the file's size, but the store needs it in
+//! advance, so it is inferred.
 
 use bytes::Bytes;
 use memchr::memmem::find;
@@ -6,19 +7,20 @@ use memchr::memmem::find;
 use super::Form;
 use crate::error::{ErrorCode, S3Error};
 
-/// Cuts the file out of what follows the fields, and checks that it ends where it was expected to.
+/// Extracts the file from the rest of a form's body, and checks that it has the inferred size.
 pub struct FormFile {
     delimiter: Vec<u8>,
     size: u64,
-    /// Bytes since the file began.
+    /// Bytes consumed since the start of the file.
     consumed: u64,
-    /// The last of them, in which a delimiter may have begun.
+    /// The last bytes consumed, which may hold the start of a delimiter.
     window: Vec<u8>,
     is_complete: bool,
 }
 
 impl FormFile {
-    /// Of `rest_len` bytes that begin with `ahead`. Unless the file ends within that, it is expected to be the last field.
+    /// Creates an extractor for the remaining `rest_len` bytes of a body, which start with
+    /// `buffered`. Unless the file ends within `buffered`, it is assumed to be the last field.
     pub fn new(form: &Form, buffered: &[u8], rest_len: u64) -> Self {
         let closing_len = form.delimiter.len() + "--\r\n".len();
         let found = find(buffered, &form.delimiter).map(|at| at as u64);
@@ -31,12 +33,16 @@ impl FormFile {
         }
     }
 
-    /// How long the file is.
+    /// Returns the file's size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// What the file has of the next piece of the body; perhaps nothing.
+    /// Returns the file bytes in the next piece of the body, possibly none.
+    ///
+    /// # Errors
+    ///
+    /// `MalformedPOSTRequest` if the file does not end at the inferred size.
     pub fn take(&mut self, mut piece: Bytes) -> Result<Bytes, S3Error> {
         if self.is_complete {
             return Ok(Bytes::new());
@@ -59,7 +65,11 @@ impl FormFile {
         Ok(piece)
     }
 
-    /// The body is over.
+    /// Checks at the end of the body that the file was complete.
+    ///
+    /// # Errors
+    ///
+    /// `MalformedPOSTRequest` if its closing delimiter is missing.
     pub fn finish(&self) -> Result<(), S3Error> {
         match self.is_complete {
             true => Ok(()),

@@ -1,4 +1,4 @@
-//! What whoever signed a form allows it to say (S3 API Reference, "POST Policy").
+//! Checks a form against its signed policy (S3 API Reference, "POST Policy").
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -16,8 +16,13 @@ use crate::time::parse_iso8601;
 const EXEMPT_FIELDS: [&str; 4] = ["awsaccesskeyid", "policy", "signature", "x-amz-signature"];
 
 impl Form {
-    /// Holds the fields against the form's policy, if it has one, and says how long the file may be. The bucket and each field
-    /// need a condition.
+    /// Checks the fields against the form's policy, if any, and returns the allowed file sizes.
+    ///
+    /// # Errors
+    ///
+    /// - `InvalidPolicyDocument` if the policy cannot be parsed.
+    /// - `AccessDenied` if it has expired, a condition fails, or the bucket or a field has no
+    ///   condition.
     pub fn check_policy(
         &self,
         bucket: &BucketName,
@@ -48,7 +53,7 @@ impl Form {
                         continue;
                     }
                     Condition::Equals(name, expected) => (name.clone(), value(&name) == expected),
-                    // A browser would take the last of several types.
+                    // Check every type in a list, because browsers use the last one.
                     Condition::StartsWith(name, expected) if name == "content-type" => (
                         name.clone(),
                         value(&name)
@@ -98,7 +103,7 @@ impl<'a> Condition<'a> {
 }
 
 fn parse_policy(policy: &str) -> Option<(Timestamp, Vec<Value>)> {
-    // Encoders for mail, and Ruby's, break their lines.
+    // MIME encoders, and Ruby's, insert line breaks.
     let policy: String = policy.split_ascii_whitespace().collect();
     let policy: Value = serde_json::from_slice(&BASE64_STANDARD.decode(policy).ok()?).ok()?;
     let expiration = parse_iso8601(policy.get("expiration")?.as_str()?)?;

@@ -13,7 +13,7 @@ use crate::query::{Query, parse_version};
 use crate::token::token_position;
 use crate::unset_config::UnsetConfiguration;
 
-/// Parameters that turn a request for a bucket into another one.
+/// Query parameters that select a bucket subresource.
 const SELECTORS: [&str; 42] = [
     "abac",
     "accelerate",
@@ -59,7 +59,7 @@ const SELECTORS: [&str; 42] = [
     "website",
 ];
 
-/// The most entries of a page (S3 API Reference, `ListObjectsV2`).
+/// Maximum number of entries in a page (S3 API Reference, `ListObjectsV2`).
 const PAGE_MAX: u32 = 1000;
 
 pub(super) fn bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op, S3Error> {
@@ -121,7 +121,8 @@ fn plain_bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op, S3E
     }
 }
 
-/// Configurations that can be read as absent, without naming one of several by its id.
+/// Returns the configuration that a subresource reports as unset. Those addressed by ID are
+/// excluded.
 fn unset_config(selector: &str) -> Option<UnsetConfiguration> {
     Some(match selector {
         "accelerate" => UnsetConfiguration::Accelerate,
@@ -139,7 +140,7 @@ fn unset_config(selector: &str) -> Option<UnsetConfiguration> {
     })
 }
 
-/// The name of an operation that S3, or MinIO, has and this server has not.
+/// Returns the name of an S3 or MinIO operation that is not implemented.
 fn unimplemented_name(method: &Method, selector: &str) -> Option<&'static str> {
     let [get, put, delete] = unimplemented_names(selector);
     let name = match (method, selector) {
@@ -154,7 +155,7 @@ fn unimplemented_name(method: &Method, selector: &str) -> Option<&'static str> {
     (!name.is_empty()).then_some(name)
 }
 
-/// The names for GET, PUT and DELETE; "" where there is none, or it is there.
+/// Returns the operation names for GET, PUT and DELETE; `""` if one is undefined or is implemented.
 fn unimplemented_names(selector: &str) -> [&'static str; 3] {
     match selector {
         "abac" => ["GetBucketAbac", "PutBucketAbac", ""],

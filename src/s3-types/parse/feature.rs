@@ -10,12 +10,12 @@ use crate::header_value::{length_header, non_empty_header};
 use crate::op::Op;
 use crate::parse::{RequestHead, SIGNER_PARAMETERS, is_presigned};
 
-/// Something that a request asks for and this server does not have.
+/// An unsupported feature that a request needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Feature {
     /// `x-amz-object-lock-*`, `x-amz-bucket-object-lock-enabled`.
     ObjectLock,
-    /// An ACL that is not the owner's alone.
+    /// An ACL that grants access beyond the owner.
     Acl,
     /// `x-amz-website-redirect-location`.
     WebsiteRedirect,
@@ -27,9 +27,9 @@ pub enum Feature {
     ForceDelete,
     /// Conditions of directory buckets on a delete, which must not be ignored.
     DeleteCondition,
-    /// A checksum that is not computed here, and so would not be compared.
+    /// A checksum algorithm that this server cannot verify.
     Checksum,
-    /// A change of a sub-resource that S3 has got since this was written.
+    /// A write to an unknown subresource, which S3 may have added later.
     SubResource,
     /// A write from MinIO's replication, which sets the version ID or modification time. Versions
     /// arrive in any order, so treating it as a normal write would make old versions current.
@@ -41,7 +41,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// The answer to a request that asks for it.
+    /// Returns the `NotImplemented` error for this feature.
     pub fn into_error(self) -> S3Error {
         let field = |kind: &str, name: &str| {
             S3Error::not_implemented(&format!("The {kind} {name} in this request"))
@@ -57,7 +57,7 @@ impl Feature {
             Self::ForceDelete => "Forced deletion",
             Self::DeleteCondition => "A condition on time or size of a deletion",
             Self::Checksum => "A checksum other than CRC32, CRC32C, CRC64NVME, SHA1 and SHA256",
-            Self::SubResource => "The sub-resource that the query names",
+            Self::SubResource => "The requested sub-resource",
             Self::Replication => "Replication into this server",
         })
     }
@@ -86,7 +86,7 @@ impl Feature {
         if is_enabled("x-amz-meta-snowball-auto-extract")? || is_enabled("x-minio-extract")? {
             return Ok(Some(Self::Extract));
         }
-        // Of an object, it means all that begin so.
+        // On an object, this header means a recursive delete of the prefix.
         if !head.method.is_safe() && is_enabled("x-minio-force-delete")? {
             return Ok(Some(Self::ForceDelete));
         }
@@ -104,7 +104,7 @@ impl Feature {
         check_acl(headers, op)
     }
 
-    /// Features that a header asks for by its mere presence.
+    /// Returns the feature that a header requests regardless of its value.
     fn from_header(name: &str) -> Option<Self> {
         if ChecksumAlgorithm::from_header(name).is_some() {
             return None;
@@ -213,8 +213,8 @@ fn is_replicated_write(head: &RequestHead<'_>, op: &Op) -> bool {
         || (!head.method.is_safe() && has_source_header())
 }
 
-/// Whether the query has a name without a value, as those are that select sub-resources, and the request would replace or
-/// delete the whole if that were ignored.
+/// Returns whether the query has a valueless parameter, as subresources are, in a request that
+/// would replace or delete the object or bucket itself if the parameter were ignored.
 fn has_unknown_subresource(head: &RequestHead<'_>, op: &Op) -> bool {
     let affects_resource = matches!(
         op,
@@ -224,7 +224,7 @@ fn has_unknown_subresource(head: &RequestHead<'_>, op: &Op) -> bool {
             | Op::CreateBucket(_)
             | Op::DeleteBucket(_)
     );
-    // Neither headers in a query, nor the numbers with which browsers get past caches.
+    // Exclude headers passed in the query, and numeric cache busters.
     let looks_like_subresource = |name: &str| {
         name.starts_with(|first: char| first.is_ascii_lowercase())
             && !name.starts_with("x-")
@@ -234,11 +234,14 @@ fn has_unknown_subresource(head: &RequestHead<'_>, op: &Op) -> bool {
     affects_resource && pairs.any(|(name, value)| value.is_empty() && looks_like_subresource(name))
 }
 
-/// Everything belongs to one owner, so the two canned ACLs that say so change nothing
-/// (S3 User Guide, "Controlling ownership of objects": bucket owner enforced).
+/// Checks the canned ACL and ownership headers.
 ///
-/// An object or a bucket is made whatever canned ACL it comes with, and policies alone say who reads it: programs that were set up
-/// for MinIO send `public-read` with each one, and some with every request.
+/// Everything has one owner, so `private` and `bucket-owner-full-control` are no-ops (S3 User
+/// Guide, "Controlling ownership of objects": bucket owner enforced).
+///
+/// Other canned ACLs are ignored when an object or bucket is created, and only policies control
+/// access. Applications configured for MinIO send `public-read` with every upload, and some with
+/// every request.
 fn check_acl(headers: &HeaderMap, op: &Op) -> Result<Option<Feature>, S3Error> {
     match non_empty_header(headers, "x-amz-acl")?.as_deref() {
         None | Some("private" | "bucket-owner-full-control") => {}

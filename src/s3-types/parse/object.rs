@@ -19,7 +19,7 @@ use crate::parse::bucket::encoding;
 use crate::query::Query;
 use crate::range::{IfRange, range};
 
-/// Parameters that turn a request for an object into another one.
+/// Query parameters that select an object subresource.
 const SELECTORS: [&str; 15] = [
     "acl",
     "annotation",
@@ -38,9 +38,9 @@ const SELECTORS: [&str; 15] = [
     "uploads",
 ];
 
-/// The largest part number, and the most parts of an upload.
+/// Maximum part number, and thus maximum number of parts in an upload.
 const PARTS_MAX: u32 = 10_000;
-/// The most parts of a page.
+/// Maximum number of parts in a page.
 const PARTS_PAGE_MAX: u32 = 1000;
 
 pub(super) fn object_op(
@@ -48,7 +48,8 @@ pub(super) fn object_op(
     bucket: BucketName,
     key: ObjectKey,
 ) -> Result<Op, S3Error> {
-    // It comes with an `uploadId`; with a value it is somebody's own parameter.
+    // `?part` accompanies `uploadId`, so it cannot be in `SELECTORS`. With a value, it is an
+    // application's own parameter.
     if head.query.value("part") == Some("") {
         return sub_resource(head, "part", bucket, key);
     }
@@ -234,8 +235,8 @@ fn part_number(query: &Query) -> Result<Option<u32>, S3Error> {
     }
 }
 
-/// The object's checksum when a multipart upload is completed: `value` or, as the composite form
-/// is written elsewhere, `value-N`.
+/// Parses the expected object checksum of `CompleteMultipartUpload`: `value`, or the composite form
+/// `value-N`.
 fn object_checksum(head: &RequestHead<'_>) -> Result<Option<Checksum>, S3Error> {
     let mut found = None;
     for algorithm in ChecksumAlgorithm::ALL {
@@ -287,7 +288,7 @@ fn read_object(
 
 fn overrides(query: &Query) -> Result<ResponseOverrides, S3Error> {
     let value = |name| match query.non_empty(name) {
-        // A line break would let a link forge further headers.
+        // A line break would let a crafted URL inject response headers.
         Some(text) if text.chars().any(char::is_control) => {
             Err(S3Error::invalid_argument(name, &text, "Invalid Argument"))
         }

@@ -388,7 +388,7 @@ fn presigned_requests_carry_headers_in_the_query() {
     let expected = [("b".to_owned(), "3".to_owned())];
     assert_eq!(
         put.new.headers.user_metadata, expected,
-        "a header goes first"
+        "a header takes precedence"
     );
     let Op::PutObject(put) = op("PUT", &format!("/abc/k?{query}"), &[]) else {
         panic!("no put")

@@ -1,14 +1,14 @@
-//! The one ACL that exists: everything belongs to its owner.
+//! ACL documents. The only supported ACL is full control for the owner.
 
 use crate::error::{ErrorCode, S3Error};
 use crate::xml::Owner;
 use crate::xml::read::Element;
 use crate::xml::write::Document;
 
-/// An ACL has at most 100 grants.
+/// Maximum body size, enough for the 100 grants that an ACL can have.
 const BODY_MAX: usize = 64 << 10;
 
-/// The answer to `GetBucketAcl` and `GetObjectAcl`.
+/// Serialises the `GetBucketAcl` and `GetObjectAcl` response.
 pub fn access_control_policy(owner: &Owner) -> String {
     let mut document = Document::new("AccessControlPolicy");
     owner.write(&mut document, "Owner");
@@ -23,8 +23,12 @@ pub fn access_control_policy(owner: &Owner) -> String {
     document.finish()
 }
 
-/// Reads the body of `PutBucketAcl` and `PutObjectAcl`. Only the ACL that is there already
-/// passes: full control for `owner`. An empty body means that the header says it.
+/// Validates the body of `PutBucketAcl` or `PutObjectAcl`. It is empty if the ACL is in a header.
+///
+/// # Errors
+///
+/// `MalformedACLError` for invalid XML, or `NotImplemented` for any ACL but full control for
+/// `owner`.
 pub fn parse_acl(body: &[u8], owner: &Owner) -> Result<(), S3Error> {
     if body.trim_ascii().is_empty() {
         return Ok(());

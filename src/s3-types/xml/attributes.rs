@@ -8,10 +8,10 @@ use crate::op::{Attribute, GetObjectAttributes};
 use crate::xml::multipart::{ListedPart, write_part_checksum};
 use crate::xml::write::Document;
 
-/// What can be told of an object. Only what the request names is written.
+/// The attributes of an object. Only the requested ones are serialised.
 #[derive(Debug, Clone, Copy)]
 pub struct ObjectAttributes<'a> {
-    /// The entity tag.
+    /// The ETag.
     pub etag: Etag,
     /// The checksum, if it has one.
     pub checksum: Option<&'a ObjectChecksum>,
@@ -19,11 +19,12 @@ pub struct ObjectAttributes<'a> {
     pub parts: &'a [ListedPart],
     /// The storage class.
     pub storage_class: StorageClass,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
 }
 
-/// The answer. Parts are told one by one only if they have checksums, as AWS does.
+/// Serialises the `GetObjectAttributes` response. As in AWS, individual parts are listed only if
+/// they have checksums.
 pub fn object_attributes(request: &GetObjectAttributes, object: &ObjectAttributes<'_>) -> String {
     let is_requested = |attribute| request.attributes.contains(&attribute);
     let mut document = Document::new("GetObjectAttributesResponse");
@@ -53,7 +54,7 @@ fn write_parts(document: &mut Document, request: &GetObjectAttributes, parts: &[
     let after = |part: &&ListedPart| part.number > request.part_number_marker;
     let page: Vec<&ListedPart> = parts.iter().filter(after).take(page_max).collect();
     let last = page.last().map_or(request.part_number_marker, |p| p.number);
-    // Whoever asks for none would ask for ever.
+    // With a page size of 0, reporting truncation would make the client paginate forever.
     let truncated = page_max > 0 && parts.iter().any(|part| part.number > last);
     document.element("ObjectParts", |d| {
         d.unescaped("PartsCount", parts.len());

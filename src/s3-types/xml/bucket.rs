@@ -11,7 +11,7 @@ use crate::xml::read::Element;
 use crate::xml::tagging;
 use crate::xml::write::Document;
 
-/// Configurations of buckets are short.
+/// Maximum size of a bucket configuration body.
 const BODY_MAX: usize = 64 << 10;
 
 /// A bucket in a list.
@@ -19,11 +19,11 @@ const BODY_MAX: usize = 64 << 10;
 pub struct ListedBucket<'a> {
     /// The name.
     pub name: &'a str,
-    /// When it was made.
+    /// The creation time.
     pub created: Timestamp,
 }
 
-/// The answer to `ListBuckets`. `next` is the last name of a page, if there are more.
+/// Serialises the `ListBuckets` response. `next` is the page's last name if it is truncated.
 pub fn bucket_list(
     request: &ListBuckets,
     buckets: &[ListedBucket<'_>],
@@ -49,23 +49,27 @@ pub fn bucket_list(
     document.finish()
 }
 
-/// The answer to `GetBucketLocation`. The oldest region has the empty name.
+/// Serialises the `GetBucketLocation` response. As in AWS, `us-east-1` is reported as empty.
 pub fn location_constraint(region: &str) -> String {
     let mut document = Document::new("LocationConstraint");
     document.body(if region == "us-east-1" { "" } else { region });
     document.finish()
 }
 
-/// What the body of `CreateBucket` asks for.
+/// The body of `CreateBucket`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewBucket {
-    /// A region. Whether that is this server's is for the caller to say.
+    /// The location constraint. The caller must compare it with the server's region.
     pub region: Option<String>,
-    /// Its first tags.
+    /// The initial tags.
     pub tags: TagSet,
 }
 
-/// Reads the body of `CreateBucket`. An empty one asks for nothing.
+/// Parses the body of `CreateBucket`, which may be empty.
+///
+/// # Errors
+///
+/// Fails for invalid XML or tags, and with `NotImplemented` for zonal and directory buckets.
 pub fn parse_create_bucket(body: &[u8]) -> Result<NewBucket, S3Error> {
     if body.trim_ascii().is_empty() {
         return Ok(NewBucket::default());
@@ -90,16 +94,16 @@ pub fn parse_create_bucket(body: &[u8]) -> Result<NewBucket, S3Error> {
     })
 }
 
-/// Whether a bucket keeps versions, once that was said.
+/// The status of a bucket on which versioning has been configured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Versioning {
-    /// Each write makes a version.
+    /// Each write creates a new version.
     Enabled,
     /// Each write replaces the null version.
     Suspended,
 }
 
-/// The answer to `GetBucketVersioning`; `None` means that nobody ever said.
+/// Serialises the `GetBucketVersioning` response. `None` means it was never configured.
 pub fn versioning_configuration(versioning: Option<Versioning>) -> String {
     let mut document = Document::new("VersioningConfiguration");
     match versioning {
@@ -110,15 +114,19 @@ pub fn versioning_configuration(versioning: Option<Versioning>) -> String {
     document.finish()
 }
 
-/// The answer to `GetBucketPolicyStatus`.
+/// Serialises the `GetBucketPolicyStatus` response.
 pub fn policy_status(public: bool) -> String {
     let mut document = Document::new("PolicyStatus");
     document.text("IsPublic", if public { "true" } else { "false" });
     document.finish()
 }
 
-/// Reads the body of `PutBucketVersioning`. MFA delete and MinIO's exclusions are refused as not
-/// implemented, since ignoring them would keep or lose versions against the operator's will.
+/// Parses the body of `PutBucketVersioning`.
+///
+/// # Errors
+///
+/// Fails for invalid XML or a missing status. MFA delete and MinIO's exclusions are
+/// `NotImplemented`, because ignoring them would keep or lose versions unexpectedly.
 pub fn parse_versioning(body: &[u8]) -> Result<Versioning, S3Error> {
     let root = Element::parse(body, "VersioningConfiguration", BODY_MAX)?;
     root.allow_only(&[
@@ -128,7 +136,7 @@ pub fn parse_versioning(body: &[u8]) -> Result<Versioning, S3Error> {
         "ExcludedPrefixes",
         "ExcludeFolders",
     ])?;
-    // The second is how MinIO's libraries write it.
+    // MinIO's SDKs use the second spelling.
     let mfa = root.child("MfaDelete")?.or(root.child("MFADelete")?);
     match mfa.map(Element::trimmed_text).transpose()? {
         None | Some("Disabled") => {}

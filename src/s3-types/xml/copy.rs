@@ -1,11 +1,11 @@
-//! Answers to copies (S3 API Reference, `CopyObject`, `UploadPartCopy`).
+//! Copy responses (S3 API Reference, `CopyObject`, `UploadPartCopy`).
 
 use types::{Etag, Timestamp};
 
 use crate::checksum::{Checksum, ObjectChecksum};
 use crate::xml::write::Document;
 
-/// The answer to `CopyObject`.
+/// Serialises the `CopyObject` response.
 pub fn copy_object_result(
     etag: Etag,
     modified: Timestamp,
@@ -21,7 +21,7 @@ pub fn copy_object_result(
     document.finish()
 }
 
-/// The answer to `UploadPartCopy`.
+/// Serialises the `UploadPartCopy` response.
 pub fn copy_part_result(etag: Etag, modified: Timestamp, checksum: Option<&Checksum>) -> String {
     let mut document = Document::new("CopyPartResult");
     document.etag(etag);

@@ -9,9 +9,9 @@ use crate::target::object_key;
 use crate::xml::read::Element;
 use crate::xml::write::{Document, truncate_echo};
 
-/// The most objects of one request.
+/// Maximum number of objects in a request.
 const OBJECTS_MAX: usize = 1000;
-/// A thousand of the longest keys, every other byte escaped, fit.
+/// Maximum body size, enough for 1,000 maximum-length keys with every other byte escaped.
 const BODY_MAX: usize = 8 << 20;
 /// The longest version ID that a response repeats. Valid ones are shorter.
 const VERSION_ECHO_MAX: usize = 64;
@@ -21,33 +21,37 @@ const VERSION_ECHO_MAX: usize = 64;
 pub struct Delete {
     /// 1 to 1,000 entries, in the order of the client.
     pub entries: Vec<DeleteEntry>,
-    /// Only failures are to be answered.
+    /// Whether the response lists only failures.
     pub quiet: bool,
 }
 
-/// One entry. What is wrong with it is answered for it alone.
+/// One entry of the request. An invalid entry fails without affecting the others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteEntry {
     /// The key as it was sent, for the response. Truncated if it is too long to be valid.
     pub key: String,
     /// The version as it was sent, for the response. Truncated likewise.
     pub version: Option<String>,
-    /// What to delete, or why not.
+    /// The object to delete, or the entry's validation error.
     pub object: Result<ObjectToDelete, S3Error>,
 }
 
-/// What one entry asks for.
+/// A validated entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectToDelete {
     /// The key.
     pub key: ObjectKey,
-    /// Exactly this version, or the current one.
+    /// The version to delete; `None` for the current one.
     pub version: Option<VersionId>,
-    /// The current version must have this tag.
+    /// The ETag that the current version must have.
     pub if_match: Option<EtagMatch>,
 }
 
-/// Reads the body. A shape that S3 does not know refuses it whole.
+/// Parses the body of `DeleteObjects`.
+///
+/// # Errors
+///
+/// `MalformedXML` if it violates the schema or does not have 1 to 1,000 entries.
 pub fn parse_delete(body: &[u8]) -> Result<Delete, S3Error> {
     let root = Element::parse(body, "Delete", BODY_MAX)?;
     root.allow_only(&["Object", "Quiet"])?;
@@ -77,7 +81,8 @@ fn parse_entry(element: &Element) -> Result<DeleteEntry, S3Error> {
     let key = element.required_child("Key")?.raw_text()?;
     let version = text("VersionId")?.filter(|version| !version.is_empty());
     let etag = text("ETag")?;
-    // Conditions of directory buckets: ignoring one would delete what must stay.
+    // These conditions are for directory buckets. Ignoring one could delete an object that the
+    // client meant to keep.
     let unsupported = text("LastModifiedTime")?.is_some() || text("Size")?.is_some();
     let object = if unsupported {
         let feature = "A condition on time or size of a deletion";
@@ -100,29 +105,29 @@ fn parse_entry(element: &Element) -> Result<DeleteEntry, S3Error> {
     })
 }
 
-/// What became of one entry.
+/// The outcome of one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteOutcome<'a> {
     /// The entry's key.
     pub key: &'a str,
     /// The entry's version, as it was sent.
     pub version: Option<&'a str>,
-    /// What was done, or why not.
+    /// The effect of the deletion, or its error.
     pub result: Result<Deleted, S3Error>,
 }
 
-/// What a deletion did.
+/// The effect of a successful deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deleted {
-    /// The version is gone, or there was none.
+    /// The version was removed, or did not exist.
     Removed,
-    /// A delete marker was made, with this id.
+    /// A delete marker with this ID was created.
     MarkerCreated(VersionId),
-    /// The version that is gone was a delete marker, with this id.
+    /// The delete marker with this ID was removed.
     MarkerRemoved(VersionId),
 }
 
-/// The answer. Successes are left out for a quiet request.
+/// Serialises the `DeleteObjects` response. Omits successes if `quiet` is set.
 pub fn delete_result(outcomes: &[DeleteOutcome<'_>], quiet: bool) -> String {
     let mut document = Document::new("DeleteResult");
     document.reserve(outcomes.len() * 160);

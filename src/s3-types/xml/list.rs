@@ -10,7 +10,7 @@ use crate::xml::Owner;
 use crate::xml::metadata::ListedMetadata;
 use crate::xml::write::Document;
 
-/// A generous guess at the bytes of one entry besides its key.
+/// A generous estimate of an entry's size in bytes, excluding its key.
 const ENTRY_LEN_ESTIMATE: usize = 320;
 
 /// An object in a list.
@@ -20,13 +20,13 @@ pub struct ListedObject<'a> {
     pub key: &'a str,
     /// When it was last written.
     pub modified: Timestamp,
-    /// The entity tag.
+    /// The ETag.
     pub etag: Etag,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
     /// The storage class.
     pub storage_class: StorageClass,
-    /// Which checksum it has.
+    /// The algorithm and type of its checksum.
     pub checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
     /// Metadata and tags, if the request has `metadata=true`.
     pub metadata: Option<&'a ListedMetadata>,
@@ -35,7 +35,7 @@ pub struct ListedObject<'a> {
 /// A page of a list.
 #[derive(Debug, Clone, Copy)]
 pub struct Page<'a, Entry, Position> {
-    /// What was found, in order.
+    /// The entries, in order.
     pub entries: &'a [Entry],
     /// Common prefixes, in order.
     pub prefixes: &'a [String],
@@ -44,7 +44,7 @@ pub struct Page<'a, Entry, Position> {
 }
 
 impl<Entry, Position> Page<'_, Entry, Position> {
-    /// A document with room for the page.
+    /// Starts a document with capacity for this page.
     pub(super) fn document(&self, root: &'static str) -> Document {
         let mut document = Document::new(root);
         document.reserve((self.entries.len() + self.prefixes.len()) * ENTRY_LEN_ESTIMATE);
@@ -58,8 +58,8 @@ impl<Entry, Position> Page<'_, Entry, Position> {
     }
 }
 
-/// The answer to `ListObjects`. A page ends with a key or common prefix; the client learns which
-/// only if it gave a delimiter, as otherwise it is the last key.
+/// Serialises the `ListObjects` response. `NextMarker` is sent only with a delimiter; otherwise
+/// clients continue from the last key.
 pub fn object_list(
     request: &ListObjects,
     page: &Page<'_, ListedObject<'_>, &str>,
@@ -81,7 +81,7 @@ pub fn object_list(
     document.finish()
 }
 
-/// The answer to `ListObjectsV2`. A page ends with a key or common prefix.
+/// Serialises the `ListObjectsV2` response. The page's position is a key or common prefix.
 pub fn object_list_v2(
     request: &ListObjectsV2,
     page: &Page<'_, ListedObject<'_>, &str>,
@@ -108,7 +108,7 @@ pub fn object_list_v2(
     document.finish()
 }
 
-/// `Delimiter` and `EncodingType`.
+/// Writes `Delimiter` and `EncodingType`.
 pub(super) fn write_scope(document: &mut Document, scope: &ListScope) {
     if let Some(delimiter) = &scope.delimiter {
         document.key("Delimiter", delimiter, scope.encoding);
@@ -140,7 +140,7 @@ fn write_objects(
     }
 }
 
-/// `ChecksumAlgorithm` and `ChecksumType`.
+/// Writes `ChecksumAlgorithm` and `ChecksumType`.
 pub(super) fn write_checksum(
     document: &mut Document,
     checksum: Option<(ChecksumAlgorithm, ChecksumType)>,
@@ -247,6 +247,9 @@ mod tests {
         };
         let text = object_list_v2(&request, &page, &owner());
         assert!(text.contains(OWNER) && text.contains("<IsTruncated>false</IsTruncated>"));
-        assert!(!text.contains("Token>"), "the last page names no next one");
+        assert!(
+            !text.contains("Token>"),
+            "the last page has no continuation token"
+        );
     }
 }

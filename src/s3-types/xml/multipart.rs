@@ -1,4 +1,4 @@
-//! Multipart uploads: their start, their parts, their end, and lists of them.
+//! Request and response documents of multipart uploads.
 
 use types::{BucketName, Etag, ObjectKey, StorageClass, Timestamp};
 
@@ -13,12 +13,12 @@ use crate::xml::list::{Page, write_checksum, write_scope};
 use crate::xml::read::Element;
 use crate::xml::write::Document;
 
-/// The largest part number, and the most parts of an upload.
+/// Maximum part number, and thus maximum number of parts in an upload.
 const PARTS_MAX: u32 = 10_000;
-/// Ten thousand parts with the longest checksum, and white space between, fit.
+/// Maximum body size, enough for 10,000 parts with the longest checksum and whitespace.
 const BODY_MAX: usize = 8 << 20;
 
-/// The answer to `CreateMultipartUpload`.
+/// Serialises the `CreateMultipartUpload` response.
 pub fn initiate_result(bucket: &BucketName, key: &ObjectKey, upload_id: &str) -> String {
     let mut document = Document::new("InitiateMultipartUploadResult");
     document.text("Bucket", bucket.as_str());
@@ -27,26 +27,31 @@ pub fn initiate_result(bucket: &BucketName, key: &ObjectKey, upload_id: &str) ->
     document.finish()
 }
 
-/// A part as the client names it when it completes an upload.
+/// A part listed in a `CompleteMultipartUpload` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompletedPart {
     /// 1 to 10,000.
     pub number: u32,
-    /// The entity tag, without quotes; it may be anything.
+    /// The unquoted ETag, not yet validated.
     pub etag: String,
     /// The part's checksum, if it is given.
     pub checksum: Option<Checksum>,
 }
 
-/// Reads the body of `CompleteMultipartUpload`: 1 to 10,000 parts in rising order, else
-/// `InvalidPartOrder`. A body of no parts is malformed, and no body is another matter to AWS.
+/// Parses the body of `CompleteMultipartUpload`.
+///
+/// # Errors
+///
+/// - `InvalidRequest` if the body is empty, as in AWS.
+/// - `MalformedXML` unless it lists 1 to 10,000 parts.
+/// - `InvalidPartOrder` unless the part numbers ascend.
 pub fn parse_complete(body: &[u8]) -> Result<Vec<CompletedPart>, S3Error> {
     if body.trim_ascii().is_empty() {
         return Err(S3Error::invalid_request(
             "You must specify at least one part",
         ));
     }
-    // Early releases of the SDK for JavaScript, and others, name it by its type or its field.
+    // Some clients, including early JavaScript SDKs, name the root after its model type or field.
     let roots = [
         "CompleteMultipartUpload",
         "CompletedMultipartUpload",
@@ -117,13 +122,13 @@ pub struct CompleteUploadResult<'a> {
     pub bucket: &'a BucketName,
     /// The key.
     pub key: &'a ObjectKey,
-    /// The object's entity tag.
+    /// The object's ETag.
     pub etag: Etag,
     /// The object's checksum, if it has one.
     pub checksum: Option<&'a ObjectChecksum>,
 }
 
-/// The answer to `CompleteMultipartUpload`.
+/// Serialises the `CompleteMultipartUpload` response.
 pub fn complete_result(result: &CompleteUploadResult<'_>) -> String {
     let mut document = Document::new("CompleteMultipartUploadResult");
     document.text("Location", result.location);
@@ -144,16 +149,16 @@ pub struct ListedUpload<'a> {
     pub key: &'a str,
     /// The upload's id.
     pub upload_id: &'a str,
-    /// When it began.
+    /// The creation time.
     pub initiated: Timestamp,
     /// The storage class.
     pub storage_class: StorageClass,
-    /// The checksum that its parts bring.
+    /// The upload's checksum algorithm and type.
     pub checksum: Option<ChecksumSpec>,
 }
 
-/// The answer to `ListMultipartUploads`. A page ends with an upload of a key, or with a common
-/// prefix, which has no upload.
+/// Serialises the `ListMultipartUploads` response. The page's position is a key and upload ID, or a
+/// common prefix alone.
 pub fn upload_list(
     request: &ListMultipartUploads,
     page: &Page<'_, ListedUpload<'_>, (&str, Option<&str>)>,
@@ -195,26 +200,26 @@ pub struct ListedPart {
     pub number: u32,
     /// When it was uploaded.
     pub modified: Timestamp,
-    /// The entity tag.
+    /// The ETag.
     pub etag: Etag,
-    /// Bytes.
+    /// The size in bytes.
     pub size: u64,
     /// The checksum, if it has one.
     pub checksum: Option<Checksum>,
 }
 
-/// What a list of parts says of the upload.
+/// The upload-level fields of a `ListParts` response.
 #[derive(Debug, Clone, Copy)]
 pub struct UploadDescription {
     /// The storage class.
     pub storage_class: StorageClass,
-    /// The checksum that its parts bring.
+    /// The upload's checksum algorithm and type.
     pub checksum: Option<ChecksumSpec>,
     /// Whether there are parts after those given.
     pub truncated: bool,
 }
 
-/// The answer to `ListParts`, with one page of parts in order.
+/// Serialises the `ListParts` response for one page of parts.
 pub fn part_list(
     request: &ListParts,
     upload: UploadDescription,
@@ -251,7 +256,7 @@ pub fn part_list(
     document.finish()
 }
 
-/// The part's checksum, if it has one.
+/// Writes the part's checksum, if it has one.
 pub(super) fn write_part_checksum(document: &mut Document, part: &ListedPart) {
     if let Some(checksum) = &part.checksum {
         document.text(checksum.algorithm().element(), &checksum.to_base64());

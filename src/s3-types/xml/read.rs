@@ -1,17 +1,16 @@
-//! A reader of small documents, which trusts nothing.
+//! A parser for small, untrusted XML documents, with limits on size and depth.
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
 use crate::error::{ErrorCode, S3Error};
 
-/// No document of S3 nests deeper than four.
+/// Maximum nesting depth. Supported S3 documents need at most four levels.
 const DEPTH_MAX: usize = 8;
-/// Ten thousand parts with all their fields fit; a body of nothing but tags does not.
+/// Maximum number of elements. Enough for 10,000 parts, but not for a body filled with empty tags.
 const ELEMENTS_MAX: usize = 100_000;
 
-/// An element: its name without prefix, its text without the children's, its children. Attributes
-/// and namespaces are ignored.
+/// An XML element with its local name, text and children. Attributes and namespaces are ignored.
 #[derive(Debug, Default)]
 pub struct Element {
     /// The name.
@@ -22,14 +21,19 @@ pub struct Element {
 }
 
 impl Element {
-    /// Parses a document with this root element. Text that is not UTF-8, a DOCTYPE, an entity
-    /// that is not one of XML's five, and anything cut off or left over is `MalformedXML`; nothing
-    /// at all is `MissingRequestBodyError`, more than `len_max` bytes `MaxMessageLengthExceeded`.
+    /// Parses a document with the given root element.
+    ///
+    /// # Errors
+    ///
+    /// - `MaxMessageLengthExceeded` if `body` is longer than `len_max` bytes.
+    /// - `MissingRequestBodyError` if it is empty.
+    /// - `MalformedXML` for another root, invalid UTF-8, a DOCTYPE, a custom entity, or truncated
+    ///   or trailing input.
     pub fn parse(body: &[u8], root: &str, len_max: usize) -> Result<Self, S3Error> {
         Self::parse_any(body, &[root], len_max)
     }
 
-    /// The same, if its root has any of these names.
+    /// Like [`Self::parse`], but accepts any of several root names.
     pub(super) fn parse_any(body: &[u8], roots: &[&str], len_max: usize) -> Result<Self, S3Error> {
         if body.len() > len_max {
             return Err(ErrorCode::MaxMessageLengthExceeded.into());
@@ -45,12 +49,20 @@ impl Element {
         }
     }
 
-    /// The element's text, without the white space around it; `MalformedXML` if it has children.
+    /// Returns the text without surrounding whitespace.
+    ///
+    /// # Errors
+    ///
+    /// `MalformedXML` if the element has children.
     pub fn trimmed_text(&self) -> Result<&str, S3Error> {
         self.raw_text().map(str::trim)
     }
 
-    /// The element's text as it is: keys may begin and end with white space.
+    /// Returns the text untrimmed, as object keys need.
+    ///
+    /// # Errors
+    ///
+    /// `MalformedXML` if the element has children.
     pub fn raw_text(&self) -> Result<&str, S3Error> {
         if self.children.is_empty() {
             Ok(&self.text)
@@ -59,7 +71,11 @@ impl Element {
         }
     }
 
-    /// The only child of this name, or `None`; `MalformedXML` if there are several.
+    /// Returns the child with this name, if any.
+    ///
+    /// # Errors
+    ///
+    /// `MalformedXML` if there are several.
     pub fn child(&self, name: &str) -> Result<Option<&Element>, S3Error> {
         let mut found = self.children.iter().filter(|child| child.name == name);
         match (found.next(), found.next()) {
@@ -68,13 +84,21 @@ impl Element {
         }
     }
 
-    /// The only child of this name; `MalformedXML` if there is none.
+    /// Returns the child with this name.
+    ///
+    /// # Errors
+    ///
+    /// `MalformedXML` unless there is exactly one.
     pub fn required_child(&self, name: &str) -> Result<&Element, S3Error> {
         self.child(name)?
             .ok_or_else(|| ErrorCode::MalformedXML.into())
     }
 
-    /// Fails with `MalformedXML` if a child has another name than these.
+    /// Checks that every child has one of the given names.
+    ///
+    /// # Errors
+    ///
+    /// `MalformedXML` for any other child.
     pub fn allow_only(&self, names: &[&str]) -> Result<(), S3Error> {
         match self
             .children
@@ -92,7 +116,7 @@ fn parse_document(body: &[u8]) -> Option<Element> {
     let text = str::from_utf8(body).ok().filter(|_| !body.contains(&0))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = Reader::from_str(text);
-    // The top is a holder of the root element, so that every element has a parent.
+    // The stack starts with a synthetic parent of the root, so that every element has a parent.
     let mut open = vec![Element::default()];
     let mut count = 0;
     loop {

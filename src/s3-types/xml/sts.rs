@@ -1,4 +1,4 @@
-//! Answers of the Security Token Service (AWS STS API Reference, "AssumeRole" and "Common errors").
+//! STS responses (AWS STS API Reference, "AssumeRole" and "Common errors").
 
 use types::Timestamp;
 
@@ -8,25 +8,25 @@ use crate::xml::write::{Document, truncate_echo};
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 
-/// How somebody came to a session.
+/// How a caller authenticated to obtain a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GrantType {
-    /// By a signature.
+    /// `AssumeRole`: a signed request.
     Role,
-    /// By a token of an OpenID provider.
+    /// An OIDC token.
     WebIdentity,
-    /// By such a token, as MinIO called it first.
+    /// An OIDC token, under MinIO's older operation name.
     ClientGrants,
-    /// By a password that a directory knows.
+    /// An LDAP user name and password.
     Ldap,
-    /// By a client certificate.
+    /// A TLS client certificate.
     Certificate,
-    /// By a token that a service of the operator's own knows.
+    /// A token verified by the identity plugin.
     CustomToken,
 }
 
 impl GrantType {
-    /// How the answer is called, and what is in it.
+    /// Returns the names of the response and result elements.
     fn element_names(self) -> (&'static str, &'static str) {
         match self {
             Self::Role => ("AssumeRoleResponse", "AssumeRoleResult"),
@@ -53,7 +53,7 @@ impl GrantType {
         }
     }
 
-    /// The element that says whom it is for, if there is one.
+    /// Returns the name of the element that identifies the user, if the response has one.
     fn subject_element(self) -> Option<&'static str> {
         match self {
             Self::WebIdentity => Some("SubjectFromWebIdentityToken"),
@@ -64,23 +64,24 @@ impl GrantType {
     }
 }
 
-/// A temporary credential, as its holder is told this once.
+/// Newly issued temporary credentials, which are sent to the caller only once.
 pub struct NewSession<'a> {
-    /// In whose name to sign.
+    /// The temporary access key.
     pub access_key: &'a str,
-    /// With what to sign.
+    /// The temporary secret key.
     pub secret_key: &'a str,
-    /// What to send along.
+    /// The session token.
     pub token: &'a str,
-    /// When it ends.
+    /// The expiry time.
     pub expiration: Timestamp,
-    /// How they came to it.
+    /// How the caller authenticated.
     pub grant: GrantType,
-    /// The name of a guest, whom another service knows.
+    /// The name of a federated user.
     pub subject: Option<&'a str>,
 }
 
-/// The answer to `AssumeRole` and its like. There are no roles here: who was assumed is left empty.
+/// Serialises the response of an `AssumeRole*` operation. This server has no IAM roles, so
+/// `AssumedRoleUser` is empty.
 pub fn assume_role_result(session: &NewSession<'_>, request_id: &str) -> String {
     let (response, result) = session.grant.element_names();
     let mut document = Document::with_namespace(NAMESPACE, response);
@@ -104,7 +105,7 @@ pub fn assume_role_result(session: &NewSession<'_>, request_id: &str) -> String 
 }
 
 impl S3Error {
-    /// The body of an error answer of STS.
+    /// Serialises the error in STS's format.
     pub fn to_sts_xml(&self, request_id: &str) -> String {
         let is_client_error = self.code.status().is_client_error();
         let mut document = Document::with_namespace(NAMESPACE, "ErrorResponse");

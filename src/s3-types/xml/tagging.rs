@@ -5,10 +5,10 @@ use crate::tags::{TagSet, TagTarget};
 use crate::xml::read::Element;
 use crate::xml::write::Document;
 
-/// Fifty tags of the longest kind, every character a reference, fit.
+/// Maximum body size, enough for 50 maximum-length tags with every character escaped.
 pub(super) const BODY_MAX: usize = 256 << 10;
 
-/// The answer to `GetObjectTagging` and `GetBucketTagging`.
+/// Serialises the `GetObjectTagging` and `GetBucketTagging` response.
 pub fn tagging(tags: &TagSet) -> String {
     let mut document = Document::new("Tagging");
     document.element("TagSet", |d| {
@@ -22,16 +22,20 @@ pub fn tagging(tags: &TagSet) -> String {
     document.finish()
 }
 
-/// Reads the body of `PutObjectTagging` or `PutBucketTagging`.
+/// Parses the body of `PutObjectTagging` or `PutBucketTagging`.
+///
+/// # Errors
+///
+/// `MalformedXML`, or the errors of [`TagSet::new`].
 pub fn parse_tagging(body: &[u8], target: TagTarget) -> Result<TagSet, S3Error> {
     let root = Element::parse(body, "Tagging", BODY_MAX)?;
     root.allow_only(&["TagSet"])?;
-    // MinIO's library for Python leaves an empty one out.
+    // MinIO's Python SDK omits an empty `TagSet`.
     let set = root.child("TagSet")?;
     set.map_or_else(|| Ok(TagSet::default()), |set| parse_tag_set(set, target))
 }
 
-/// The tags that are the children of an element.
+/// Parses the `Tag` children of an element.
 pub(super) fn parse_tag_set(set: &Element, target: TagTarget) -> Result<TagSet, S3Error> {
     set.allow_only(&["Tag"])?;
     let mut pairs = Vec::new();

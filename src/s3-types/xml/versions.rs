@@ -7,30 +7,30 @@ use crate::op::ListObjectVersions;
 use crate::xml::Owner;
 use crate::xml::list::{ListedObject, Page, write_checksum, write_scope};
 
-/// What a version is.
+/// The kind of a listed version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionKind {
     /// An object.
     Version,
-    /// A delete marker: of the object, only key and time count.
+    /// A delete marker, which has no ETag, size or storage class.
     DeleteMarker,
 }
 
 /// A version in a list.
 #[derive(Debug, Clone, Copy)]
 pub struct ListedVersion<'a> {
-    /// What it is.
+    /// Whether it is an object or a delete marker.
     pub kind: VersionKind,
-    /// What a list of objects would show.
+    /// The fields shared with object listings.
     pub object: ListedObject<'a>,
-    /// Its id.
+    /// The version ID.
     pub version: VersionId,
     /// Whether it is the current one.
     pub is_latest: bool,
 }
 
-/// The answer to `ListObjectVersions`. A page ends with a version of a key, or with a common
-/// prefix, which has no version.
+/// Serialises the `ListObjectVersions` response. The page's position is a key and version ID, or a
+/// common prefix alone.
 pub fn version_list(
     request: &ListObjectVersions,
     page: &Page<'_, ListedVersion<'_>, (&str, Option<VersionId>)>,

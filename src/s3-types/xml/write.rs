@@ -1,4 +1,4 @@
-//! A writer of documents into one string.
+//! A minimal XML writer.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};
@@ -31,15 +31,15 @@ pub struct Document {
 }
 
 impl Document {
-    /// What every document begins with.
+    /// The XML declaration that starts every document.
     pub const DECLARATION: &'static str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 
-    /// A document in S3's namespace.
+    /// Starts a document in S3's namespace.
     pub fn new(root: &'static str) -> Self {
         Self::with_namespace(NAMESPACE, root)
     }
 
-    /// A document in another namespace.
+    /// Starts a document in the given namespace.
     pub(crate) fn with_namespace(namespace: &'static str, root: &'static str) -> Self {
         let mut document = Self::start(root);
         document.out.push_str(" xmlns=\"");
@@ -48,7 +48,7 @@ impl Document {
         document
     }
 
-    /// A document without a namespace, as errors are.
+    /// Starts a document without a namespace, as used for errors.
     pub fn without_namespace(root: &'static str) -> Self {
         let mut document = Self::start(root);
         document.out.push('>');
@@ -63,7 +63,7 @@ impl Document {
         Self { out, root }
     }
 
-    /// Makes room for `bytes` more, so that a long list is not moved while it grows.
+    /// Reserves capacity for `bytes` more, to avoid reallocating during a long listing.
     pub(crate) fn reserve(&mut self, bytes: usize) {
         self.out.reserve(bytes);
     }
@@ -80,26 +80,26 @@ impl Document {
         self.out.push('>');
     }
 
-    /// `<name>value</name>`, escaped.
+    /// Writes `<name>value</name>`, escaping the value.
     pub fn text(&mut self, name: &str, value: &str) {
         self.open(name);
         escape_into(&mut self.out, value);
         self.close(name);
     }
 
-    /// Text of the open element itself, escaped.
+    /// Writes escaped text directly into the open element.
     pub(crate) fn body(&mut self, value: &str) {
         escape_into(&mut self.out, value);
     }
 
-    /// The element, if there is a value.
+    /// Writes a text element if there is a value.
     pub fn optional(&mut self, name: &str, value: Option<&str>) {
         if let Some(value) = value {
             self.text(name, value);
         }
     }
 
-    /// A key or a part of one, in the encoding that the client asked for.
+    /// Writes a key, prefix or delimiter in the requested encoding.
     pub(crate) fn key(&mut self, name: &str, value: &str, encoding: Encoding) {
         self.open(name);
         match encoding {
@@ -109,17 +109,18 @@ impl Document {
         self.close(name);
     }
 
-    /// `EncodingType`, if the client asked for one.
+    /// Writes `EncodingType` if the client requested URL encoding.
     pub(crate) fn encoding(&mut self, encoding: Encoding) {
         if encoding == Encoding::Url {
             self.text("EncodingType", "url");
         }
     }
 
-    /// A number, a flag, an id: what shows itself without markup.
+    /// Writes an element without escaping. Use only for numbers, booleans and IDs, which cannot
+    /// contain markup.
     pub fn unescaped(&mut self, name: &str, value: impl fmt::Display) {
         self.open(name);
-        write!(self.out, "{value}").expect("a string takes all text");
+        write!(self.out, "{value}").expect("writing to a String cannot fail");
         self.close(name);
     }
 
@@ -129,30 +130,31 @@ impl Document {
         self.close(name);
     }
 
-    /// `<ETag>"tag"</ETag>`; the quotes are escaped, as AWS does.
+    /// Writes `<ETag>"tag"</ETag>`, with the quotes escaped as in AWS.
     pub(crate) fn etag(&mut self, etag: Etag) {
         self.open("ETag");
         self.out.push_str("&quot;");
-        // Not by Display: a page of a list holds a thousand of them.
+        // Faster than `Display`, which matters for the 1,000 ETags of a listing page.
         for digit in etag.digest().iter().flat_map(|byte| [byte >> 4, byte & 15]) {
             self.out
                 .push(char::from_digit(u32::from(digit), 16).unwrap_or('0'));
         }
         if let Etag::Multipart(_, parts) = etag {
-            write!(self.out, "-{parts}").expect("a string takes all text");
+            write!(self.out, "-{parts}").expect("writing to a String cannot fail");
         }
         self.out.push_str("&quot;");
         self.close("ETag");
     }
 
-    /// Writes between two tags what `write` writes.
+    /// Writes an element whose content is produced by `write`.
     pub fn element(&mut self, name: &str, write: impl FnOnce(&mut Self)) {
         self.open(name);
         write(self);
         self.close(name);
     }
 
-    /// The same with attributes, as they are: nothing of a client may be in them.
+    /// Like [`Self::element`], with attributes. They are not escaped and must not contain client
+    /// input.
     pub(crate) fn element_with_attributes(
         &mut self,
         name: &str,
@@ -168,7 +170,7 @@ impl Document {
         self.close(name);
     }
 
-    /// The document, closed.
+    /// Closes the root element and returns the document.
     pub fn finish(mut self) -> String {
         let root = self.root;
         self.close(root);
@@ -176,11 +178,13 @@ impl Document {
     }
 }
 
-/// Escapes markup and what XML 1.0 cannot hold as it is. Control characters become references,
-/// as AWS writes them; strict parsers refuse those, and clients ask for `encoding-type=url`.
+/// Escapes markup and characters that XML 1.0 does not allow.
+///
+/// Control characters become character references, as in AWS. Strict parsers reject those, so
+/// clients request `encoding-type=url`.
 fn escape_into(out: &mut String, text: &str) {
-    // Most text is plain, and bytes are faster to look at than characters. 0xef begins the two
-    // non-characters, among others.
+    // Fast path: most text needs no escaping, and scanning bytes is faster than decoding
+    // characters. 0xef is the first byte of U+FFFE and U+FFFF, among others.
     let may_need_escape = |b: u8| b < b' ' || matches!(b, b'&' | b'<' | b'>' | b'"' | 0x7f | 0xef);
     if !text.bytes().any(may_need_escape) {
         out.push_str(text);
@@ -199,7 +203,7 @@ fn escape_into(out: &mut String, text: &str) {
         };
         out.push_str(text.get(flushed..offset).unwrap_or_default());
         if reference.is_empty() {
-            write!(out, "&#x{:x};", u32::from(symbol)).expect("a string takes all text");
+            write!(out, "&#x{:x};", u32::from(symbol)).expect("writing to a String cannot fail");
         } else {
             out.push_str(reference);
         }

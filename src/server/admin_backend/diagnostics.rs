@@ -1,4 +1,4 @@
-//! What operators see who look into the nodes.
+//! Admin diagnostics: traces, speed tests, host metrics, profiles, sessions and record inspection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::router::MonitoredNode;
 use crate::speedtest::SpeedTestRunner;
 use crate::streaming::stream_events;
 
-/// How much longer than it watches its threads a node may take to answer.
+/// Time allowed for a response beyond the profiling duration.
 const PROFILE_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 
 impl ClusterAdmin {
@@ -69,8 +69,8 @@ impl Diagnostics for ClusterAdmin {
     fn speed_test(&self, kind: SpeedTestRequest) -> mpsc::Receiver<Bytes> {
         let (sender, receiver) = mpsc::channel(1);
         let Ok(guard) = Arc::clone(&self.speed_test_lock).try_lock_owned() else {
-            let busy = json!({ "error": "another measurement is under way" });
-            // There is room for the first line.
+            let busy = json!({ "error": "another speed test is running" });
+            // The new channel has capacity for this line.
             let _ = sender.try_send((busy.to_string() + "\n").into());
             return receiver;
         };
@@ -78,7 +78,7 @@ impl Diagnostics for ClusterAdmin {
             node: Arc::clone(&self.node),
             nodes: self.addresses(),
         };
-        // Whether or not anybody waits for its end: what it wrote must go.
+        // Run to completion even if the client disconnects, so that the test data is removed.
         tokio::spawn(async move {
             let _guard = guard;
             test.run(kind, &sender).await;
@@ -104,7 +104,7 @@ impl Diagnostics for ClusterAdmin {
                 }));
             }
             results.insert(node.topology.node_id, Ok(node.host_metrics().await));
-            let no_response = || Err("it does not answer".to_owned());
+            let no_response = || Err("node is unreachable".to_owned());
             let with_address =
                 |(node, address)| (address, results.remove(&node).unwrap_or_else(no_response));
             addresses.into_iter().map(with_address).collect()
@@ -182,13 +182,13 @@ impl Diagnostics for ClusterAdmin {
     fn wait_for_shutdown(&self) -> AdminFuture<()> {
         let mut draining = self.node.draining.clone();
         Box::pin(async move {
-            // An error means that whoever could keep the node running is gone.
+            // An error means that the sender was dropped, so the node is stopping anyway.
             let _ = draining.wait_for(|draining| *draining).await;
         })
     }
 }
 
-/// The sessions that one node knows of, as far as it answers.
+/// Lists one node's sessions. If a request fails, returns the pages received so far.
 async fn list_sessions(target: NodeId, only: Option<&str>, node: &LocalNode) -> Vec<Session> {
     let mut all: Vec<Session> = Vec::new();
     loop {

@@ -1,4 +1,5 @@
-//! Whoever names a provider hears of a mistake, and not the first guest.
+//! Validates identity providers and webhooks when they are configured, so that the administrator
+//! sees mistakes before users do.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,10 +13,11 @@ use tokio::time::timeout;
 use crate::config::{Config, IdentityConfig};
 use crate::tls::client_config;
 
-/// A name that takes longer to resolve is taken for somebody else's.
+/// A name that takes longer to resolve is assumed to be external.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Asks those that are new or changed. One that is down keeps nobody from changing something else.
+/// Probes new and changed providers only, so that an outage of one does not block unrelated
+/// changes.
 pub(super) async fn probe(old: IdentityConfig, new: IdentityConfig) -> Result<(), String> {
     let (providers, ldap_config) = (old.oidc, old.ldap);
     for provider in new.oidc {
@@ -32,12 +34,12 @@ pub(super) async fn probe(old: IdentityConfig, new: IdentityConfig) -> Result<()
         let host = changed.host.clone();
         let ldap = LdapProvider::new(changed, client_config(&new.ca_paths));
         let probed = ldap.probe().await;
-        probed.map_err(|error| probe_error("directory", &host, &error))?;
+        probed.map_err(|error| probe_error("LDAP server", &host, &error))?;
     }
     Ok(())
 }
 
-/// Whom a node asks by this configuration: by name, with host and port.
+/// Returns the setting name and `host:port` of each webhook and identity provider.
 fn outbound_endpoints(config: &Config) -> Vec<(&str, String)> {
     let address = |endpoint: &Uri| {
         format!(
@@ -59,7 +61,8 @@ fn outbound_endpoints(config: &Config) -> Vec<(&str, String)> {
     all.collect()
 }
 
-/// Refuses places that are new and lead to one of `nodes`: each record of an audit would be the cause of another one.
+/// Rejects new endpoints that resolve to one of `nodes`. An audit webhook there would produce a new
+/// record for each one delivered.
 pub(super) async fn reject_self_references(
     old: &Config,
     new: &Config,
@@ -79,7 +82,7 @@ pub(super) async fn reject_self_references(
     {
         let node_addresses = join_all(nodes.iter().map(|node| resolve(node))).await;
         let is_node = |(ip, port): &(IpAddr, u16)| {
-            // On each node these lead to itself.
+            // These addresses refer to whichever node uses them.
             let is_local = ip.is_loopback() || ip.is_unspecified();
             let mut node_addresses = node_addresses.iter().flatten();
             node_addresses.any(|address| address.1 == *port && (is_local || address.0 == *ip))
@@ -92,5 +95,8 @@ pub(super) async fn reject_self_references(
 }
 
 fn probe_error(kind: &str, host: &str, error: &std::io::Error) -> String {
-    format!("the {kind} at {host} cannot be asked: {error}; with enable=off it is kept for later")
+    format!(
+        "failed to query the {kind} at {host}: {error}; set enable=off to save the configuration \
+         anyway"
+    )
 }

@@ -1,5 +1,6 @@
-//! What a node promised while its deployment was founded, kept in the directories that will be its
-//! drives: sealed, since it holds the secret.
+//! Persists the Paxos acceptor state in the unformatted drive directories during bootstrap.
+//!
+//! The state is encrypted, because it contains the proposed cluster secret.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,12 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::messages::{BootstrapDecision, WireBallot};
 
-/// The name under which pledges are sealed.
+/// The record name that is bound to the ciphertext.
 const RECORD_NAME: &[u8] = b"pledge";
 const ENCRYPTION_LABEL: &str = "sarsen 2026-12-17 pledges v1";
 const KEY_ID_LABEL: &str = "sarsen 2026-12-17 mark of pledges v1";
 
-/// Everything that is kept.
+/// The plaintext of `sarsen.pledge`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct StoredState {
     promised: Option<WireBallot>,
@@ -27,7 +28,7 @@ struct StoredState {
 }
 
 impl StoredState {
-    /// The most that either says. No directory need have all: a write may have missed it, or reached it alone.
+    /// Takes the newest of each field. A write may have reached only some of the directories.
     fn merge(self, other: Self) -> Self {
         let accepted = self.accepted.into_iter().chain(other.accepted);
         Self {
@@ -38,21 +39,22 @@ impl StoredState {
     }
 }
 
-/// The pledges of a node.
+/// A node's durable bootstrap state.
 pub(crate) struct AcceptorStorage {
-    /// Those that are blank.
+    /// The blank drive directories.
     directories: Vec<PathBuf>,
-    /// More than half of all directories of the node: whoever can promise again finds the last promise in one.
+    /// A majority of all the node's directories, so that any later quorum includes the last
+    /// promise.
     quorum: usize,
     cipher: StateCipher,
-    /// Tells pledges under this root credential from others.
+    /// File prefix that identifies the root credential.
     key_id: [u8; 32],
     state: StoredState,
 }
 
 impl AcceptorStorage {
-    /// Reads what is kept in the blank `directories` of a node that has `all`. What was pledged under another root
-    /// credential was pledged to other nodes.
+    /// Reads the state from the blank `directories`, out of `total`. State written under another
+    /// root credential belongs to another bootstrap and is ignored.
     pub(crate) fn open(directories: Vec<PathBuf>, total: usize, key: &JoinKey) -> io::Result<Self> {
         let cipher = StateCipher::new(&ClusterSecret::from_bytes(*key.subkey(ENCRYPTION_LABEL)));
         let key_id = *key.subkey(KEY_ID_LABEL);
@@ -70,11 +72,13 @@ impl AcceptorStorage {
                 decrypted.and_then(|(_, plain)| serde_json::from_slice::<StoredState>(&plain).ok());
             match read {
                 Some(read) => state = state.merge(read),
-                // The others must still show every promise.
+                // Skip a damaged file if the rest still intersect every write quorum.
                 None if intact - 1 + quorum > total => intact -= 1,
                 None => {
                     let path = directory.display();
-                    return Err(io::Error::other(format!("{path} holds a damaged pledge")));
+                    return Err(io::Error::other(format!(
+                        "{path} holds a damaged sarsen.pledge file"
+                    )));
                 }
             }
         }
@@ -87,19 +91,19 @@ impl AcceptorStorage {
         })
     }
 
-    /// The acceptor as it was.
+    /// Restores the acceptor.
     pub(crate) fn acceptor(&self) -> Acceptor<BootstrapDecision> {
         let accepted = self.state.accepted.clone();
         let accepted = accepted.map(|(ballot, value)| (ballot.into(), value));
         Acceptor::restore(self.state.promised.map(Into::into), accepted)
     }
 
-    /// What the deployment was found to be.
+    /// Returns the stored decision, if any.
     pub(crate) fn decision(&self) -> Option<BootstrapDecision> {
         self.state.decision.clone()
     }
 
-    /// Keeps an acceptor; durable on return, in most directories.
+    /// Durably writes the acceptor to a majority of the directories.
     pub(crate) fn save_acceptor(
         &mut self,
         acceptor: &Acceptor<BootstrapDecision>,
@@ -112,7 +116,8 @@ impl AcceptorStorage {
         })
     }
 
-    /// Keeps what the deployment is, where that can be done: it is no promise, and others can tell it again.
+    /// Stores the decision on a best-effort basis. It is not a promise, and peers can send it
+    /// again.
     pub(crate) fn save_decision(&mut self, decision: &BootstrapDecision) {
         let _ = self.write(StoredState {
             decision: Some(decision.clone()),
@@ -120,12 +125,12 @@ impl AcceptorStorage {
         });
     }
 
-    /// Takes all of it away: the drives know what they must.
+    /// Deletes the state once the drives are formatted.
     pub(crate) fn remove_files(&mut self) {
         for directory in &self.directories {
             if let Err(error) = BootstrapFile::AcceptorState.remove(directory) {
                 let directory = directory.display();
-                tracing::warn!(%directory, %error, "a pledge cannot be removed");
+                tracing::warn!(%directory, %error, "failed to remove the bootstrap state");
             }
         }
     }
@@ -144,7 +149,7 @@ impl AcceptorStorage {
         if self.directories.len() - failed.len() < self.quorum {
             let reason = failed.into_iter().next();
             let reason =
-                reason.unwrap_or_else(|| "too few of its directories can be read".to_owned());
+                reason.unwrap_or_else(|| "too few drive directories are readable".to_owned());
             return Err(io::Error::other(reason));
         }
         self.state = state;
@@ -182,7 +187,7 @@ mod tests {
         assert!(reason.starts_with(&format!("{}: ", paths[1].display())));
         assert!(open(&paths[..1]).save_acceptor(&promise(2)).is_err());
 
-        // The first directory, which was written most often, is away for a while.
+        // The first directory, which has the most writes, is temporarily offline.
         (1..3).for_each(|index| fs::remove_dir(obstacle(index)).unwrap());
         open(&paths[1..]).save_acceptor(&promise(3)).unwrap();
         assert!(open(&paths).acceptor() == promise(3));

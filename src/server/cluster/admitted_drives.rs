@@ -1,4 +1,4 @@
-//! Keeps drives out that were replaced and are still alive: those of other nodes, and this node's own.
+//! Fences local and remote drives that have been replaced but are still running.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use types::{DriveId, Epoch};
 use crate::cluster::handle::StatusPublisher;
 use crate::discovery::Topology;
 
-/// Why a drive of this node is closed that was sound.
-const REPLACED: &str = "another drive was admitted to its seat: two machines may run as this node";
+/// Offline reason for a healthy local drive that has been replaced.
+const REPLACED: &str =
+    "another drive was admitted to this position; two machines may be running as this node";
 
-/// Goes by what the ledger says now, and by the future from then on.
+/// Applies the current drive assignments, and returns a future that applies later changes.
 pub(crate) fn follow(
     publisher: &StatusPublisher,
     host: &Arc<RpcServer>,
@@ -34,9 +35,11 @@ pub(crate) fn follow(
     }
 }
 
-/// The node's own drives go first: with the new index, others answer it again.
+/// Closes replaced local drives before publishing the new membership epoch, because peers accept
+/// this node's requests again once it has that epoch.
 fn apply(topology: &Topology, cluster_state: &ClusterState, host: &RpcServer, peers: &Peers) {
-    // Before the view is taken: a drive sits down after its admission.
+    // List the drives before reading the state. A drive is attached after its admission, so a new
+    // one cannot be mistaken for a replaced one.
     let open = topology
         .local_handles()
         .filter(|handle| handle.local().is_some());
@@ -53,7 +56,7 @@ fn apply(topology: &Topology, cluster_state: &ClusterState, host: &RpcServer, pe
 }
 
 fn admissions(state: &State) -> BTreeMap<(u16, u16, u8), Admission> {
-    // A ledger that was begun anew from a backup may have forgotten admissions, and is the newer one all the same.
+    // A state restored from a backup may lack admissions, but must still rank as newer.
     let generation_start = Epoch::new(state.generation, 0);
     let admission = |(pos, assignment): (&(u16, u16, u8), &cluster_state::DriveAssignment)| {
         let admission = Admission {

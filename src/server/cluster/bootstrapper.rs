@@ -1,8 +1,8 @@
-//! How a new deployment comes to be: its nodes agree on its id and its secret, before there is a
-//! ledger and before any drive is formatted.
+//! Bootstraps a deployment: the nodes agree on its ID and secret with single-decree Paxos, before
+//! Raft starts and before any drive is formatted.
 //!
-//! They know each other by the root credential alone, from which the key of these messages is
-//! derived. A node that comes later, or lost its drives, hears from the others what was agreed.
+//! Messages are authenticated with a key derived from the root credential. A node that starts
+//! later, or has lost its drives, learns the decision from its peers.
 //!
 //! The root credential is not enough to obtain the secret or to vote. The recipient of such a
 //! request connects back to the sender's configured address to confirm it (decision 0044).
@@ -28,45 +28,46 @@ use crate::cluster::status::clock_ms;
 use crate::cluster::{ResolvedConfig, WaitLogTimer, format_addresses};
 use crate::discovery::random;
 
-/// How long another node may take to answer.
+/// Time limit for a peer's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the connection back to a joining node may take. Part of [`ANSWER_WITHIN`].
+/// Time limit for the connection back to a joining node. Part of [`RESPONSE_TIMEOUT`].
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two attempts, so that one node can finish.
+/// Randomized backoff between attempts, so that one of several proposers can finish.
 const BACKOFF_MIN_MS: u64 = 100;
 const BACKOFF_JITTER_MS: u64 = 500;
 
-/// Why this node cannot be part of the deployment that is named.
+/// An error in bootstrapping or joining a deployment.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
-    /// Most others disagree on something that must be equal everywhere.
-    #[error("this node {0}: it must be started as the others are")]
+    /// This node's configuration or clock differs from that of most peers.
+    #[error("this node {0}; configure it like the other nodes")]
     ConfigMismatch(String),
-    /// What was promised cannot be kept or read.
-    #[error("a promise of this node cannot be kept: {0}")]
+    /// The Paxos acceptor state could not be read or written.
+    #[error("failed to read or write the bootstrap state: {0}")]
     Storage(#[from] std::io::Error),
-    /// The operating system gives no randomness.
+    /// The operating system's random number generator failed.
     #[error(transparent)]
     Discovery(#[from] crate::discovery::DiscoveryError),
 }
 
-/// What this node knows of its deployment.
+/// This node's progress in determining its deployment.
 enum BootstrapState {
-    /// Nothing: it votes on what it will be.
+    /// No deployment is known, and the node acts as a Paxos acceptor.
     Voting(Acceptor<BootstrapDecision>),
-    /// Its drives belong to one, and their secret is not known yet.
+    /// The node belongs to this deployment but does not have its secret yet.
     AwaitingSecret(DeploymentId),
-    /// Everything.
+    /// The deployment and its secret are known.
     Decided(BootstrapDecision),
 }
 
-/// This node's part in the founding. It answers the others as long as the process lives.
+/// Runs the bootstrap protocol, and responds to joining peers for the lifetime of the process.
 pub(crate) struct Bootstrapper {
     node_id: NodeId,
     nodes: BTreeMap<NodeId, String>,
-    /// Those that decide: the nodes of the first pool. Others may be added to a deployment that they do not hear yet.
+    /// The nodes of the first pool. Other nodes do not vote, because they may be expanding a
+    /// deployment that they cannot reach yet.
     voters: BTreeSet<NodeId>,
-    /// The drives of all nodes, as they were named, pool by pool.
+    /// The configured drives of all nodes, one string per pool.
     drives: Vec<String>,
     key: JoinKey,
     /// The key of the cluster secret, if this node has one off its drives.
@@ -78,18 +79,19 @@ pub(crate) struct Bootstrapper {
     state: Mutex<(BootstrapState, AcceptorStorage)>,
 }
 
-/// What the others say to a question.
+/// The outcome of broadcasting a request.
 struct RoundOutcome<T> {
-    /// What led to an end.
+    /// The result that ended the round, if any.
     decided: Option<T>,
-    /// Who answered until then.
+    /// The peers that responded before the round ended.
     responded: BTreeSet<NodeId>,
     /// Running nodes that timed out or rejected this node's keys, and so may belong to a deployment.
     inconclusive: BTreeSet<NodeId>,
 }
 
 impl Bootstrapper {
-    /// A node that goes on with what it promised. `belongs` is the deployment of its drives, if they have one.
+    /// Resumes from the stored acceptor state. `existing` is the deployment that this node already
+    /// belongs to, if any.
     pub(crate) fn new(
         node_config: &ResolvedConfig,
         key: JoinKey,
@@ -115,7 +117,7 @@ impl Bootstrapper {
         })
     }
 
-    /// The key of the messages.
+    /// Returns the key that authenticates bootstrap messages.
     pub(crate) fn key(&self) -> &JoinKey {
         &self.key
     }
@@ -126,7 +128,7 @@ impl Bootstrapper {
         keys.cloned().collect()
     }
 
-    /// What this node knows already.
+    /// Returns the decision, if this node knows it.
     pub(crate) fn decision(&self) -> Option<BootstrapDecision> {
         match &self.state.lock().0 {
             BootstrapState::Decided(decision) => Some(decision.clone()),
@@ -134,14 +136,15 @@ impl Bootstrapper {
         }
     }
 
-    /// The drives told what the deployment is, and nothing hangs on promises any more.
+    /// Records the decision and deletes the acceptor state, which formatted drives make
+    /// unnecessary.
     pub(crate) fn finish(&self, decision: BootstrapDecision) {
         let mut state = self.state.lock();
         state.0 = BootstrapState::Decided(decision);
         state.1.remove_files();
     }
 
-    /// Nodes have other numbers by now: those that come later are told.
+    /// Updates the layout that is sent to joining nodes.
     pub(crate) fn set_layout(&self, layout: &str) {
         if let BootstrapState::Decided(decision) = &mut self.state.lock().0 {
             layout.clone_into(&mut decision.layout);
@@ -172,8 +175,9 @@ impl Bootstrapper {
         serde_json::to_vec(&message).unwrap_or_default()
     }
 
-    /// Answers another node. What is promised is durable before the answer leaves. Unless it `may_tell` the secret, it says only
-    /// that there is a deployment.
+    /// Handles a peer's request. Promises are durable before the response is returned.
+    ///
+    /// If `may_release` returns false, the response names the deployment but omits its secret.
     pub(crate) async fn handle_request(
         self: Arc<Self>,
         message: &[u8],
@@ -184,7 +188,7 @@ impl Bootstrapper {
         let message = match serde_json::from_slice::<JoinMessage>(message) {
             Ok(message) => message,
             Err(error) => {
-                tracing::warn!(%error, "a message of a node that joins cannot be read");
+                tracing::warn!(%error, "failed to parse a join request");
                 return JoinResponse::Unknown;
             }
         };
@@ -216,7 +220,7 @@ impl Bootstrapper {
                 return JoinResponse::Denied(denial, self.hello().deployment);
             }
         }
-        // A promise is written to the disks.
+        // Voting writes to disk.
         let response = spawn_blocking(move || self.reply(message)).await;
         match response.unwrap_or(JoinResponse::Unknown) {
             JoinResponse::Decided(decision) if !may_release(&decision) => {
@@ -266,7 +270,7 @@ impl Bootstrapper {
         }
     }
 
-    /// Returns this node's greeting if the other one is incompatible with it.
+    /// Returns this node's [`Hello`] if the peer's is incompatible with it.
     fn check_hello(&self, other: &Hello) -> Option<Hello> {
         let mut local = self.hello();
         if local.deployment.is_some() && local.shares_pools(other) {
@@ -292,14 +296,15 @@ impl Bootstrapper {
         match vote {
             Some(Ok(Some(vote))) => vote.into(),
             Some(Err(error)) => {
-                tracing::error!(%error, "a promise cannot be kept: this node does not vote");
+                tracing::error!(%error, "failed to persist the bootstrap state; not voting");
                 JoinResponse::Unknown
             }
             Some(Ok(None)) | None => JoinResponse::Unknown,
         }
     }
 
-    /// This node's own vote, if it has one.
+    /// Applies a request to the local acceptor and persists it. Returns `None` if this node is not
+    /// voting.
     fn vote(
         &self,
         request: &PaxosRequest<BootstrapDecision>,
@@ -320,8 +325,8 @@ impl Bootstrapper {
         Ok(Some(vote))
     }
 
-    /// Finds out what the deployment is, and takes part in deciding it where nobody knows. Waits for a
-    /// majority of the nodes, however long that takes.
+    /// Learns the deployment from a peer, or proposes a new one if none exists. Waits indefinitely
+    /// for a majority of the voters.
     pub(crate) async fn run(
         &self,
         proposal: BootstrapDecision,
@@ -374,7 +379,8 @@ impl Bootstrapper {
                 }
                 for (node, deployment) in &peer_deployments {
                     tracing::warn!(
-                        "node {node} belongs to deployment {deployment}, and cannot take this one in yet: no other is founded while it runs"
+                        "node {node} belongs to deployment {deployment} but cannot admit this \
+                         node yet; no new deployment is created while it runs"
                     );
                 }
                 for node in &outcome.inconclusive {
@@ -387,15 +393,20 @@ impl Bootstrapper {
                 let unreachable =
                     format_addresses(&self.nodes, |node| voters.contains(node) && !response(node));
                 let response = voters.iter().filter(|node| response(node)).count();
-                tracing::info!(response, needed, unreachable, "waiting for more nodes");
+                tracing::info!(
+                    responding = response,
+                    needed,
+                    unreachable,
+                    "waiting for more nodes"
+                );
             }
             let jitter = u64::from_be_bytes(random()?) % BACKOFF_JITTER_MS;
             sleep(Duration::from_millis(BACKOFF_MIN_MS + jitter)).await;
         }
     }
 
-    /// One attempt to have something chosen. Where nodes have drives of a deployment, that may only be theirs: its
-    /// founding may have been cut short.
+    /// Runs one Paxos ballot. If peers already have drives of a deployment, only that deployment
+    /// may be chosen, which completes an interrupted bootstrap.
     async fn attempt(
         &self,
         proposer: &mut Proposer<BootstrapDecision>,
@@ -440,7 +451,8 @@ impl Bootstrapper {
         }
     }
 
-    /// Asks all others side by side, until one knows the deployment or `hear` comes to an end.
+    /// Sends a request to all peers concurrently. Returns early when a peer reports the decision or
+    /// `on_response` returns a result.
     async fn broadcast<T: From<BootstrapDecision>>(
         &self,
         request: &JoinRequest,
@@ -472,15 +484,18 @@ impl Bootstrapper {
                     // credential, it exits as soon as most nodes have rejected it.
                     inconclusive.insert(node);
                     differences.push(
-                        "has another root credential or cluster secret than the others".to_owned(),
+                        "has a different root credential or cluster secret than its peers"
+                            .to_owned(),
                     );
                     tracing::error!(
-                        "node {node} has another root credential or cluster secret than this one; configure the current root credential, or copy cluster-secret into SARSEN_STATE_DIR if the node CA was never rotated"
+                        "node {node} has a different root credential or cluster secret; \
+                         configure the current root credential, or copy cluster-secret into \
+                         SARSEN_STATE_DIR if the node CA was never rotated"
                     );
                     continue;
                 }
                 Err(error) => {
-                    tracing::debug!(%node, %error, "a node does not answer");
+                    tracing::debug!(%node, %error, "bootstrap request failed");
                     continue;
                 }
             };
@@ -507,7 +522,7 @@ impl Bootstrapper {
             }
         }
         match differences.pop() {
-            // One that stands alone is wrong; one that differs from a single other may be right.
+            // Fail only if most peers disagree. Otherwise they may be the misconfigured ones.
             Some(reason) if differences.len() + 1 > peers / 2 => {
                 Err(BootstrapError::ConfigMismatch(reason))
             }

@@ -1,5 +1,7 @@
-//! Tells when the clocks of nodes are far apart. Nothing that keeps data safe looks at a clock, but requests are
-//! signed by one: those of a client that is right for one node are refused by another. And uploads grow old by one.
+//! Detects clock skew between nodes.
+//!
+//! Data safety does not depend on clocks, but request signatures and the expiry of multipart
+//! uploads do.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,10 +11,10 @@ use types::NodeId;
 
 use crate::cluster::status::clock_ms;
 
-/// Clocks that are further apart cannot serve the same signed requests.
+/// Beyond this skew, a signed request that one node accepts is rejected by another.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// What the other nodes said of their clocks, and what the log said of those.
+/// Tracks the clocks that peers report, so that each change in skew is logged once.
 #[derive(Default)]
 pub(crate) struct SkewMonitor {
     peers: BTreeMap<NodeId, PeerClock>,
@@ -25,9 +27,9 @@ struct PeerClock {
 }
 
 impl SkewMonitor {
-    /// Looks at what the living nodes say, and tells what has changed.
+    /// Compares the clocks of live peers with the local one and logs changes.
     pub(crate) fn check(&mut self, node_id: NodeId, members: &Membership) {
-        // A node that starts has not said its time yet.
+        // A starting node has not reported its clock yet.
         let has_reported = |member: &Member| member.node != node_id && member.status.clock_ms > 0;
         for member in members.live_members().filter(has_reported) {
             let change = self.observe(member.node, member.status.clock_ms, clock_ms());
@@ -37,8 +39,8 @@ impl SkewMonitor {
         }
     }
 
-    /// Another node said its time; this one's is `own_ms`. Says how they go together if that is news. What was said
-    /// before is too old to be compared.
+    /// Records a peer's clock. Returns a description if the skew crossed the limit in either
+    /// direction. A repeated value is stale and is ignored.
     fn observe(&mut self, node: NodeId, reported_ms: u64, local_ms: u64) -> Option<String> {
         let clock = self.peers.entry(node).or_default();
         if clock.reported_ms == reported_ms {
@@ -51,17 +53,19 @@ impl SkewMonitor {
             return None;
         }
         if !is_skewed {
-            return Some("right again".to_owned());
+            return Some("back in sync".to_owned());
         }
         let (seconds, direction) = (skew.as_secs(), reported_ms > local_ms);
         let direction = if direction { "ahead of" } else { "behind" };
         Some(format!(
-            "{seconds} s {direction} this node's: what is signed by one of them is refused by the other"
+            "{seconds} s {direction} this node's; signed requests may be rejected until the \
+             clocks are synchronized"
         ))
     }
 }
 
-/// Whether more than half of so many nodes have about this node's time, by what the others told.
+/// Returns whether a majority of `nodes`, including this one, is within the skew limit of the local
+/// clock.
 pub(crate) fn clock_matches_majority(
     local_ms: u64,
     reported_ms: impl Iterator<Item = u64>,
@@ -85,9 +89,13 @@ mod tests {
             |reported, local| clocks.observe(node, reported, local).unwrap_or_default();
         assert_eq!(observe(9 * HOUR, 9 * HOUR + 3000), "");
         assert!(observe(12 * HOUR, 9 * HOUR).starts_with("10800 s ahead of this node's"));
-        assert_eq!(observe(12 * HOUR + 1000, 9 * HOUR + 1000), "", "known");
-        assert_eq!(observe(12 * HOUR + 1000, 12 * HOUR), "", "said long ago");
-        assert_eq!(observe(13 * HOUR, 13 * HOUR), "right again");
+        assert_eq!(
+            observe(12 * HOUR + 1000, 9 * HOUR + 1000),
+            "",
+            "already reported"
+        );
+        assert_eq!(observe(12 * HOUR + 1000, 12 * HOUR), "", "stale value");
+        assert_eq!(observe(13 * HOUR, 13 * HOUR), "back in sync");
         assert!(observe(14 * HOUR, 16 * HOUR).starts_with("7200 s behind this node's"));
     }
 
@@ -99,6 +107,6 @@ mod tests {
         assert!(agree(DAY, &[DAY - 900, DAY + 900, 2 * DAY]));
         assert!(!agree(2 * DAY, &[DAY, DAY, DAY]));
         assert!(!agree(2 * DAY, &[DAY, DAY, 2 * DAY]), "half of them");
-        assert!(!agree(DAY, &[]), "nobody was heard yet");
+        assert!(!agree(DAY, &[]), "no peer has reported");
     }
 }

@@ -1,8 +1,8 @@
-//! Pools that are added to nodes that serve, and those that leave.
+//! Adds pools to a running cluster and removes decommissioned ones (decision 0012).
 //!
-//! The nodes are started anew one by one, with other drives than before: until the last one was, some know a new pool
-//! and others do not. It begins when every node was started with it and all its drives are heard of. Before, no
-//! slot is at home there, so whoever does not know it misses nothing (decision 0012).
+//! Nodes are restarted one at a time with the new drive arguments, so for a while only some know a
+//! new pool. It becomes active once all nodes have it configured and all its drives are online.
+//! Until then it owns no slots, so the other nodes miss no data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,14 +28,13 @@ use crate::layout::{Layout, encode_layout_file, short_hex};
 use crate::local_node::is_online;
 use crate::state_init::{StateInitError, check_pools, rebuilding_drives};
 
-/// How often it is looked whether a pool can begin.
+/// Interval for checking whether a pending pool can be activated.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// By the number of each pool that a node was started with a mark of its drives, which two nodes share if they were told
-/// the same.
+/// A hash of each pool's drives, by pool number. Equal on nodes with the same configuration.
 pub(crate) type PoolFingerprints = BTreeMap<u16, String>;
 
-/// The marks of all pools.
+/// Computes the fingerprint of every configured pool.
 pub(crate) fn pool_fingerprints(
     topology: &Topology,
     nodes: &BTreeMap<NodeId, String>,
@@ -56,8 +55,8 @@ pub(crate) fn pool_fingerprints(
         .collect()
 }
 
-/// Makes the drives of this node ready that are in pools which have not begun: nothing was ever stored there, so they
-/// vote.
+/// Validates pending pools and makes their local drives count toward quorum. They need no rebuild,
+/// because they have never stored data.
 pub(crate) async fn prepare_pending_pools(
     cluster_state: &ClusterState,
     topology: &Topology,
@@ -93,7 +92,8 @@ pub(crate) async fn prepare_pending_pools(
     Ok(persist_pools(topology).await?)
 }
 
-/// The drives that count where slots are given their homes: those of pools that every living node knows.
+/// Returns the drives of the pools that every live node has configured. Only these pools may
+/// receive slots.
 pub(crate) fn drives_known_to_all(members: &Membership) -> Vec<NodeDriveStatus> {
     let live: Vec<Member> = members.live_members().collect();
     let is_known = |drive: &NodeDriveStatus| {
@@ -104,14 +104,14 @@ pub(crate) fn drives_known_to_all(members: &Membership) -> Vec<NodeDriveStatus> 
     drives.filter(|drive| is_known(drive)).cloned().collect()
 }
 
-/// Whether this node has drives in a pool that has begun.
+/// Returns whether this node has drives in an active pool.
 pub(crate) fn has_active_pool(topology: &Topology, state: &State) -> bool {
     topology
         .local_handles()
         .any(|handle| state.has_pool(handle.identity().pool))
 }
 
-/// Lets pools begin as soon as they can, and says what they wait for; keeps the numbers of all. Never ends.
+/// Activates pending pools, logs what blocks them and maintains the layout. Never returns.
 pub(crate) async fn run(publisher: Arc<StatusPublisher>, bootstrapper: Arc<Bootstrapper>) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -149,8 +149,9 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>, bootstrapper: Arc<Boots
     }
 }
 
-/// Finds the nodes that name a pool which has begun otherwise than this one, and tells of those that are not `known`.
-/// Nobody is refused for it: so it is while nodes are told of another address, one by one.
+/// Returns the nodes that configure an active pool differently, and logs those not in `known`.
+///
+/// This is only a warning, because it is expected during a rolling change of addresses.
 fn report_mismatches(
     publisher: &StatusPublisher,
     state: &State,
@@ -172,13 +173,14 @@ fn report_mismatches(
     }
     for (node, pool) in differing.difference(known) {
         tracing::warn!(
-            "node {node} was started with other addresses or paths for pool {pool} than this node"
+            "node {node} was started with different addresses or paths for pool {pool} than this \
+             node"
         );
     }
     differing
 }
 
-/// Has all drives of this node note the numbers. One that hangs is not waited for, and one that fails is not needed.
+/// Writes the layout to the online local drives in the background, on a best-effort basis.
 fn persist_layout(topology: &Topology, layout: &str) {
     for drive in topology.local_handles().filter(|handle| is_online(handle)) {
         let (path, layout) = (drive.path().to_owned(), layout.to_owned());
@@ -186,15 +188,18 @@ fn persist_layout(topology: &Topology, layout: &str) {
     }
 }
 
-/// The same for one directory. Blocks.
+/// Writes the layout to one directory. Blocks.
 pub(crate) fn write_layout(path: &Path, layout: &str) {
     if let Err(error) = BootstrapFile::Layout.write(path, &encode_layout_file(layout)) {
-        tracing::warn!(path = %path.display(), %error, "the numbers of nodes are not noted");
+        tracing::warn!(path = %path.display(), %error, "failed to write the cluster layout");
     }
 }
 
-/// Gives nodes and pools their numbers for good, and forgets empty pools that left. That is done when all living nodes
-/// were told the same, and for pools that have begun: then every node knew them.
+/// Makes node and pool numbers permanent, and drops decommissioned pools that are no longer
+/// configured.
+///
+/// Runs only when all live nodes have the same configuration, and covers only active pools, which
+/// every node knows.
 async fn commit_layout(publisher: &StatusPublisher, state: &State, live: &[Member]) {
     if live
         .iter()
@@ -204,7 +209,7 @@ async fn commit_layout(publisher: &StatusPublisher, state: &State, live: &[Membe
     }
     let known = Layout::parse(&state.layout).unwrap_or_default();
     let local = &publisher.node_config.layout;
-    // A ledger that was restored may know less than the drives.
+    // A restored cluster state may be older than the layout on the drives.
     let newest = if local.revision > known.revision {
         local
     } else {
@@ -225,8 +230,8 @@ async fn commit_layout(publisher: &StatusPublisher, state: &State, live: &[Membe
         .propose(Command::Pools(change))
         .await
     {
-        Ok(_) => tracing::info!("nodes and pools have their numbers"),
-        Err(error) => tracing::warn!(%error, "nodes and pools do not have their numbers yet"),
+        Ok(_) => tracing::info!("committed the cluster layout"),
+        Err(error) => tracing::warn!(%error, "failed to commit the cluster layout; will retry"),
     }
 }
 
@@ -235,14 +240,14 @@ fn pending_pools(topology: &Topology, state: &State) -> BTreeSet<u16> {
     pools.filter(|pool| !state.has_pool(*pool)).collect()
 }
 
-/// What a pool waits for before it begins.
+/// What prevents a pending pool from becoming active.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Blocker {
-    /// Nodes that were told of other drives.
+    /// These nodes configure the pool with different drives.
     ConfigMismatch(BTreeSet<NodeId>),
-    /// Nodes that do not know it yet, or are away.
+    /// These nodes are offline or were started without the pool.
     NotConfigured(BTreeSet<NodeId>),
-    /// Nodes with drives that are not heard of.
+    /// These nodes have drives in the pool that are not ready.
     MissingDrives(BTreeSet<NodeId>),
 }
 
@@ -252,22 +257,22 @@ impl Blocker {
             |nodes: &BTreeSet<NodeId>| format_addresses(all, |node| nodes.contains(node));
         match self {
             Self::ConfigMismatch(nodes) => tracing::error!(
-                "pool {pool} does not begin: {} was started with other drives there than this node",
+                "cannot activate pool {pool}: its drives are configured differently on {}",
                 addresses_of(nodes)
             ),
             Self::NotConfigured(nodes) => tracing::info!(
                 nodes = addresses_of(nodes),
-                "pool {pool} begins when these nodes were started with it, too"
+                "pool {pool} is pending until these nodes are restarted with it"
             ),
             Self::MissingDrives(nodes) => tracing::warn!(
                 nodes = addresses_of(nodes),
-                "pool {pool} begins when all its drives on these nodes are there"
+                "pool {pool} is pending until its drives on these nodes are online"
             ),
         }
     }
 }
 
-/// Says what a pool waits for, if it does. `own` are the marks of this node.
+/// Returns what blocks a pending pool, if anything. `local` holds this node's fingerprints.
 fn find_blocker(
     pool: u16,
     topology: &Topology,
@@ -309,13 +314,13 @@ fn find_blocker(
 async fn activate_pool(cluster_state: &ClusterState, pool: u16, live: &[Member]) {
     let reports = live.iter().flat_map(|member| &member.status.drives);
     let reports: Vec<&NodeDriveStatus> = reports.filter(|drive| drive.pool == pool).collect();
-    // A ledger that was restored may know less than its drives.
+    // The pool may already hold data if the cluster state was restored from an older backup.
     let used = reports.iter().any(|drive| drive.used);
     let drives = quorum_drives(reports.into_iter());
-    tracing::warn!(pool, drives = drives.len(), used, "a pool of drives begins");
+    tracing::warn!(pool, drives = drives.len(), used, "activating pool");
     let change = PoolChange::Expand { drives, used };
     if let Err(error) = cluster_state.propose(Command::Pools(change)).await {
-        tracing::warn!(pool, %error, "a pool does not begin yet");
+        tracing::warn!(pool, %error, "failed to activate pool; will retry");
     }
 }
 
@@ -329,7 +334,7 @@ mod tests {
     use crate::discovery::{DirPolicy, SetLayout};
     use crate::drive_handle::{UNKNOWN_DRIVE_ID, identity_at};
 
-    /// Two nodes with a drive each of one pool, and the second one with both of another.
+    /// Pool 0 has one drive on each of two nodes. Pool 1 has two drives on node 2.
     fn test_topology() -> Topology {
         let deployment = DeploymentId::from_bytes([7; 16]);
         let set = |(pool, nodes): (u16, [u64; 2])| {

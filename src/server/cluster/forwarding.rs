@@ -1,4 +1,4 @@
-//! The way to the holder of a slot, as the ledger names it.
+//! Forwards requests to the leaseholder of a slot.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use types::{NodeId, Slot};
 
 use crate::cluster::relay::Relay;
 
-/// Finds holders and sends them errands.
+/// Looks up leaseholders in the cluster state and sends them forwarded requests.
 pub(crate) struct LeaseRouter {
     pub(crate) node_id: NodeId,
     pub(crate) cluster_state: Arc<ClusterState>,
     pub(crate) members: Arc<Membership>,
     pub(crate) relay: Arc<Relay>,
-    /// Up to which entry of the ledger the store knows.
+    /// The last Raft index that has been applied to the store.
     pub(crate) applied: watch::Receiver<u64>,
 }
 

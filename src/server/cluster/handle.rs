@@ -1,4 +1,4 @@
-//! What binds a node to the others as long as it serves, and how it takes its leave.
+//! A running node's cluster tasks: status gossip and graceful departure.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,32 +22,32 @@ use crate::discovery::Topology;
 use crate::local_node::LocalNode;
 use crate::node_ca::CaManager;
 
-/// How often a node says how it is.
+/// Interval for publishing this node's status.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-/// How long other nodes may take to take over the slots of one that stops.
+/// How long a stopping node waits for peers to take over its leases.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it takes until all others have heard how a node's drives fare.
+/// Time allowed for a change of drive status to reach all peers.
 const PROPAGATION_DELAY: Duration = Duration::from_millis(700);
 
-/// What this node tells the others of itself.
+/// Publishes this node's status through gossip.
 pub(crate) struct StatusPublisher {
     pub(crate) node_config: Arc<ResolvedConfig>,
-    /// The pools that it was started with.
+    /// Fingerprints of the configured pools.
     pub(crate) pools: PoolFingerprints,
     pub(crate) topology: Arc<Topology>,
     pub(crate) cluster_state: Arc<ClusterState>,
     pub(crate) members: Arc<Membership>,
     pub(crate) node_ca: Arc<CaManager>,
-    /// All of it, once that is put together.
+    /// The running node. Set at the end of startup.
     pub(crate) node: OnceLock<Weak<LocalNode>>,
-    /// What clients want of it, once they can.
+    /// Client activity. Set once the node accepts requests.
     pub(crate) load: OnceLock<Arc<ClientLoad>>,
     is_serving: AtomicBool,
     started: Instant,
 }
 
 impl StatusPublisher {
-    /// Of a node that does not serve yet.
+    /// Creates a publisher for a node that is not serving yet.
     pub(crate) fn new(
         node_config: &Arc<ResolvedConfig>,
         topology: &Arc<Topology>,
@@ -69,7 +69,7 @@ impl StatusPublisher {
         })
     }
 
-    /// Tells whether others may count on this node.
+    /// Publishes whether this node is serving and may hold leases.
     pub(crate) fn set_serving(&self, is_serving: bool) {
         self.is_serving.store(is_serving, Ordering::Relaxed);
         self.publish();
@@ -106,6 +106,7 @@ impl StatusPublisher {
         });
     }
 
+    /// Publishes periodically, and logs clock skew and remote drive failures. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut ticks = interval(PUBLISH_INTERVAL);
         let (mut clocks, mut offline) = (SkewMonitor::default(), BTreeSet::new());
@@ -115,13 +116,13 @@ impl StatusPublisher {
             clocks.check(self.topology.node_id, &self.members);
             let current = self.offline_remote_drives();
             for (node, (pool, set, index), reason) in current.difference(&offline) {
-                tracing::warn!(%node, pool, set, index, reason, "another node has a drive that is offline");
+                tracing::warn!(%node, pool, set, index, reason, "remote drive is offline");
             }
             offline = current;
         }
     }
 
-    /// The drives of which other nodes that serve say so, by their seats, and why.
+    /// Returns the node, position and reason of each drive that a serving peer reports as offline.
     fn offline_remote_drives(&self) -> BTreeSet<(NodeId, (u16, u16, u8), String)> {
         let mut offline = BTreeSet::new();
         let peers = self
@@ -139,18 +140,18 @@ impl StatusPublisher {
     }
 }
 
-/// What goes on between nodes as long as this one serves.
+/// Owns the RPC endpoints and background tasks of a running cluster node.
 pub(crate) struct ClusterHandle {
     pub(crate) publisher: Arc<StatusPublisher>,
     pub(crate) host: Arc<RpcServer>,
     pub(crate) peers: Arc<Peers>,
-    /// This process.
+    /// This process's identity as a leaseholder.
     pub(crate) process: LeaseholderId,
     pub(crate) tasks: JoinSet<()>,
 }
 
 impl ClusterHandle {
-    /// Has others take over the slots of this node, which is about to stop.
+    /// Waits for peers to take over this node's leases before it stops.
     pub(crate) async fn hand_over_leases(&self) {
         self.publisher.set_serving(false);
         let cluster_state = &self.publisher.cluster_state;
@@ -164,17 +165,20 @@ impl ClusterHandle {
             {}
         };
         if timeout(HANDOVER_TIMEOUT, handed_over).await.is_err() {
-            tracing::warn!("nobody took over the slots of this node: others will when it is gone");
+            tracing::warn!(
+                "timed out handing over leases; they will be reassigned after this node stops"
+            );
         }
     }
 
-    /// Has the others write nothing that needs this node's drives. They still read them.
+    /// Makes peers stop relying on this node's drives for new writes. Reads continue.
     pub(crate) async fn stop_remote_writes(&self) {
         self.host.advertise_read_only();
         sleep(PROPAGATION_DELAY).await;
     }
 
-    /// Takes its drives from the others. Their uploads need them to the end, and are given so long.
+    /// Withdraws the drives from the peers, and waits up to `upload_timeout` for uploads that are
+    /// still staging shards on them.
     pub(crate) async fn withdraw_drives(&self, upload_timeout: Duration) {
         self.host.withdraw_drives();
         sleep(PROPAGATION_DELAY).await;
@@ -182,11 +186,14 @@ impl ClusterHandle {
             .await
             .is_err()
         {
-            tracing::warn!("uploads through other nodes go on without this one, if they can");
+            tracing::warn!(
+                "timed out waiting for uploads through other nodes; they continue if they still \
+                 have a write quorum"
+            );
         }
     }
 
-    /// Ends all of it.
+    /// Stops the background tasks and gossip.
     pub(crate) async fn shutdown(mut self) {
         self.tasks.shutdown().await;
         self.publisher.members.stop().await;

@@ -1,4 +1,4 @@
-//! Which drives a new deployment begins with, and how those take their seats that come later.
+//! Registers the drives of a new deployment, and fences drives that are admitted later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +18,13 @@ use crate::drive_handle::DriveHandle;
 use crate::rebalance::initial_slot_owners;
 use crate::state_init::{StateInitError, rebuilding_drives};
 
-/// How long a new deployment waits for the last of its drives. They take their seats later, then.
+/// How long a new deployment waits for all of its drives. Late ones are admitted afterwards.
 const LATE_DRIVE_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Sees to it that the ledger knows the deployment: its leader tells which drives there are. Nothing
-/// was ever stored before, so all drives that are there may vote.
+/// Waits until the deployment is recorded in the cluster state. The leader proposes the drive list.
+///
+/// No data exists yet, so all present drives count toward quorum without a rebuild.
 pub(crate) async fn initialize_deployment(
     cluster_state: &ClusterState,
     members: &Membership,
@@ -56,7 +57,9 @@ pub(crate) async fn initialize_deployment(
             };
             match cluster_state.propose(command).await {
                 Ok(_) | Err(ProposeError::Rejected(CommandError::AlreadyBootstrapped)) => {}
-                Err(error) => tracing::warn!(%error, "the deployment is not formed yet"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to initialize the deployment; will retry")
+                }
             }
         }
         if log_timer.is_due() {
@@ -69,7 +72,7 @@ pub(crate) async fn initialize_deployment(
     Ok(())
 }
 
-/// Whether a node has seats from which no drive was heard of.
+/// Returns whether any drive of `node` is missing from `drives`.
 fn has_missing_drives(topology: &Topology, drives: &[PositionedDrive], node: NodeId) -> bool {
     let handles = topology.handles().filter(|handle| handle.node() == node);
     let mut positions = handles.map(|handle| handle.identity());
@@ -81,7 +84,7 @@ fn has_missing_drives(topology: &Topology, drives: &[PositionedDrive], node: Nod
     })
 }
 
-/// The drives that vote, as all living nodes say.
+/// Returns the reported drives that count toward quorum, sorted and deduplicated.
 pub(crate) fn quorum_drives<'a>(
     reports: impl Iterator<Item = &'a NodeDriveStatus>,
 ) -> Vec<PositionedDrive> {
@@ -97,7 +100,7 @@ pub(crate) fn quorum_drives<'a>(
     drives.into_iter().collect()
 }
 
-/// Whether more than half of each set is there.
+/// Returns whether `drives` includes more than half of every set.
 fn has_majority_in_every_set(topology: &Topology, drives: &[PositionedDrive]) -> bool {
     topology.sets.iter().all(|set| {
         let present = drives
@@ -107,8 +110,8 @@ fn has_majority_in_every_set(topology: &Topology, drives: &[PositionedDrive]) ->
     })
 }
 
-/// Has drives that were admitted refuse what is older: a message from before may still be on its way. One that
-/// cannot leaves its seat.
+/// Fences newly admitted drives against in-flight requests from before their admission. A drive
+/// that cannot be fenced is taken offline.
 pub(crate) async fn fence_admitted(
     store: &Store,
     cluster_state: &ClusterState,

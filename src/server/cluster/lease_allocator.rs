@@ -1,4 +1,4 @@
-//! Which processes may hold slots.
+//! Selects the processes that may hold slot leases.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,11 +11,12 @@ use types::NodeId;
 use crate::cluster::handle::StatusPublisher;
 use crate::discovery::Topology;
 
-/// A node that has not reached the ledger for longer, and lacks more entries, knows neither new buckets nor its own leases.
+/// A node that exceeds both this staleness and [`LAG_ENTRIES_MAX`] gets no leases, because it would
+/// see neither them nor new buckets.
 const STALENESS_SECS_MAX: u64 = 10;
 const LAG_ENTRIES_MAX: u64 = 50;
 
-/// Grants slots as long as this node leads the ledger. Never ends.
+/// Grants leases whenever this node is the Raft leader. Never returns.
 pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
     let (cluster_state, changes) = (
         Arc::clone(&publisher.cluster_state),
@@ -32,7 +33,7 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
     maintenance::run_lease_allocator(cluster_state, candidates, changes).await;
 }
 
-/// The nodes with drives that are used. The others may leave at any time.
+/// Returns the nodes with drives in an active pool. Other nodes may be removed at any time.
 fn active_nodes(topology: &Topology, state: &State) -> BTreeSet<NodeId> {
     let is_used = |pool| state.has_pool(pool) && !state.pools.is_decommissioned(pool);
     let sets = topology.sets.iter().filter(|set| is_used(set.id.0));
@@ -40,7 +41,7 @@ fn active_nodes(topology: &Topology, state: &State) -> BTreeSet<NodeId> {
     handles.map(|handle| handle.node()).collect()
 }
 
-/// The processes that may hold slots.
+/// Returns the processes on `nodes` that are serving and up to date, in sorted order.
 fn eligible_leaseholders(
     members: &Membership,
     nodes: &BTreeSet<NodeId>,

@@ -1,4 +1,4 @@
-//! What nodes write to each other before there is a deployment, as JSON.
+//! JSON messages of the bootstrap and join protocol.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use types::{DeploymentId, NodeId};
 use crate::cluster::clock_skew::CLOCK_SKEW_MAX;
 use crate::cluster::join_log::Denial;
 
-/// What the nodes of a new deployment agree on. It holds the secret: no `Debug`.
+/// The value that the nodes of a new deployment agree on. Not `Debug`, because it holds the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BootstrapDecision {
     deployment: [u8; 16],
     /// The cluster secret.
     pub(crate) secret: [u8; 32],
-    /// The numbers of nodes and pools, if any were given yet.
+    /// The serialized layout, if node and pool numbers have been assigned.
     #[serde(default)]
     pub(crate) layout: String,
     /// The responder's node CA, so that a joining node never trusts a retired one.
@@ -39,51 +39,52 @@ impl BootstrapDecision {
     }
 }
 
-/// Whoever knows the deployment decides it for all.
+/// A decision reported by any peer is final.
 impl From<BootstrapDecision> for bootstrap::ProposerAction<BootstrapDecision> {
     fn from(decision: BootstrapDecision) -> Self {
         Self::Chosen(decision)
     }
 }
 
-/// What must be the same on all nodes, and the clock, which must nearly be.
+/// The sender's configuration and clock, which the recipient checks against its own.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
-    /// Who writes.
+    /// The sender's node ID.
     pub(crate) from: u64,
-    /// The drives that it was started with, all nodes' together, pool by pool.
+    /// The configured drives of all nodes, one string per pool.
     pub(crate) drives: Vec<String>,
-    /// Its clock.
+    /// The sender's clock, in milliseconds since the Unix epoch.
     pub(crate) clock_ms: u64,
     /// The deployment of its drives, if they have one.
     pub(crate) deployment: Option<[u8; 16]>,
 }
 
 impl Hello {
-    /// Whether one of both knows all pools of the other: so it is while pools are added, or left out.
+    /// Returns whether one pool list contains the other, as it does while pools are added or
+    /// removed.
     pub(crate) fn shares_pools(&self, other: &Self) -> bool {
         let is_subset =
             |one: &Self, other: &Self| one.drives.iter().all(|it| other.drives.contains(it));
         is_subset(self, other) || is_subset(other, self)
     }
 
-    /// In what the other one differs from this one, in words that go behind its name.
+    /// Describes how `other` is incompatible, as a phrase that follows its node's name.
     pub(crate) fn difference(&self, other: &Self) -> Option<String> {
         if self.drives != other.drives {
             let (drives, local) = (other.drives.join(" | "), self.drives.join(" | "));
             return Some(format!(
-                "was started with the drives {drives:?}, and not {local:?}"
+                "was started with the drives {drives:?} instead of {local:?}"
             ));
         }
         let skew = Duration::from_millis(self.clock_ms.abs_diff(other.clock_ms));
         (skew > CLOCK_SKEW_MAX).then(|| {
             let seconds = skew.as_secs();
-            format!("has a clock that is {seconds} s away from that of the others")
+            format!("has a clock skew of {seconds} s")
         })
     }
 }
 
-/// A message.
+/// A request with the sender's identification.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JoinMessage {
     #[serde(rename = "greeting")]
@@ -100,7 +101,7 @@ pub(crate) struct JoinMessage {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum JoinRequest {
-    /// What is the deployment?
+    /// Requests the deployment ID and secret.
     #[serde(rename = "Founded")]
     GetDecision,
     /// Paxos: `Prepare`.
@@ -111,18 +112,18 @@ pub(crate) enum JoinRequest {
     ConfirmJoin([u8; 32]),
 }
 
-/// The answer to a message.
+/// The response to a [`JoinMessage`].
 #[derive(Serialize, Deserialize)]
 pub(crate) enum JoinResponse {
-    /// This is the deployment.
+    /// The deployment ID and secret.
     #[serde(rename = "Founded")]
     Decided(BootstrapDecision),
-    /// Nobody knows yet, or this node does not say.
+    /// The responder has no decision or vote to report.
     Unknown,
-    /// This node has drives of that deployment, and does not know its secret.
+    /// The responder belongs to this deployment but cannot release its secret.
     #[serde(rename = "Belongs")]
     MemberOf([u8; 16]),
-    /// The greetings do not go together.
+    /// The configurations are incompatible. Contains the responder's.
     #[serde(rename = "Differs")]
     Mismatch(Hello),
     Promised(WireBallot, Option<(WireBallot, BootstrapDecision)>),
@@ -130,13 +131,13 @@ pub(crate) enum JoinResponse {
     Refused(WireBallot, Option<WireBallot>),
     /// The caller was not verified as a joining node. Names the responder's deployment, if any.
     Denied(Denial, Option<[u8; 16]>),
-    /// To [`Question::ConfirmJoin`]: the token is this node's, and it is joining.
+    /// To [`JoinRequest::ConfirmJoin`]: the token is this node's, and it is joining.
     Joining,
-    /// To [`Question::ConfirmJoin`]: the token is this node's, but another peer responded first.
+    /// To [`JoinRequest::ConfirmJoin`]: the token is this node's, but another peer responded first.
     Joined,
 }
 
-/// An attempt as it is written, and in the same order.
+/// The serialized form of a Paxos ballot, with the same ordering.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct WireBallot {
     round: u64,
@@ -171,7 +172,7 @@ impl From<bootstrap::PaxosRequest<BootstrapDecision>> for JoinRequest {
 }
 
 impl JoinRequest {
-    /// What it asks of an acceptor, if anything.
+    /// Converts to a Paxos request, if it is one.
     pub(crate) fn into_paxos(self) -> Option<bootstrap::PaxosRequest<BootstrapDecision>> {
         match self {
             Self::GetDecision | Self::ConfirmJoin(_) => None,
@@ -199,7 +200,7 @@ impl From<bootstrap::PaxosResponse<BootstrapDecision>> for JoinResponse {
 }
 
 impl JoinResponse {
-    /// The acceptor's answer in it, if it is one.
+    /// Converts to a Paxos response, if it is one.
     pub(crate) fn into_vote(self) -> Option<bootstrap::PaxosResponse<BootstrapDecision>> {
         let convert = |(ballot, value): (WireBallot, _)| (ballot.into(), value);
         Some(match self {
@@ -244,12 +245,13 @@ mod tests {
             (
                 hello("http://a{1...4}/e", 100),
                 Some(
-                    "was started with the drives \"http://a{1...4}/e\", and not \"http://a{1...4}/d\"",
+                    "was started with the drives \"http://a{1...4}/e\" instead of \
+                     \"http://a{1...4}/d\"",
                 ),
             ),
             (
                 hello("http://a{1...4}/d", 40),
-                Some("has a clock that is 3600 s away from that of the others"),
+                Some("has a clock skew of 3600 s"),
             ),
         ];
         for (other, expected) in table {

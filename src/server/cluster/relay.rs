@@ -1,7 +1,8 @@
-//! Errands go through a third node where the link between two is cut: the ledger's leader may hear both, and then
-//! no slot moves.
+//! Relays forwarded requests through a third node when the direct link is down.
 //!
-//! The third is sent the number of a node and the errand. It refuses only what surely was not done (commit rule 9).
+//! In such a partial partition the Raft leader may still reach both nodes, so no lease moves. The
+//! relay receives the target's ID followed by the request, and rejects it only if it was certainly
+//! not executed (commit rule 9).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,17 +14,18 @@ use rpc::{CallError, Peers, RpcFuture, RpcHandler, RpcRejection, Service};
 use tracing::Span;
 use types::{NodeId, RequestId};
 
-/// How long an errand may take: a commit waits for its turn and for its drives, and says so within that.
+/// Time limit for a forwarded request. Covers the leaseholder's waits for the key lock and drives.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(45);
-/// The first byte of what the third node says: the answer follows, or why there is none.
+/// The first byte of a relay response. The target's response follows, or the reason why the outcome
+/// is unknown.
 const TAG_RESPONSE: u8 = 0;
 const TAG_UNKNOWN: u8 = 1;
 
-/// Carries the errands of this node, and passes on those of others.
+/// Sends this node's forwarded requests and relays those of its peers.
 pub(crate) struct Relay {
     peers: Arc<Peers>,
     members: Arc<Membership>,
-    /// Third nodes take turns: some may be cut off, too.
+    /// Round-robin counter, since some relays may be partitioned from the target too.
     next_relay: AtomicUsize,
 }
 
@@ -36,7 +38,7 @@ impl Relay {
         })
     }
 
-    /// Sends an errand to a node, which hears it once at most.
+    /// Sends a request to a node, with at-most-once delivery.
     pub(crate) async fn send(&self, to: NodeId, payload: Bytes) -> Result<Bytes, CallError> {
         let (peers, request_id) = (&self.peers, iam::current_request_id());
         let call = peers.call_with_request_id(
@@ -56,7 +58,7 @@ impl Relay {
         decode_outcome(&call.await?)
     }
 
-    /// Through whom to try it, if the node lives.
+    /// Picks a reachable relay, provided that the target is alive.
     fn pick_relay(&self, to: NodeId) -> Option<NodeId> {
         let mut nodes: Vec<NodeId> = self
             .members
@@ -77,10 +79,10 @@ impl RpcHandler for Relay {
         let peers = Arc::clone(&self.peers);
         Box::pin(async move {
             let to = request.first_chunk::<8>().copied().map(u64::from_be_bytes);
-            // No connection is waited for: the node may just have died, and its slots be another's in a moment.
+            // Do not wait for a connection: if the target just died, its leases are about to move.
             let Some(to) = to.map(NodeId::new).filter(|to| peers.is_reachable(*to)) else {
                 return Err(RpcRejection(
-                    "a third node does not reach it either".to_owned(),
+                    "the relay node cannot reach the leaseholder either".to_owned(),
                 ));
             };
             let payload = request.slice(size_of::<u64>()..);

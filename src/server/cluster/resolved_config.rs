@@ -1,4 +1,4 @@
-//! This node among the others, by the numbers that all were given.
+//! The configuration with permanent node and pool numbers applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,19 +7,19 @@ use types::NodeId;
 use crate::config::{Config, Endpoint, Pool};
 use crate::layout::Layout;
 
-/// This node, and what it was started with.
+/// This node's ID and configuration, renumbered according to the layout.
 pub(crate) struct ResolvedConfig {
     pub(crate) node_id: NodeId,
-    /// Where all nodes are.
+    /// The address of each node.
     pub(crate) nodes: BTreeMap<NodeId, String>,
-    /// The drives by their numbers.
+    /// The renumbered configuration.
     pub(crate) config: Config,
-    /// The numbers as they were when it started.
+    /// The layout at startup.
     pub(crate) layout: Layout,
 }
 
 impl ResolvedConfig {
-    /// That of the node which is number `here` among those that are named.
+    /// Applies `layout`. `configured_id` is this node's number in the original drive arguments.
     pub(crate) fn new(original: &Config, configured_id: NodeId, layout: Layout) -> Self {
         let config = layout.renumber(original);
         let address = original.nodes.get(&configured_id);
@@ -33,21 +33,21 @@ impl ResolvedConfig {
         }
     }
 
-    /// The nodes of the first pool.
+    /// Returns the nodes of the first pool.
     pub(crate) fn bootstrap_voters(&self) -> BTreeSet<NodeId> {
         let first = self.config.pools.iter().take(1);
         let drives = first.flat_map(|pool| pool.sets.iter().flatten());
         drives.map(|drive| drive.node).collect()
     }
 
-    /// The pools in which each node has drives.
+    /// Returns the pools in which `node` has drives.
     pub(crate) fn pools_of(&self, node: NodeId) -> BTreeSet<u16> {
         let has_drives = |pool: &&Pool| pool.sets.iter().flatten().any(|drive| drive.node == node);
         let pools = self.config.pools.iter().filter(has_drives);
         pools.map(|pool| pool.number).collect()
     }
 
-    /// The drives of all nodes in one line for each pool, as every node must have them.
+    /// Returns one canonical drive list per pool, for comparison between nodes.
     pub(crate) fn drives(&self) -> Vec<String> {
         let name = |drive: &Endpoint| {
             let node = self.config.nodes.get(&drive.node);

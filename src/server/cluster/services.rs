@@ -1,4 +1,4 @@
-//! What the rooms say to their like on other nodes, carried by the calls between nodes.
+//! Adapters that carry Raft, forwarded writes and gossip over node RPC.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use store::Store;
 use tracing::Span;
 use types::{NodeId, RequestId};
 
-/// The ledger's calls to other nodes.
+/// Sends Raft requests to other nodes.
 pub(crate) struct RaftRpcClient(pub(crate) Arc<Peers>);
 
 impl RaftTransport for RaftRpcClient {
@@ -42,7 +42,7 @@ impl RaftTransport for RaftRpcClient {
     }
 }
 
-/// What other nodes ask of the ledger.
+/// Handles Raft requests from other nodes.
 pub(crate) struct RaftService(pub(crate) Arc<ClusterState>);
 
 impl RpcHandler for RaftService {
@@ -58,7 +58,7 @@ impl RpcHandler for RaftService {
     }
 }
 
-/// What other nodes ask of the store: work for the holder of a slot.
+/// Handles requests that other nodes forward to this leaseholder.
 pub(crate) struct StoreService {
     pub(crate) store: Arc<Store>,
     pub(crate) bucket_state: Arc<maintenance::ClusterBucketState>,

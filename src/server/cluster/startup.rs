@@ -1,4 +1,4 @@
-//! The start of a node among others, up to where it may serve.
+//! The startup sequence of a cluster node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,59 +46,60 @@ use crate::started_node::StartedNode;
 use crate::state_init::{self, StateInitError};
 use crate::store_setup::open_store;
 
-/// How long the ledger may take before the log says so.
+/// How long to wait for Raft before logging a warning and retrying.
 const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a detached node waits for its peers before it restarts to probe its drives again.
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long the drives of other nodes may take to be heard of.
+/// How long startup waits for other nodes to report their drives.
 const DRIVE_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a node cannot take part in its cluster.
+/// An error that prevents a node from joining its cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// Without a common credential nodes cannot know each other.
+    /// No root credential is configured, so nodes cannot authenticate each other.
     #[error(
-        "the nodes of a cluster know each other by the root credential: set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD to the same on all of them"
+        "cluster nodes authenticate each other with the root credential: set MINIO_ROOT_USER and \
+         MINIO_ROOT_PASSWORD to the same values on all nodes"
     )]
     NoCredential,
-    /// The cluster has another secret than the one that is given.
-    #[error("the cluster has another secret than the SARSEN_CLUSTER_SECRET that is given")]
+    /// The configured cluster secret differs from the cluster's.
+    #[error("SARSEN_CLUSTER_SECRET does not match the cluster's secret")]
     SecretMismatch,
     /// Neither this node's drives nor its peers supply the cluster state.
     #[error("too few drives and nodes are online to read the cluster state")]
     Detached,
-    /// The drives belong elsewhere.
+    /// The local drives and the peers belong to different deployments.
     #[error("this node's drives belong to deployment {local}, and the other nodes to {peers}")]
     DeploymentMismatch {
-        /// That of the drives.
+        /// The deployment of the local drives.
         local: DeploymentId,
-        /// That of the others.
+        /// The deployment of the peers.
         peers: DeploymentId,
     },
-    /// The nodes did not come to an agreement.
+    /// Bootstrapping or joining failed.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
-    /// The drives cannot be had.
+    /// The drives could not be opened.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
-    /// Intent cannot be had.
+    /// The cluster state could not be initialized or does not match the drives.
     #[error(transparent)]
     StateInit(#[from] StateInitError),
-    /// The ledger cannot be had.
+    /// The cluster state could not be opened.
     #[error(transparent)]
     ClusterState(#[from] cluster_state::Error),
-    /// Certificates between nodes cannot be made.
+    /// Node certificates could not be created.
     #[error(transparent)]
     Rpc(#[from] rpc::Error),
-    /// Gossip does not begin.
+    /// Gossip could not be started.
     #[error(transparent)]
     Membership(#[from] membership::Error),
 }
 
-/// Brings a node to where it serves: the others are found, the deployment is known, its ledger
-/// answers, its drives have their seats, and every slot has a holder.
+/// Starts a cluster node. Returns once it has joined the deployment, the cluster state is readable,
+/// its drives are admitted and, unless it is read-only, every slot has a leaseholder.
 pub(crate) async fn start_node(
     config: &Config,
     acceptor: &Arc<PeerAcceptor>,
@@ -138,7 +139,7 @@ pub(crate) async fn start_node(
     let raft_service = Arc::new(RaftService(Arc::clone(&cluster_state)));
     host.register_service(Service::ClusterState, raft_service);
     wait_for_majority(acceptor, &node_config, &cluster_state, &members).await?;
-    // Now most nodes are there, whenever they started.
+    // A majority is up now, so repeat the rollback check with the nodes that started late.
     let live = members.live_members().map(|member| member.node).collect();
     wait_for_drive_reports(&topology, live).await;
     demote_rolled_back(&topology, &opened_at).await;
@@ -182,7 +183,7 @@ pub(crate) async fn start_node(
     if !cluster_state.is_read_only() {
         wait_for_leases(&publisher, &mut tasks).await;
     }
-    // Nodes that start together have only just offered theirs.
+    // Nodes that start together have only just exported their drives.
     wait_for_drives(&topology).await;
     Ok(StartedNode {
         topology,
@@ -225,7 +226,7 @@ async fn connect(
 
 /// Offers this node as a leaseholder, and waits until every slot has one.
 async fn wait_for_leases(publisher: &Arc<StatusPublisher>, tasks: &mut JoinSet<()>) {
-    // Not all nodes may know one that has no part in anything yet.
+    // A node whose pools are all pending may still be unknown to some peers.
     while !expansion::has_active_pool(&publisher.topology, &publisher.cluster_state.view()) {
         sleep(POLL_INTERVAL).await;
     }
@@ -245,12 +246,12 @@ async fn discover_drives(node_config: &ResolvedConfig) -> Result<DriveDiscovery,
     Ok(discovery)
 }
 
-/// Waits a moment, unless all drives answer.
+/// Waits briefly for all drives to come online.
 async fn wait_for_drives(topology: &Topology) {
     poll_briefly(|| topology.handles().all(|handle| is_online(handle))).await;
 }
 
-/// Waits a moment, unless each of these nodes has told of its drives.
+/// Waits briefly for each of `nodes` to report its drives.
 async fn wait_for_drive_reports(topology: &Topology, nodes: BTreeSet<NodeId>) {
     let has_reported = |node: &NodeId| {
         let mut handles = topology.handles().filter(|handle| handle.node() == *node);
@@ -271,8 +272,8 @@ fn export_drive(host: &RpcServer, drive: Arc<dyn Drive>) {
     host.attach_drive((pos.pool, pos.set, pos.drive_index), drive);
 }
 
-/// Tells other nodes what this one's drives remember of theirs, and looks whether they remember more of these than they know
-/// themselves. Says where their logs end then.
+/// Exchanges recorded log positions with the peers, and reopens local drives that were rolled back.
+/// Returns the resulting local positions.
 async fn exchange_log_positions(topology: &Arc<Topology>, host: &RpcServer) -> Vec<u64> {
     for handle in topology.local_handles() {
         export_drive(
@@ -285,12 +286,12 @@ async fn exchange_log_positions(topology: &Arc<Topology>, host: &RpcServer) -> V
     }
     wait_for_drive_reports(topology, topology.nodes()).await;
     let local = Arc::clone(topology);
-    // Whoever panics there leaves its drives as they are.
+    // A panic leaves the drives as they are.
     let _ = spawn_blocking(move || reopen_rolled_back(&local)).await;
     log_positions(topology)
 }
 
-/// Opens the store, has it hear of leases, and lets other nodes send it errands.
+/// Opens the store, subscribes it to lease changes and starts accepting forwarded requests.
 fn start_store(
     (acceptor, host): (&PeerAcceptor, &RpcServer),
     publisher: &StatusPublisher,
@@ -324,7 +325,7 @@ fn start_store(
     store
 }
 
-/// Whether each slot has a holder, so that the next write can be ordered.
+/// Returns whether every slot has a leaseholder, so that any key can be written.
 fn all_slots_leased(cluster_state: &ClusterState) -> bool {
     let state = cluster_state.view();
     !state.leases.is_empty() && state.leases.iter().all(|lease| lease.node > 0)
@@ -338,12 +339,13 @@ async fn new_bootstrapper(
     let (user, password) = (root.access_key.clone(), root.secret_key.clone());
     let key = spawn_blocking(move || JoinKey::derive(&user, password.expose())).await;
     let key = key.map_err(|_| DiscoveryError::Interrupted)?;
-    // Where nodes are given the secret, none is handed out to whoever knows the root credential.
+    // With a configured secret, the root credential alone must not be enough to obtain it.
     let key = match &node_config.config.cluster_secret {
         Some(secret) => key.bound_to(secret.expose()),
         None => key,
     };
-    // Writing a pledge creates its directory, which would then pass for a replacement drive.
+    // Writing the acceptor state creates its directory, which would then look like a replacement
+    // drive.
     let mut blanks = discovery.blank_dirs();
     blanks.retain(|path| discovery.deployment().is_none() || path.is_dir());
     let storage = AcceptorStorage::open(blanks, discovery.dir_count(), &key);
@@ -363,8 +365,8 @@ async fn new_bootstrapper(
     )?)
 }
 
-/// Finds out to which deployment this node belongs, and its secret; forms its drives. One that is new, or lost all, hears
-/// from the others by which numbers they go, and receives their node CA.
+/// Determines the deployment and its secret, then formats and opens the drives. A node without
+/// formatted drives also receives the layout and node CA from its peers.
 async fn join_or_bootstrap(
     config: &Config,
     acceptor: &PeerAcceptor,
@@ -407,7 +409,8 @@ async fn join_or_bootstrap(
         discovery = discover_drives(&node_config).await?;
     }
     if local.is_none() && node_config.layout.revision > 0 {
-        // The drives are formatted under these numbers, and the next start asks nobody.
+        // Persist the layout first: the drives are formatted with its numbers, and the next start
+        // does not fetch it again.
         let (blanks, layout) = (discovery.blank_dirs(), node_config.layout.to_json());
         let write_layout = move || {
             blanks
@@ -422,11 +425,11 @@ async fn join_or_bootstrap(
     decision.layout = node_config.layout.to_json();
     let received_ca = std::mem::take(&mut decision.node_ca);
     bootstrapper.finish(decision);
-    tracing::info!(deployment = %topology.deployment, node = %node_config.node_id, "this node knows its deployment");
+    tracing::info!(deployment = %topology.deployment, node = %node_config.node_id, "joined deployment");
     Ok((node_config, topology, received_ca))
 }
 
-/// What the drives that were looked at know of their deployment, if that is all.
+/// Returns the deployment ID and secret if both are available locally.
 async fn load_local_decision(
     discovery: DriveDiscovery,
 ) -> Result<(DriveDiscovery, Option<BootstrapDecision>), DiscoveryError> {
@@ -441,7 +444,7 @@ async fn load_local_decision(
         )),
         (Err(error @ SecretError::StateDirectory { .. }), _) => Err(error.into()),
         (Err(reason), discovery) => {
-            tracing::warn!(%reason, "this node lost the cluster secret, and asks the others for it");
+            tracing::warn!(%reason, "cluster secret is not available locally; requesting it from peers");
             Ok((discovery, None))
         }
     }
@@ -456,7 +459,7 @@ async fn format_and_open(
         ClusterSecret::from_bytes(decision.secret),
     );
     let placeholder = |_: NodeId, identity| {
-        Arc::new(OfflineDrive::new(identity, "its node is not heard yet")) as Arc<dyn Drive>
+        Arc::new(OfflineDrive::new(identity, "its node is not connected yet")) as Arc<dyn Drive>
     };
     let topology =
         spawn_blocking(move || discovery.format_and_open(Some(agreed), placeholder)).await;
@@ -479,7 +482,7 @@ async fn start_gossip(
     Ok(members)
 }
 
-/// Opens this node's part of the ledger.
+/// Opens this node's replica of the cluster state.
 async fn start_raft(
     node_config: &ResolvedConfig,
     topology: &Topology,
@@ -514,7 +517,10 @@ async fn start_raft(
     Ok(open_cluster_state(topology, config).await?)
 }
 
-/// Nodes that start together after a restore on another are a majority of the ledger that was given up: they must not serve by it.
+/// Waits until the cluster state is ready and not superseded.
+///
+/// After a restore on one node, the others can still form a majority of the discarded Raft group.
+/// They must not serve from it.
 async fn wait_for_current_generation(
     cluster_state: &ClusterState,
 ) -> Result<(), cluster_state::Error> {
@@ -525,14 +531,18 @@ async fn wait_for_current_generation(
             return Ok(());
         }
         if log_timer.is_due() {
-            tracing::warn!("waiting to learn the ledger that another node has begun anew");
+            tracing::warn!(
+                "waiting for the cluster state that another node has recovered or restored"
+            );
         }
         sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Waits for a majority of the nodes. If none comes, those that ask for the secret may be needed for one: they are known
-/// by what this node has.
+/// Waits for a Raft majority, or for the read-only fallback.
+///
+/// Nodes that are requesting the secret may be needed for the majority. After a timeout they are
+/// therefore authenticated with the root credential in the local log.
 async fn wait_for_majority(
     acceptor: &PeerAcceptor,
     node_config: &ResolvedConfig,
@@ -551,12 +561,13 @@ async fn wait_for_majority(
         let unreachable = format_addresses(&node_config.nodes, |node| !live.contains(node));
         let hint = match unreachable.is_empty() {
             true => {
-                "all nodes are reachable, but nodes with empty drives cannot vote; if half or more \
-                 were replaced, stop an intact node and run `sarsen ledger recover` there"
+                "all nodes are reachable, but nodes with empty drives cannot vote; if half or \
+                 more were replaced, stop an intact node and run `sarsen cluster-state recover` \
+                 there"
             }
             false => {
-                "start the silent nodes; if half or more are permanently lost, stop an intact \
-                 node and run `sarsen ledger recover` there"
+                "start the unreachable nodes; if half or more are permanently lost, stop an \
+                 intact node and run `sarsen cluster-state recover` there"
             }
         };
         tracing::warn!(%error, unreachable, hint, "waiting for a majority of the nodes");

@@ -1,4 +1,4 @@
-//! What this node says of itself to the others.
+//! Builds and interprets the drive status that nodes gossip.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,12 +10,12 @@ use crate::drive_handle::DriveHandle;
 use crate::health::SetHealth;
 use crate::local_node::is_online;
 
-/// Drives that vote say so by one of these words.
+/// Reported states in which a drive counts toward quorum.
 const QUORUM_STATES: [&str; 3] = ["online", "full", "read-only"];
-/// Characters of a reason that are told: gossip carries little.
+/// Maximum characters of an offline reason, to keep gossip messages small.
 const REASON_LEN_MAX: usize = 160;
 
-/// Whether a drive votes, as its node says.
+/// Returns whether a drive counts toward quorum, according to its node.
 pub(crate) fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
     QUORUM_STATES.contains(&drive.state.as_str())
 }
@@ -47,13 +47,13 @@ pub(crate) fn reported_health(
     }
 }
 
-/// This node's clock, in milliseconds since 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub(crate) fn clock_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How a drive of this node fares.
+/// Returns the status of a local drive for gossip.
 pub(crate) fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
     let (identity, status) = (handle.identity(), handle.status());
     let reason = match &status {

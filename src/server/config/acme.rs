@@ -1,4 +1,4 @@
-//! Which ACME server is to issue the certificate, and for which domains.
+//! ACME configuration: the server that issues the certificate, and the domains it covers.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -12,25 +12,25 @@ use crate::config::error::Error;
 use crate::config::settings::{Setting, Settings};
 use crate::config::values::{parse_http_url, parse_names};
 
-/// How a certificate is ordered.
+/// Configuration for obtaining a certificate through ACME (RFC 8555).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AcmeConfig {
     /// The directory URL of the ACME server.
     pub url: String,
-    /// What the certificate is for, in lower case.
+    /// The certificate's domains, in lower case.
     pub domains: Vec<String>,
-    /// How control of them is proved.
+    /// The challenge that proves control of the domains.
     pub challenge: ChallengeType,
-    /// Whom the server's operators may write to.
+    /// The contact address of the ACME account.
     pub email: Option<String>,
     pub(crate) binding: Option<AccountBinding>,
-    /// Where account and certificate are kept.
+    /// The directory that stores the account and the certificate.
     pub certs_dir: PathBuf,
-    /// Files, and directories of files, with the authorities by whom the server may be certified.
+    /// CA files and directories for verifying the ACME server.
     pub ca_paths: Vec<PathBuf>,
 }
 
-/// An external account binding, by which commercial authorities know their customers.
+/// An external account binding (EAB), which commercial CAs use to identify customers.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct AccountBinding {
     pub(crate) id: String,

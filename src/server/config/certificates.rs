@@ -1,4 +1,4 @@
-//! Which certificates the configuration means.
+//! Selection of the TLS mode and the certificate files.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use crate::config::identity;
 use crate::config::settings::Settings;
 use crate::config::values::Secret;
 
-/// Where a server's certificate is, and where more of them are.
+/// The locations of the server's certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
     /// The chain, as PEM.
@@ -21,21 +21,22 @@ pub struct CertificateFiles {
     pub password: Option<Secret>,
 }
 
-/// How clients connect.
+/// The TLS mode for client connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tls {
     /// Plain HTTP.
     Plain,
     /// HTTPS with the operator's certificates.
     Files(CertificateFiles),
-    /// HTTPS with certificates that the server makes in this directory.
+    /// HTTPS with certificates that the server generates in this directory.
     Auto(PathBuf),
     /// HTTPS with a certificate from an ACME server.
     Acme(Box<AcmeConfig>),
 }
 
-/// Decides from flags, variables and which files are there. Only a whole pair counts: half of one
-/// must not end in plain HTTP.
+/// Selects the TLS mode from flags, variables and existing files.
+///
+/// A certificate without a key, or the reverse, is an error and never falls back to plain HTTP.
 pub(crate) fn read(
     settings: &Settings<'_>,
     certs_dir: Option<&str>,
@@ -49,7 +50,7 @@ pub(crate) fn read(
     }
     let directories = search_dirs(settings, certs_dir)?;
     let home = |option: &str| {
-        let problem = "no HOME to keep certificates in: give --certs-dir";
+        let problem = "HOME is not set: specify a directory for certificates with --certs-dir";
         let first = directories.first().cloned();
         first.ok_or_else(|| Error::setting(option, problem))
     };
@@ -57,7 +58,9 @@ pub(crate) fn read(
     match (files, settings.value("ACME_DOMAINS")) {
         (Some(files), Some(domains)) => {
             let file = files.certificate.display();
-            Err(domains.error(format!("set, but there is {file}: use one of them")))
+            Err(domains.error(format!(
+                "conflicts with the certificate {file}: use one of them"
+            )))
         }
         (Some(files), None) => Ok(Tls::Files(files)),
         (None, Some(domains)) => {
@@ -96,7 +99,7 @@ pub(crate) fn password(settings: &Settings<'_>) -> Result<Option<Secret>, Error>
     Ok(password.map(|password| Secret::new(password.value)))
 }
 
-/// The files that are named, or else the first that are found.
+/// Returns the explicitly configured files, or else the first pair found in `directories`.
 fn find_files(
     settings: &Settings<'_>,
     directories: &[PathBuf],
@@ -118,8 +121,8 @@ fn find_files(
     }
 }
 
-/// The directory that was named, or the places where certificates are by default: ours, and
-/// MinIO's for those who come from there.
+/// Returns the configured certificate directory, or else the default directories of Sarsen and
+/// MinIO.
 fn search_dirs(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Vec<PathBuf>, Error> {
     let configured = settings.value("CERTS_DIR");
     let configured = match (certs_dir, configured) {
@@ -138,7 +141,7 @@ fn search_dirs(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Vec<P
     Ok(home.map(defaults).unwrap_or_default())
 }
 
-/// Where authorities are that this server trusts beside those of the system.
+/// Returns the directories of CAs that are trusted in addition to the system's.
 pub(crate) fn ca_dirs(
     settings: &Settings<'_>,
     certs_dir: Option<&str>,
@@ -235,7 +238,9 @@ mod tests {
             read_with(&[], None, Some("on")),
             Err("--tls: \"on\" is not \"auto\"".into())
         );
-        let no_home = Err("--tls: no HOME to keep certificates in: give --certs-dir".into());
+        let no_home = Err(
+            "--tls: HOME is not set: specify a directory for certificates with --certs-dir".into(),
+        );
         assert_eq!(read_with(&[], None, Some("auto")), no_home);
     }
 

@@ -1,4 +1,4 @@
-//! What `sarsen certs` is told.
+//! Arguments of `sarsen certs`.
 
 use std::path::PathBuf;
 
@@ -11,55 +11,56 @@ use crate::config::identity::trusted_ca_paths;
 use crate::config::settings::Settings;
 use crate::config::values::Secret;
 
-/// One run of `sarsen certs`.
+/// A parsed `sarsen certs` command.
 #[derive(Debug)]
 pub struct CertsCommand {
     pub(crate) action: CertsAction,
-    /// Of the private keys that are encrypted.
+    /// The password of encrypted private keys.
     pub(crate) password: Option<Secret>,
-    /// Whom a check trusts.
+    /// The CA files and directories that `check` trusts.
     pub(crate) ca_paths: Vec<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsAction {
-    /// Make a certificate authority for ten years. Clients are to trust its sarsen-ca.crt.
+    /// Create a certificate authority (CA), valid for ten years. Clients must trust its
+    /// sarsen-ca.crt.
     Ca {
-        /// Where it is kept.
+        /// Directory for the CA's certificate and key.
         directory: PathBuf,
     },
-    /// Make a key and a certificate for a node, in a directory for its --certs-dir.
+    /// Create a key and a certificate for a node, in a directory to pass as --certs-dir.
     Node {
         #[command(flatten)]
         signing: SigningArgs,
-        /// The DNS names and IP addresses by which clients reach it; *.example.com is allowed.
+        /// DNS names and IP addresses of the node; *.example.com is allowed.
         #[arg(required = true, value_parser = parse_host)]
         names: Vec<String>,
     },
-    /// Make a key and a certificate with which a client gets temporary credentials.
+    /// Create a key and a client certificate for obtaining temporary credentials.
     Client {
         #[command(flatten)]
         signing: SigningArgs,
         /// The policy of those credentials, which becomes the common name.
         policy: String,
     },
-    /// Replace a certificate with a new one for the same names and key. A running node takes it up.
+    /// Renew a certificate with the same names and key. A running node reloads it automatically.
     Renew {
         #[command(flatten)]
         signing: SigningArgs,
     },
-    /// Print whom certificates are for, who issued them, and until when.
+    /// Show the subject, issuer and validity period of certificates.
     Show {
         /// A file, or a directory with a public.crt.
         path: PathBuf,
     },
-    /// Fail unless keys, chains, names and dates of the certificates in a directory are in order.
+    /// Verify the keys, chains, names and expiry of the certificates in a directory.
     Check {
         /// The directory of public.crt, private.key and CAs/.
         directory: PathBuf,
-        /// DNS names and IP addresses for which there must be a certificate.
+        /// DNS names and IP addresses that a certificate must cover.
         names: Vec<String>,
-        /// For how many more days the certificates must be valid.
+        /// Minimum remaining validity, in days.
         #[arg(long, default_value_t = 14)]
         days: u16,
     },
@@ -67,10 +68,10 @@ pub(crate) enum CertsAction {
 
 #[derive(Debug, Args)]
 pub(crate) struct SigningArgs {
-    /// The directory of the authority, made by `sarsen certs ca`.
+    /// Directory of the CA, created by `sarsen certs ca`.
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) ca: PathBuf,
-    /// For how many days the certificate is valid.
+    /// Validity of the certificate, in days.
     #[arg(long, default_value_t = 397, value_parser = value_parser!(u16).range(1..))]
     pub(crate) days: u16,
     /// The directory of public.crt and private.key.

@@ -1,4 +1,4 @@
-//! The command line as a whole: what is to be done, and with what.
+//! Turns the command line and the environment into the command to run.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -21,20 +21,20 @@ use crate::config::{Config, build_config, cluster_secret, drives};
 /// Where orchestrators mount secrets.
 const SECRETS_DIR: &str = "/run/secrets";
 
-/// What is to be done.
+/// The command to run.
 #[derive(Debug)]
 pub enum Command {
-    /// Serve, until told to stop.
+    /// Runs the server until shutdown.
     Serve(Box<Config>),
-    /// Write a backup of the ledger to a file.
+    /// Writes a backup of the cluster state to a file.
     Backup(RemoteNode, PathBuf),
-    /// Begin the ledger anew from a backup, on this node, which does not serve.
+    /// Restores the cluster state from a backup. This node must be stopped.
     Restore(Box<Config>, PathBuf, LossConsent),
-    /// Begin the ledger anew from what this node knows, which does not serve.
+    /// Forces recovery of the cluster state from this node's copy. This node must be stopped.
     Recover(Box<Config>, RecoveryMode, LossConsent),
-    /// Look after pools.
+    /// Manages pools.
     Pool(RemoteNode, PoolAction),
-    /// Give up a lost pool, after stating what is lost.
+    /// Abandons a lost pool, after listing what is lost.
     AbandonPool {
         /// The node that executes the command.
         contact: RemoteNode,
@@ -43,7 +43,7 @@ pub enum Command {
         /// Whether to skip the confirmation prompt.
         yes: bool,
     },
-    /// Look after certificates.
+    /// Manages TLS certificates.
     Certs(CertsCommand),
 }
 
@@ -56,35 +56,35 @@ pub enum LossConsent {
     Given,
 }
 
-/// How far what a node knows is believed when the ledger begins anew from it.
+/// How much of a node's cluster state a forced recovery relies on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecoveryMode {
-    /// All of it.
+    /// All of it is taken as current.
     Normal,
-    /// Not in which pool an object is.
+    /// The placement of objects may be outdated, so both pools are searched.
     SearchBothPools,
-    /// Nor which drives vote: all do, as they are.
+    /// In addition, all drives count toward quorum as they are, even if they are stale.
     AcceptStaleDrives,
 }
 
-/// What is to be done about pools, which are numbered from 0.
+/// A `sarsen pool` action. Pools are numbered from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PoolAction {
-    /// Say how they are.
+    /// Reports the status of all pools.
     Status,
-    /// Empty one.
+    /// Starts decommissioning a pool.
     Decommission(u16),
-    /// Empty it no more.
+    /// Cancels decommissioning.
     Cancel(u16),
-    /// Spread what is stored evenly.
+    /// Redistributes objects over all pools.
     Rebalance,
-    /// State what abandoning a pool would lose.
+    /// Reports what abandoning a pool would lose.
     PreviewAbandon(u16),
-    /// Give up a lost pool.
+    /// Abandons a lost pool.
     Abandon(u16),
 }
 
-/// A running node, and the credential by which it is asked.
+/// A running node and the credentials for sending it a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoteNode {
     /// Any node of the deployment.
@@ -105,7 +105,12 @@ impl fmt::Display for RemoteNode {
     }
 }
 
-/// Reads the command line (the program's name first) and the environment.
+/// Parses the command line, including the program name, and the environment.
+///
+/// # Errors
+///
+/// [`Error::Help`] if help or the version was requested; otherwise the first invalid argument or
+/// variable.
 pub fn read(
     arguments: impl IntoIterator<Item = OsString>,
     environment: &dyn Environment,
@@ -170,7 +175,7 @@ pub fn read(
     })
 }
 
-/// The configuration of a node that is not started: it says less.
+/// Builds the configuration for a command on a stopped node, which logs only errors by default.
 fn offline_config(
     common: CommonFlags,
     server: ServerFlags,
@@ -189,7 +194,7 @@ fn offline_config(
     Ok(Box::new(config))
 }
 
-/// Who is to be asked: `node` as it was given, with the root credential of the environment.
+/// Parses the address `node`, and reads the credentials from the environment.
 fn remote_node(settings: &Settings<'_>, node: String) -> Result<RemoteNode, Error> {
     let node = Setting {
         name: "NODE".to_owned(),
@@ -197,7 +202,7 @@ fn remote_node(settings: &Settings<'_>, node: String) -> Result<RemoteNode, Erro
     };
     let node = node.parse_with(parse_node_address, "HOST:PORT or a URL of a node")?;
     let root = credential::root(settings, false, &mut Vec::new())?;
-    let missing = "not set: a running node is asked with the root credential of its deployment";
+    let missing = "not set: this command needs the root credential of the deployment";
     let root = root.ok_or_else(|| Error::setting("SARSEN_ROOT_USER", missing))?;
     Ok(RemoteNode {
         drives: drives::configured_paths(settings, node.port),
@@ -238,7 +243,7 @@ mod tests {
         let variables = variables.iter();
         let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let variables: BTreeMap<String, String> = variables.collect();
-        let line = ["sarsen", "ledger", "backup", node, "to"].map(OsString::from);
+        let line = ["sarsen", "cluster-state", "backup", node, "to"].map(OsString::from);
         read(line, &variables).map_err(|error| error.to_string())
     }
 
@@ -281,7 +286,7 @@ mod tests {
         }
         assert_eq!(
             parse_backup("a:1", &[]).unwrap_err(),
-            "SARSEN_ROOT_USER: not set: a running node is asked with the root credential of its deployment"
+            "SARSEN_ROOT_USER: not set: this command needs the root credential of the deployment"
         );
         for (node, formatted) in [
             ("a:1", "a:1"),
@@ -289,7 +294,7 @@ mod tests {
             ("http://[::1]:2", "[::1]:2"),
         ] {
             let Ok(Command::Backup(contact, file)) = parse_backup(node, &ROOT) else {
-                panic!("{node} is a node");
+                panic!("{node} should be a valid node address");
             };
             assert_eq!(contact.to_string(), formatted);
             assert_eq!(contact.root.access_key, "ann");

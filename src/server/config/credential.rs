@@ -1,4 +1,4 @@
-//! The root credential as the environment gives it.
+//! Reads the root credential from the environment.
 
 use cluster_state::{MINIO_DEFAULT_CREDENTIAL, weak_password_warning};
 
@@ -12,14 +12,15 @@ const SECRET_KEY_LEN_MIN: usize = 8;
 /// An access key and its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credential {
-    /// Who.
+    /// The access key.
     pub access_key: String,
     /// The secret that signs requests.
     pub secret_key: Secret,
 }
 
-/// The root credential of the environment, if somebody set one, or if this is a fixture of a test
-/// (`DEV=on`). Anything to be said about it goes to `warnings`.
+/// Returns the root credential from the environment, or the well-known default if `DEV=on`.
+///
+/// Weak passwords and deprecated variable names are reported in `warnings`.
 pub(crate) fn root(
     settings: &Settings<'_>,
     dev: bool,
@@ -75,11 +76,11 @@ fn read_pair(
 fn validate(user: &Setting, secret: &Setting) -> Result<Credential, Error> {
     let illegal = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '=' | ',' | '/');
     if user.value.chars().count() < ACCESS_KEY_LEN_MIN || user.value.contains(illegal) {
-        let rule = "at least 3 characters, without blanks, '=', ',' and '/'";
-        return Err(user.error(format!("a root user has {rule}")));
+        let rule = "at least 3 characters, without spaces, '=', ',' or '/'";
+        return Err(user.error(format!("the root user must have {rule}")));
     }
     if secret.value.chars().count() < SECRET_KEY_LEN_MIN {
-        return Err(secret.error("a root password has at least 8 characters"));
+        return Err(secret.error("the root password must have at least 8 characters"));
     }
     Ok(Credential {
         access_key: user.value.clone(),
@@ -117,7 +118,7 @@ mod tests {
 
     #[test]
     fn rejects_incomplete_or_short_credentials() {
-        let rule = "a root user has at least 3 characters, without blanks, '=', ',' and '/'";
+        let rule = "the root user must have at least 3 characters, without spaces, '=', ',' or '/'";
         let table = [
             (
                 &[("MINIO_ROOT_USER", "root")][..],
@@ -150,7 +151,8 @@ mod tests {
                     ("MINIO_ROOT_USER", "abc"),
                     ("SARSEN_ROOT_PASSWORD", "1234567"),
                 ],
-                "SARSEN_ROOT_PASSWORD: a root password has at least 8 characters".to_owned(),
+                "SARSEN_ROOT_PASSWORD: the root password must have at least 8 characters"
+                    .to_owned(),
             ),
             (
                 &[
@@ -198,7 +200,7 @@ mod tests {
         for (variables, dev) in [(&[][..], true), (&explicit[..], false)] {
             let (root, warnings) = read(variables, dev);
             assert_eq!(root, credential("minioadmin", "minioadmin"));
-            assert!(warnings[0].contains("EVERYBODY KNOWS"));
+            assert!(warnings[0].contains("WELL-KNOWN DEFAULT"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! From drive arguments to pools of directories with their parity, and to the nodes that hold them.
+//! Expands the drive arguments into pools, erasure sets and nodes.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -13,26 +13,27 @@ use crate::config::settings::{Setting, Settings};
 /// Drives that were added together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
-    /// Its number: from 0 in the order of the arguments, unless it was given another one before.
+    /// The pool number: from 0 in argument order, unless another number was assigned earlier.
     pub number: u16,
-    /// The arguments that name it, as they were given.
+    /// The command-line arguments that define the pool, verbatim.
     pub args: String,
-    /// The sets in order; each names its drives in order.
+    /// The erasure sets in order, each with its drives in order.
     pub sets: Vec<Vec<Endpoint>>,
     /// The parity of each storage class on sets of this size.
     pub classes: StorageClasses,
 }
 
-/// All drives, and who has them.
+/// The pools and the nodes that hold their drives.
 #[derive(Debug)]
 pub(crate) struct Drives {
     pub(crate) pools: Vec<Pool>,
-    /// By number, from 1; none where drives are directories of this machine.
+    /// Ordered by node ID, from 1. Empty if all drives are local directories.
     pub(crate) nodes: Vec<NodeAddress>,
 }
 
-/// Reads the drives of the environment, or else of the command line; nothing is touched on disk.
-/// `port` is where this server listens.
+/// Parses the drives from the environment, or else from the command line, without writing to disk.
+///
+/// `port` is this server's port, which is the default for URLs.
 pub(crate) fn read(
     settings: &Settings<'_>,
     arguments: &[String],
@@ -93,7 +94,7 @@ pub(super) fn node_drives_max(sets: &[Vec<Endpoint>]) -> usize {
     sets.iter().flat_map(counts).max().unwrap_or(0)
 }
 
-/// What is wished for `STANDARD`, and for `REDUCED_REDUNDANCY`.
+/// Returns the configured parity of `STANDARD` and `REDUCED_REDUNDANCY`.
 pub(super) fn parities(settings: &Settings<'_>) -> Result<(Option<Parity>, Option<Parity>), Error> {
     let parity = |name| match settings.value(name) {
         Some(setting) => setting
@@ -120,7 +121,7 @@ fn effective_arguments(
     };
     let drives = setting.value.split_whitespace().map(str::to_owned);
     let drives: Vec<String> = drives.take_while(|word| !word.starts_with('#')).collect();
-    // MinIO's unit for systemd gives them in both places.
+    // MinIO's systemd unit passes the same drives in both ways.
     if !arguments.is_empty() && arguments != drives {
         let name = &setting.name;
         warnings.push(format!("{name} replaces the drives of the command line"));
@@ -128,7 +129,8 @@ fn effective_arguments(
     drives
 }
 
-/// Directories alone, or URLs alone: all nodes are told the same, and a directory is on each.
+/// Rejects a mix of URLs and directories. All nodes get the same arguments, so a plain directory
+/// would not identify a node.
 fn check_not_mixed(arguments: &[String]) -> Result<(), Error> {
     if let Some(argument) = arguments.iter().find(|argument| lacks_scheme(argument)) {
         let problem =
@@ -138,7 +140,7 @@ fn check_not_mixed(arguments: &[String]) -> Result<(), Error> {
     let directory = arguments.iter().find(|argument| !is_url(argument));
     match directory.filter(|_| arguments.iter().any(|argument| is_url(argument))) {
         Some(directory) => {
-            let problem = "a directory among URLs: name all drives by URLs, or none";
+            let problem = "cannot mix directories and URLs: use URLs for all drives or for none";
             Err(Error::setting(directory, problem))
         }
         None => Ok(()),
@@ -175,15 +177,16 @@ fn parse_endpoint(drive: &str, nodes: &mut Nodes, port: u16) -> Result<Endpoint,
     Ok(Endpoint { node, path })
 }
 
-/// An absolute path without `.` and `..`, so that one directory has one name.
+/// Returns the absolute path without `.` components, so that each directory has one name. `..` is
+/// rejected.
 fn normalize_path(argument: &str, path: &str) -> Result<PathBuf, Error> {
     let invalid = |problem: &str| Error::setting(argument, problem);
     if path.contains('\0') {
-        return Err(invalid("a path holds no NUL byte"));
+        return Err(invalid("a drive path must not contain a NUL byte"));
     }
     let path = std::path::absolute(path).map_err(|error| invalid(&error.to_string()))?;
     if path.components().any(|part| part == Component::ParentDir) {
-        return Err(invalid("a drive's path has no `..`"));
+        return Err(invalid("a drive path must not contain `..`"));
     }
     let path: PathBuf = path.components().collect();
     if path == Path::new("/") {
@@ -192,7 +195,7 @@ fn normalize_path(argument: &str, path: &str) -> Result<PathBuf, Error> {
     Ok(path)
 }
 
-/// Clients are told the nodes' URLs: they say what this server does.
+/// Checks that the URL scheme matches the TLS mode, because the URLs are reported to clients.
 fn check_scheme(nodes: &[NodeAddress], tls: &Tls) -> Result<(), Error> {
     let Some(first) = nodes.first() else {
         return Ok(());
@@ -200,9 +203,9 @@ fn check_scheme(nodes: &[NodeAddress], tls: &Tls) -> Result<(), Error> {
     let problem = match (first.scheme, tls) {
         (Scheme::Http, Tls::Plain)
         | (Scheme::Https, Tls::Files(_) | Tls::Auto(_) | Tls::Acme(_)) => return Ok(()),
-        (Scheme::Http, _) => "this server has certificates: name the drives by https://",
+        (Scheme::Http, _) => "this server has certificates: use https:// in the drive URLs",
         (Scheme::Https, _) => {
-            "this server has no certificates: give --certs-dir, or name the drives by http://"
+            "this server has no certificates: set --certs-dir, or use http:// in the drive URLs"
         }
     };
     Err(Error::setting(
@@ -211,7 +214,7 @@ fn check_scheme(nodes: &[NodeAddress], tls: &Tls) -> Result<(), Error> {
     ))
 }
 
-/// A drive as its owner named it, or nearly so.
+/// Formats a drive as a URL or path for messages.
 fn display_name(endpoint: &Endpoint, nodes: &[NodeAddress]) -> String {
     let path = endpoint.path.display();
     let mut numbered = (1..).map(NodeId::new).zip(nodes);
@@ -226,10 +229,11 @@ fn endpoints(pools: &[Pool]) -> Vec<&Endpoint> {
     sets.flatten().collect()
 }
 
-/// No drive lies in another one: they would share a disk, and one would hold foreign files.
+/// Rejects duplicate and nested drives: they would share a disk, and the outer one would contain
+/// foreign files.
 fn check_not_nested(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> {
     let mut endpoints = endpoints(pools);
-    // Paths compare by components, so what lies in a directory follows it directly.
+    // Paths sort by component, so a directory is directly followed by its descendants.
     endpoints.sort_unstable();
     for pair in endpoints.windows(2) {
         if let [outer, inner] = pair
@@ -237,9 +241,9 @@ fn check_not_nested(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> 
             && inner.path.starts_with(&outer.path)
         {
             let problem = if inner == outer {
-                "named twice".to_owned()
+                "specified twice".to_owned()
             } else {
-                format!("lies in another drive, {}", outer.path.display())
+                format!("is inside another drive, {}", outer.path.display())
             };
             return Err(Error::setting(display_name(inner, nodes), problem));
         }
@@ -247,8 +251,8 @@ fn check_not_nested(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> 
     Ok(())
 }
 
-/// Warns of a directory that two nodes of one host have. In containers each has its own, and
-/// without them neither could use it.
+/// Returns a warning if two nodes on one host use the same path, which works only in separate
+/// containers.
 fn shared_directory_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
     let host = |endpoint: &Endpoint| {
         let at = usize::try_from(endpoint.node.as_u64())
@@ -271,20 +275,24 @@ fn shared_directory_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Option<Str
     })
 }
 
-/// Warns of a set that cannot be read while one node is away.
+/// Returns a warning if an erasure set becomes unreadable when a single node is offline.
 fn single_node_dependency_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
     let numbered = (1..).map(NodeId::new).zip(nodes);
     let mut pairs = numbered.flat_map(|node| pools.iter().map(move |pool| (node, pool)));
     pairs.find_map(|((node, address), pool)| {
         let geometry = pool.classes.standard;
         let needed = geometry.read_quorum().max(geometry.data());
-        let count_on_node = |set: &&Vec<Endpoint>| set.iter().filter(|drive| drive.node == node).count();
-        let set = pool.sets.iter().find(|set| set.len() - count_on_node(set) < needed);
+        let count_on_node =
+            |set: &&Vec<Endpoint>| set.iter().filter(|drive| drive.node == node).count();
+        let set = pool
+            .sets
+            .iter()
+            .find(|set| set.len() - count_on_node(set) < needed);
         set.filter(|_| nodes.len() > 1).map(|set| {
             format!(
-                "without {address} nothing in pool {} can be read: it has {} of the {} drives of a set, \
-                 which needs {needed}",
- pool.args,
+                "if {address} is offline, pool {} is unreadable: the node has {} of the {} \
+                 drives of an erasure set, and reads need {needed}",
+                pool.args,
                 count_on_node(&set),
                 set.len()
             )
@@ -365,42 +373,43 @@ mod tests {
             (
                 "http://a/d /e",
                 &Tls::Plain,
-                "/e: a directory among URLs: name all drives by URLs, or none",
+                "/e: cannot mix directories and URLs: use URLs for all drives or for none",
             ),
             (
                 "/d{1...4} http://a/d{1...4}",
                 &Tls::Plain,
-                "/d{1...4}: a directory among URLs: name all drives by URLs, or none",
+                "/d{1...4}: cannot mix directories and URLs: use URLs for all drives or for none",
             ),
             (
                 "http://a/d https://b/d",
                 &Tls::Plain,
-                "https://b/d: the drives before it have http://",
+                "https://b/d: all drives must use the same scheme, and earlier ones use http://",
             ),
             (
                 "https://a{1...4}/d",
                 &Tls::Plain,
-                "https://a1:9000: this server has no certificates: give --certs-dir, or name the drives by http://",
+                "https://a1:9000: this server has no certificates: set --certs-dir, or use \
+                 http:// in the drive URLs",
             ),
             (
                 "http://a{1...4}/d",
                 &auto,
-                "http://a1:9000: this server has certificates: name the drives by https://",
+                "http://a1:9000: this server has certificates: use https:// in the drive URLs",
             ),
             (
                 "http://u@a/d",
                 &Tls::Plain,
-                "http://u@a/d: a drive's URL has no user and no password",
+                "http://u@a/d: a drive URL must not have a user or password",
             ),
             (
                 "http://a/d http://b/d http://A:9000/d/",
                 &Tls::Plain,
-                "http://a:9000/d: named twice",
+                "http://a:9000/d: specified twice",
             ),
             (
                 "http://a/d http://b/d http://a/d/e",
                 &Tls::Plain,
-                "http://a:9000/d/e: lies in another drive, /d",
+                "http://a:9000/d/e: is inside another drive, /d",
             ),
             (
                 "http://a/",
@@ -410,7 +419,7 @@ mod tests {
             (
                 "http://a/x/../d",
                 &Tls::Plain,
-                "http://a/x/../d: a drive's path has no `..`",
+                "http://a/x/../d: a drive path must not contain `..`",
             ),
         ];
         for (line, tls, message) in table {
@@ -444,7 +453,8 @@ mod tests {
     #[test]
     fn warns_if_pool_depends_on_one_node() {
         let warnings = |line| read_drives(line, &[], &Tls::Plain).unwrap().1;
-        let expected = "without b:9000 nothing in pool http://b/d{1...4} can be read: it has 4 of the 4 drives of a set, which needs 2";
+        let expected = "if b:9000 is offline, pool http://b/d{1...4} is unreadable: the node has 4 of the 4 \
+             drives of an erasure set, and reads need 2";
         let pools = "http://n{1...4}/d{1...4} http://b/d{1...4}";
         assert_eq!(warnings(pools), [expected]);
         assert_eq!(warnings("http://n{1...4}/d{1...4}"), [""; 0]);
@@ -476,16 +486,16 @@ mod tests {
     #[test]
     fn rejects_invalid_drive_arguments() {
         let table = [
-            ("", "no drives: name at least one directory"),
+            ("", "no drives: specify at least one directory"),
             (
                 "/d{1..4}",
                 "invalid ellipsis in \"/d{1..4}\": write {first...last}, decimal or hexadecimal",
             ),
-            ("/a /a/", "/a: named twice"),
-            ("/a /b /a/./c", "/a/c: lies in another drive, /a"),
-            ("/a /a-b /a/b", "/a/b: lies in another drive, /a"),
+            ("/a /a/", "/a: specified twice"),
+            ("/a /b /a/./c", "/a/c: is inside another drive, /a"),
+            ("/a /a-b /a/b", "/a/b: is inside another drive, /a"),
             ("/", "/: the root of the file system cannot be a drive"),
-            ("/a/../b", "/a/../b: a drive's path has no `..`"),
+            ("/a/../b", "/a/../b: a drive path must not contain `..`"),
         ];
         for (line, message) in table {
             assert_eq!(read_line(line, &[]), Err(message.to_owned()), "{line}");

@@ -1,13 +1,13 @@
-//! Where variables come from: the process, a file, or a test's map.
+//! Sources of environment variables: the process, a file, or a map in tests.
 
 use std::collections::BTreeMap;
 
 /// A source of variables.
 pub trait Environment {
-    /// The value of `name`, if it is set and is text.
+    /// Returns the value of `name`, if it is set and valid UTF-8.
     fn variable(&self, name: &str) -> Option<String>;
 
-    /// The names of all variables, in any order.
+    /// Returns the names of all variables, in any order.
     fn names(&self) -> Vec<String>;
 }
 
@@ -37,7 +37,7 @@ impl Environment for BTreeMap<String, String> {
     }
 }
 
-/// Variables of a file over those of another source.
+/// An environment in which the variables of a file override those of another source.
 pub(crate) struct Layered<'a> {
     pub(crate) overrides: BTreeMap<String, String>,
     pub(crate) base: &'a dyn Environment,
@@ -63,8 +63,10 @@ impl Environment for Layered<'_> {
     }
 }
 
-/// Reads a file of `KEY=VALUE` lines as shells and systemd write it: `#` comments, an optional
-/// `export`, one pair of quotes around the value, and a comment behind these. On failure, the number of the bad line.
+/// Parses `KEY=VALUE` lines in the style of shells and systemd.
+///
+/// Supports `#` comments, an optional `export`, and one pair of quotes with an optional comment
+/// after it. The error is the number of the invalid line.
 pub(crate) fn parse_file(text: &str) -> Result<BTreeMap<String, String>, usize> {
     let mut variables = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -111,7 +113,7 @@ mod tests {
     #[test]
     fn parses_shell_style_files() {
         let text = "# comment\n\nA=1\nexport B=\"two words\"\r\nC='a=b'\n  D = \nE=\"\n";
-        assert_eq!(parse_file(text), Err(6), "a name has no blank");
+        assert_eq!(parse_file(text), Err(6), "a name must not contain spaces");
         let variables = parse_file(&text.replace("D = ", "D=")).unwrap();
         let expected = [
             ("A", "1"),

@@ -1,15 +1,15 @@
-//! Why the server does not start.
+//! Configuration errors.
 
-/// A command line or environment that cannot be served. Each prints as one line.
+/// An invalid command line or environment. Errors print as one line.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Help or the version was asked for: the text goes to standard output, and all is well.
+    /// Help or the version was requested. Not a failure: the text goes to standard output.
     #[error("{0}")]
     Help(String),
-    /// A command line that does not fit the grammar.
+    /// The command line cannot be parsed.
     #[error("{0}")]
     Usage(String),
-    /// A variable or flag that says something illegal, or that asks for what is not there yet.
+    /// A variable or flag is invalid, or requests an unimplemented feature.
     #[error("{name}: {problem}")]
     Setting {
         /// The variable or flag, as the operator wrote it.
@@ -17,7 +17,7 @@ pub enum Error {
         /// What is wrong with it.
         problem: String,
     },
-    /// Drive arguments or storage classes that form no sets.
+    /// The drive arguments or storage classes do not form valid erasure sets.
     #[error(transparent)]
     Drives(#[from] placement::Error),
 }
@@ -30,7 +30,7 @@ impl Error {
         }
     }
 
-    /// The exit code that belongs to it: 0 for help, 2 for usage, else 1.
+    /// Returns the process exit code: 0 for help, 2 for usage errors, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Help(_) => 0,

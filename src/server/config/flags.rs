@@ -1,4 +1,4 @@
-//! The grammar of the command line.
+//! Command-line definitions.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -31,9 +31,9 @@ Examples:
   Four nodes (use the same command and root credential on each):
     sarsen server 'http://node{1...4}:9000/mnt/drive{1...4}'";
 
-/// An erasure-coded object store with the API of S3.
+/// An erasure-coded, S3-compatible object store.
 #[derive(Debug, Parser)]
-// Of a flag that is repeated the last counts: unit files add theirs to those of a variable.
+// The last occurrence of a flag wins, because unit files append their flags to those of a variable.
 #[command(name = "sarsen", version, args_override_self = true)]
 struct CommandLine {
     #[command(subcommand)]
@@ -47,16 +47,16 @@ enum Command {
     /// Serve objects from directories, one per drive.
     #[command(after_help = SERVER_HELP)]
     Server(ServerFlags),
-    /// Look after the ledger, which knows the buckets, their settings and the credentials.
+    /// Back up, restore or recover the cluster state (buckets, settings and credentials).
     #[command(subcommand)]
     ClusterState(ClusterStateFlags),
-    /// Look after the pools of drives, while the nodes serve.
+    /// Manage the pools of a running cluster.
     ///
-    /// The root credential comes from SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD. A pool is added by naming it
-    /// when the server is started.
+    /// The root credential comes from SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD. To add a pool,
+    /// append it to the server's arguments.
     #[command(subcommand)]
     Pool(PoolFlags),
-    /// Make, show, check and renew TLS certificates.
+    /// Create, show, check and renew TLS certificates.
     ///
     /// The password of encrypted private keys comes from SARSEN_CERT_PASSWD.
     #[command(subcommand)]
@@ -66,26 +66,26 @@ enum Command {
 /// Commands for pools. NODE is any node.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PoolFlags {
-    /// Say what each pool has, and what is being moved.
+    /// Show the usage of each pool and the progress of migrations.
     Status {
         /// HOST:PORT.
         node: String,
     },
-    /// Move all objects of a pool to the others, and put no more there.
+    /// Move all objects of a pool to the other pools, and stop writing to it.
     Decommission {
         /// HOST:PORT.
         node: String,
-        /// The number that the status says.
+        /// The pool's number in `sarsen pool status`.
         pool: u16,
     },
-    /// Use a pool again that was, or is being, decommissioned.
+    /// Cancel decommissioning and return a pool to service.
     Cancel {
         /// HOST:PORT.
         node: String,
-        /// The number that the status says.
+        /// The pool's number in `sarsen pool status`.
         pool: u16,
     },
-    /// Give up a lost pool and all objects in it, so that listings and writes work again.
+    /// Abandon a lost pool and all objects in it, so that listings and writes work again.
     ///
     /// Prints what is lost and asks for confirmation. This cannot be undone.
     Abandon {
@@ -104,23 +104,24 @@ pub(crate) enum PoolFlags {
     },
 }
 
-/// Commands for the ledger.
+/// Commands for the cluster state.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterStateFlags {
-    /// Write a backup of the ledger to a file, while the nodes serve.
+    /// Back up the cluster state of a running cluster to a file.
     ///
-    /// The root credential comes from SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD. The file opens only with the
-    /// deployment's cluster secret; the command prints where the node stores it.
+    /// The root credential comes from SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD. The file can be
+    /// decrypted only with the deployment's cluster secret; the command prints where the node
+    /// stores it.
     Backup {
         /// Any node: HOST:PORT.
         node: String,
         /// The file, which must not exist yet.
         file: PathBuf,
     },
-    /// Begin the ledger anew from a backup, on one node while all are stopped.
+    /// Restore the cluster state from a backup. Run this on one node while all nodes are stopped.
     ///
-    /// Takes the arguments and variables with which the server is started on this node. Start it afterwards, and then
-    /// the others: they join the restored ledger.
+    /// Use the same arguments and variables as for the server on this node. Afterwards start this
+    /// node first, then the others: they join the restored cluster.
     Restore {
         /// The backup.
         file: PathBuf,
@@ -130,19 +131,21 @@ pub(crate) enum ClusterStateFlags {
         #[command(flatten)]
         server: ServerFlags,
     },
-    /// Begin the ledger anew from what this node knows of it, after a majority of the nodes is lost for good.
+    /// Recover the cluster state from this node's copy, after a majority of the nodes is
+    /// permanently lost.
     ///
-    /// Takes the arguments and variables with which the server is started on this node, which must be stopped. It is
-    /// refused while a majority still answers, or another node that knows more. Start this node afterwards, and then the
-    /// others: they join the new ledger.
+    /// Stop this node, and use the same arguments and variables as for its server. The command
+    /// fails if a majority, or a node with newer state, still responds. Afterwards start this node
+    /// first, then the others: they join the recovered cluster.
     Recover {
-        /// Have the drives of all nodes vote as they are, though they forgot something: for when so many did that none can be
-        /// rebuilt, as with copies that were made while nodes ran. All nodes must be stopped. What only some drives know may be lost.
+        /// Count all drives toward quorum even if they lost acknowledged writes. Use this when too
+        /// many are stale to rebuild any, such as copies taken while the nodes ran. All nodes must
+        /// be stopped. Data that only some drives have may be lost.
         #[arg(long)]
         accept_stale_drives: bool,
-        /// Look for each object in both of two pools: for when objects moved between them while this node was away. Both pools
-        /// must be readable then.
-        #[arg(long, conflicts_with = "trust_drives")]
+        /// Look for each object in both of two pools. Use this if objects moved between them while
+        /// this node was offline. Both pools must then be readable.
+        #[arg(long, conflicts_with = "accept_stale_drives")]
         search_both_pools: bool,
         /// Drop the listed buckets and objects without asking, if some cannot be recovered.
         #[arg(long, visible_alias = "yes")]
@@ -152,17 +155,17 @@ pub(crate) enum ClusterStateFlags {
     },
 }
 
-/// Flags that may stand before or after the command.
+/// Flags that are accepted before or after the subcommand.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CommonFlags {
     /// Directory of TLS certificates: public.crt, private.key, CAs/, and one more pair in each
     /// sub-directory.
     #[arg(short = 'S', long, global = true, value_name = "DIR")]
     pub(crate) certs_dir: Option<String>,
-    /// Print no banner. Warnings and errors are logged all the same.
+    /// Do not print the startup banner. Warnings and errors are still logged.
     #[arg(long, global = true)]
     pub(crate) quiet: bool,
-    /// Leave names and addresses out of what is printed.
+    /// Omit names and addresses from the output.
     #[arg(long, global = true)]
     pub(crate) anonymous: bool,
     /// Print logs as lines of JSON.
@@ -173,13 +176,13 @@ pub(crate) struct CommonFlags {
 /// Flags of `sarsen server`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServerFlags {
-    /// Where to listen: HOST:PORT, or :PORT for every interface. Without it, :9000.
+    /// Listen address: HOST:PORT, or :PORT for all interfaces. The default is :9000.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<String>,
-    /// Where the web console listens. Accepted; the console is not there yet.
+    /// Listen address of the web console. Ignored: the console is not implemented yet.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) console_address: Option<String>,
-    /// "auto" makes a certificate authority and a certificate where there are none.
+    /// "auto" generates a CA and a server certificate if there are none.
     #[arg(long, value_name = "MODE")]
     pub(crate) tls: Option<String>,
     /// Accept a new pool that tolerates fewer drive or node failures than an existing one.
@@ -201,16 +204,16 @@ pub(crate) struct ServerFlags {
     /// How long an idle connection stays open.
     #[arg(long, value_name = "DURATION")]
     pub(crate) idle_timeout: Option<String>,
-    /// How long a client may take to send the head of a request.
+    /// How long a client may take to send the request headers.
     #[arg(long, value_name = "DURATION")]
     pub(crate) read_header_timeout: Option<String>,
-    /// Directories, or patterns such as /mnt/drive{1...4}; each pattern is a pool. Several nodes are
-    /// told the same URLs, such as http://node{1...4}:9000/mnt/drive{1...4}.
+    /// Directories, or patterns such as /mnt/drive{1...4}; each pattern is a pool. In a cluster,
+    /// give every node the same URLs, such as http://node{1...4}:9000/mnt/drive{1...4}.
     #[arg(value_name = "DIR")]
     pub(crate) drives: Vec<String>,
 }
 
-/// Flags of `minio server` that tune what Sarsen has no knob for: taken, and warned about.
+/// Flags of `minio server` without an equivalent. They are accepted with a warning.
 const IGNORED_FLAGS: [&str; 11] = [
     "conn-user-timeout",
     "crossdomain-xml",
@@ -224,10 +227,10 @@ const IGNORED_FLAGS: [&str; 11] = [
     "recv-buf-size",
     "send-buf-size",
 ];
-/// The same, without a value.
+/// Ignored flags that take no value.
 const IGNORED_SWITCHES: [&str; 3] = ["compat", "log-compress", "no-compat"];
 
-/// The command line taken apart.
+/// The parsed command line.
 #[derive(Debug)]
 pub(crate) enum ParsedArgs {
     Server(Flags),
@@ -236,16 +239,16 @@ pub(crate) enum ParsedArgs {
     Pool(PoolFlags),
 }
 
-/// What `sarsen server` is told.
+/// The arguments of `sarsen server`.
 #[derive(Debug)]
 pub(crate) struct Flags {
     pub(crate) common: CommonFlags,
     pub(crate) server: ServerFlags,
-    /// Flags that change nothing.
+    /// The ignored MinIO flags that were passed.
     pub(crate) ignored: Vec<&'static str>,
 }
 
-/// Reads the arguments, the program's name first.
+/// Parses the arguments, including the program name.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ParsedArgs, Error> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     if arguments.len() < 2 {
@@ -258,12 +261,12 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Par
             Error::Help(format!("{}\n", error.to_string().trim_end()))
         }
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            Error::Usage("a part of the command is missing: add --help to see it".to_owned())
+            Error::Usage("missing subcommand or argument: add --help for usage".to_owned())
         }
         _ => Error::Usage(one_line(&error.to_string())),
     };
     let client = format!(
-        "Commands of the client, for this server and any other that speaks S3:\n{}",
+        "Client commands, for Sarsen or any other S3 server:\n{}",
         cli::command_summary()
     );
     let parser = CommandLine::command()
@@ -297,7 +300,7 @@ fn with_ignored_flags(server: clap::Command) -> clap::Command {
         .args(IGNORED_SWITCHES.map(switch))
 }
 
-/// The first paragraph, and what was meant, if there is a guess.
+/// Reduces a clap error to its first paragraph and its suggestion, if any.
 fn one_line(text: &str) -> String {
     let lines = || text.lines().map(str::trim);
     let first: Vec<&str> = lines().take_while(|line| !line.is_empty()).collect();
@@ -315,7 +318,7 @@ mod tests {
     fn read(line: &str) -> Result<Flags, Error> {
         match parse(line.split_whitespace().map(OsString::from))? {
             ParsedArgs::Server(flags) => Ok(flags),
-            _ => panic!("{line} is no server"),
+            _ => panic!("{line} is not a server command"),
         }
     }
 
@@ -349,11 +352,11 @@ mod tests {
                 "unexpected value 'yes' for '--quiet' found; no more were expected: see `sarsen --help`",
             ),
             (
-                "sarsen ledger",
-                "a part of the command is missing: add --help to see it",
+                "sarsen cluster-state",
+                "missing subcommand or argument: add --help for usage",
             ),
             (
-                "sarsen ledger backup",
+                "sarsen cluster-state backup",
                 "the following required arguments were not provided: <NODE> <FILE>: see `sarsen --help`",
             ),
         ];
@@ -372,12 +375,12 @@ mod tests {
         for line in [
             "sarsen --help",
             "sarsen help",
-            "sarsen help ledger backup",
+            "sarsen help cluster-state backup",
             "sarsen server --help",
-            "sarsen ledger --help",
-            "sarsen ledger backup --help",
-            "sarsen ledger restore --help",
-            "sarsen ledger recover --help",
+            "sarsen cluster-state --help",
+            "sarsen cluster-state backup --help",
+            "sarsen cluster-state restore --help",
+            "sarsen cluster-state recover --help",
             "sarsen --version",
         ] {
             assert_eq!(read(line).unwrap_err().exit_code(), 0, "{line}");

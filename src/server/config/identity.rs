@@ -1,4 +1,4 @@
-//! Who else says who somebody is, and by whom those may be certified.
+//! Configuration of external identity providers and trusted CAs.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use crate::config::settings::Settings;
 use crate::config::values::parse_bool;
 use crate::config::{certificates, ldap, oidc, plugin};
 
-/// Where systems keep the authorities that they trust.
+/// Common locations of the system CA bundle.
 const SYSTEM_CA_BUNDLES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -17,22 +17,23 @@ const SYSTEM_CA_BUNDLES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Who lets in whom this deployment does not know.
+/// Configuration of the external identity providers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdentityConfig {
-    /// OpenID providers.
+    /// The OIDC providers.
     pub oidc: Vec<OidcConfig>,
-    /// A directory that speaks LDAP.
+    /// The LDAP server.
     pub ldap: Option<LdapConfig>,
-    /// A service of the operator's own.
+    /// The identity plugin.
     pub plugin: Option<PluginConfig>,
-    /// Files, and directories of files, with the authorities by whom they may be certified.
+    /// CA files and directories for verifying these servers.
     pub ca_paths: Vec<PathBuf>,
-    /// Likewise, with those whose client certificates let somebody in. Without any, nobody is asked for one.
+    /// CA files and directories for verifying client certificates. If empty, no client certificate
+    /// is requested.
     pub client_ca_paths: Vec<PathBuf>,
 }
 
-/// Files, and directories of files, with the authorities whom this machine and this server trust.
+/// Returns the server's CA directories and the system CA bundle.
 pub(crate) fn trusted_ca_paths(
     settings: &Settings<'_>,
     certs_dir: Option<&str>,
@@ -66,7 +67,8 @@ pub(crate) fn read(
     })
 }
 
-/// Those whom the operator put there alone: the system's would certify anybody.
+/// Returns the CA directories for client certificates. System CAs are excluded, because they issue
+/// certificates to the public.
 fn read_client_ca_paths(
     settings: &Settings<'_>,
     certs_dir: Option<&str>,
@@ -81,7 +83,9 @@ fn read_client_ca_paths(
     if let Some(setting) = settings.value("IDENTITY_TLS_SKIP_VERIFY")
         && setting.parse_with(parse_bool, "on or off")?
     {
-        return Err(setting.error("anybody could make a certificate for any policy"));
+        return Err(
+            setting.error("not supported: any client could forge a certificate for any policy")
+        );
     }
     certificates::ca_dirs(settings, certs_dir)
 }

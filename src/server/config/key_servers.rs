@@ -1,4 +1,4 @@
-//! Key servers, as `docs/security/key-servers.md` describes their variables.
+//! Key server configuration. `docs/security/key-servers.md` describes the variables.
 
 mod vendor_vars;
 
@@ -15,14 +15,14 @@ use crate::config::identity::trusted_ca_paths;
 use crate::config::settings::{Setting, Settings};
 use vendor_vars::{VendorVars, base_url, path, token_file, url_or};
 
-/// Where a machine of any of the three clouds finds its metadata service.
+/// The instance metadata service on AWS, GCP and Azure.
 const METADATA_URL: &str = "http://169.254.169.254";
 const ECS_AGENT_URL: &str = "http://169.254.170.2";
 const KUBERNETES_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
 struct Vendor {
     prefix: &'static str,
-    /// Its variables beside [`COMMON`].
+    /// The vendor's variables in addition to [`COMMON`], separated by spaces.
     names: &'static str,
     read: fn(&VendorVars<'_>) -> Result<Vec<ServerConfig>, Error>,
 }
@@ -65,7 +65,7 @@ impl Vendor {
     }
 }
 
-/// Whether a variable is one of these.
+/// Returns whether `name` is a key server variable.
 pub(super) fn is_known_variable(name: &str) -> bool {
     VENDORS
         .iter()
@@ -73,7 +73,10 @@ pub(super) fn is_known_variable(name: &str) -> bool {
         .any(|known| known == name)
 }
 
-/// Any variable of a vendor asks for its server: half a configuration must not end in another source of keys.
+/// Reads the configured key servers.
+///
+/// Setting any variable of a vendor selects it, so that an incomplete configuration fails instead
+/// of falling back to another key source.
 pub(super) fn read(
     settings: &Settings<'_>,
     certs_dir: Option<&str>,
@@ -97,7 +100,7 @@ pub(super) fn read(
     let endpoints = servers.iter().flat_map(|server| &server.endpoints);
     for url in endpoints.filter(|url| !url.starts_with("https:")) {
         warnings.push(format!(
-            "key server {url} is plain HTTP: keys travel unencrypted"
+            "key server {url} is plain HTTP: keys are sent unencrypted"
         ));
     }
     Ok(servers)
@@ -155,7 +158,7 @@ fn vault_login(vars: &VendorVars<'_>) -> Result<VaultLogin, Error> {
     }
 }
 
-/// Vault prints its paths with a slash at the end.
+/// Reads a Vault path and trims slashes, because Vault prints paths with a trailing one.
 fn vault_path(vars: &VendorVars<'_>, name: &str, default: &str) -> Result<String, Error> {
     Ok(vars.path(name, default)?.trim_matches('/').to_owned())
 }
@@ -181,7 +184,7 @@ fn aws(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
         .collect()
 }
 
-/// In the order of AWS's own SDKs.
+/// Selects AWS credentials in the same order as the AWS SDKs.
 fn aws_login(vars: &VendorVars<'_>, region: &str) -> Result<AwsLogin, Error> {
     if let Some(credentials) = aws_keys(vars)? {
         return Ok(AwsLogin::Static(credentials));
@@ -241,7 +244,7 @@ fn aws_url(service: &str, region: &str) -> String {
 fn gcp(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
     let file = vars.value("CREDENTIALS_FILE");
     let login = match file.or(vars.sdk_variable("GOOGLE_APPLICATION_CREDENTIALS")) {
-        // The value is not repeated: it may be the key in place of its path.
+        // The value is not echoed, because it may be the key itself instead of a path.
         Some(file) => {
             let text = fs::read_to_string(&file.value);
             let text = text.map_err(|error| file.error(format!("cannot read it: {error}")))?;

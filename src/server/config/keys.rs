@@ -1,4 +1,4 @@
-//! Keys of encrypted objects, as their operator gives them.
+//! Configuration of the key sources for object encryption.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::config::values::{SecretBytes, parse_bool};
 
 const CACHE_EXPIRY: Duration = Duration::from_secs(300);
 
-/// The keys of encrypted objects.
+/// The key sources and defaults for object encryption.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KmsConfig {
     /// Static keys and their names, the default first.
@@ -22,16 +22,16 @@ pub struct KmsConfig {
     pub servers: Vec<ServerConfig>,
     /// The kind of the source that new objects get their keys from.
     pub source: &'static str,
-    /// How long a bucket key is used before its source is asked for it again.
+    /// How long a bucket key is cached before it is fetched from its source again.
     pub cache_expiry: Duration,
-    /// How objects are encrypted that nobody asks it for.
+    /// The encryption of objects for which none is requested.
     pub default_encryption: Option<Encryption>,
-    /// Master keys that objects may need, and a node is to start without.
+    /// Master keys that the node may start without, although objects may still need them.
     pub lost_keys: Vec<String>,
 }
 
 impl KmsConfig {
-    /// The static ones as a source.
+    /// Returns the static keys as a key source.
     pub(crate) fn static_source(&self) -> StaticKeys {
         let key = |(name, key): &(String, SecretBytes)| {
             (name.clone(), KeyEncryptionKey::new(*key.expose()))
@@ -46,7 +46,7 @@ pub(super) fn read(
 ) -> Result<KmsConfig, Error> {
     let default_encryption = match settings.value("KMS_AUTO_ENCRYPTION") {
         Some(setting) if !setting.parse_with(parse_bool, "on or off")? => None,
-        // That is what it means there.
+        // In MinIO this variable selects SSE-KMS with the default key.
         Some(setting) if setting.name.starts_with("MINIO_") => Some(Encryption::SseKms {
             key: None,
             context: String::new(),
@@ -65,7 +65,7 @@ pub(super) fn read(
         None => Vec::new(),
     };
     let kinds = servers.iter().map(ServerConfig::kind).collect();
-    let lost_keys = settings.value("KMS_GIVEN_UP");
+    let lost_keys = settings.value("KMS_LOST_KEYS");
     let lost_keys = lost_keys.iter().flat_map(|all| all.value.split(','));
     Ok(KmsConfig {
         lost_keys: lost_keys.map(|path| path.trim().to_owned()).collect(),
@@ -77,7 +77,8 @@ pub(super) fn read(
     })
 }
 
-/// The one that is named; else the key server, else the static keys, else the built-in keyring.
+/// Selects the key source for new objects: `KMS_SOURCE` if set, else the key server, the static
+/// keys or the built-in keyring, in that order.
 fn select_source(
     settings: &Settings<'_>,
     mut kinds: Vec<&'static str>,
@@ -103,7 +104,7 @@ fn select_source(
     }
 }
 
-/// Reads `NAME:BASE64`, several with commas in between or on lines of their own.
+/// Parses `NAME:BASE64` entries separated by commas or newlines.
 fn parse_static_keys(setting: &Setting) -> Result<Vec<(String, SecretBytes)>, Error> {
     let read = |part: &str| {
         let (name, key) = part.split_once(':')?;
@@ -112,7 +113,7 @@ fn parse_static_keys(setting: &Setting) -> Result<Vec<(String, SecretBytes)>, Er
     };
     let parts = setting.value.split([',', '\n']).map(str::trim);
     let static_keys: Option<Vec<_>> = parts.filter(|part| !part.is_empty()).map(read).collect();
-    // The value is not repeated: it may be a key with a slip of the pen.
+    // The value is not echoed, because it may be a key with a typo.
     let static_keys = static_keys.filter(|static_keys| !static_keys.is_empty());
     static_keys.ok_or_else(|| setting.error("not NAME:KEY, with 32 bytes as base64"))
 }

@@ -1,4 +1,4 @@
-//! The directory whose users may sign in here.
+//! Configuration of the LDAP identity provider.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use crate::config::error::Error;
 use crate::config::settings::Setting;
 use crate::config::values::{Address, is_host, parse_bool};
 
-/// Makes a directory of settings, which are named as behind `IDENTITY_LDAP_`. None if they name none.
+/// Reads the LDAP configuration, or `None` if it is unset or disabled. `value` takes names without
+/// `IDENTITY_LDAP_`.
 pub(crate) fn read(
     value: &dyn Fn(&str) -> Option<Setting>,
     warnings: &mut Vec<String>,
@@ -24,8 +25,8 @@ pub(crate) fn read(
         return Ok(None);
     };
     if is_on("TLS_SKIP_VERIFY", false)? {
-        let problem = "whoever sits in between would learn all passwords: \
-            put the directory's authority into CAs in the directory of certificates";
+        let problem = "not supported, because a man in the middle could read all passwords: add the LDAP \
+             server's CA to CAs/ in the certificate directory";
         return Err(Error::setting(
             server.sibling_name("IDENTITY_LDAP_TLS_SKIP_VERIFY"),
             problem,
@@ -42,7 +43,7 @@ pub(crate) fn read(
     if transport == LdapTransport::Plain {
         let name = server.sibling_name("IDENTITY_LDAP_SERVER_INSECURE");
         warnings.push(format!(
-            "{name} is on: passwords go to the directory in the clear"
+            "{name} is on: passwords are sent to the LDAP server unencrypted"
         ));
     }
     let port = if transport == LdapTransport::Tls {
@@ -57,12 +58,15 @@ pub(crate) fn read(
     };
     let Address { host, port } = server.parse_with(address, "HOST or HOST:PORT")?;
     if transport != LdapTransport::Plain && host.contains(':') {
-        return Err(server.error("over TLS, a directory is named by its name or IPv4 address"));
+        return Err(
+            server.error("with TLS, the LDAP server must be a host name or an IPv4 address")
+        );
     }
     let required =
         |name: &str| value(name).ok_or_else(|| server.requires(&format!("IDENTITY_LDAP_{name}")));
     let search = |bases: Setting, filter: Setting| {
-        let expected = "names such as ou=people,dc=example,dc=org, with a filter such as (uid=%s)";
+        let expected =
+            "a list of DNs such as ou=people,dc=example,dc=org, with a filter such as (uid=%s)";
         bases.parse_with(|bases| LdapSearch::parse(bases, &filter.value), expected)
     };
     let groups = match (value("GROUP_SEARCH_BASE_DN"), value("GROUP_SEARCH_FILTER")) {

@@ -1,4 +1,5 @@
-//! Which of the nodes this process is: the one at its port whose host is this machine.
+//! Determines which configured node this process is: the one with its port and a host that resolves
+//! to this machine.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,17 +15,21 @@ use crate::config::error::Error;
 use crate::config::nodes::NodeAddress;
 use crate::config::values::Address;
 
-/// How long names may take to resolve: containers start in any order.
+/// How long to wait for host names to resolve, because containers start in any order.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a name is asked for again.
+/// Delay between lookups of an unresolved name.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the log says what is waited for.
+/// How often the unresolved names are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// How long other names have to show that they are this machine as well, once one is.
+/// After one name matches this machine, how long to wait for others that also might.
 const AMBIGUITY_WAIT: Duration = Duration::from_millis(500);
 
-/// Says which node this process is, that listens at `address` on a machine with these
-/// `interfaces`. Without nodes it is the first and only one.
+/// Returns the ID of the node that listens at `address` on a machine with these `interfaces`. If
+/// `nodes` is empty, the ID is 1.
+///
+/// # Errors
+///
+/// Fails if no node matches, or more than one.
 pub async fn find_local_node(
     nodes: &BTreeMap<NodeId, NodeAddress>,
     address: &Address,
@@ -41,7 +46,7 @@ pub async fn find_local_node(
 /// A node that may be this one.
 type Candidate<'a> = (NodeId, &'a NodeAddress);
 
-/// The same with any way to resolve a name; one that is not known yet has no addresses.
+/// Finds the local node with a custom resolver, which returns no addresses for an unknown name.
 async fn find_with_resolver(
     nodes: &BTreeMap<NodeId, NodeAddress>,
     address: &Address,
@@ -55,7 +60,7 @@ async fn find_with_resolver(
     let mut unresolved: Vec<Candidate<'_>> = listening.map(|(id, node)| (*id, node)).collect();
     if unresolved.is_empty() {
         let problem = format!(
-            "no drive's URL has port {}: say at which of them this node listens",
+            "no drive URL has port {}: set this node's port as it appears in the URLs",
             address.port
         );
         return Err(Error::setting("--address", problem));
@@ -83,13 +88,13 @@ async fn find_with_resolver(
                 }
             }
             _ = ticks.tick() => {
-                tracing::warn!(hosts = hosts(&unresolved), "waiting for names that do not resolve yet");
+                tracing::warn!(hosts = hosts(&unresolved), "waiting for host names to resolve");
             }
             () = sleep_until(deadline) => break,
         }
     }
     if local.len() > 1 && !address.host.is_empty() {
-        // Several addresses of one machine may be a node each, if each listens at its own.
+        // One machine can run several nodes on the same port if each listens on its own address.
         let listening = resolve(&address.host).await;
         let is_listen_address =
             |found: &Vec<IpAddr>| found.iter().any(|found| listening.contains(found));
@@ -123,7 +128,7 @@ fn select_unique(
             Err(Error::setting(hosts(unresolved), problem))
         }
         several => {
-            let problem = "all of these are this server: name it in one way";
+            let problem = "all of these hosts are this server: use only one name for it";
             Err(Error::setting(hosts(several), problem))
         }
     }
@@ -151,7 +156,8 @@ mod tests {
         (1..).map(NodeId::new).zip(nodes).collect()
     }
 
-    /// `slowN` is known after N seconds, `never` is not, `nN` is 10.0.0.N, and an address is itself.
+    /// Uses a fake resolver: `slowN` resolves after N seconds, `never` does not resolve, and `nN`
+    /// is 10.0.0.N.
     async fn find(names: &str, address: &str) -> Result<u64, String> {
         let started = Instant::now();
         let address = Address::parse(address).unwrap();
@@ -185,7 +191,8 @@ mod tests {
                 "n1:9000 n3:9001",
                 ":9002",
                 Err(
-                    "--address: no drive's URL has port 9002: say at which of them this node listens",
+                    "--address: no drive URL has port 9002: set this node's port as it appears \
+                     in the URLs",
                 ),
             ),
             (
@@ -201,7 +208,7 @@ mod tests {
             (
                 "n1:9000 n3:9000 127.0.0.1:9000",
                 ":9000",
-                Err("n3, 127.0.0.1: all of these are this server: name it in one way"),
+                Err("n3, 127.0.0.1: all of these hosts are this server: use only one name for it"),
             ),
         ];
         for (names, address, expected) in table {
@@ -210,7 +217,7 @@ mod tests {
         }
     }
 
-    /// Fails if a start waits for nodes that start later.
+    /// Startup must not wait for nodes that start later.
     #[tokio::test(start_paused = true)]
     async fn does_not_wait_for_unresolved_peers() {
         let started = Instant::now();

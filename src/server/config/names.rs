@@ -1,25 +1,27 @@
-//! Every variable that means something, and what happens when it is set.
+//! The known environment variables and how each is handled.
 
 use crate::config::key_servers;
 
-/// What setting a variable does.
+/// How the server handles a variable that is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Support {
-    /// It is read by this server.
+    /// The server uses it.
     Supported,
-    /// It asks for what holds anyway, or is for other programs: nothing to say.
+    /// It requests behaviour that always applies, or is meant for another program. No warning is
+    /// logged.
     Ignored,
-    /// Its feature is not there yet, and serving without it would be no danger: warned about.
+    /// Its feature is not implemented, but running without it is safe. A warning is logged.
     Warned,
-    /// Its feature is not there yet, and data would be less protected than its owner believes.
+    /// Its feature is not implemented, and data would be less protected than expected. Startup
+    /// fails.
     Rejected,
-    /// Nobody knows it.
+    /// It is not a known variable.
     Unknown,
 }
 
 use Support::{Ignored, Rejected, Supported, Warned};
 
-/// Names without their `SARSEN_` or `MINIO_`.
+/// Variable names without the `SARSEN_` or `MINIO_` prefix.
 const NAMES: &[(&str, Support)] = &[
     ("ACCESS_KEY", Supported),
     ("ACCESS_KEY_FILE", Supported),
@@ -78,7 +80,7 @@ const NAMES: &[(&str, Support)] = &[
     ("IDENTITY_TLS_SKIP_VERIFY", Supported),
     ("KMS_AUTO_ENCRYPTION", Supported),
     ("KMS_CACHE_EXPIRY", Supported),
-    ("KMS_GIVEN_UP", Supported),
+    ("KMS_LOST_KEYS", Supported),
     ("KMS_REPLICATE_KEYID", Warned),
     ("KMS_SECRET_KEY", Supported),
     ("KMS_SECRET_KEY_FILE", Supported),
@@ -123,7 +125,7 @@ const NAMES: &[(&str, Support)] = &[
     ("WORM", Rejected),
 ];
 
-/// Families of names; the first that fits counts, after [`NAMES`].
+/// Name prefixes, checked after [`NAMES`]. The first match applies.
 const NAME_PREFIXES: &[(&str, Support)] = &[
     ("API_ROOT_", Rejected),
     ("API_", Warned),
@@ -147,7 +149,7 @@ const NAME_PREFIXES: &[(&str, Support)] = &[
     ("ETCD_", Rejected),
     ("FTP", Warned),
     ("HEAL_", Warned),
-    // A server that the client knows.
+    // Defines an alias for the CLI.
     ("HOST_", Ignored),
     ("IDENTITY_OPENID_CLAIM_NAME", Supported),
     ("IDENTITY_OPENID_CLAIM_PREFIX", Supported),
@@ -184,10 +186,11 @@ const NAME_PREFIXES: &[(&str, Support)] = &[
     ("SUBNET_", Ignored),
 ];
 
-/// What setting a variable to `value` does; `name` comes without its prefix. An empty value is
-/// as good as none, and a feature that is switched off need not be there.
+/// Classifies a variable. `name` has no prefix.
+///
+/// A variable of an unimplemented feature is ignored if it is empty or switches the feature off.
 pub(crate) fn classify(name: &str, value: &str) -> Support {
-    // Each subsystem, and each of its targets, may have one for people.
+    // Every subsystem and target may have a comment.
     let is_comment = name.split('_').skip(1).any(|word| word == "COMMENT");
     if is_comment || is_service_link(name, value) {
         return Ignored;
@@ -241,8 +244,8 @@ fn within_edits(a: &[u8], b: &[u8], edits: usize) -> bool {
     }
 }
 
-/// Whether an orchestrator made the variable for a service that bears our name: Kubernetes sets
-/// `SARSEN_SERVICE_HOST`, `SARSEN_PORT`, `SARSEN_PORT_9000_TCP_ADDR` and such in every pod.
+/// Returns whether this is a Kubernetes service link. A service named `sarsen` sets
+/// `SARSEN_SERVICE_HOST`, `SARSEN_PORT`, `SARSEN_PORT_9000_TCP_ADDR` and others in every pod.
 fn is_service_link(name: &str, value: &str) -> bool {
     let ends_with_word = |word: &str| name == word || name.ends_with(&format!("_{word}"));
     let (head, tail) = name.rsplit_once("PORT_").unwrap_or(("", ""));

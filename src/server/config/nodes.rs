@@ -1,4 +1,4 @@
-//! Drives that are named by URLs: which node, and which directory there.
+//! Parsing of drive URLs into a node address and a path.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use types::NodeId;
 use crate::config::error::Error;
 use crate::config::values::Address;
 
-/// How clients talk to a node. Nodes among themselves always use TLS.
+/// The scheme that clients use. Traffic between nodes always uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
     /// Plain HTTP.
@@ -28,10 +28,10 @@ impl fmt::Display for Scheme {
     }
 }
 
-/// Where a node listens, as the URLs of its drives say. Shown as `HOST:PORT`.
+/// The address of a node, from the URLs of its drives. Displayed as `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddress {
-    /// How clients talk to it.
+    /// The scheme that clients use.
     pub scheme: Scheme,
     /// A name or address, in lower case, without brackets.
     pub host: String,
@@ -53,16 +53,16 @@ impl fmt::Display for NodeAddress {
 pub struct Endpoint {
     /// The node.
     pub node: NodeId,
-    /// The directory there, absolute.
+    /// The absolute path on that node.
     pub path: PathBuf,
 }
 
-/// Whether a drive is named by a URL; else it is a directory of this machine.
+/// Returns whether a drive argument is a URL rather than a local directory.
 pub(crate) fn is_url(drive: &str) -> bool {
     drive.contains("://")
 }
 
-/// The nodes that were met so far, in order: the first is number 1.
+/// Assigns node IDs, from 1, in order of first appearance.
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
     addresses: Vec<NodeAddress>,
@@ -70,8 +70,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Takes a drive's URL apart: its node, and the path there. A URL without a port has
-    /// `port_else`, which is this server's own.
+    /// Parses a drive URL into its node ID and path. `default_port` is this server's own port.
     pub(crate) fn add_url(
         &mut self,
         url: &str,
@@ -84,7 +83,10 @@ impl Nodes {
             .first()
             .filter(|first| first.scheme != address.scheme)
         {
-            let problem = format!("the drives before it have {}://", first.scheme);
+            let problem = format!(
+                "all drives must use the same scheme, and earlier ones use {}://",
+                first.scheme
+            );
             return Err(Error::setting(url, problem));
         }
         let key = (address.host.clone(), address.port);
@@ -108,18 +110,16 @@ fn parse(url: &str, default_port: u16) -> Result<(NodeAddress, String), String> 
         other => return Err(format!("{other:?} is neither http nor https")),
     };
     if rest.contains(['?', '#']) {
-        return Err("a drive's URL has no query and no fragment".to_owned());
+        return Err("a drive URL must not have a query or fragment".to_owned());
     }
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     if authority.contains('@') {
-        return Err("a drive's URL has no user and no password".to_owned());
+        return Err("a drive URL must not have a user or password".to_owned());
     }
     // A colon inside of brackets belongs to an IPv6 address.
     let has_port = authority.contains(':') && !authority.ends_with(']');
     if !has_port && default_port == 0 {
-        return Err(
-            "it has no port, and --address leaves this server's own to the system".to_owned(),
-        );
+        return Err("the URL needs a port, because --address has port 0".to_owned());
     }
     let host_port = match has_port {
         true => authority.to_owned(),
@@ -128,9 +128,9 @@ fn parse(url: &str, default_port: u16) -> Result<(NodeAddress, String), String> 
     let address = Address::parse(&host_port)
         .filter(|address| address.port > 0 && is_node_host(&address.host));
     let address = address.ok_or_else(|| format!("{authority:?} is not HOST or HOST:PORT"))?;
-    let path = unescape(path).ok_or("its path has a broken escape")?;
+    let path = unescape(path).ok_or("invalid percent-encoding")?;
     if path.is_empty() {
-        return Err("it names no directory".to_owned());
+        return Err("the URL has no path".to_owned());
     }
     let node = NodeAddress {
         scheme,
@@ -140,7 +140,8 @@ fn parse(url: &str, default_port: u16) -> Result<(NodeAddress, String), String> 
     Ok((node, path))
 }
 
-/// Whether a host can be one node: what ends in a number is an address, and not that of all.
+/// Returns whether `host` can identify a node. If its last label is numeric it must be a valid IP
+/// address, and it must not be the wildcard address.
 fn is_node_host(host: &str) -> bool {
     let last = host.rsplit('.').next().unwrap_or_default();
     let numeric = last.bytes().all(|byte| byte.is_ascii_digit());
@@ -150,7 +151,7 @@ fn is_node_host(host: &str) -> bool {
     }
 }
 
-/// Decodes `%20` and the like.
+/// Decodes percent-encoding.
 fn unescape(path: &str) -> Option<String> {
     let mut parts = path.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
@@ -173,18 +174,21 @@ mod tests {
             ("://a/d", "\"\" is neither http nor https"),
             (
                 "http://a/d?x=1",
-                "a drive's URL has no query and no fragment",
+                "a drive URL must not have a query or fragment",
             ),
-            ("http://a/d#x", "a drive's URL has no query and no fragment"),
+            (
+                "http://a/d#x",
+                "a drive URL must not have a query or fragment",
+            ),
             (
                 "http://u:p@a/d",
-                "a drive's URL has no user and no password",
+                "a drive URL must not have a user or password",
             ),
-            ("http://a", "it names no directory"),
-            ("http://a/%2", "its path has a broken escape"),
-            ("http://a/%+1", "its path has a broken escape"),
-            ("http://a/%zz", "its path has a broken escape"),
-            ("http://a/%ff", "its path has a broken escape"),
+            ("http://a", "the URL has no path"),
+            ("http://a/%2", "invalid percent-encoding"),
+            ("http://a/%+1", "invalid percent-encoding"),
+            ("http://a/%zz", "invalid percent-encoding"),
+            ("http://a/%ff", "invalid percent-encoding"),
             ("http:///d", "\"\" is not HOST or HOST:PORT"),
             ("http://:9000/d", "\":9000\" is not HOST or HOST:PORT"),
             ("http://a:/d", "\"a:\" is not HOST or HOST:PORT"),
@@ -208,7 +212,7 @@ mod tests {
         }
         assert_eq!(
             parse("http://a/d", 0),
-            Err("it has no port, and --address leaves this server's own to the system".to_owned())
+            Err("the URL needs a port, because --address has port 0".to_owned())
         );
     }
 

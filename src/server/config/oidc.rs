@@ -1,4 +1,4 @@
-//! OpenID providers whose users are guests here.
+//! Configuration of OIDC providers.
 
 use admin_api::OidcConfig;
 
@@ -6,8 +6,10 @@ use crate::config::error::Error;
 use crate::config::settings::Setting;
 use crate::config::values::{parse_bool, parse_http_url, parse_names};
 
-/// Makes a provider of settings, which are named as behind `IDENTITY_OPENID_` and before their target: `_NAME`, or nothing for one
-/// that has no name. None if they name none.
+/// Reads one provider, or `None` if it is unset or disabled.
+///
+/// `target` is the variable suffix: `_NAME`, or empty for the default provider. `value` takes names
+/// without `IDENTITY_OPENID_` and that suffix.
 pub(crate) fn read(
     target: &str,
     value: &dyn Fn(&str) -> Option<Setting>,
@@ -26,7 +28,7 @@ pub(crate) fn read(
     if discovery_url.scheme_str() == Some("http") {
         let name = &config_url.name;
         warnings.push(format!(
-            "{name} is plain HTTP: whoever sits in between says who may do what"
+            "{name} is plain HTTP: a man in the middle could forge identities and policies"
         ));
     }
     let client = value("CLIENT_ID");

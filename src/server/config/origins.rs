@@ -1,15 +1,16 @@
-//! The origins whose pages browsers may let talk to this server.
+//! The allowed CORS origins.
 
 use crate::config::settings::Settings;
 
 const ANY: &str = "*";
 
-/// Origins in lower case, in which `*` stands for any text.
+/// Origin patterns in lower case, in which `*` matches any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CorsOrigins(Vec<String>);
 
 impl CorsOrigins {
-    /// All, unless some are named. MinIO starts with whatever is named there, so what can be no origin is only warned of.
+    /// Reads the origins, allowing all by default. MinIO accepts any value, so invalid entries only
+    /// cause a warning.
     pub(super) fn read(settings: &Settings<'_>, warnings: &mut Vec<String>) -> Self {
         let Some(setting) = settings.value("API_CORS_ALLOW_ORIGIN") else {
             return Self::parse(ANY);
@@ -21,13 +22,14 @@ impl CorsOrigins {
         for origin in origins.0.iter().filter(is_invalid) {
             let name = &setting.name;
             warnings.push(format!(
-                "{name}: {origin:?} allows no page: an origin is like https://example.org"
+                "{name}: {origin:?} matches no origin: use the form https://example.org"
             ));
         }
         origins
     }
 
-    /// Of a list with commas or spaces. Files of Compose leave their quotes in it.
+    /// Parses a list separated by commas or spaces. Quotes are dropped, because Compose files leave
+    /// them in values.
     fn parse(list: &str) -> Self {
         let origins = list
             .split([',', ' ', '"', '\''])
@@ -39,9 +41,10 @@ impl CorsOrigins {
         )
     }
 
-    /// What a page of this origin is told, if it is allowed.
+    /// Returns the `Access-Control-Allow-Origin` value for `origin`, or `None` if it is not
+    /// allowed.
     pub(crate) fn allow<'a>(&self, origin: &'a str) -> Option<&'a str> {
-        // No origin has a question mark, and here it is no wildcard.
+        // `?` must not act as a wildcard, and no origin contains one.
         let is_match =
             |pattern: &&String| !pattern.contains('?') && auth::wildcard_match(pattern, origin);
         let found = self.0.iter().find(is_match)?;

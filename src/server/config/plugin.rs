@@ -1,4 +1,4 @@
-//! The operator's own service that knows whose tokens are: MinIO's "identity plugin".
+//! Configuration of MinIO's identity plugin, an external service that validates custom tokens.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use crate::config::error::Error;
 use crate::config::settings::Setting;
 use crate::config::values::{parse_bool, parse_http_url, parse_names};
 
-/// Makes it of settings, which are named as behind `IDENTITY_PLUGIN_`. None if they name none.
+/// Reads the configuration, or `None` if it is unset or disabled. `value` takes names without
+/// `IDENTITY_PLUGIN_`.
 pub(crate) fn read(
     value: &dyn Fn(&str) -> Option<Setting>,
     warnings: &mut Vec<String>,
@@ -29,7 +30,7 @@ pub(crate) fn read(
     if uri.scheme_str() == Some("http") {
         let name = &endpoint.name;
         warnings.push(format!(
-            "{name} is plain HTTP: whoever sits in between learns tokens, and says who may have a session"
+            "{name} is plain HTTP: a man in the middle could read tokens and forge identities"
         ));
     }
     let text = |name: &str| value(name).map(|setting| setting.value);

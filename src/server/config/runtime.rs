@@ -1,4 +1,5 @@
-//! What settings of the ledger change while the server runs. A variable goes before them.
+//! Applies the runtime settings from the cluster state to the configuration. Environment variables
+//! take precedence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +15,7 @@ use crate::config::settings::{Setting, Settings};
 use crate::config::values::parse_bool;
 use crate::config::{Config, Limits, drives, identity, webhooks};
 
-/// What a start was told, to be read again together with settings. There are secrets among it.
+/// The environment at startup, kept to be merged with runtime settings. It contains secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct StartupEnv {
     variables: BTreeMap<String, String>,
@@ -36,11 +37,11 @@ impl StartupEnv {
     }
 }
 
-/// No variable that is read again names a file.
+/// A placeholder for the secrets directory. No variable that is read again refers to a secret file.
 const NO_SECRETS: &str = "/nonexistent";
 
 impl Config {
-    /// The same start, as these settings have it.
+    /// Returns this configuration with the runtime settings applied.
     pub(crate) fn with_settings(&self, stored: &admin_api::Settings) -> Result<Self, Error> {
         let is_set = |name: &str| self.env_override(name).is_some();
         let stored = stored
@@ -66,7 +67,7 @@ impl Config {
         }
         Ok(Self {
             pools,
-            // It has older names, too.
+            // A region from the environment wins even if it was set under a legacy name.
             region: match &self.region {
                 None => region(&settings)?,
                 region => region.clone(),
@@ -89,7 +90,8 @@ impl Config {
         })
     }
 
-    /// The same, if a node could go by them both with the variables of this one and without.
+    /// Like `with_settings`, but also checks the settings without this node's overrides, which
+    /// other nodes may not have.
     pub(crate) fn validate_settings(&self, stored: &admin_api::Settings) -> Result<Self, Error> {
         let without_env = Self {
             region: None,
@@ -101,13 +103,13 @@ impl Config {
             .and_then(|_| self.with_settings(stored))
     }
 
-    /// What follows this name in those of variables.
+    /// Returns the target suffixes with which variable `name` is set.
     pub(crate) fn env_targets(&self, name: &str) -> BTreeSet<String> {
         let settings = Settings::new(&self.startup_env.variables, Path::new(NO_SECRETS));
         settings.map_or_else(|_| BTreeSet::new(), |settings| settings.targets(name))
     }
 
-    /// The variable that goes before a setting.
+    /// Returns the environment variable that overrides a setting.
     pub(crate) fn env_override(&self, name: &str) -> Option<Setting> {
         let settings = Settings::new(&self.startup_env.variables, Path::new(NO_SECRETS)).ok()?;
         match name {
@@ -133,7 +135,7 @@ pub(super) fn region(settings: &Settings<'_>) -> Result<Option<String>, Error> {
         .map(Some)
 }
 
-/// How many requests are served at once, and how long others wait.
+/// Reads the limit on concurrent requests and the queue timeout.
 pub(super) fn request_limits(settings: &Settings<'_>) -> Result<(Option<usize>, Duration), Error> {
     let number = |text: &str| text.parse::<u32>().ok()?.try_into().ok();
     let requests_max = match settings.value("API_REQUESTS_MAX") {
@@ -147,7 +149,7 @@ pub(super) fn request_limits(settings: &Settings<'_>) -> Result<(Option<usize>, 
     Ok((Some(requests_max).filter(|max| *max > 0), queue_timeout))
 }
 
-/// How fast and how often everything is scrubbed, and when uploads are given up that nobody ends.
+/// Reads the scrub speed and interval, and the expiry of stale multipart uploads.
 pub(super) fn maintenance_config(settings: &Settings<'_>) -> Result<MaintenanceConfig, Error> {
     let mut config = MaintenanceConfig::default();
     if let Some(setting) = settings.value("HEAL_BITROTSCAN") {
@@ -165,7 +167,7 @@ pub(super) fn maintenance_config(settings: &Settings<'_>) -> Result<MaintenanceC
             &mut config.expiry_interval,
         ),
     ];
-    // Nothing, and next to nothing, would leave no upload the time to be one.
+    // A shorter expiry would abort uploads before they could complete.
     let parse_interval =
         |text: &str| parse_duration(text).filter(|time| *time >= Duration::from_secs(1));
     for (name, time) in uploads {
@@ -219,7 +221,7 @@ fn parse_size(text: &str) -> Option<u64> {
     })
 }
 
-/// Parts in a hundred of the time.
+/// Parses a scrub speed into the percentage of time that the scrub is active.
 fn parse_scrub_duty(text: &str) -> Option<u32> {
     match text {
         "fastest" => Some(100),
@@ -231,7 +233,7 @@ fn parse_scrub_duty(text: &str) -> Option<u32> {
     }
 }
 
-/// From the end of a scrub to the begin of the next: nothing, for ever, or some months.
+/// Parses the pause between scrubs: `on` (continuous), `off` (never) or a number of months.
 fn parse_scrub_interval(text: &str) -> Option<Duration> {
     const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
     match parse_bool(text) {

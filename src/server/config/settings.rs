@@ -1,4 +1,4 @@
-//! Looking variables up: twins, files of secrets, and what must not be set.
+//! Lookup of environment variables: `SARSEN_` and `MINIO_` prefixes, secret files and name checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,10 +7,10 @@ use crate::config::environment::{Environment, Layered, parse_file};
 use crate::config::error::Error;
 use crate::config::names::{Support, classify, misspelled};
 
-/// Prefixes of our variables, the one that wins first.
+/// The accepted prefixes, in order of precedence.
 const PREFIXES: [&str; 2] = ["SARSEN_", "MINIO_"];
 
-/// A variable that is set, under the name that its owner used.
+/// A variable that is set, with the full name that the operator used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Setting {
     pub(crate) name: String,
@@ -22,7 +22,7 @@ impl Setting {
         Error::setting(&self.name, problem)
     }
 
-    /// Another name, as the owner of this one would write it.
+    /// Returns `name` with the same prefix as this variable.
     pub(crate) fn sibling_name(&self, name: &str) -> String {
         let prefix = PREFIXES
             .into_iter()
@@ -30,7 +30,7 @@ impl Setting {
         format!("{}{name}", prefix.unwrap_or_default())
     }
 
-    /// It is half of a pair, and `other` is not set.
+    /// Returns the error for this variable being set without `other`.
     pub(crate) fn requires(&self, other: &str) -> Error {
         self.error(format!(
             "set, but no {}: give both",
@@ -38,7 +38,7 @@ impl Setting {
         ))
     }
 
-    /// Reads the value with a small grammar, or says what it should have been.
+    /// Parses the value. On failure, the error states that it is not `expected`.
     pub(crate) fn parse_with<T>(
         &self,
         parser: impl FnOnce(&str) -> Option<T>,
@@ -49,15 +49,15 @@ impl Setting {
     }
 }
 
-/// The variables of one start.
+/// The environment variables of the process.
 pub(crate) struct Settings<'a> {
     variables: Layered<'a>,
     secrets_dir: PathBuf,
 }
 
 impl<'a> Settings<'a> {
-    /// Takes the environment, with the variables of `CONFIG_ENV_FILE` over it. Secrets that are
-    /// named without a path are files in `secrets_dir`.
+    /// Wraps `environment`, overridden by the variables in `CONFIG_ENV_FILE`. File names without a
+    /// path are also looked up in `secrets_dir`.
     pub(crate) fn new(environment: &'a dyn Environment, secrets_dir: &Path) -> Result<Self, Error> {
         let variables = Layered {
             overrides: Default::default(),
@@ -76,7 +76,7 @@ impl<'a> Settings<'a> {
         Ok(settings)
     }
 
-    /// The value of a name without its prefix. An empty value is as good as none: compose files
+    /// Looks up `name` under each prefix. An empty value counts as unset, because Compose files
     /// pass `${NAME:-}`.
     pub(crate) fn value(&self, name: &str) -> Option<Setting> {
         PREFIXES.iter().find_map(|prefix| {
@@ -89,7 +89,8 @@ impl<'a> Settings<'a> {
         })
     }
 
-    /// All variables that are set, with those of a file, which need not be read again.
+    /// Returns all non-empty variables, including those from `CONFIG_ENV_FILE`. That variable
+    /// itself is omitted, so that the file is not read again.
     pub(crate) fn variables(&self) -> BTreeMap<String, String> {
         let names = self.variables.names().into_iter();
         let names = names.filter(|name| !name.ends_with("_CONFIG_ENV_FILE"));
@@ -100,8 +101,8 @@ impl<'a> Settings<'a> {
         names.filter_map(pair).collect()
     }
 
-    /// What follows this name in the names of variables: a family of them has a member for each target, such as `_PRIMARY`,
-    /// and one without a name.
+    /// Returns the target suffixes with which `name` is set, such as `_PRIMARY`, or the empty
+    /// string for the default target.
     pub(crate) fn targets(&self, name: &str) -> BTreeSet<String> {
         let target = |variable: String| {
             let mut prefixes = PREFIXES.iter();
@@ -113,20 +114,21 @@ impl<'a> Settings<'a> {
         all.filter_map(target).collect()
     }
 
-    /// A variable without prefix rules, such as `HOME`.
+    /// Looks up a variable by its full name, such as `HOME`.
     pub(crate) fn unprefixed(&self, name: &str) -> Option<String> {
         self.variables
             .variable(name)
             .filter(|value| !value.is_empty())
     }
 
-    /// The value of a name, or the first line of the file that `<name>_FILE` tells. The file
-    /// wins where it exists: images set both.
+    /// Returns the first line of the file in `<name>_FILE`, or else the value of `name`.
+    ///
+    /// An existing file takes precedence, because container images set both.
     pub(crate) fn value_or_file(&self, name: &str) -> Result<Option<Setting>, Error> {
         self.value_or_file_with(name, |text| text.lines().next().unwrap_or_default())
     }
 
-    /// The same with another part of the file.
+    /// Like `value_or_file`, but `part` selects the part of the file to use.
     pub(crate) fn value_or_file_with(
         &self,
         name: &str,
@@ -145,8 +147,10 @@ impl<'a> Settings<'a> {
         Ok(self.value(name))
     }
 
-    /// Reads the file that a setting names: a path, or a name in the directory of secrets. A bare
-    /// name without a file is no error, since images name secrets that nobody has to mount.
+    /// Reads the file that `setting` names, by path or by name in the secrets directory.
+    ///
+    /// A bare name without a file is not an error, because container images preset the names of
+    /// optional secrets.
     fn read_file(&self, setting: &Setting) -> Result<Option<String>, Error> {
         let path = Path::new(&setting.value);
         let bare = !setting.value.contains('/');
@@ -162,9 +166,9 @@ impl<'a> Settings<'a> {
         }
     }
 
-    /// Looks at every variable that bears our prefix, or MinIO's. Answers with what to warn
-    /// about; fails if a name is a misspelling of ours, or if serving without its feature would be
-    /// dangerous.
+    /// Checks all `SARSEN_` and `MINIO_` variables, and returns warnings.
+    ///
+    /// Fails if a `SARSEN_` name is probably misspelled, or if ignoring a variable would be unsafe.
     pub(crate) fn check_names(&self) -> Result<Vec<String>, Error> {
         let mut names = self.variables.names();
         names.sort_unstable();
@@ -180,12 +184,12 @@ impl<'a> Settings<'a> {
             match classify(rest, &value) {
                 Support::Supported | Support::Ignored => {}
                 Support::Warned => {
-                    warnings.push(format!("{name} is ignored: its feature is not there yet"));
+                    warnings.push(format!("{name} is ignored: not implemented yet"));
                 }
                 Support::Rejected if self.is_unmounted(&name, &value) => {}
                 Support::Rejected => {
-                    let problem = "its feature is not there yet, and serving without it would be \
-                                   less safe than asked for: unset it to start";
+                    let problem =
+                        "not implemented yet, and ignoring it would be unsafe: unset it to start";
                     return Err(Error::setting(name, problem));
                 }
                 Support::Unknown => match misspelled(rest).filter(|_| prefix == "SARSEN_") {
@@ -200,7 +204,8 @@ impl<'a> Settings<'a> {
         Ok(warnings)
     }
 
-    /// Whether a variable names a secret that is not there: images set such names for everybody.
+    /// Returns whether a `_FILE` variable names a secret that is not mounted. Container images
+    /// preset such variables.
     pub(crate) fn is_unmounted(&self, name: &str, value: &str) -> bool {
         name.ends_with("_FILE") && !value.contains('/') && !self.secrets_dir.join(value).exists()
     }
@@ -254,7 +259,7 @@ mod tests {
         for name in ["SARSEN_STATEDIR", "SARSEN_ROOT_PASSWROD", "SARSEN_CERT_DIR"] {
             assert!(check(name, "x").is_err(), "{name}");
         }
-        let unsupported = "MINIO_COMPRESSION_ENABLE is ignored: its feature is not there yet";
+        let unsupported = "MINIO_COMPRESSION_ENABLE is ignored: not implemented yet";
         assert_eq!(check("MINIO_COMPRESSION_ENABLE", "on"), warned(unsupported));
         assert_eq!(check("MINIO_VOLUMES", "/d"), Ok(vec![]));
         assert_eq!(check("SARSEN_SERVICE_HOST", "10.0.0.7"), Ok(vec![]));
@@ -265,7 +270,7 @@ mod tests {
         ] {
             let error = check(name, "x").unwrap_err();
             assert!(
-                error.starts_with(&format!("{name}: its feature is not there yet")),
+                error.starts_with(&format!("{name}: not implemented yet")),
                 "{error}"
             );
         }
@@ -316,7 +321,7 @@ mod tests {
         assert_eq!(
             read("access_key"),
             Ok(Some("bob".into())),
-            "nobody mounted it"
+            "an unmounted secret falls back to the variable"
         );
         assert_eq!(
             read("empty"),

@@ -1,4 +1,4 @@
-//! Whole command lines and environments, read.
+//! Tests that parse complete command lines and environments.
 
 use super::*;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ fn rejects_invalid_flags() {
             "--idle-timeout: \"5\" is not a duration such as 30s",
         ),
         ("server --tls on /d", "--tls: \"on\" is not \"auto\""),
-        ("server", "no drives: name at least one directory"),
+        ("server", "no drives: specify at least one directory"),
     ];
     for (line, message) in flags {
         assert_eq!(read(line, &[]).unwrap_err(), message, "{line}");
@@ -198,9 +198,9 @@ fn flags_and_variables_are_applied() {
     assert_eq!(
         config.warnings,
         [
-            "--console-address is ignored: the console is not there yet",
-            "--memlimit is ignored: there is nothing that it could change",
-            "/proc holds no public.crt and private.key",
+            "--console-address is ignored: the console is not implemented yet",
+            "--memlimit is ignored: Sarsen has no equivalent option",
+            "/proc does not contain public.crt and private.key",
         ]
     );
 }

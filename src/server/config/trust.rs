@@ -1,4 +1,4 @@
-//! Whose word counts: that of proxies, and that of a ledger which is not heard any more.
+//! Trust settings: proxies, stale IAM state and root access.
 
 use std::time::Duration;
 
@@ -9,15 +9,17 @@ use crate::config::settings::{Setting, Settings};
 use crate::config::values::parse_bool;
 use crate::proxies::TrustedProxies;
 
-/// Nodes hear from the ledger every second, and wait some seconds for another leader.
+/// The lowest staleness limit. Nodes confirm their cluster state every second, and a leader
+/// election takes several seconds.
 const STALENESS_MIN: Duration = Duration::from_secs(10);
 
-/// Whose word counts, and how long.
+/// The sources of identity information that a node trusts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrustConfig {
-    /// The proxies that are believed who calls.
+    /// The proxies whose forwarded client address is trusted.
     pub proxies: TrustedProxies,
-    /// How long a node that is cut off may go by what it knows of users and policies; without it, for ever.
+    /// How long a partitioned node may keep using its copy of users and policies. `None` is
+    /// unlimited.
     pub staleness_max: Option<Duration>,
     /// Whether the APIs reject root, and its sessions and service accounts.
     pub root_disabled: bool,

@@ -1,4 +1,4 @@
-//! The small grammars of values: addresses, switches, secrets.
+//! Parsers for configuration values: addresses, booleans and secrets.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +17,7 @@ impl Secret {
         Self(text.into())
     }
 
-    /// The text itself: for computing with, never for logs.
+    /// Returns the secret. It must not be logged.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -29,12 +29,12 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The 32 bytes of a key, or from which keys derive. Never printed.
+/// A 32-byte key or key derivation secret. `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretBytes([u8; 32]);
 
 impl SecretBytes {
-    /// The bytes: for computing with, never for logs.
+    /// Returns the bytes. They must not be logged.
     pub fn expose(&self) -> &[u8; 32] {
         &self.0
     }
@@ -71,7 +71,7 @@ pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
     )
 }
 
-/// Where to listen.
+/// A listen address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     /// A name or address; empty for every interface.
@@ -110,7 +110,7 @@ pub(crate) fn is_host(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(label)
 }
 
-/// Reads a switch: `on` or `off`, and what else people write.
+/// Parses `on`, `off` and their common synonyms.
 pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "on" | "true" | "1" | "yes" | "enable" | "enabled" => Some(true),
@@ -119,14 +119,14 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Reads names with commas in between.
+/// Parses a comma-separated list of names.
 pub(crate) fn parse_names(text: &str) -> BTreeSet<String> {
     let names = text.split(',').map(str::trim);
     let names = names.filter(|name| !name.is_empty());
     names.map(str::to_owned).collect()
 }
 
-/// Reads the URL of a web server.
+/// Parses an HTTP or HTTPS URL.
 pub(crate) fn parse_http_url(text: &str) -> Option<Uri> {
     let url: Uri = text.parse().ok()?;
     let is_http = matches!(url.scheme_str(), Some("http" | "https"));

@@ -1,4 +1,4 @@
-//! Who is told of requests and logs.
+//! Configuration of audit and log targets.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,45 +11,45 @@ use crate::config::identity::trusted_ca_paths;
 use crate::config::settings::Settings;
 use crate::config::values::{Secret, parse_bool};
 
-/// How many records may wait in memory and on disk, where nobody says otherwise.
+/// Default queue sizes in records, for in-memory and on-disk queues.
 const MEMORY_QUEUE_SIZE: usize = 10_000;
 const DISK_QUEUE_SIZE: usize = 100_000;
 
-/// Who is told of requests and logs.
+/// The targets of audit records and logs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Webhooks {
-    /// Of every request.
+    /// Webhooks that receive a record of every request.
     pub audit: Vec<Webhook>,
-    /// The file that has a line for every request.
+    /// A file that receives one line per request.
     pub audit_file: Option<PathBuf>,
-    /// Of every line of the log.
+    /// Webhooks that receive every log line.
     pub log: Vec<Webhook>,
-    /// Files, and directories of files, with the authorities by whom they may be certified.
+    /// CA files and directories for verifying the webhooks.
     pub ca_paths: Vec<PathBuf>,
 }
 
-/// Somebody who takes records in JSON.
+/// An HTTP endpoint that receives JSON records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Webhook {
-    /// What it is called in metrics and logs.
+    /// The name used in metrics and logs.
     pub name: String,
     /// Where records are posted.
     pub endpoint: Uri,
     /// The value of the header `Authorization`.
     pub token: Option<Secret>,
-    /// The certificate that this server shows there, and its key.
+    /// The paths of the client certificate and its key.
     pub certificate: Option<(PathBuf, PathBuf)>,
-    /// How many records one request may have; one at least.
+    /// Maximum number of records per request; at least 1.
     pub batch_size: usize,
-    /// How many records may wait.
+    /// Maximum number of queued records.
     pub queue_size: usize,
-    /// The directory in which they wait, if not in the usual place.
+    /// The queue directory, if it is not the default.
     pub queue_dir: Option<PathBuf>,
-    /// How often a record is sent again that is not taken. Without it: until it is.
+    /// Maximum number of retries per record. `None` is unlimited.
     pub retries_max: Option<u32>,
-    /// How long to wait before that.
+    /// The delay between retries.
     pub retry_interval: Duration,
-    /// How long an answer may take.
+    /// The timeout of each request.
     pub timeout: Duration,
 }
 
@@ -70,7 +70,7 @@ fn read_targets(settings: &Settings<'_>, prefix: &str) -> Result<Vec<Webhook>, E
     webhooks.filter_map(Result::transpose).collect()
 }
 
-/// One member of a family, unless it is switched off.
+/// Reads one webhook, or `None` if it is unset or disabled.
 fn read_target(
     settings: &Settings<'_>,
     prefix: &str,
@@ -118,7 +118,7 @@ fn read_target(
     };
     Ok(Some(Webhook {
         name: format!("{}{target}", prefix.to_ascii_lowercase()),
-        endpoint: endpoint.parse_with(url, "a URL of http or https")?,
+        endpoint: endpoint.parse_with(url, "a URL with http:// or https://")?,
         token: value("AUTH_TOKEN").map(|token| Secret::new(token.value)),
         certificate,
         batch_size: size("BATCH_SIZE")?.unwrap_or(1),

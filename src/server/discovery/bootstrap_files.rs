@@ -1,4 +1,4 @@
-//! What a start must know before it opens drives is in notes on each of them, which follow what changes meanwhile.
+//! Maintains the bootstrap files, which hold what startup needs before it can open the drives.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,14 +17,15 @@ use crate::discovery::shares::share_holders;
 use crate::discovery::{OPEN_TIMEOUT, SecretLocation, Topology};
 use crate::drive_handle::DriveHandle;
 
-/// How often a note is tried again that a drive did not take, and it is looked whether a drive is back.
+/// Interval for retrying failed writes and checking for reattached drives.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// How long a drive that hangs may hold up a stop.
+/// How long a hung drive may delay shutdown.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Key versions per Raft entry when they are reinstated.
 const REINSTATE_BATCH_MAX: usize = 64;
 
-/// Sees to the notes whenever other ones are due, or other drives are there. Ends with the ledger.
+/// Rewrites the bootstrap files when their contents or the open drives change. Returns when the
+/// cluster state shuts down.
 pub(crate) async fn maintain_bootstrap_files(
     topology: Arc<Topology>,
     cluster_state: Arc<ClusterState>,
@@ -88,12 +89,14 @@ pub(crate) async fn reinstate_key_versions(
         }
         tracing::warn!(
             count,
-            "reinstated built-in master key versions from this node's drives; run `sarsen ledger backup`"
+            "reinstated built-in master key versions from this node's drives; run `sarsen \
+             cluster-state backup`"
         );
     }
 }
 
-/// Once more at the end: a re-wrap may just have freed a key, without which the next start is to be.
+/// Persists the required keys at shutdown. A re-wrap may just have released a key that the operator
+/// removes before the next start.
 pub(crate) async fn flush_bootstrap_files(
     topology: &Arc<Topology>,
     cluster_state: &ClusterState,
@@ -101,11 +104,11 @@ pub(crate) async fn flush_bootstrap_files(
 ) {
     let (topology, state) = (Arc::clone(topology), cluster_state.view());
     let persisted = spawn_blocking(move || topology.persist_required_keys(&state.keys, &used));
-    // What goes wrong there is in the log.
+    // Failures are already logged.
     let _ = timeout(FINAL_FLUSH_TIMEOUT, persisted).await;
 }
 
-/// What the drives say that are not open yet and do not hang.
+/// Runs `op` on unopened drives in parallel, and omits those that time out.
 pub(super) fn map_drives<T: Send + 'static>(
     drives: &[(&Path, &DriveFormat)],
     op: impl Fn(&Path, &DriveFormat) -> T + Clone + Send + 'static,
@@ -118,20 +121,21 @@ pub(super) fn map_drives<T: Send + 'static>(
     results.into_iter().flatten().collect()
 }
 
-/// Makes a note these bytes, or gone if there are none. Whether the drive took that.
+/// Writes a bootstrap file, or removes it if `bytes` is empty. Returns whether that succeeded.
 pub(super) fn write(file: BootstrapFile, path: &Path, bytes: &[u8]) -> bool {
     let written = match bytes.is_empty() {
         true => file.remove(path),
         false => file.write(path, bytes),
     };
     if let Err(error) = &written {
-        tracing::warn!(path = %path.display(), ?file, %error, "a drive does not take a note");
+        tracing::warn!(path = %path.display(), ?file, %error, "failed to write a bootstrap file");
     }
     written.is_ok()
 }
 
 impl Topology {
-    /// Does some work at the path of each seat of this node. `None` where no drive is open, `false` where it hangs.
+    /// Runs a job on the path of each local drive. The result is `None` for a drive that is not
+    /// open, and `Some(false)` on a timeout.
     pub(super) fn on_open_drives<W>(
         &self,
         work_for: impl Fn(&Arc<DriveHandle>) -> W,

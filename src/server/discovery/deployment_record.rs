@@ -1,4 +1,4 @@
-//! Tells missing mounts from a first start (decision 0035).
+//! Distinguishes missing mounts from a first start (decision 0035).
 //!
 //! The evidence has to be off the drives: a record in the state directory, and `/etc/fstab`.
 

@@ -1,4 +1,4 @@
-//! Why a start ends at its drives.
+//! Drive errors that prevent startup.
 
 use std::path::PathBuf;
 
@@ -6,15 +6,15 @@ use types::DeploymentId;
 
 use crate::discovery::{MissingKey, SecretError};
 
-/// Why no drives can be had. One line for an operator; nothing was written.
+/// An error in discovering, formatting or opening drives. Displays as one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
-    /// A path holds something that is no drive, and no drive of a deployment is there either.
+    /// A path is neither blank nor a drive, and no existing deployment can start without it.
     #[error("{}: {found}", path.display())]
     Unusable {
         /// The path.
         path: PathBuf,
-        /// What is there.
+        /// A description of its contents.
         found: String,
     },
     /// Too few drives of a set can be read.
@@ -32,25 +32,26 @@ pub enum DiscoveryError {
         drives: usize,
         /// Drives needed.
         needed: usize,
-        /// What is wrong with the first that cannot.
+        /// Why the first unusable drive was rejected.
         reason: String,
     },
-    /// This node has nothing to serve with, whatever other nodes have.
+    /// No local drive is usable.
     #[error("none of this node's {drives} drives can be used ({reason})")]
     NoDrive {
         /// Drives of this node.
         drives: usize,
-        /// What is wrong with the first.
+        /// Why the first drive was rejected.
         reason: String,
     },
-    /// The drives are those of sets of another size.
-    #[error("{}: its set was formatted with {formatted} drives, and {configured} are named: name all of them, and new drives as a pool of their own", path.display())]
+    /// The configured erasure set size differs from the formatted one.
+    #[error("{}: the erasure set was formatted with {formatted} drives, but {configured} are \
+         configured; list all original drives, and add new drives as a separate pool", path.display())]
     SetSize {
-        /// The path of one of them.
+        /// One of the drives.
         path: PathBuf,
-        /// Drives of its set.
+        /// The set size recorded on the drive.
         formatted: usize,
-        /// Drives of a set as named.
+        /// The set size implied by the drive arguments.
         configured: usize,
     },
     /// A file system cannot hold the preallocated logs of the new drives on it.
@@ -73,12 +74,12 @@ pub enum DiscoveryError {
         /// The existing pool and its tolerance.
         existing: String,
     },
-    /// A path lies on a file system that cannot carry a drive.
+    /// A path is on an unsupported file system.
     #[error("{}: {reason}", path.display())]
     FileSystem {
         /// The path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the file system is unsupported.
         reason: &'static str,
     },
     /// All drives of a single node are empty, although it has a deployment.
@@ -118,22 +119,22 @@ pub enum DiscoveryError {
     /// Two deployments have half of the drives each.
     #[error("half of the drives belong to deployment {0} and half to {1}: unmount the wrong ones")]
     Ambiguous(DeploymentId, DeploymentId),
-    /// Several nodes, and no deployment that they agreed on.
+    /// A multi-node deployment has not been bootstrapped.
     #[error("the nodes have not agreed on a deployment")]
     NotBootstrapped,
-    /// The cluster secret cannot be had.
+    /// The cluster secret is unavailable.
     #[error(transparent)]
     Secret(#[from] SecretError),
-    /// A master key cannot be had.
+    /// A required master key is not configured.
     #[error(transparent)]
     Key(#[from] MissingKey),
     /// A directory cannot be formatted.
     #[error(transparent)]
     Format(#[from] drive::FormatError),
-    /// The operating system gives no randomness.
-    #[error("no randomness to be had")]
+    /// The operating system's random number generator failed.
+    #[error("failed to get random bytes from the operating system")]
     Randomness,
-    /// A thread ended before its work.
+    /// A worker thread panicked or could not be started.
     #[error("a drive could not be opened")]
     Interrupted,
 }

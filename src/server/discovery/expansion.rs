@@ -1,4 +1,5 @@
-//! Tells new pools from lost ones at startup, and checks and formats the new ones (decision 0036).
+//! Distinguishes new pools from lost ones at startup, and checks and formats the new ones (decision
+//! 0036).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What is at the directories of this node, and what of it may be used. Nothing is written here.
+//! Inspects this node's drive directories and decides which of them are usable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,25 +15,25 @@ use crate::discovery::DiscoveryError;
 use crate::discovery::sets::{SetLayout, find_position};
 use crate::fs_check::{FsPolicy, unsupported_fs};
 
-/// How long a drive may take to show what it holds: the start does not wait for one that hangs.
+/// Time limit for inspecting a directory, so that a hung drive cannot block startup.
 pub(super) const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A seat as it was named, and what was found for it.
+/// A configured drive directory and its contents.
 pub(super) struct DriveDir {
     pub(super) path: PathBuf,
     pub(super) pool: u16,
     pub(super) set: usize,
     pub(super) index: usize,
     pub(super) found: PathState,
-    /// What that would be without its identity, if it is a drive that was never opened.
+    /// For a drive that was formatted but never opened, what `found` would be after unformatting.
     unused: Option<PathState>,
-    /// Whether it is such a drive, and counts as that.
+    /// Whether the drive is left over from an interrupted format and is treated as blank.
     pub(super) partly_formatted: bool,
-    /// What is wrong with the file system below it, if anything.
+    /// Why the file system is unsupported, if it is.
     fs_problem: Option<&'static str>,
-    /// Whether a note there says that other drives of this node are mounts.
+    /// Whether a marker file records that other drives of this node are mount points.
     has_mount_marker: bool,
-    /// Why what was found is not used.
+    /// Why the directory is not used, if it was rejected.
     pub(super) rejection: Option<String>,
 }
 
@@ -42,7 +42,7 @@ impl DriveDir {
         self.rejection.get_or_insert(reason.into());
     }
 
-    /// What is wrong with it, after its path.
+    /// Returns the path and the reason why it is unusable.
     fn describe_problem(&self) -> String {
         let found = || self.found.to_string();
         let reason = self.rejection.clone().unwrap_or_else(found);
@@ -50,7 +50,7 @@ impl DriveDir {
     }
 }
 
-/// Works on all seats side by side; `None` for those that take longer than `wait`.
+/// Runs each job on its own thread. The result is `None` for jobs that exceed `timeout`.
 pub(super) fn run_parallel<T: Send + 'static>(
     jobs: Vec<impl FnOnce() -> T + Send + 'static>,
     timeout: Duration,
@@ -59,7 +59,8 @@ pub(super) fn run_parallel<T: Send + 'static>(
     let mut running = Vec::new();
     for job in jobs {
         let (done, result) = mpsc::sync_channel(1);
-        // Nobody takes it once the deadline is over; then it is dropped, and so closed.
+        // After the deadline the send fails and drops the result, which closes a drive that opened
+        // late.
         thread::spawn(move || done.send(job()));
         running.push(result);
     }
@@ -70,7 +71,7 @@ pub(super) fn run_parallel<T: Send + 'static>(
         .collect()
 }
 
-/// Looks at every directory that node `me` has.
+/// Inspects all directories of a node in parallel.
 pub(super) fn inspect_dirs(sets: &[SetLayout<Endpoint>], node_id: NodeId) -> Vec<DriveDir> {
     let configured: Vec<(usize, usize, &Endpoint)> = (0..)
         .zip(sets)
@@ -116,7 +117,8 @@ pub(super) fn inspect_dirs(sets: &[SetLayout<Endpoint>], node_id: NodeId) -> Vec
     configured.into_iter().zip(inspected).map(dir).collect()
 }
 
-/// Takes a pool for blank whose formatting was cut short: some of its directories are, and no drive was ever opened.
+/// Treats a pool as blank if its formatting was interrupted: some directories are blank and no
+/// drive was ever opened.
 pub(super) fn reset_interrupted_formats(dirs: &mut [DriveDir]) {
     for pool in dirs.chunk_by_mut(|one, other| one.pool == other.pool) {
         let holds_nothing = |dir: &DriveDir| is_blank(dir) || dir.unused.is_some();
@@ -131,7 +133,7 @@ pub(super) fn reset_interrupted_formats(dirs: &mut [DriveDir]) {
     }
 }
 
-/// A drive must keep what it was told to sync; tests may do without.
+/// Rejects file systems that do not make synced data durable, unless `fs_policy` allows them.
 pub(super) fn check_file_systems(
     dirs: &[DriveDir],
     fs_policy: FsPolicy,
@@ -139,7 +141,7 @@ pub(super) fn check_file_systems(
     for dir in dirs {
         match dir.fs_problem {
             Some(reason) if fs_policy.allows(reason) => {
-                tracing::warn!(path = %dir.path.display(), reason, "fit for tests only")
+                tracing::warn!(path = %dir.path.display(), reason, "file system is suitable for testing only")
             }
             Some(reason) => {
                 return Err(DiscoveryError::FileSystem {
@@ -160,7 +162,7 @@ pub(super) fn formatted(found: &PathState) -> Option<&DriveFormat> {
     }
 }
 
-/// Whether drives of this node are mounts, there or not.
+/// Returns whether any drive of this node, present or missing, is a mount point.
 pub(super) fn has_mounts(dirs: &[DriveDir]) -> bool {
     let implies_mounts =
         |dir: &DriveDir| formatted(&dir.found).map(|it| it.mounted || dir.has_mount_marker);
@@ -168,7 +170,8 @@ pub(super) fn has_mounts(dirs: &[DriveDir]) -> bool {
     used.any(|dir| implies_mounts(dir) == Some(true))
 }
 
-/// Has the drives that are no mounts say that others are: those cannot when they are missing.
+/// Records on plain directories that other drives are mount points, so that this is known even when
+/// all mounts are missing.
 pub(super) fn write_mount_markers(dirs: &[DriveDir]) {
     let needs_marker = |dir: &&DriveDir| {
         let is_plain = matches!(&dir.found, PathState::Formatted(drive) if !drive.mounted);
@@ -178,7 +181,7 @@ pub(super) fn write_mount_markers(dirs: &[DriveDir]) {
         let path = dir.path.clone();
         move || {
             if let Err(error) = BootstrapFile::Mounts.write(&path, &[]) {
-                tracing::warn!(path = %path.display(), %error, "a drive does not take a note");
+                tracing::warn!(path = %path.display(), %error, "failed to write the mount marker");
             }
         }
     };
@@ -190,14 +193,16 @@ pub(super) fn write_mount_markers(dirs: &[DriveDir]) {
     }
 }
 
-/// Whether a drive may be made there.
+/// Returns whether the directory is empty or missing.
 pub(super) fn is_blank(dir: &DriveDir) -> bool {
     matches!(dir.found, PathState::Empty { .. } | PathState::Missing)
 }
 
-/// A node without drives begins only if every directory may be formatted. If there are `others`, it may be the
-/// replacement of one: then it goes on without those that cannot be read, as long as most are empty mounts.
-/// Plain directories may be what lies below the mounts of a controller that failed.
+/// Checks that all directories of a node without formatted drives are blank.
+///
+/// A node with peers may be a replacement, so it skips unreadable directories if most are empty
+/// mount points. Plain directories do not count: they may be the bare mount points of a failed
+/// controller.
 pub(super) fn reject_unusable(
     dirs: &mut [DriveDir],
     has_peers: bool,
@@ -226,7 +231,7 @@ pub(super) fn count_deployments(dirs: &[DriveDir]) -> BTreeMap<DeploymentId, usi
     counts
 }
 
-/// The deployment that most of the drives belong to; none if there are no drives yet.
+/// Returns the deployment with the most drives, or `None` if no drive is formatted.
 pub(super) fn most_common_deployment(dirs: &[DriveDir]) -> Option<DeploymentId> {
     let counts = count_deployments(dirs).into_iter();
     counts.max_by_key(|(_, count)| *count).map(|(id, _)| id)
@@ -242,7 +247,7 @@ pub(super) fn check_unambiguous(dirs: &[DriveDir]) -> Result<(), DiscoveryError>
     }
 }
 
-/// Sets keep their size: with other quorums, what was acknowledged might not be found.
+/// Rejects a change of the erasure set size: different quorums could miss acknowledged writes.
 pub(super) fn check_set_sizes(
     dirs: &[DriveDir],
     deployment: DeploymentId,
@@ -266,15 +271,16 @@ pub(super) fn check_set_sizes(
     Ok(())
 }
 
-/// What an empty directory is at the first look.
+/// Offline reason for an empty directory that has not been formatted yet.
 pub(crate) const EMPTY_DIR: &str = "the directory is empty";
-/// Why an empty directory is left alone.
+/// Offline reason for an empty directory that should be a mount point.
 pub(crate) const MOUNT_MISSING: &str =
-    "its mount is missing: the directory is empty, and this node has drives that are mounts";
+    "mount is missing: the directory is empty, and other drives of this node are mount points";
 
-/// Says of each seat of a deployment that exists whether what was found there is used: a drive
-/// of this deployment, at whatever path of this node it is found, but once; or an empty directory,
-/// which takes its seat anew.
+/// Matches directories to the drive positions of an existing deployment, and rejects the rest.
+///
+/// A drive is accepted at any path on its own node, but only once. An empty directory is accepted
+/// as a replacement if its position is free.
 pub(super) fn assign_positions(
     dirs: &mut [DriveDir],
     deployment: DeploymentId,
@@ -283,7 +289,7 @@ pub(super) fn assign_positions(
 ) {
     let position_of = |drive: &DriveFormat| find_position(sets, &drive.identity);
     let mounts = has_mounts(dirs);
-    // Of two copies of a drive, the one counts that is where the drive belongs.
+    // Of two copies of a drive, prefer the one at the configured path.
     let mut order: Vec<&mut DriveDir> = dirs.iter_mut().collect();
     let is_in_place =
         |dir: &DriveDir| formatted(&dir.found).and_then(position_of) == Some((dir.set, dir.index));
@@ -294,11 +300,11 @@ pub(super) fn assign_positions(
             continue;
         };
         if drive.identity.deployment != deployment {
-            dir.reject("it belongs to another deployment");
+            dir.reject("drive belongs to another deployment");
             continue;
         }
         let Some(pos) = position_of(drive) else {
-            dir.reject("its set is not among those that are named");
+            dir.reject("drive belongs to an erasure set that is not configured");
             continue;
         };
         let configured = sets.get(pos.0).and_then(|set| set.drives.get(pos.1));
@@ -306,7 +312,7 @@ pub(super) fn assign_positions(
         if let Some(other) = taken.get(&pos) {
             dir.reject(occupied_reason(other));
         } else if node != node_id {
-            dir.reject(format!("its seat is on node {node}"));
+            dir.reject(format!("drive belongs to node {node}"));
         } else {
             taken.insert(pos, dir.path.clone());
         }
@@ -322,12 +328,12 @@ pub(super) fn assign_positions(
     }
 }
 
-/// Why a seat takes no second drive.
+/// Returns the offline reason for a directory whose position is occupied by `other`.
 fn occupied_reason(other: &Path) -> String {
-    format!("{} holds the drive of its seat", other.display())
+    format!("{} already occupies this drive position", other.display())
 }
 
-/// Whether each set of some pools can be read with the drives that there are, all of which are on this node.
+/// Checks that every set of `pools` has enough usable drives for reads. For single nodes only.
 pub(super) fn check_read_quorum(
     dirs: &[DriveDir],
     sets: &[SetLayout<Endpoint>],
@@ -359,8 +365,7 @@ pub(super) fn check_read_quorum(
     Ok(())
 }
 
-/// Whether a node of several has any drive to serve with: whether a set can be read is not for one
-/// of them to say.
+/// Checks that a cluster node has at least one usable drive. It cannot check quorums by itself.
 pub(super) fn check_any_usable(dirs: &[DriveDir]) -> Result<(), DiscoveryError> {
     match dirs.first() {
         Some(first) if dirs.iter().all(|dir| dir.rejection.is_some()) => {

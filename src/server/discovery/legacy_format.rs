@@ -1,4 +1,5 @@
-//! Drives of format 1, which are not sealed: they open with any secret, and have their shares of it in the small store.
+//! Support for unencrypted drives (format 1), which open with any secret and keep their shares in
+//! the metadata KV.
 
 use std::path::Path;
 
@@ -17,7 +18,7 @@ fn open(path: &Path, formatted: &DriveFormat) -> Option<LocalDrive> {
     formatted.key_check.is_none().then(open)?
 }
 
-/// The shares of such a drive.
+/// Reads the shares of a format 1 drive.
 pub(super) fn read_shares(path: &Path, formatted: &DriveFormat) -> Vec<Share> {
     let scan = |drive: LocalDrive| {
         let found = async { drive.meta_scan(Bytes::from_static(b"secret/share")).await };
@@ -28,7 +29,8 @@ pub(super) fn read_shares(path: &Path, formatted: &DriveFormat) -> Vec<Share> {
     found.collect()
 }
 
-/// Whether its copy of the ledger shows that this is the secret: no new drive may be sealed with another one.
+/// Returns whether `secret` decrypts the drive's copy of the cluster state. This keeps new drives
+/// from being encrypted with a wrong secret.
 pub(super) fn verify_secret(path: &Path, formatted: &DriveFormat, secret: &ClusterSecret) -> bool {
     let decrypts = |drive: LocalDrive| block_on(cluster_state::can_decrypt_records(&drive, secret));
     open(path, formatted).is_some_and(|drive| decrypts(drive).unwrap_or(false))

@@ -1,4 +1,4 @@
-//! Which pools a node has a part in, as its drives keep it.
+//! Records on the drives which pools this node belongs to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use drive::{Drive, MetaWrite};
 
 use crate::discovery::Topology;
 
-/// The name under which drives keep which pools this node has.
+/// Metadata key of this node's pool numbers, as big-endian `u16` values.
 const POOLS_KEY: &str = "pools";
 
 /// The record that maps the number of each listed pool to its arguments, in JSON.
@@ -27,7 +27,7 @@ pub(super) async fn stored_patterns(topology: &Topology) -> BTreeMap<u16, String
     patterns
 }
 
-/// The pools that this node had a part in, as any of its drives tells.
+/// Returns the union of the pools recorded on the local drives.
 pub(super) async fn stored_pools(topology: &Topology) -> BTreeSet<u16> {
     let mut known = BTreeSet::new();
     for drive in topology.open_drives() {
@@ -42,7 +42,8 @@ pub(super) async fn stored_pools(topology: &Topology) -> BTreeSet<u16> {
     known
 }
 
-/// Whether this node was started with more pools before: their drives may know more of the ledger than the others.
+/// Returns whether a previously configured pool is missing. Its drives may hold newer cluster state
+/// than the remaining ones.
 pub(crate) async fn has_fewer_pools(topology: &Topology) -> bool {
     let pools: BTreeSet<u16> = topology
         .local_handles()
@@ -51,8 +52,8 @@ pub(crate) async fn has_fewer_pools(topology: &Topology) -> bool {
     !stored_pools(topology).await.is_subset(&pools)
 }
 
-/// Has this node's drives keep which pools it has a part in: of one that is known, blank directories are
-/// lost drives. Done before anything is stored there.
+/// Records this node's pools, so that blank directories in them are later recognized as lost
+/// drives. Must run before a new pool stores data.
 pub(crate) async fn persist_pools(topology: &Topology) -> Result<(), drive::Error> {
     let pools: BTreeSet<u16> = topology
         .local_handles()
@@ -74,7 +75,7 @@ pub(crate) async fn persist_pools(topology: &Topology) -> Result<(), drive::Erro
     let (mut stored, mut failed) = (0, Ok(()));
     for drive in topology.open_drives() {
         let known = drive.meta_scan(name.clone()).await.unwrap_or_default();
-        // Where there was only ever one pool nothing needs to be kept.
+        // A node that has only ever had one pool needs no record.
         if known.is_empty() && pools.len() < 2 {
             stored += 1;
             continue;

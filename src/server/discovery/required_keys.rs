@@ -1,9 +1,10 @@
-//! The master keys that objects need, as far as this node knows (decision 0021).
+//! Tracks the master keys that stored objects depend on (decision 0021).
 //!
-//! A node without one of them would refuse what others serve, and write under other keys than its operator believes. The
-//! ledger cannot be opened without writing, so the list is in a note on each drive.
+//! A node without one of them would fail reads that its peers serve, and encrypt with other keys
+//! than the operator expects. The cluster state cannot be opened without writing, so the list is
+//! kept in `sarsen.keys` on each drive.
 //!
-//! The note also holds a copy of the random built-in key versions, so that they survive the loss of
+//! The file also holds a copy of the random built-in key versions, so that they survive the loss of
 //! the cluster state or the restore of an older backup (decision 0044).
 
 use std::io;
@@ -23,22 +24,24 @@ use crate::discovery::bootstrap_files::{map_drives, write};
 
 const RECORD_NAME: &[u8] = b"sarsen.keys";
 
-/// A master key that objects need and the node was not given.
+/// A master key that stored objects depend on is not configured.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "objects need the master key {path}, and {reason}: give it until `admin kms rewrap` has succeeded, or give those objects up by SARSEN_KMS_GIVEN_UP={all}"
+    "objects need the master key {path}, but {reason}; configure the key until `admin kms \
+     rewrap` has succeeded, or accept the loss of those objects with SARSEN_KMS_LOST_KEYS={all}"
 )]
 pub struct MissingKey {
     path: String,
     reason: String,
-    /// All that are missing, with commas in between.
+    /// All missing keys, separated by commas.
     all: String,
 }
 
-/// What is needed.
+/// The master keys in use, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RequiredKeys {
-    /// The era that began with the last re-wrap that met every object. What was used before is needed only if it says so.
+    /// The key generation of the last complete re-wrap. A key last used before it is required only
+    /// if that re-wrap reported it.
     since: u64,
     used: UsedMasterKeys,
     /// Every random built-in key version that this node has seen.
@@ -46,7 +49,7 @@ pub(crate) struct RequiredKeys {
 }
 
 impl RequiredKeys {
-    /// What the newest notes of these drives say. One that is damaged says nothing.
+    /// Reads and merges the files of `drives`, skipping damaged ones.
     pub(super) fn load(drives: &[(&Path, &DriveFormat)], secret: &ClusterSecret) -> Self {
         let cipher = StateCipher::new(secret);
         let files = map_drives(drives, move |path, _| Self::read(path, &cipher));
@@ -58,10 +61,10 @@ impl RequiredKeys {
         required
     }
 
-    /// Reads a drive's note. A missing or damaged one is empty. Logs and returns I/O errors.
+    /// Reads a drive's file. A missing or damaged one counts as empty. Logs and returns I/O errors.
     fn read(path: &Path, cipher: &StateCipher) -> io::Result<Self> {
         let record = match BootstrapFile::MasterKeys.read(path) {
-            // `Note::read` also returns `None` if it cannot open the directory.
+            // `BootstrapFile::read` also returns `None` if it cannot open the directory.
             Ok(None) => std::fs::read_dir(path).and_then(|_| BootstrapFile::MasterKeys.read(path)),
             result => result,
         };
@@ -89,8 +92,8 @@ impl RequiredKeys {
         Ok(read().unwrap_or_default())
     }
 
-    /// Replaces a drive's note with `record`, the encrypted form of `self`, unless that could lose a
-    /// key version. Adds such versions to `found`. Returns whether the note is current.
+    /// Replaces a drive's file with `record`, the encrypted form of `self`, unless that could lose
+    /// a key version. Adds such versions to `found`. Returns whether the file is current.
     fn store(
         &self,
         path: &Path,
@@ -115,7 +118,7 @@ impl RequiredKeys {
         self.used.retain(|_, generation| *generation >= self.since);
     }
 
-    /// Takes in what this process has used, and what re-wraps have found.
+    /// Merges the keys that this process has used and the result of the last re-wrap.
     fn update(&mut self, keys: &MasterKeyState, used: &UsedMasterKeys) {
         self.versions.merge(&keys.versions);
         if let Some((generation, job)) =
@@ -126,7 +129,7 @@ impl RequiredKeys {
                 masters.filter_map(|it| newest_key_path(&job.key_config, it.split_once('/')?.1));
             self.add(generation, paths.map(|path| (path, generation)));
         }
-        // A ledger that was restored is in an earlier era again.
+        // Restoring the cluster state can move the generation backwards.
         let floor = if keys.key_generation < self.since {
             self.since
         } else {
@@ -139,7 +142,8 @@ impl RequiredKeys {
         );
     }
 
-    /// The same without those that are given up, if the rest is at hand. Key servers are not asked: they may be down.
+    /// Checks that each required key is configured or explicitly abandoned, and drops the abandoned
+    /// ones. Key servers are not contacted, because they may be down.
     pub(super) fn check_configured(mut self, keys: &KmsConfig) -> Result<Self, MissingKey> {
         let static_paths: Vec<String> = keys.static_source().paths().collect();
         let reason = |path: &String| match path.split('/').next()? {
@@ -167,7 +171,7 @@ impl RequiredKeys {
     }
 }
 
-/// The last job that met every object, and its era.
+/// Returns the last re-wrap job that covered every object, and its generation.
 pub(super) fn last_rewrap(keys: &MasterKeyState) -> Option<(u64, &RewrapJob)> {
     let mut jobs = keys.jobs.iter().map(|(generation, job)| (*generation, job));
     jobs.rfind(|(_, job)| {
@@ -178,7 +182,7 @@ pub(super) fn last_rewrap(keys: &MasterKeyState) -> Option<(u64, &RewrapJob)> {
 }
 
 impl Topology {
-    /// Has all open drives of this node say what is needed now. Whether they do. Blocks.
+    /// Writes the required keys to all open local drives. Blocks. Returns whether all succeeded.
     pub(super) fn persist_required_keys(
         &self,
         keys: &MasterKeyState,
@@ -189,7 +193,7 @@ impl Topology {
         let cipher = StateCipher::new(&self.secret);
         loop {
             let text = serde_json::to_vec(&(&required.used, &required.versions));
-            let text = text.expect("texts and numbers are JSON");
+            let text = text.expect("strings and numbers always serialize");
             let Ok(file) = cipher.encrypt(RECORD_NAME, required.since, &text) else {
                 return false;
             };
@@ -317,7 +321,7 @@ mod tests {
             required.update(&keys, &before);
             assert_eq!(required.used, freed);
         }
-        // A drive that was away meanwhile.
+        // A drive that was offline during the re-wrap returns.
         required.add(0, before);
         assert_eq!(required.used, freed);
         required.update(

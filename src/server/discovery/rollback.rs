@@ -1,4 +1,4 @@
-//! Drives that have forgotten what they acknowledged.
+//! Detects drives that have lost acknowledged writes.
 
 use drive::{Drive, Identity, LocalDrive, Options, RebuildState};
 
@@ -7,9 +7,11 @@ use crate::discovery::{Topology, find_position, open_drive};
 /// More batches than a drive writes in weeks.
 const POSITION_JUMP: u64 = 1 << 32;
 
-/// Finds drives that know less than their peers remember of their seats: restored from a copy,
-/// rolled back by what lies below them, or new. They are opened again as empty ones: they do not
-/// vote, and their log goes on behind what was remembered.
+/// Reopens drives whose log is behind the position that other drives recorded for them.
+///
+/// Such a drive was restored from a copy, rolled back by the underlying storage, or replaced. It
+/// does not count toward quorum until it is rebuilt, and its log resumes after the recorded
+/// position.
 pub(crate) fn reopen_rolled_back(topology: &Topology) {
     for handle in topology.local_handles() {
         let Some(drive) = handle.local() else {
@@ -21,8 +23,8 @@ pub(crate) fn reopen_rolled_back(topology: &Topology) {
             continue;
         }
         drop(drive);
-        // Here nobody waits for anything but this.
-        drop(handle.detach("being opened again"));
+        // Blocking on the close is fine during startup.
+        drop(handle.detach("drive is being reopened"));
         let options = Options {
             expected_position: expected,
             ..topology.options.clone()
@@ -34,7 +36,7 @@ pub(crate) fn reopen_rolled_back(topology: &Topology) {
     }
 }
 
-/// Where the logs of this node's drives end, seat by seat.
+/// Returns the log position of each local drive.
 pub(crate) fn log_positions(topology: &Topology) -> Vec<u64> {
     topology
         .local_handles()
@@ -42,8 +44,10 @@ pub(crate) fn log_positions(topology: &Topology) -> Vec<u64> {
         .collect()
 }
 
-/// As [`reopen_rolled_back`], for peers that were heard only after the ledger had begun to write: that hides what a drive forgot, so it is
-/// judged by its [`positions`] of before. None may have served since, or its peers would remember that.
+/// Like [`reopen_rolled_back`], for peers that became reachable after Raft started writing.
+///
+/// Those writes can mask a rollback, so this compares the earlier [`log_positions`]. The drives
+/// must not have served requests since, or peers would have recorded newer positions.
 pub(crate) async fn demote_rolled_back(topology: &Topology, before: &[u64]) {
     for (handle, before) in topology.local_handles().zip(before) {
         let expected = position_seen_by_peers(topology, &handle.identity());
@@ -53,7 +57,8 @@ pub(crate) async fn demote_rolled_back(topology: &Topology, before: &[u64]) {
         let Some(drive) = drive.filter(|_| *before < expected) else {
             continue;
         };
-        tracing::error!(path = %handle.path().display(), "a drive knows less than its peers remember of it: it does not vote until it is rebuilt");
+        tracing::error!(path = %handle.path().display(), "drive has lost acknowledged writes; it does not count toward quorum until it is \
+             rebuilt");
         let demoted = match drive.set_rebuild_state(RebuildState::Rebuilding).await {
             Ok(()) => drive.advance_log_past(expected).await,
             failed => failed,
@@ -65,7 +70,8 @@ pub(crate) async fn demote_rolled_back(topology: &Topology, before: &[u64]) {
     }
 }
 
-/// Has a drive vote whatever it forgot. Its log goes on behind all that peers may remember, heard or not.
+/// Makes a drive count toward quorum although it lost writes. Advances its log past any position
+/// that a peer, reachable or not, may have recorded.
 pub(crate) async fn accept_stale_drive(drive: &LocalDrive) -> Result<(), drive::Error> {
     let position = drive.log_positions().0.saturating_add(POSITION_JUMP);
     drive.advance_log_past(position).await?;
@@ -73,7 +79,7 @@ pub(crate) async fn accept_stale_drive(drive: &LocalDrive) -> Result<(), drive::
     drive.set_rebuild_state(RebuildState::InSync).await
 }
 
-/// The highest position of a seat that its peers know of.
+/// Returns the highest log position that the other drives of the set recorded for a drive.
 fn position_seen_by_peers(topology: &Topology, identity: &Identity) -> u64 {
     let set = find_position(&topology.sets, identity).and_then(|(set, _)| topology.sets.get(set));
     let peers = set.into_iter().flat_map(|set| &set.drives);

@@ -1,5 +1,4 @@
-//! Where a node keeps the cluster secret, without which its drives do not open: where the configuration says, or in
-//! shares on the drives.
+//! Loads and stores the cluster secret, which is required to open the drives.
 
 use std::fmt;
 use std::fs::{self, OpenOptions};
@@ -17,38 +16,41 @@ use crate::discovery::{legacy_format, shares};
 
 const FILE_NAME: &str = "cluster-secret";
 
-/// Why a node has no cluster secret.
+/// An error in loading or storing the cluster secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
-    /// The deployment was formed, and its secret is nowhere.
+    /// The deployment exists, but its secret was not found.
     #[error(
-        "the cluster secret of this deployment is not in {0}: say where it is, by SARSEN_CLUSTER_SECRET or SARSEN_STATE_DIR"
+        "the cluster secret of this deployment is not in {0}; set SARSEN_CLUSTER_SECRET or \
+         SARSEN_STATE_DIR"
     )]
     Missing(String),
-    /// Some shares are there.
-    #[error("the cluster secret is on the drives, but fewer of its shares than needed can be read")]
+    /// Too few shares are readable to reconstruct the secret.
+    #[error("too few shares on the drives are readable to reconstruct the cluster secret")]
     TooFewShares,
-    /// The one that was found is not this deployment's.
-    #[error("the cluster secret in {0} does not open the drives: it is that of another deployment")]
+    /// The secret belongs to another deployment.
+    #[error(
+        "the cluster secret in {0} does not decrypt the drives: it belongs to another deployment"
+    )]
     Mismatch(String),
     /// The state directory cannot be used.
     #[error("{}: {source}", path.display())]
     StateDirectory {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// Where the secret is.
+/// Where a node stores the cluster secret.
 #[derive(Clone)]
 pub(crate) enum SecretLocation {
-    /// With whoever starts the node.
+    /// In `SARSEN_CLUSTER_SECRET`.
     Configured(ClusterSecret),
     /// In this file of the state directory.
     File(PathBuf),
-    /// On the drives.
+    /// In Shamir shares on the drives.
     Shares,
 }
 
@@ -63,7 +65,7 @@ impl fmt::Display for SecretLocation {
 }
 
 impl SecretLocation {
-    /// As the configuration says.
+    /// Selects the location. A configured secret takes precedence over the state directory.
     pub(crate) fn from_config(config: &Config) -> Self {
         match (&config.cluster_secret, &config.state_dir) {
             (Some(configured), _) => {
@@ -87,7 +89,7 @@ impl SecretLocation {
         format!("in {location} (back this up: the drives cannot be read without it)")
     }
 
-    /// The secret, if it is anywhere but on the drives.
+    /// Returns the secret from the configuration or state directory, if it is there.
     pub(crate) fn load_external(&self) -> Result<Option<ClusterSecret>, SecretError> {
         match self {
             Self::Configured(configured) => Ok(Some(configured.clone())),
@@ -96,13 +98,13 @@ impl SecretLocation {
         }
     }
 
-    /// The secret of these drives, which are of one deployment. Nothing is written.
+    /// Loads and verifies the secret of `drives`, which belong to one deployment. Writes nothing.
     pub(super) fn find(
         &self,
         drives: &[(&Path, &DriveFormat)],
     ) -> Result<ClusterSecret, SecretError> {
         let Some(secret) = self.load_external()? else {
-            // Also for a state directory that is named for the first time.
+            // This also covers a state directory that is configured for the first time.
             let mut found = map_drives(drives, shares::read_from_drive).concat();
             let combined = ClusterSecret::combine(&found).or_else(|| {
                 found.extend(map_drives(drives, legacy_format::read_shares).concat());
@@ -125,7 +127,8 @@ impl SecretLocation {
         is_valid.then_some(secret).ok_or_else(mismatch)
     }
 
-    /// Sees to it that a state directory has the secret, durably. That of another deployment is not overwritten.
+    /// Durably stores the secret in the state directory, if one is used. Never overwrites another
+    /// secret.
     pub(super) fn persist(&self, secret: &ClusterSecret) -> Result<(), SecretError> {
         match (self.load_external()?, self) {
             (Some(stored), _) if stored.bytes() != secret.bytes() => {
@@ -185,7 +188,8 @@ fn write(path: &Path, secret: &ClusterSecret) -> io::Result<()> {
         .open(&temp_path)?;
     file.write_all(secret.to_hex().as_bytes())?;
     file.sync_all()?;
-    // Whole or not at all, and never in the place of one that another process wrote meanwhile.
+    // Linking is atomic and, unlike renaming, cannot replace a file that another process just
+    // wrote.
     fs::hard_link(&temp_path, path).and(fs::remove_file(&temp_path))?;
     let mut changed = directory.ancestors().take(created_dirs + 1);
     changed.try_for_each(|directory| fs::File::open(directory)?.sync_all())

@@ -1,4 +1,4 @@
-//! The sets of all pools in one row, and where a drive has its seat among them.
+//! The erasure sets of all pools as one list, and lookup of drives in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,20 @@ use placement::StorageClasses;
 use crate::config::{Endpoint, Pool};
 use crate::discovery::inspect::{DriveDir, formatted};
 
-/// A set, by what is known of its seats.
+/// An erasure set whose drives are represented by `S`: endpoints or handles.
 #[derive(Debug, Clone)]
 pub(crate) struct SetLayout<S> {
     /// The pool, and the number of the set within it.
     pub(crate) id: (u16, u16),
     /// The arguments that name its pool.
     pub(crate) pattern: String,
-    /// The codes of the storage classes.
+    /// The erasure geometry of each storage class.
     pub(crate) classes: StorageClasses,
-    /// The seats, by place.
+    /// The drives, by drive index.
     pub(crate) drives: Vec<S>,
 }
 
-/// The sets of all pools, pool by pool, as they were named.
+/// Returns the sets of all pools, in configured order.
 pub(super) fn configured_sets(pools: &[Pool]) -> Vec<SetLayout<Endpoint>> {
     let sets = |pool: &Pool| {
         let number = pool.number;
@@ -37,8 +37,8 @@ pub(super) fn configured_sets(pools: &[Pool]) -> Vec<SetLayout<Endpoint>> {
     pools.iter().flat_map(sets).collect()
 }
 
-/// Pools keep their numbers, whatever is named before them, or no more: their drives say which they are.
-/// Those without drives get numbers behind all others.
+/// Gives each pool the number recorded on its drives, regardless of argument order or removed
+/// pools. Unformatted pools are numbered after the others.
 pub(super) fn restore_pool_numbers(sets: &mut [SetLayout<Endpoint>], dirs: &mut [DriveDir]) {
     let mut counts: BTreeMap<u16, BTreeMap<u16, usize>> = BTreeMap::new();
     for dir in dirs.iter() {
@@ -57,7 +57,7 @@ pub(super) fn restore_pool_numbers(sets: &mut [SetLayout<Endpoint>], dirs: &mut 
     let found: BTreeMap<u16, Option<u16>> = found.collect();
     let distinct: BTreeSet<u16> = found.values().flatten().copied().collect();
     if distinct.len() < found.values().flatten().count() {
-        // Drives lie between each other: who looks at them says what is wrong.
+        // Drives of different pools are mixed up. Later checks report the details.
         return;
     }
     let mut free = distinct.last().map_or(0, |last| last + 1)..;
@@ -71,7 +71,7 @@ pub(super) fn restore_pool_numbers(sets: &mut [SetLayout<Endpoint>], dirs: &mut 
     dirs.iter_mut().for_each(|dir| renumber(&mut dir.pool));
 }
 
-/// The number of a drive's set, and its place there; `None` if there is no such seat.
+/// Returns the index of a drive's set in `sets` and its index in that set, if the position exists.
 pub(crate) fn find_position<S>(sets: &[SetLayout<S>], drive: &Identity) -> Option<(usize, usize)> {
     let set_id = (drive.pool, drive.set);
     let set = sets.iter().position(|set| set.id == set_id)?;

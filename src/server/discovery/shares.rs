@@ -1,6 +1,6 @@
-//! The cluster secret in shares on the drives of one node (decisions 0003 and 0020).
+//! Stores the cluster secret as Shamir shares on a node's drives (decisions 0003 and 0020).
 //!
-//! A drive's note is `share ‖ … ‖ checksum (32)`. It has more than one while they are being replaced.
+//! A share file is `share ‖ … ‖ checksum (32)`. It holds several shares during redistribution.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,7 +24,7 @@ fn encode_file(deployment: DeploymentId, shares: &[Share]) -> Vec<u8> {
     [&shares[..], &checksum(deployment, &shares)].concat()
 }
 
-/// The shares at a path. Those of a note that is damaged, or of another deployment, are none.
+/// Reads the shares at `path`. Returns none if the file is damaged or from another deployment.
 fn read_shares(deployment: DeploymentId, path: &Path) -> Vec<Share> {
     let file = BootstrapFile::SecretShare
         .read(path)
@@ -38,7 +38,7 @@ fn read_shares(deployment: DeploymentId, path: &Path) -> Vec<Share> {
     shares.collect()
 }
 
-/// The same, of a drive that is not open yet.
+/// Reads the shares of a drive that is not open yet.
 pub(super) fn read_from_drive(path: &Path, drive: &DriveFormat) -> Vec<Share> {
     read_shares(drive.identity.deployment, path)
 }
@@ -48,13 +48,16 @@ fn write(deployment: DeploymentId, path: &Path, shares: &[Share]) -> bool {
     bootstrap_files::write(BootstrapFile::SecretShare, path, &file.unwrap_or_default())
 }
 
-/// How many shares give the secret back: half of the drives, which read every object whatever the parity is.
+/// Returns the number of shares needed to reconstruct the secret: half of the drives, the fewest
+/// that can read objects at any parity.
 fn threshold(drives: usize) -> u8 {
     u8::try_from(drives.div_ceil(2)).unwrap_or(u8::MAX)
 }
 
-/// The seats of this node that a start relies on: not those of pools that have not begun or were emptied, which it may
-/// leave out, unless there are no others.
+/// Returns the local drives that should hold shares.
+///
+/// Pending and decommissioned pools may be left out at the next start, so they are used only if
+/// there are no others.
 pub(super) fn share_holders(topology: &Topology, state: &State) -> Vec<Arc<DriveHandle>> {
     let known: BTreeSet<u16> = state.assignments.keys().map(|(pool, ..)| *pool).collect();
     let is_used = |pool| known.contains(&pool) && !state.pools.is_decommissioned(pool);
@@ -63,18 +66,18 @@ pub(super) fn share_holders(topology: &Topology, state: &State) -> Vec<Arc<Drive
     if used.is_empty() { others } else { used }
 }
 
-/// Sees to it that drives have the shares that are due now.
+/// Redistributes the shares to match the current pools.
 pub(crate) async fn update_shares(topology: &Arc<Topology>, cluster_state: &ClusterState) {
     let (holders, topology) = (
         share_holders(topology, &cluster_state.view()),
         Arc::clone(topology),
     );
-    // Whoever panics there leaves them as they are.
+    // A panic leaves the existing shares in place.
     let _ = spawn_blocking(move || topology.distribute_shares(&holders)).await;
 }
 
 impl Topology {
-    /// The note of a drive that is made for a seat of this node, if drives keep the secret.
+    /// Returns the share file for a new local drive, if the secret is stored in shares.
     pub(crate) fn initial_share_file(&self, set: usize, index: usize) -> Option<Vec<u8>> {
         let handle = self.handle(set, index)?;
         let share = self.share_for(handle, &self.local_handles().cloned().collect::<Vec<_>>())?;
@@ -90,8 +93,10 @@ impl Topology {
         Some(self.secret.share(index, threshold(pool_holders().count())))
     }
 
-    /// Other shares go once all of these seats have theirs: until then they may be the only ones of which there are enough.
-    /// Whether open drives took what they were given.
+    /// Writes a share to each of `holders`. Returns whether all writes to open drives succeeded.
+    ///
+    /// Old shares are removed only once every holder has its new one, because until then they may
+    /// be the only way to reconstruct the secret.
     pub(super) fn distribute_shares(&self, holders: &[Arc<DriveHandle>]) -> bool {
         let deployment = self.deployment;
         let has_shares =
@@ -99,10 +104,11 @@ impl Topology {
         match (&self.secret_location, has_shares.contains(&Some(true))) {
             (SecretLocation::Shares, true) => {}
             (SecretLocation::Shares, false) => {
-                tracing::warn!("this node's drives keep the cluster secret in shares from now on");
+                tracing::warn!("storing the cluster secret in shares on this node's drives");
             }
             (location, true) => {
-                tracing::warn!(%location, "drives still have shares of the cluster secret: once there is a safe copy of it, remove sarsen.share* from each");
+                tracing::warn!(%location, "drives still hold shares of the cluster secret; back up the secret, then \
+                     remove sarsen.share* from each drive");
                 return true;
             }
             (_, false) => return true,
@@ -133,7 +139,7 @@ impl Topology {
         !cleared.contains(&Some(false))
     }
 
-    /// Tells a new node that was given no other place what its drives give away.
+    /// Warns on a new node that the cluster secret can be recovered from its drives alone.
     pub(super) fn warn_if_secret_on_drives(&self) {
         if !self.fresh || !matches!(self.secret_location, SecretLocation::Shares) {
             return;
@@ -148,11 +154,12 @@ impl Topology {
             .map(|handle| drives_in(handle.identity().pool))
             .min();
         let location = match threshold(fewest.unwrap_or(1)) {
-            1 => "whole on each drive".to_owned(),
-            needed => format!("in shares on the drives, any {needed} of which give it away"),
+            1 => "in full on each drive".to_owned(),
+            needed => format!("in shares on the drives, any {needed} of which reveal it"),
         };
         tracing::warn!(
-            "the cluster secret lies {location}: name a SARSEN_STATE_DIR to keep it elsewhere"
+            "the cluster secret is stored {location}; set SARSEN_STATE_DIR to keep it off the \
+             drives"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Tests: the drives of one node among several.
+//! Tests of drive discovery on one node of a cluster.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,7 +10,7 @@ use crate::config::load;
 
 const DEPLOYMENT: DeploymentId = DeploymentId::from_bytes([7; 16]);
 
-/// The configuration of three nodes on this machine, each with four drives: `<home>/<node>/<drive>`.
+/// Configures three local nodes with four drives each, at `<dir>/<node>/<drive>`.
 fn config(dir: &Path) -> Config {
     let url = |drive: u32, node: u32| {
         let dir = dir.display();
@@ -77,7 +77,8 @@ fn formats_only_local_drives_for_agreed_deployment() {
         let is_local = handle.node() == NodeId::new(2);
         assert_eq!(identity.drive != UNKNOWN_DRIVE_ID, is_local);
         let remote_status = Status::Offline(format!("on node {}", handle.node()).into());
-        // Whether it may vote is for the ledger to say: this may be a new node of an old deployment.
+        // The cluster state decides whether it counts toward quorum: this may be a new node of an
+        // existing deployment.
         assert_eq!(
             handle.status(),
             if is_local {
@@ -90,7 +91,7 @@ fn formats_only_local_drives_for_agreed_deployment() {
     assert_eq!(
         fs::read_dir(dir.path()).unwrap().count(),
         1,
-        "other nodes' drives are theirs"
+        "other nodes' drives must not be created"
     );
     drop(topology);
     let discovery = discover(&config(dir.path()), NodeId::new(2)).unwrap();
@@ -105,7 +106,7 @@ fn starts_with_remaining_usable_drives() {
     drop(start(dir.path(), 1, Some(DEPLOYMENT)).unwrap());
     drop(start(dir.path(), 3, Some(DEPLOYMENT)).unwrap());
     let offline = |reason: &str| Status::Offline(reason.into());
-    // One is gone, one was changed for an empty one, and one is a disk of another node.
+    // In turn, the first drive is missing, empty, and taken from another node.
     fs::remove_dir_all(path("1/1")).unwrap();
     let topology = start(dir.path(), 1, None).unwrap();
     assert_eq!(statuses(&topology)[0], offline("no such directory"));
@@ -122,14 +123,14 @@ fn starts_with_remaining_usable_drives() {
     fs::remove_dir(path("1/1")).unwrap();
     fs::rename(path("3/1"), path("1/1")).unwrap();
     let topology = start(dir.path(), 1, None).unwrap();
-    assert_eq!(statuses(&topology)[0], offline("its seat is on node 3"));
+    assert_eq!(statuses(&topology)[0], offline("drive belongs to node 3"));
     assert_eq!(statuses(&topology)[1..], [const { Status::Rebuilding }; 3]);
     drop(topology);
     let other = DeploymentId::from_bytes([8; 16]);
     let error = start(dir.path(), 1, Some(other)).err().unwrap();
     assert_eq!(
         error,
-        "none of this node's 4 drives can be used (1/1: it belongs to another deployment)"
+        "none of this node's 4 drives can be used (1/1: drive belongs to another deployment)"
     );
 }
 
@@ -145,7 +146,7 @@ fn formats_replacements_at_startup_without_intact_majority() {
     assert_eq!(topology.open_drives().len(), 4);
 }
 
-/// Fails if a pool that was formatted in part waits for ever: nobody rebuilds a drive before it has begun.
+/// Otherwise a partly formatted pool would stay pending forever, as its drives are not rebuilt.
 #[test]
 fn formats_blank_drives_of_pending_pool_at_startup() {
     let dir = tempfile::tempdir().unwrap();
@@ -164,7 +165,7 @@ fn formats_blank_drives_of_pending_pool_at_startup() {
     );
 }
 
-/// As when a pool comes or goes, and the threshold changes.
+/// Simulates the change of threshold when a pool is added or removed.
 #[test]
 fn secret_survives_any_drive_failure_during_redistribution() {
     for (failing, step) in (1..=4).flat_map(|drive| [(drive, 0), (drive, 1)]) {

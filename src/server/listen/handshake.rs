@@ -1,4 +1,4 @@
-//! The first bytes of a connection tell who it is: a client, or another node.
+//! Protocol detection: the first bytes and the ALPN protocol separate clients from other nodes.
 
 use std::future::Future;
 use std::io;
@@ -18,26 +18,28 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsAcceptor};
 use super::HEADER_LEN_MAX;
 use crate::admission::Connection;
 
-/// What a client of plain HTTP hears on a port of TLS.
+/// The response to plain HTTP on a TLS port.
 pub(super) const WRONG_SCHEME: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
     Content-Length: 43\r\nConnection: close\r\n\r\nThis port speaks HTTPS, and not plain HTTP.";
-/// What a client of HTTPS finds on a port of plain HTTP. It cannot read that, and knows why.
+/// The response to HTTPS on a plain HTTP port. It is not valid TLS, so the client reports a
+/// protocol mismatch.
 const NO_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
     Content-Length: 43\r\nConnection: close\r\n\r\nThis port speaks plain HTTP, and not HTTPS.";
-/// How long a hello may take there: it comes from a node, or is none.
+/// Timeout for a ClientHello on a plain HTTP port, where only nodes are expected to send one.
 const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first byte of a TLS handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
 
-/// A connection of a node that is being served.
+/// A future that serves one connection of an [`AlpnHandler`].
 pub(crate) type ConnectionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Where other nodes come in, operators' commands, or an ACME server. They share the port with clients.
+/// Handles a protocol that shares the S3 port: node RPC, operator commands or ACME challenges.
 pub(crate) trait AlpnHandler: Send + Sync + 'static {
-    /// The server's side of TLS for a protocol that a hello names; none if that is no node's.
+    /// Returns the TLS configuration for an ALPN protocol, or `None` if this handler does not serve
+    /// it.
     fn tls_config(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>>;
 
-    /// Serves a connection whose handshake was done by [`Entrance::tls`].
+    /// Serves a connection established with the configuration from [`AlpnHandler::tls_config`].
     ///
     /// A connection without a node certificate can be evicted until it is marked as authenticated.
     fn serve(
@@ -46,28 +48,29 @@ pub(crate) trait AlpnHandler: Send + Sync + 'static {
         connection: Arc<Connection>,
     ) -> ConnectionFuture;
 
-    /// Hears that such a handshake failed.
+    /// Called when a handshake for this handler fails.
     fn on_handshake_error(&self, _from: IpAddr, _error: &io::Error) {}
 
-    /// The answer to a GET in plain HTTP on a port of TLS, if there is to be one.
+    /// Returns the body for a plain HTTP GET on the TLS port, if this handler serves the path.
     fn plain_http_response(&self, _path: &str) -> Option<String> {
         None
     }
 }
 
-/// Who came.
+/// The result of protocol detection.
 pub(super) enum ConnectionKind {
-    /// A client that speaks plain HTTP.
+    /// A plain HTTP client.
     Http(TcpStream),
-    /// A client that speaks HTTPS.
+    /// An HTTPS client.
     Https(Box<TlsStream<TcpStream>>),
-    /// Another node, by its certificate.
+    /// Another node, authenticated by its certificate.
     Node(ConnectionFuture),
-    /// Somebody who has yet to prove that it is a node or an operator's command.
+    /// A peer without a certificate, such as a joining node or an operator command, that has yet to
+    /// authenticate.
     UnverifiedPeer(ConnectionFuture),
 }
 
-/// Does the handshake that a new connection asks for.
+/// Detects the protocol of a new connection, and performs the TLS handshake if there is one.
 pub(super) async fn negotiate(
     stream: TcpStream,
     tls: Option<&TlsAcceptor>,
@@ -128,7 +131,8 @@ pub(super) async fn negotiate(
     }
 }
 
-/// Plain HTTP on a port of TLS never reaches the service.
+/// Responds to plain HTTP on a TLS port and closes the connection. Such requests never reach the
+/// service.
 async fn respond_to_plain_http(
     mut stream: TcpStream,
     alpn_handlers: &[Arc<dyn AlpnHandler>],
@@ -156,7 +160,9 @@ async fn respond_to_plain_http(
 async fn close_with(mut stream: TcpStream, response: &[u8]) -> io::Result<ConnectionKind> {
     stream.write_all(response).await?;
     stream.shutdown().await?;
-    // Closing with bytes unread would reset the connection, and the client not hear this.
+    // Closing with unread bytes would reset the connection before the client reads the response.
     copy(&mut stream.take(HEADER_LEN_MAX as u64), &mut sink()).await?;
-    Err(io::Error::other("a client of another scheme"))
+    Err(io::Error::other(
+        "the client used the wrong scheme for this port",
+    ))
 }

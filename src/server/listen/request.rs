@@ -1,4 +1,4 @@
-//! One request, from its head to the last byte of its answer.
+//! The lifetime of one request, from its headers to the last byte of its response.
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
@@ -19,7 +19,7 @@ use crate::listen::timeouts::Activity;
 use crate::listen::{BUFFER_LEN_MAX, BodyError, Caller, Service};
 use crate::metrics::Metrics;
 
-/// A request from its head to the end of its answer.
+/// Marks a request as in flight until it is dropped.
 pub(super) struct InFlightGuard {
     activity: Arc<Activity>,
     metrics: Arc<Metrics>,
@@ -40,6 +40,7 @@ impl Drop for InFlightGuard {
     }
 }
 
+/// Calls `service`, and converts a panic into a 500 response.
 pub(super) async fn respond<S: Service>(
     service: &S,
     request: Request<Incoming>,
@@ -52,7 +53,7 @@ pub(super) async fn respond<S: Service>(
             Ok(response) => response.map(|body| body.map_err(Into::into).boxed_unsync()),
             Err(_) => {
                 guard.metrics.record_panic();
-                tracing::error!(address = %caller.address, "a request ended in a panic");
+                tracing::error!(address = %caller.address, "request handler panicked");
                 error_response(StatusCode::INTERNAL_SERVER_ERROR, INTERNAL_ERROR)
             }
         }
@@ -70,8 +71,8 @@ pub(super) async fn respond<S: Service>(
     }))
 }
 
-/// Whether two parties that read a request could not disagree whom it is for (RFC 9112,
-/// section 3.2).
+/// Returns whether the request has the single `Host` header that HTTP/1.1 requires (RFC 9112,
+/// section 3.2). With several, a proxy and this server could disagree about the target.
 fn has_single_host(request: &Request<Incoming>) -> bool {
     request.version() < Version::HTTP_11 || request.headers().get_all(HOST).iter().count() == 1
 }
@@ -81,7 +82,7 @@ const INTERNAL_ERROR: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error
     <Message>We encountered an internal error. Please try again.</Message></Error>";
 const NO_HOST: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>\
     <Code>InvalidRequest</Code>\
-    <Message>A request names exactly one host.</Message></Error>";
+    <Message>A request must have exactly one Host header.</Message></Error>";
 
 fn error_response(
     status: StatusCode,

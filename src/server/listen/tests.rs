@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-/// Answers by path.
+/// A service whose behaviour depends on the request path.
 struct Echo {
     entered: Notify,
     release: Notify,
@@ -20,7 +20,7 @@ impl Service for Arc<Echo> {
 
     async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
         let text = match request.uri().path() {
-            "/panic" => panic!("as asked"),
+            "/panic" => panic!("test panic"),
             "/torn" => {
                 let echo = Arc::clone(self);
                 let first = once(async { Ok(Frame::data(Bytes::from("he"))) });
@@ -153,7 +153,7 @@ async fn client_reads_early_response_after_sending_body() {
     let mut stream = server.connect().await;
     let head = "PUT /refused HTTP/1.1\r\nHost: a\r\nContent-Length: 8000000\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
-    // More than sockets buffer: without somebody who reads, it could not be sent.
+    // Larger than the socket buffers, so the write completes only if the server reads it.
     stream.write_all(&vec![b'x'; 8_000_000]).await.unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();

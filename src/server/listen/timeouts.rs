@@ -1,5 +1,5 @@
-//! The clock of a connection: how long a client may be silent, and how long it may take to send
-//! the head of a request. Counts the bytes that pass, too.
+//! A stream wrapper that enforces the header, idle and stall timeouts of a connection, and counts
+//! its traffic.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -18,22 +18,24 @@ use s3_api::SlowClientDetector;
 use crate::admission::Connection;
 use crate::metrics::Metrics;
 
-/// Bounds of one connection's patience.
+/// The timeouts of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Timeouts {
-    /// From the first byte of a request to the end of its head.
+    /// From the first byte of a request to the end of its headers.
     pub(crate) header: Duration,
     /// Between requests.
     pub(crate) idle: Duration,
-    /// Without taking a single byte of an answer.
+    /// While the client reads no byte of a large response.
     pub(crate) stall: Duration,
 }
 
-/// How long a closing connection takes bytes that nobody wants. To close with bytes unread would
-/// reset it, and a client that is still sending would never read why it was refused.
+/// How long a closing connection discards incoming bytes.
+///
+/// Closing with unread bytes would reset it, and a client that is still sending would never see the
+/// error response.
 const LINGER: Duration = Duration::from_secs(10);
 
-/// How often to look at a client that takes nothing.
+/// How often a stalled write is checked against the timeouts.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a connection is doing; shared by its stream and its requests.
@@ -42,7 +44,7 @@ pub(crate) struct Activity {
     connection: Arc<Connection>,
     phase: AtomicU8,
     shutting_down: AtomicBool,
-    /// Whether the answer is long: people pause their films.
+    /// Whether the response is large. Those may stall for longer, as when a user pauses a video.
     large_response: AtomicBool,
 }
 
@@ -60,29 +62,30 @@ impl Activity {
         }
     }
 
-    /// A head has arrived: from here on, deadlines are the door's.
+    /// Records that the request headers have arrived. Read timeouts are now up to the API handler.
     pub(crate) fn begin_request(&self) {
         self.connection.begin_request();
         self.phase.store(BUSY, Ordering::Relaxed);
     }
 
-    /// The server stops: a connection that closes does not wait for its client to close it too.
+    /// Records that the server is shutting down, so that closing does not wait for the client.
     pub(crate) fn begin_shutdown(&self) {
         self.shutting_down.store(true, Ordering::Relaxed);
     }
 
-    /// The answer is complete.
+    /// Records that the response is complete.
     pub(crate) fn end_request(&self) {
         self.connection.end_request();
         self.phase.store(IDLE, Ordering::Relaxed);
     }
 
-    /// An answer begins, which is long or not.
+    /// Records whether the response that starts now is large.
     pub(crate) fn begin_response(&self, is_large: bool) {
         self.large_response.store(is_large, Ordering::Relaxed);
     }
 
-    /// How long the client may take nothing. Whoever does not take a short answer only keeps memory.
+    /// Returns how long the client may read nothing. A client that does not read a small response
+    /// only ties up memory, so it gets the idle timeout.
     fn stall_timeout(&self, timeouts: Timeouts) -> Duration {
         match self.large_response.load(Ordering::Relaxed) {
             true => timeouts.stall,
@@ -94,7 +97,7 @@ impl Activity {
         self.phase.load(Ordering::Relaxed) == BUSY
     }
 
-    /// Bytes arrived; true if they begin a request.
+    /// Records incoming bytes, and returns whether they start a new request.
     fn on_bytes_received(&self) -> bool {
         self.phase
             .compare_exchange(IDLE, READING_HEADERS, Ordering::Relaxed, Ordering::Relaxed)
@@ -108,14 +111,14 @@ pub(crate) struct TimeoutStream<S> {
     activity: Arc<Activity>,
     metrics: Arc<Metrics>,
     timeouts: Timeouts,
-    /// When patience ends; moves with what the connection does. None while the door has it.
+    /// The current header or idle deadline. `None` while a request is being handled.
     deadline: Option<Instant>,
     /// Fires at or before the deadline, so that most requests never touch the timer.
     timer: Pin<Box<Sleep>>,
-    /// Since when the client takes nothing, and when to look at that; none while it takes what it is sent.
+    /// When writes stalled, and the timer for the next check. `None` while the client is reading.
     stalled: Option<(Instant, Pin<Box<Sleep>>)>,
     throughput: SlowClientDetector,
-    /// When a closing connection takes no more.
+    /// When a closing connection stops discarding input.
     lingering: Option<Pin<Box<Sleep>>>,
 }
 
@@ -141,7 +144,7 @@ impl<S> TimeoutStream<S> {
         }
     }
 
-    /// Called with the outcome of a write: bytes taken, or patience with a client that takes none.
+    /// Accounts for a completed write, or checks the stall timeout if the write is pending.
     fn poll_write_progress(
         &mut self,
         written: Poll<io::Result<usize>>,
@@ -157,7 +160,8 @@ impl<S> TimeoutStream<S> {
         Poll::Ready(written)
     }
 
-    /// Called while the client takes nothing: is that too long, or too slow for others who wait?
+    /// Fails a stalled write after the stall timeout, or earlier if the client is slow and holds a
+    /// resource that other requests are waiting for.
     fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         let begin = || (Instant::now(), Box::pin(sleep(STALL_CHECK_INTERVAL)));
         let (since, next_check) = self.stalled.get_or_insert_with(begin);
@@ -175,9 +179,10 @@ impl<S> TimeoutStream<S> {
         }
     }
 
-    /// Called when nothing is to be read: is patience at its end? While a request is answered the
-    /// alarm only looks again from time to time, since nobody says when that ends; so an idle
-    /// connection is closed after one to two times its patience.
+    /// Checks the header or idle deadline while a read is pending.
+    ///
+    /// The end of a request does not wake this task, so the timer fires periodically during
+    /// requests. An idle connection is therefore closed after one to two times the idle timeout.
     fn poll_read_timeout(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         loop {
             let busy = self.activity.is_busy();
@@ -335,10 +340,7 @@ mod tests {
         activity.begin_request();
         let hour = Duration::from_secs(3600);
         let waited = tokio::time::timeout(hour, stream.read(&mut [0])).await;
-        assert!(
-            waited.is_err(),
-            "nothing happens while a request is answered"
-        );
+        assert!(waited.is_err(), "reads must not time out during a request");
         activity.end_request();
         assert!((75..=150).contains(&seconds_until_timeout(&mut stream).await));
     }

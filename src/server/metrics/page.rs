@@ -5,7 +5,7 @@ use std::fmt::{Display, Write};
 
 use crate::metrics::v3;
 
-/// A page of metrics that grows family by family. Every sample names the server.
+/// Builds a metrics response one family at a time. Every sample gets a `server` label.
 #[derive(Debug)]
 pub(crate) struct Page {
     text: String,
@@ -18,7 +18,7 @@ pub(crate) struct Page {
     v3_written: BTreeSet<String>,
 }
 
-/// The kinds of families.
+/// The type of a metric family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Counter,
@@ -74,7 +74,7 @@ impl Page {
             .push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
 
-    /// Adds a sample with labels beside the server's.
+    /// Adds a sample with `labels` and the `server` label.
     pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         if !self.is_v3() {
             self.write_sample(name, labels, &value);
@@ -105,10 +105,10 @@ impl Page {
             }
             self.text.push('"');
         }
-        writeln!(self.text, "}} {value}").expect("a string takes all that is written to it");
+        writeln!(self.text, "}} {value}").expect("writing to a String cannot fail");
     }
 
-    /// A family of one sample.
+    /// Adds a family with a single sample.
     pub(crate) fn single(&mut self, name: &str, kind: Kind, help: &str, value: impl Display) {
         self.family(name, kind, help);
         self.sample(name, &[], value);

@@ -1,12 +1,12 @@
-//! What the system says about this process.
+//! Process statistics from `/proc`.
 
 use std::fs;
 use std::path::Path;
 
-/// A clock tick of `/proc/<pid>/stat`: 100 a second on every Linux that this runs on.
+/// The unit of times in `/proc/<pid>/stat`, which is the same on all supported Linux platforms.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// One look at a process. What the system does not tell is zero.
+/// The resource usage of a process. Unavailable values are zero.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct ProcessStats {
     pub(crate) cpu_seconds: f64,
@@ -25,7 +25,7 @@ impl ProcessStats {
     pub(crate) fn read(directory: &Path) -> Self {
         let text = |name: &str| fs::read_to_string(directory.join(name)).unwrap_or_default();
         let (stat, status, io, limits) = (text("stat"), text("status"), text("io"), text("limits"));
-        // The name of the program, in brackets, may hold blanks: what follows it does not.
+        // The command name in parentheses may contain spaces, so fields are counted from its end.
         let after = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let ticks = |index: usize| number(after.split_whitespace().nth(index)) as f64;
         let field = |text: &str, name: &str| {

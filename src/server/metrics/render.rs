@@ -1,4 +1,4 @@
-//! The pages, family by family.
+//! Renders the metric families of each endpoint.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::metrics::snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Sec
 use crate::metrics::{ApiStats, Metrics, TTFB_SECONDS};
 use crate::outbox::OutboxStats;
 
-/// Writes a page of metrics.
+/// Renders the response of a metrics endpoint.
 pub(crate) fn render(section: Section, metrics: &Metrics, snapshot: &MetricsSnapshot) -> String {
     let mut page = match section {
         Section::V3(Some(path)) => Page::v3(&snapshot.server, path),
@@ -73,14 +73,14 @@ fn software(page: &mut Page) {
 fn certificate(page: &mut Page, snapshot: &MetricsSnapshot) {
     if let Some(expiry_s) = snapshot.certificate_expiry_s {
         let name = "sarsen_certificate_expiry_timestamp_seconds";
-        let help = "When the first of this node's certificates expires.";
+        let help = "Earliest expiry of this node's TLS certificates.";
         page.single(name, Kind::Gauge, help, expiry_s);
     }
 }
 
 fn gossip(page: &mut Page, snapshot: &MetricsSnapshot) {
-    let name = "sarsen_gossip_refused_total";
-    let help = "Messages of gossip that were malformed, too long, or of a stranger.";
+    let name = "sarsen_gossip_rejected_total";
+    let help = "Gossip messages rejected as malformed, too large or from an unknown node.";
     page.single(name, Kind::Counter, help, snapshot.gossip_rejected);
 }
 
@@ -92,24 +92,22 @@ fn requests(page: &mut Page, metrics: &Metrics) {
         .clone();
     type Count = fn(&ApiStats) -> u64;
     let families: [(&str, &str, Count); 4] = [
-        (
-            "minio_s3_requests_total",
-            "S3 requests answered.",
-            |stats| stats.total,
-        ),
+        ("minio_s3_requests_total", "S3 requests handled.", |stats| {
+            stats.total
+        }),
         (
             "minio_s3_requests_errors_total",
-            "S3 requests answered with an error.",
+            "S3 requests that returned an error.",
             |stats| stats.client_errors + stats.server_errors,
         ),
         (
             "minio_s3_requests_4xx_errors_total",
-            "S3 requests answered with 4xx.",
+            "S3 requests that returned 4xx.",
             |stats| stats.client_errors,
         ),
         (
             "minio_s3_requests_5xx_errors_total",
-            "S3 requests answered with 5xx, or whose answer broke off.",
+            "S3 requests that returned 5xx or whose response was aborted.",
             |stats| stats.server_errors,
         ),
     ];
@@ -137,8 +135,8 @@ fn kms_health(page: &mut Page, health: &kms::KeySourceHealth) {
     );
     for (name, outcome, count) in [
         ("success", "succeeded", health.succeeded),
-        ("error", "were refused", health.rejected),
-        ("failure", "got no answer", health.failed),
+        ("error", "were rejected", health.rejected),
+        ("failure", "got no response", health.failed),
     ] {
         let name = format!("minio_cluster_kms_request_{name}");
         let help = format!("Requests to key sources that {outcome}.");
@@ -146,10 +144,11 @@ fn kms_health(page: &mut Page, health: &kms::KeySourceHealth) {
     }
 }
 
-/// No histogram of Prometheus, whose samples have other names: queries are written for this one.
+/// Writes the time-to-first-byte distribution. It is not a Prometheus histogram, because MinIO's
+/// dashboards query it without the `_bucket` suffix.
 fn ttfb(page: &mut Page, stats: &BTreeMap<&'static str, ApiStats>) {
     let name = "minio_s3_requests_ttfb_seconds_distribution";
-    let help = "Answers whose first byte took so many seconds at most.";
+    let help = "Cumulative distribution of the time to first byte, in seconds.";
     page.family(name, Kind::Counter, help);
     for (api, stats) in stats {
         let api = page.operation_label(api);
@@ -192,7 +191,7 @@ fn traffic(page: &mut Page, metrics: &Metrics) {
     page.single(
         "minio_s3_requests_waiting_total",
         Kind::Gauge,
-        "Requests that wait for their turn.",
+        "Requests waiting for a slot.",
         metrics.admission.waiting_requests(),
     );
 }
@@ -223,7 +222,7 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     let (all, (online_nodes, nodes)) = (drives().count(), snapshot.nodes);
     let sum = |bytes: fn(&DriveSnapshot) -> u64| -> u64 { drives().map(bytes).sum() };
     let healthy = snapshot.health.is_writable();
-    // Of each set's bytes, the part that is not parity, as far as nobody asks for another class.
+    // Usable space excludes parity, assuming the `STANDARD` storage class.
     let usable = |bytes: fn(&DriveSnapshot) -> u64| -> u64 {
         let part = |drive: &DriveSnapshot| {
             let geometry = drive.geometry;
@@ -238,23 +237,23 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     let mut gauge = |name, help, value: u64| page.single(name, Kind::Gauge, help, value);
     gauge(
         "minio_cluster_drive_online_total",
-        "Drives that answer.",
+        "Online drives.",
         online as u64,
     );
     gauge(
         "minio_cluster_drive_offline_total",
-        "Drives that do not answer.",
+        "Offline drives.",
         (all - online) as u64,
     );
     gauge("minio_cluster_drive_total", "Drives.", all as u64);
     gauge(
         "minio_cluster_nodes_online_total",
-        "Nodes that answer.",
+        "Online nodes.",
         online_nodes as u64,
     );
     gauge(
         "minio_cluster_nodes_offline_total",
-        "Nodes that do not answer.",
+        "Offline nodes.",
         nodes.saturating_sub(online_nodes) as u64,
     );
     gauge(
@@ -269,7 +268,7 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     );
     gauge(
         "minio_cluster_capacity_raw_free_bytes",
-        "Free on all drives.",
+        "Free space on all drives.",
         free,
     );
     gauge(
@@ -279,7 +278,7 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     );
     gauge(
         "minio_cluster_capacity_usable_free_bytes",
-        "Free on all drives without parity.",
+        "Free space on all drives, excluding parity.",
         usable(|drive| drive.free_bytes),
     );
     erasure_sets(page, &snapshot.health.sets);
@@ -288,26 +287,26 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     heal(page, snapshot.heal);
 }
 
-/// A family of samples, one of each who is told of requests: its name, kind, help and value.
+/// A metric with one sample per audit target: name, type, help text and value.
 type AuditFamily = (&'static str, Kind, &'static str, fn(&OutboxStats) -> u64);
 
 const AUDIT_FAMILIES: [AuditFamily; 3] = [
     (
         "minio_audit_total_messages",
         Kind::Counter,
-        "Records of requests.",
+        "Audit records produced.",
         |outbox| outbox.total,
     ),
     (
         "minio_audit_failed_messages",
         Kind::Counter,
-        "Records that were lost, because nobody took them in time.",
+        "Audit records that were dropped or could not be delivered.",
         |outbox| outbox.lost,
     ),
     (
         "minio_audit_target_queue_length",
         Kind::Gauge,
-        "Records that wait.",
+        "Audit records waiting for delivery.",
         |outbox| outbox.queued,
     ),
 ];
@@ -323,18 +322,13 @@ fn audit(page: &mut Page, outboxes: &[OutboxStats]) {
 }
 
 fn auth_failures(page: &mut Page, failed: &[(&str, u64)], delayed: u64) {
-    let help = "Sign-ins that were delayed after failures from their address.";
-    page.single(
-        "sarsen_delayed_sign_ins_total",
-        Kind::Counter,
-        help,
-        delayed,
-    );
+    let help = "Authentication attempts delayed after failures from the same address.";
+    page.single("sarsen_auth_delayed_total", Kind::Counter, help, delayed);
     let all: u64 = failed.iter().map(|(_, count)| count).sum();
     let name = "minio_s3_requests_rejected_auth_total";
-    page.single(name, Kind::Counter, "Credentials that were refused.", all);
-    let name = "sarsen_failed_sign_ins_total";
-    page.family(name, Kind::Counter, "The same, by reason.");
+    page.single(name, Kind::Counter, "Authentication failures.", all);
+    let name = "sarsen_auth_failures_total";
+    page.family(name, Kind::Counter, "Authentication failures by reason.");
     for (reason, count) in failed {
         page.sample(name, &[("reason", reason)], count);
     }
@@ -344,12 +338,12 @@ fn heal(page: &mut Page, heal: HealSnapshot) {
     let mut counter = |name, help, value: u64| page.single(name, Kind::Counter, help, value);
     counter(
         "minio_heal_objects_total",
-        "Objects that repair looked at.",
+        "Objects checked by heal.",
         heal.scanned,
     );
     counter(
         "minio_heal_objects_heal_total",
-        "Copies of objects that repair wrote again.",
+        "Object copies rewritten by heal.",
         heal.healed,
     );
     counter(
@@ -364,18 +358,18 @@ fn heal(page: &mut Page, heal: HealSnapshot) {
     );
     counter(
         "sarsen_scrubs_total",
-        "Scrubs that read every shard of the drives that answered.",
+        "Completed scrubs of all online drives.",
         heal.scrubs,
     );
     let mut gauge = |name, help, value: u64| page.single(name, Kind::Gauge, help, value);
     gauge(
         "minio_heal_objects_errors_total",
-        "Objects that the last walks of all nodes could not make whole.",
+        "Objects that the last scans of all nodes could not fully heal.",
         heal.failed,
     );
     gauge(
         "sarsen_versions_lost",
-        "Versions of which those found too few good shards, on all drives.",
+        "Object versions with too few valid shards to be reconstructed.",
         heal.lost,
     );
     gauge(
@@ -384,37 +378,37 @@ fn heal(page: &mut Page, heal: HealSnapshot) {
         heal.undecidable,
     );
     gauge(
-        "sarsen_healed",
-        "1 if the last recounts of all nodes found all objects whole on all drives.",
+        "sarsen_heal_complete",
+        "1 if the last heal scans of all nodes found every object healthy on all drives.",
         u64::from(heal.complete),
     );
     gauge(
-        "sarsen_recount_objects",
-        "Objects that the recount at hand has seen.",
+        "sarsen_heal_scan_objects",
+        "Objects checked by the current heal scan.",
         heal.scan.scanned,
     );
     gauge(
-        "sarsen_recount_objects_expected",
-        "About how many objects a recount sees.",
+        "sarsen_heal_scan_objects_expected",
+        "Estimated number of objects in a heal scan.",
         heal.scan.expected,
     );
     if let Some(left_s) = heal.scan.remaining_secs {
-        let help = "How long the recount at hand will take, at its pace so far.";
-        gauge("sarsen_recount_seconds_left", help, left_s);
+        let help = "Estimated time until the current heal scan completes.";
+        gauge("sarsen_heal_scan_seconds_left", help, left_s);
     }
 }
 
 fn rebuilding_drives(page: &mut Page, snapshot: &MetricsSnapshot) {
     let count: usize = snapshot.health.sets.iter().map(|set| set.healing).sum();
     page.single(
-        "sarsen_drives_joining",
+        "sarsen_drives_rebuilding",
         Kind::Gauge,
-        "Drives that are being rebuilt and do not vote.",
+        "Drives that are being rebuilt and do not count toward the read quorum.",
         count as u64,
     );
 }
 
-/// A family of samples, one of each drive: its name, kind, help and value.
+/// A metric with one sample per drive: name, type, help text and value.
 type DriveFamily = (&'static str, Kind, &'static str, fn(&DriveSnapshot) -> u64);
 
 const DRIVE_FAMILIES: [DriveFamily; 13] = [
@@ -445,31 +439,31 @@ const DRIVE_FAMILIES: [DriveFamily; 13] = [
     (
         "minio_node_drive_free_bytes",
         Kind::Gauge,
-        "Free on a drive.",
+        "Free space on a drive.",
         |drive| drive.free_bytes,
     ),
     (
         "minio_node_drive_free_inodes",
         Kind::Gauge,
-        "Files that can still be made on a drive.",
+        "Free inodes on a drive.",
         |drive| drive.free_inodes,
     ),
     (
         "minio_node_drive_used_bytes",
         Kind::Gauge,
-        "Used on a drive.",
+        "Used space on a drive.",
         |drive| drive.total_bytes.saturating_sub(drive.free_bytes),
     ),
     (
         "minio_node_drive_errors_timeout",
         Kind::Counter,
-        "Operations that took too long.",
+        "Drive operations that timed out.",
         |drive| drive.timeouts,
     ),
     (
         "minio_node_drive_errors_availability",
         Kind::Counter,
-        "Timeouts, failed reads of its log or index, and times that it was opened again.",
+        "Timeouts, failed log or index reads, and reopens of a drive.",
         |drive| drive.errors,
     ),
     (
@@ -479,9 +473,9 @@ const DRIVE_FAMILIES: [DriveFamily; 13] = [
         |drive| drive.batches,
     ),
     (
-        "sarsen_node_drive_returns_total",
+        "sarsen_node_drive_reattachments_total",
         Kind::Counter,
-        "How often a drive was taken back, or another one in its place, without a restart.",
+        "Times a drive was reattached or replaced without a restart.",
         |drive| drive.reattachments,
     ),
     (
@@ -493,7 +487,7 @@ const DRIVE_FAMILIES: [DriveFamily; 13] = [
     (
         "sarsen_node_drive_online",
         Kind::Gauge,
-        "1 if a drive answers.",
+        "1 if a drive is online.",
         |drive| u64::from(drive.online),
     ),
 ];
@@ -541,12 +535,12 @@ fn drives(page: &mut Page, snapshot: &MetricsSnapshot) {
     let mut gauge = |name, help, value: usize| page.single(name, Kind::Gauge, help, value);
     gauge(
         "minio_node_drive_online_total",
-        "Drives of this node that answer.",
+        "Online drives of this node.",
         online,
     );
     gauge(
         "minio_node_drive_offline_total",
-        "Drives of this node that do not.",
+        "Offline drives of this node.",
         snapshot.drives.len() - online,
     );
     gauge(
@@ -561,7 +555,7 @@ fn cluster_state_metrics(page: &mut Page, snapshot: &MetricsSnapshot) {
     page.single(name, Kind::Gauge, "Buckets.", snapshot.buckets as u64);
     let (name, help) = (
         "sarsen_slots_moving",
-        "Slots, of 1024, whose keys move to another pool.",
+        "Slots, out of 1024, that are migrating to another pool.",
     );
     page.single(name, Kind::Gauge, help, snapshot.slots_moving as u64);
     let help = "Pools in use that have an erasure set without read quorum.";
@@ -575,11 +569,14 @@ fn cluster_state_metrics(page: &mut Page, snapshot: &MetricsSnapshot) {
         snapshot.keys_moved,
     );
     let (name, help) = (
-        "sarsen_ledger_age_seconds",
-        "For how long this node may have missed changes of users, policies and buckets.",
+        "sarsen_cluster_state_staleness_seconds",
+        "How long this node may have been missing changes to users, policies and buckets.",
     );
     page.single(name, Kind::Gauge, help, snapshot.staleness_secs);
-    let (name, help) = ("sarsen_ledger_leader", "1 if this node leads the ledger.");
+    let (name, help) = (
+        "sarsen_raft_is_leader",
+        "1 if this node is the Raft leader.",
+    );
     page.single(name, Kind::Gauge, help, u8::from(snapshot.is_leader));
     let help = "1 if offline drives keep this node from storing the cluster state.";
     page.single(
@@ -624,7 +621,7 @@ fn node_ca(page: &mut Page, version: cluster_state::CaVersion) {
     );
 }
 
-/// Each set, under the names of MinIO's health metrics.
+/// Writes the health of each erasure set under MinIO's metric names.
 fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
     type Value = fn(&SetHealth) -> usize;
     let families: [(&str, &str, Value); 9] = [
@@ -639,10 +636,8 @@ fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
         ("write_health", "1 if a set can be written.", |set| {
             usize::from(set.is_writable())
         }),
-        ("online_drives", "Drives of a set that answer.", |set| {
-            set.online
-        }),
-        ("healing_drives", "Drives of a set in repair.", |set| {
+        ("online_drives", "Online drives of a set.", |set| set.online),
+        ("healing_drives", "Rebuilding drives of a set.", |set| {
             set.healing
         }),
         (
@@ -688,14 +683,14 @@ fn node_process(page: &mut Page, metrics: &Metrics) {
     page.single(
         "minio_node_process_uptime_seconds",
         Kind::Gauge,
-        "Seconds since then.",
+        "Uptime of the server.",
         uptime,
     );
     let cpu = process.cpu_seconds;
     page.single(
         "minio_node_process_cpu_total_seconds",
         Kind::Counter,
-        "Processor seconds used.",
+        "CPU time used.",
         cpu,
     );
     let mut gauge = |name, help, value: u64| page.single(name, Kind::Gauge, help, value);

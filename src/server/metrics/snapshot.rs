@@ -1,4 +1,4 @@
-//! What there is to know at the moment of a scrape, and on which page.
+//! The metrics endpoints, and the values collected for one scrape.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::metrics::{StateUsage, Usage, v3};
 use crate::outbox::OutboxStats;
 use crate::rebuild::ScanProgress;
 
-/// The pages.
+/// A metrics endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {
     /// The cluster: capacity, drives, health, repair.
@@ -25,7 +25,7 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    /// The section that a path names, if it names one.
+    /// Returns the endpoint at `path`, if any.
     pub(crate) fn parse(path: &str) -> Option<Self> {
         if let Some(group) = path.strip_prefix("/minio/metrics/v3") {
             return Some(Self::V3(v3::find_path(group)));
@@ -40,34 +40,34 @@ impl Section {
     }
 }
 
-/// What other rooms say at the moment of a scrape.
+/// The values collected from other components for one scrape.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct MetricsSnapshot {
     /// This node, as `host:port`.
     pub(crate) server: String,
-    /// The sets.
+    /// The health of the erasure sets.
     pub(crate) health: HealthView,
     /// This node's drives.
     pub(crate) drives: Vec<DriveSnapshot>,
-    /// Those of other nodes: no more is known than whether they answer, and their room.
+    /// The drives of other nodes. Only their online status and capacity are known.
     pub(crate) remote_drives: Vec<DriveSnapshot>,
-    /// How many nodes live, of how many.
+    /// The number of online nodes, and of all nodes.
     pub(crate) nodes: (usize, usize),
-    /// How key sources have answered.
+    /// The request statistics of the key sources.
     pub(crate) keys: kms::KeySourceHealth,
     /// How many buckets there are.
     pub(crate) buckets: usize,
     /// The size of the cluster state, and its limits.
     pub(crate) state_usage: StateUsage,
-    /// What the buckets hold, once that was counted.
+    /// Bucket usage, once it has been counted.
     pub(crate) usage: Option<Usage>,
     /// How many keys this node has moved to another pool.
     pub(crate) keys_moved: u64,
-    /// How many slots are on the move from one pool to another, or wait for that.
+    /// Number of slots that are migrating between pools or waiting to.
     pub(crate) slots_moving: usize,
-    /// Whether this node leads the ledger.
+    /// Whether this node is the Raft leader.
     pub(crate) is_leader: bool,
-    /// For how many seconds this node may have missed changes of users, policies and buckets.
+    /// For how many seconds this node may have been missing cluster state changes.
     pub(crate) staleness_secs: u64,
     /// Whether this node's configured root credential is not the one in effect.
     pub(crate) root_mismatch: bool,
@@ -75,19 +75,19 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) node_ca: cluster_state::CaVersion,
     /// Whether offline drives keep this node from storing the cluster state.
     pub(crate) state_degraded: bool,
-    /// How many messages of gossip it refused.
+    /// Number of gossip messages that this node rejected.
     pub(crate) gossip_rejected: u64,
     /// Its snapshots of the cluster state.
     pub(crate) snapshots: cluster_state::SnapshotStats,
-    /// When the first of its certificates expires, in seconds since 1970.
+    /// The earliest certificate expiry, in seconds since the Unix epoch.
     pub(crate) certificate_expiry_s: Option<u64>,
-    /// What repair has done since the start.
+    /// Heal statistics.
     pub(crate) heal: HealSnapshot,
-    /// Who is told of requests.
+    /// Statistics of each audit target.
     pub(crate) audit: Vec<OutboxStats>,
-    /// How many credentials were refused, by the code of the error.
+    /// Authentication failures by error code.
     pub(crate) auth_failures: Vec<(&'static str, u64)>,
-    /// Sign-ins that were delayed after failures from their address.
+    /// Authentication attempts that were delayed after failures from their address.
     pub(crate) auth_delayed: u64,
 }
 
@@ -108,38 +108,38 @@ pub(crate) struct DriveSnapshot {
     pub(crate) write_latency: Duration,
     /// Writes that wait for the next log batch.
     pub(crate) queued_writes: u64,
-    /// The code of the standard class on its set.
+    /// The `STANDARD` erasure geometry of its set.
     pub(crate) geometry: Geometry,
-    /// Whether it answers.
+    /// Whether it is online.
     pub(crate) online: bool,
     /// Size of its file system.
     pub(crate) total_bytes: u64,
-    /// What is free there.
+    /// Free space on its file system.
     pub(crate) free_bytes: u64,
-    /// Files that can still be made there.
+    /// Free inodes on its file system.
     pub(crate) free_inodes: u64,
     /// Operations that missed their deadline.
     pub(crate) timeouts: u64,
-    /// Those, reads of its log or index that failed, and how often it had to be opened again.
+    /// The sum of timeouts, failed log or index reads, and reopens.
     pub(crate) errors: u64,
     /// Batches written to its log, each with one sync.
     pub(crate) batches: u64,
-    /// How often a drive took this seat while the server ran.
+    /// How often a drive was reattached at this position without a restart.
     pub(crate) reattachments: u64,
     /// Files and log blocks repaired from the drive's own redundancy.
     pub(crate) repairs: u64,
 }
 
-/// What repair has done on this node since its start, and what is left on all that live.
+/// This node's heal counters since startup, and the remaining damage reported by all live nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct HealSnapshot {
-    /// Objects looked at, by recounts, by scrubs, and because a read or write noted them.
+    /// Objects checked by heal scans, by scrubs, or because a read or write flagged them.
     pub(crate) scanned: u64,
-    /// Copies of rows and shards written again.
+    /// Copies of records and shards that were rewritten.
     pub(crate) healed: u64,
-    /// Objects that the last walks could not make whole.
+    /// Objects that the last scans could not fully heal.
     pub(crate) failed: u64,
-    /// Versions of those that have too few good shards.
+    /// Versions of those objects with too few valid shards.
     pub(crate) lost: u64,
     /// Versions that are undecidable while drives are offline.
     pub(crate) undecidable: u64,
@@ -147,10 +147,10 @@ pub(crate) struct HealSnapshot {
     pub(crate) bad_shards: u64,
     /// Versions that were re-encoded because their write lost a required drive.
     pub(crate) reencoded: u64,
-    /// Scrubs that read everything to the end.
+    /// Completed scrubs.
     pub(crate) scrubs: u64,
-    /// Whether the last recounts found all whole, and nothing is known to be amiss since.
+    /// Whether the last heal scans found everything healthy, and no damage has been reported since.
     pub(crate) complete: bool,
-    /// How far the recount at hand is, or the last one.
+    /// The progress of the current or last heal scan.
     pub(crate) scan: ScanProgress,
 }

@@ -1,4 +1,4 @@
-//! What buckets hold, on the pages.
+//! Bucket usage metrics.
 
 use std::time::Duration;
 
@@ -6,25 +6,26 @@ use types::BucketUsage;
 
 use crate::metrics::page::{Kind, Page};
 
-/// What buckets held when they were counted last.
+/// The most recently counted usage of all buckets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// How long ago that was. Nothing is counted while nothing is written.
+    /// Time since the count. It keeps growing while there are no writes, because no new count is
+    /// needed.
     pub(crate) age: Duration,
-    /// Each of them.
+    /// The usage of each bucket.
     pub(crate) buckets: Vec<BucketMetrics>,
 }
 
-/// One bucket.
+/// The usage and quota of one bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BucketMetrics {
     pub(crate) name: String,
     pub(crate) usage: BucketUsage,
-    /// How many bytes it may hold.
+    /// The quota in bytes.
     pub(crate) quota: Option<u64>,
 }
 
-/// The end of a family's name, its help and its value.
+/// A metric's name suffix, help text and value.
 type Family = (&'static str, &'static str, fn(&BucketUsage) -> u64);
 
 const FAMILIES: [Family; 4] = [
@@ -37,7 +38,7 @@ const FAMILIES: [Family; 4] = [
 ];
 
 impl Usage {
-    /// All buckets together.
+    /// Writes the totals over all buckets.
     pub(super) fn write_totals(&self, page: &mut Page) {
         for (suffix, help, value) in FAMILIES {
             let sum: u64 = self.buckets.iter().map(|bucket| value(&bucket.usage)).sum();
@@ -49,11 +50,11 @@ impl Usage {
             );
         }
         let name = "minio_usage_last_activity_nano_seconds";
-        let help = "How long ago buckets were counted.";
+        let help = "Time since bucket usage was last counted.";
         page.single(name, Kind::Gauge, help, self.age.as_nanos());
     }
 
-    /// Bucket by bucket.
+    /// Writes the usage and quota of each bucket.
     pub(super) fn write_per_bucket(&self, page: &mut Page) {
         let mut family = |name: &str, help, value: &dyn Fn(&BucketMetrics) -> Option<u64>| {
             page.family(name, Kind::Gauge, help);
@@ -67,7 +68,7 @@ impl Usage {
             let name = format!("minio_bucket_usage_{suffix}");
             family(&name, help, &|bucket| Some(value(&bucket.usage)));
         }
-        let help = "Bytes that a bucket may hold.";
+        let help = "Quota of a bucket.";
         family("minio_bucket_quota_total_bytes", help, &|bucket| {
             bucket.quota
         });

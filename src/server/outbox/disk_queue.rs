@@ -1,4 +1,4 @@
-//! Records that wait on disk: sealed files of some of them, numbered in their order.
+//! The on-disk record queue: encrypted batch files, numbered in order.
 
 use std::fs::{self, DirEntry, File, OpenOptions};
 use std::io::{self, Write};
@@ -17,44 +17,45 @@ use zeroize::Zeroizing;
 use super::join_lines;
 use crate::cluster::clock_ms;
 
-/// So often, and after such pauses, a file is tried: descriptors may be lacking for a moment.
+/// Attempts to read a file. Failures such as running out of file descriptors are transient.
 const READ_ATTEMPTS_MAX: usize = 10;
 const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// What files that are being written end with.
+/// The extension of files that are still being written.
 const TEMP_EXTENSION: &str = "new";
-/// A disk that takes longer is given up for the next.
+/// Timeout of a disk operation. A write then moves on to the next directory.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The directories that may be used now, the best first. They are for one process alone.
+/// Returns the usable queue directories in order of preference. No other process may use them.
 pub(crate) type QueueDirs = Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
 
-/// Where records wait, in a directory for each who is to take them.
+/// Stores queued records on disk, in one subdirectory per target.
 #[derive(Clone)]
 pub(crate) struct DiskQueue {
     dirs: QueueDirs,
     key: DataKey,
 }
 
-/// A file of records: a line for each, sealed as a whole.
+/// A file with one record per line, encrypted as a whole.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BatchFile {
     seq: u64,
     path: PathBuf,
-    /// How many records there are in it.
+    /// Number of records.
     pub(super) count: u64,
-    /// Its bytes.
+    /// File size in bytes.
     pub(super) len: u64,
 }
 
 impl DiskQueue {
-    /// Its key derives from `root`: a stolen drive does not tell who did what.
+    /// Creates a queue whose key is derived from `root`, so that a stolen drive does not expose
+    /// audit records.
     pub(crate) fn new(root: &[u8; 32], dirs: QueueDirs) -> Self {
         let key = blake3::derive_key("sarsen records that wait v1", root);
         let key = DataKey::new(&Zeroizing::new(key));
         Self { dirs, key }
     }
 
-    /// The same in these directories instead.
+    /// Returns a queue with the same key in other directories.
     pub(crate) fn with_dirs(&self, dirs: Vec<PathBuf>) -> Self {
         Self {
             dirs: Arc::new(move || dirs.clone()),
@@ -62,7 +63,7 @@ impl DiskQueue {
         }
     }
 
-    /// What earlier processes left, the oldest first. Blocks.
+    /// Lists the files left by earlier processes, oldest first. Performs blocking I/O.
     pub(super) fn pending_files(&self, name: &str) -> Vec<BatchFile> {
         let mut files = Vec::new();
         for dir in (self.dirs)() {
@@ -72,14 +73,15 @@ impl DiskQueue {
                         .filter_map(|entry| BatchFile::from_entry(&entry)),
                 ),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => tracing::warn!(%error, ?dir, "records that wait are not found"),
+                Err(error) => tracing::warn!(%error, ?dir, "failed to list queued records"),
             }
         }
         files.sort_unstable();
         files
     }
 
-    /// Writes records to the first place that takes them; no power cut loses them then. `None` if there is no place.
+    /// Durably writes a batch to the first directory that accepts it. Returns `None` if there are
+    /// no directories.
     pub(super) async fn add(
         &self,
         name: &str,
@@ -109,13 +111,13 @@ impl DiskQueue {
         outcome
     }
 
-    /// The records of a file.
+    /// Reads and decrypts the records of a file.
     pub(super) async fn read(&self, file: &BatchFile) -> io::Result<Vec<Bytes>> {
         let mut tries = 1;
         loop {
             let path = file.path.clone();
             match run_blocking(move || fs::read(path)).await {
-                // Records that are left out come behind later ones.
+                // Retry, because skipped records would be delivered out of order after a restart.
                 Err(error)
                     if error.kind() != io::ErrorKind::NotFound && tries < READ_ATTEMPTS_MAX => {}
                 ciphertext => return self.decrypt(&ciphertext?),
@@ -125,7 +127,7 @@ impl DiskQueue {
         }
     }
 
-    /// The last of them. Blocks.
+    /// Returns the last record of a file. Performs blocking I/O.
     pub(super) fn last_record(&self, file: &BatchFile) -> Option<Bytes> {
         self.decrypt(&fs::read(&file.path).ok()?).ok()?.pop()
     }
@@ -139,20 +141,21 @@ impl DiskQueue {
 }
 
 impl BatchFile {
-    /// A number behind these. By the clock it is behind those of a drive that is away, too.
+    /// Returns a sequence number above those of `files`. It is based on the clock, so that it also
+    /// exceeds those on an offline drive.
     pub(super) fn next_seq(files: &[Self]) -> u64 {
         let next = files.last().map_or(0, |last| last.seq + 1);
         next.max(clock_ms().saturating_mul(1000))
     }
 
-    /// Its records need not wait any more.
+    /// Deletes the file after delivery.
     pub(super) async fn remove(self) {
         if let Err(error) = run_blocking(move || fs::remove_file(self.path)).await {
-            tracing::warn!(%error, "records that were sent are still on disk, and are sent again after a restart");
+            tracing::warn!(%error, "failed to delete delivered records; they will be sent again after a restart");
         }
     }
 
-    /// The file that this is. One that was never finished is removed.
+    /// Parses a directory entry. Incomplete temporary files are deleted.
     fn from_entry(entry: &DirEntry) -> Option<Self> {
         let name = entry.file_name().into_string().ok()?;
         if name.ends_with(TEMP_EXTENSION) {
@@ -174,7 +177,10 @@ async fn run_blocking<T: Send + 'static>(
     timeout(DISK_TIMEOUT, spawn_blocking(work)).await??
 }
 
-/// Makes the place and the directory in it if need be, but nothing above: that may be a drive that is gone.
+/// Writes a file atomically and durably.
+///
+/// Creates the queue directory and the target's subdirectory, but not their ancestors, which may
+/// belong to a missing drive.
 fn write(path: &Path, ciphertext: &[u8]) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
     for dir in [directory.parent().unwrap_or(directory), directory] {

@@ -1,4 +1,4 @@
-//! Records that go to a file, a line for each.
+//! Delivery of records to a file, one per line.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -13,13 +13,13 @@ use tokio::time::sleep;
 
 use super::join_lines;
 
-/// The pause before a file is tried again that takes nothing.
+/// Delay before retrying a failed write.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// More than a record has.
+/// An upper bound on the size of a record, in bytes.
 const LINE_LEN_MAX: u64 = 8 << 20;
 
-/// The last line of a file, if it is one and has any.
+/// Returns the last non-empty line of a regular file.
 pub(super) fn last_line(path: &Path) -> Option<Vec<u8>> {
     let len = path.metadata().ok().filter(|found| found.is_file())?.len();
     let (mut file, mut tail) = (File::open(path).ok()?, Vec::new());
@@ -31,7 +31,10 @@ pub(super) fn last_line(path: &Path) -> Option<Vec<u8>> {
         .map(<[u8]>::to_vec)
 }
 
-/// Appends records, however long that fails. Those up to `written` are there already, by a process that crashed.
+/// Appends records, retrying until it succeeds.
+///
+/// Records up to and including `written` are skipped: an earlier process appended them before it
+/// crashed.
 pub(super) async fn append_with_retry(
     path: &Arc<Path>,
     records: &[Bytes],
@@ -46,13 +49,13 @@ pub(super) async fn append_with_retry(
             break;
         };
         if attempt == 0 {
-            tracing::error!(%error, ?path, "records cannot be written, and wait");
+            tracing::error!(%error, ?path, "failed to write records to file; retrying");
         }
         sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Appends all lines or none. The file is opened anew each time, so that to rotate it takes no more than to rename it.
+/// Appends all lines or none. The file is reopened each time, so it can be rotated by renaming it.
 pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options.append(true).create(true).mode(0o600).open(path)?;

@@ -1,4 +1,4 @@
-//! The outboxes of one kind of records, while settings change.
+//! The set of webhook outboxes for one record type, which follows changes to the settings.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,13 +13,14 @@ use super::webhook::{WebhookEndpoint, WebhookSender};
 use super::{DiskQueue, Outbox};
 use crate::config::Webhook;
 
-/// What tells one outbox from another: its name, and where its records wait.
+/// Identifies an outbox by its webhook name and queue directory.
 type OutboxKey = (String, Option<PathBuf>);
 type OutboxEntry = (Arc<Outbox>, Arc<WebhookSender>);
 
-/// One that is named no more takes no new records, and delivers those that wait.
+/// The outboxes of the configured webhooks. A removed webhook gets no new records, but its queued
+/// records are still delivered.
 pub(crate) struct Outboxes {
-    /// For those that name no directory.
+    /// The default queue, for webhooks without a queue directory.
     disk_queue: DiskQueue,
     opened: Mutex<BTreeMap<OutboxKey, OutboxEntry>>,
     active: RwLock<Vec<Arc<Outbox>>>,
@@ -34,12 +35,12 @@ impl Outboxes {
         }
     }
 
-    /// Those that take records now.
+    /// Returns the outboxes that accept new records.
     pub(crate) fn active(&self) -> Vec<Arc<Outbox>> {
         self.active.read().clone()
     }
 
-    /// Their names, and whether the last record of each was taken where it was sent.
+    /// Returns whether the last delivery of each active outbox succeeded, by name.
     pub(crate) fn health(&self) -> BTreeMap<String, bool> {
         let (active, opened) = (self.active(), self.opened.lock());
         let is_active =
@@ -48,7 +49,8 @@ impl Outboxes {
         opened.values().filter(is_active).map(to_status).collect()
     }
 
-    /// These take records from now on. One that cannot be had goes on as it was, if it was.
+    /// Makes `webhooks` the active targets. A webhook that cannot be opened keeps its previous
+    /// configuration, if any, and the first error is returned.
     pub(crate) fn configure(&self, webhooks: &[Webhook], ca_paths: &[PathBuf]) -> io::Result<()> {
         let all: Vec<_> = webhooks
             .iter()
@@ -88,7 +90,7 @@ impl Outboxes {
         }
     }
 
-    /// Fails if this node could not have one for a webhook.
+    /// Checks that this node could open an outbox for `webhook`, and creates its queue directory.
     pub(crate) fn check(webhook: &Webhook, ca_paths: &[PathBuf]) -> io::Result<()> {
         WebhookEndpoint::new(webhook, ca_paths)?;
         let directory = webhook

@@ -1,4 +1,4 @@
-//! Posts records, again and again until they are taken.
+//! Delivery of records to a webhook, with retries.
 
 use std::io;
 use std::path::PathBuf;
@@ -23,7 +23,8 @@ use super::CONCURRENT_SENDS;
 use crate::config::Webhook;
 use crate::tls::{client_config, client_config_with_cert};
 
-/// What is said to a record that would be refused again: others are not to wait for it.
+/// Statuses that a retry would not change. Such records are dropped, so that they do not block the
+/// queue.
 const PERMANENT_ERRORS: [StatusCode; 3] = [
     StatusCode::BAD_REQUEST,
     StatusCode::PAYLOAD_TOO_LARGE,
@@ -37,13 +38,14 @@ enum Outcome {
     RetriesExhausted,
 }
 
+/// Posts records to one webhook.
 pub(super) struct WebhookSender {
     endpoint: RwLock<Arc<WebhookEndpoint>>,
-    /// Whether the last record was taken: only changes are logged.
+    /// Whether the last delivery succeeded. Only transitions are logged.
     is_healthy: AtomicBool,
 }
 
-/// The way to whoever takes records.
+/// A webhook's configuration and HTTP client.
 pub(super) struct WebhookEndpoint {
     webhook: Webhook,
     client: Client<HttpsConnector<ServiceFn<Dial>>, Full<Bytes>>,
@@ -57,7 +59,10 @@ impl WebhookEndpoint {
         let tls = match &webhook.certificate {
             Some(certificate) => {
                 client_config_with_cert(ca_paths, certificate).map_err(|error| {
-                    io::Error::other(format!("the certificate for {}: {error}", webhook.name))
+                    io::Error::other(format!(
+                        "failed to load the client certificate for {}: {error}",
+                        webhook.name
+                    ))
                 })?
             }
             None => client_config(ca_paths),
@@ -93,7 +98,7 @@ impl WebhookEndpoint {
             let response = self.client.request(request).await;
             let response = response.map_err(io::Error::other)?;
             let status = response.status();
-            // The connection is good for the next one only after all of the answer.
+            // Drain the body so that the connection can be reused.
             let mut body = response.into_body();
             while let Some(frame) = body.frame().await {
                 frame.map_err(io::Error::other)?;
@@ -116,12 +121,12 @@ impl WebhookSender {
         self.is_healthy.load(Ordering::Relaxed)
     }
 
-    /// Goes another way from now on, with what waits, too.
+    /// Switches to another endpoint, including for records that are already queued.
     pub(super) fn set_endpoint(&self, endpoint: WebhookEndpoint) {
         *self.endpoint.write() = Arc::new(endpoint);
     }
 
-    /// Sends records, several at a time. Says how many were taken.
+    /// Sends records in concurrent batches, and returns how many were delivered.
     pub(super) async fn deliver_all(&self, records: Vec<Bytes>) -> usize {
         let batch_size = self.endpoint.read().webhook.batch_size;
         let batches: Vec<_> = records.chunks(batch_size).map(<[Bytes]>::to_vec).collect();
@@ -130,7 +135,10 @@ impl WebhookSender {
         sent.into_iter().sum()
     }
 
-    /// The same of one batch. It may be refused for its size, or for one record: that must not cost the others.
+    /// Sends one batch, and returns how many records were delivered.
+    ///
+    /// A rejected batch is resent record by record, because the cause may be its size or a single
+    /// record.
     async fn deliver_batch(&self, batch: Vec<Bytes>) -> usize {
         match self.deliver(batch.join(&b'\n').into()).await {
             Outcome::Delivered => batch.len(),
@@ -145,7 +153,7 @@ impl WebhookSender {
         }
     }
 
-    /// Sends lines until they are taken, or as often as they may be sent.
+    /// Posts `lines` until they are accepted or rejected, or the retry limit is reached.
     async fn deliver(&self, lines: Bytes) -> Outcome {
         let mut retries = 0;
         loop {
@@ -154,22 +162,23 @@ impl WebhookSender {
             let reason = match endpoint.post(lines.clone()).await {
                 Ok(status) if status.is_success() => {
                     if !self.is_healthy.swap(true, Ordering::Relaxed) {
-                        tracing::info!(name, "records are taken again");
+                        tracing::info!(name, "webhook delivery recovered");
                     }
                     return Outcome::Delivered;
                 }
                 Ok(status) if PERMANENT_ERRORS.contains(&status) => {
-                    // The log may be what is sent there: a line for each refusal would be refused, too, for ever.
+                    // This may be the log webhook. Logging every rejection would then loop forever.
                     if self.is_healthy.swap(false, Ordering::Relaxed) {
-                        tracing::warn!(name, %status, "records are refused; those that are so alone are lost");
+                        tracing::warn!(name, %status, "webhook rejected records; those also rejected individually are \
+                             dropped");
                     }
                     return Outcome::Rejected;
                 }
-                Ok(status) => format!("it answers {status}"),
+                Ok(status) => format!("the server returned {status}"),
                 Err(error) => error.to_string(),
             };
             if self.is_healthy.swap(false, Ordering::Relaxed) {
-                tracing::warn!(name, reason, "records are not taken, and wait");
+                tracing::warn!(name, reason, "failed to deliver records to webhook");
             }
             if endpoint.webhook.retries_max == Some(retries) {
                 return Outcome::RetriesExhausted;

@@ -1,4 +1,4 @@
-//! Tests: drives that go while a server runs, and what sits in their seats afterwards.
+//! Tests of drives that fail, return or are replaced while the node runs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::fixture::{DRIVES, TestNode, content, key};
 use crate::fs_check::FsPolicy;
 use crate::rebuild::{readmit, rebuild_target};
 
-/// A server whose drives go and come.
+/// A node with a manually driven drive monitor.
 struct Fixture {
     dir: tempfile::TempDir,
     node: TestNode,
@@ -95,7 +95,7 @@ impl Fixture {
         self.status(index)
     }
 
-    /// Takes a drive's directory away, as an unmount does, and has that noticed.
+    /// Moves a drive's directory away, like an unmount, and probes until the drive is offline.
     async fn unmount(&mut self, index: usize) {
         fs::rename(self.path(index), self.unmounted_path(index)).unwrap();
         let found = self.handle(index).local().unwrap().check_files().await;
@@ -108,11 +108,15 @@ impl Fixture {
         fs::rename(self.unmounted_path(index), self.path(index)).unwrap();
     }
 
-    /// An empty directory is where a drive was, until a drive is made of it.
+    /// Creates an empty directory for a missing drive, and probes until it is formatted.
     async fn replace(&mut self, index: usize) {
         fs::create_dir(self.path(index)).unwrap();
         let empty = Status::Offline(EMPTY_DIR.into());
-        assert_eq!(self.probe(index).await, empty, "it may be about to go");
+        assert_eq!(
+            self.probe(index).await,
+            empty,
+            "the first probe must not format"
+        );
         assert_eq!(fs::read_dir(self.path(index)).unwrap().count(), 0);
         assert_eq!(self.probe(index).await, Status::Rebuilding);
     }
@@ -133,7 +137,7 @@ impl Fixture {
     }
 }
 
-/// Fails if what a recount found before the loss gives the vote back, where no admission came through.
+/// Otherwise a heal scan from before the loss could reactivate the drive.
 #[test]
 fn demoted_drive_cannot_be_activated_before_admission() {
     block_on(async {
@@ -152,7 +156,6 @@ fn demoted_drive_cannot_be_activated_before_admission() {
     });
 }
 
-/// Fails if a drive that comes back is not taken back, or not told to be behind.
 #[test]
 fn returning_drive_is_reattached_and_healed() {
     block_on(async {
@@ -171,15 +174,15 @@ fn returning_drive_is_reattached_and_healed() {
         );
         assert!(
             fixture.node.store.take_heal_scan_due(),
-            "it lacks something"
+            "a heal scan must be scheduled"
         );
         fixture.put("after", 2).await;
-        fixture.node.heal_fully("taken back").await;
+        fixture.node.heal_fully("reattached").await;
         fixture.unmount(2).await;
         fixture.unmount(3).await;
         for (name, seed) in [("missed", 1), ("after", 2)] {
             fixture
-                .assert_readable("the others are away", name, seed)
+                .assert_readable("other drives offline", name, seed)
                 .await;
         }
         let inline = key("inline");
@@ -192,8 +195,8 @@ fn returning_drive_is_reattached_and_healed() {
     });
 }
 
-/// Fails if an empty drive votes, takes what is older than its admission, or comes to vote without a
-/// copy of the ledger and its share of the secret.
+/// A replacement must reject requests from before its admission, and must hold the cluster state
+/// and its secret share before it counts toward quorum.
 #[test]
 fn successive_replacements_are_fully_rebuilt() {
     block_on(async {
@@ -224,7 +227,7 @@ fn successive_replacements_are_fully_rebuilt() {
             assert!(fixture.assignment(index as u8).in_quorum);
         }
         let dir = fixture.stop().await;
-        // What the others had is gone: all that is left is on those that were replaced.
+        // Erase the original drives, so that only the replacements hold data.
         for index in [0, 3] {
             let path = dir.path().join(index.to_string());
             fs::remove_dir_all(&path).unwrap();
@@ -236,7 +239,7 @@ fn successive_replacements_are_fully_rebuilt() {
     });
 }
 
-/// Fails if a drive is believed that has less than it acknowledged in this very run.
+/// The drive lacks writes that it acknowledged to this same process.
 #[test]
 fn rebuilds_drive_restored_from_old_copy() {
     block_on(async {
@@ -250,13 +253,14 @@ fn rebuilds_drive_restored_from_old_copy() {
         assert_eq!(fixture.probe(1).await, Status::Rebuilding);
         assert!(!fixture.assignment(1).in_quorum);
         assert!(fixture.node.cluster_state.view().membership_epoch(0, 0) > membership);
-        fixture.assert_readable("it joins", "later", 1).await;
+        fixture.assert_readable("during rebuild", "later", 1).await;
         fixture.node.heal_fully("put back from a copy").await;
         assert_eq!(fixture.status(1), Status::Online);
     });
 }
 
-/// Another node says later that it remembers more of a drive.
+/// Simulates a peer that belatedly reports a higher log position for a drive, and returns that
+/// position.
 async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
     let topology = &fixture.node.topology;
     let mut sets = topology.sets.clone();
@@ -286,7 +290,7 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
         ..WatermarkUpdate::default()
     };
     fixture.handle(3).mark_committed(marks);
-    // The batch that holds this names the peers.
+    // The next log batch records the peer positions.
     let write = MetaWrite {
         key: "note".into(),
         value: Some("".into()),
@@ -295,7 +299,7 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
     ahead
 }
 
-/// Fails if a drive goes on voting whose loss only another node remembers, which is heard late.
+/// Only a peer knows of the lost writes, and it reports them after the drive is in service.
 #[test]
 fn rebuilds_drive_when_peer_reports_higher_log_position() {
     block_on(async {
@@ -304,16 +308,19 @@ fn rebuilds_drive_when_peer_reports_higher_log_position() {
         assert_eq!(fixture.probe(1).await, Status::Rebuilding);
         assert!(fixture.handle(1).log_positions().0 > ahead);
         assert!(!fixture.assignment(1).in_quorum);
-        // Among several nodes the store hears of it from whoever follows the ledger.
+        // In a cluster, the store learns of admissions by following the cluster state.
         let mut follower = StoreSync::new(NodeId::new(1), StartId::new(1));
         follower.apply(&fixture.node.cluster_state.view(), &fixture.node.store);
-        fixture.node.heal_fully("another node knew better").await;
+        fixture
+            .node
+            .heal_fully("peer reported a higher position")
+            .await;
         assert_eq!(fixture.probe(1).await, Status::Online);
     });
 }
 
-/// Fails if a new drive is taken for one that lost something, and closed: all of a new node's would be at once,
-/// and its ledger with them.
+/// Mistaking new drives for rolled-back ones would close all drives of a new node at once, and its
+/// Raft log with them.
 #[test]
 fn replacement_stays_open_when_peer_reports_predecessor_position() {
     block_on(async {
@@ -332,7 +339,7 @@ fn replacement_stays_open_when_peer_reports_predecessor_position() {
     });
 }
 
-/// Fails if a drive votes because it says so itself.
+/// A drive's own claim to count toward quorum is not enough.
 #[test]
 fn rebuilds_drive_that_cluster_state_lists_as_rebuilding() {
     block_on(async {
@@ -347,14 +354,12 @@ fn rebuilds_drive_that_cluster_state_lists_as_rebuilding() {
         admitted.unwrap();
         fixture.remount(1);
         assert_eq!(fixture.probe(1).await, Status::Rebuilding);
-        fixture
-            .node
-            .heal_fully("it was admitted while it was away")
-            .await;
+        fixture.node.heal_fully("admitted while offline").await;
     });
 }
 
-/// Fails if a start asks no more of a drive than its log position: the peers know of nothing that its successor wrote.
+/// The log position alone does not reveal this, because no peer recorded a write by the
+/// replacement.
 #[test]
 fn rebuilds_replaced_drive_that_reappears_at_startup() {
     block_on(async {
@@ -379,7 +384,7 @@ fn rebuilds_replaced_drive_that_reappears_at_startup() {
     });
 }
 
-/// Fails if these tests' next start races with the tasks of the last one.
+/// Otherwise a restart in these tests would race with tasks of the previous run.
 #[test]
 fn stop_unlocks_drives_while_handles_are_held() {
     block_on(async {
@@ -390,7 +395,6 @@ fn stop_unlocks_drives_while_handles_are_held() {
     });
 }
 
-/// Fails if a seat takes a drive that is not its own, or writes to it.
 #[test]
 fn unexpected_drive_is_neither_attached_nor_modified() {
     block_on(async {
@@ -410,13 +414,13 @@ fn unexpected_drive_is_neither_attached_nor_modified() {
             None,
         )
         .unwrap();
-        let foreign = Status::Offline("it belongs to another deployment".into());
+        let foreign = Status::Offline("drive belongs to another deployment".into());
         for _ in 0..3 {
             assert_eq!(fixture.probe(1).await, foreign);
         }
         assert_eq!(inspect(&fixture.path(1)), PathState::Formatted(formatted));
         fs::remove_dir_all(fixture.path(1)).unwrap();
-        // The drive of before, once another one has its seat.
+        // The original drive is rejected too, once it has been replaced.
         fixture.replace(1).await;
         let second = fixture.handle(1).identity();
         fs::rename(fixture.path(1), fixture.dir.path().join("second")).unwrap();
@@ -430,12 +434,12 @@ fn unexpected_drive_is_neither_attached_nor_modified() {
                 .is_err()
         );
         fixture.remount(1);
-        let reason = format!("drive {} is here instead of {}", first.drive, second.drive);
+        let reason = format!("found drive {} instead of {}", first.drive, second.drive);
         assert_eq!(fixture.probe(1).await, Status::Offline(reason.into()));
     });
 }
 
-/// Fails if the seat of a drive that may be the only one to know something is given away.
+/// The missing drive may hold the only copy of some data, so its position must stay reserved.
 #[test]
 fn empty_directory_is_not_formatted_without_rebuild_quorum() {
     block_on(async {
@@ -510,7 +514,6 @@ fn classifies_directory_contents() {
     );
 }
 
-/// Fails if a drive that is lost again and again is taken back as often.
 #[test]
 fn flapping_drive_backs_off_exponentially() {
     let mut now = Instant::now();
@@ -530,7 +533,10 @@ fn flapping_drive_backs_off_exponentially() {
     assert_eq!(delays, [10, 20, 40, 80, 160, 300, 300, 300]);
     backoff.record_attach(now);
     backoff.record_detach(now + BACKOFF_RESET_AFTER);
-    assert!(backoff.has_elapsed(now + BACKOFF_RESET_AFTER), "it lasted");
+    assert!(
+        backoff.has_elapsed(now + BACKOFF_RESET_AFTER),
+        "the backoff must reset"
+    );
     backoff.record_failure(now);
     assert_eq!(backoff.delay, Some(BACKOFF_MIN));
 }

@@ -1,4 +1,5 @@
-//! Counts, logs and throttles failed sign-ins, for every protocol on the port (decision 0042).
+//! Counts, logs and throttles authentication failures for every protocol on the port (decision
+//! 0042).
 //!
 //! The delay comes before a credential is verified, and applies to right and wrong ones alike. An
 //! attacker who does not wait therefore learns nothing, and a valid user is never rejected.
@@ -21,18 +22,21 @@ use tokio_rustls::server::TlsStream;
 use super::throttle::Throttle;
 use crate::cluster::clock_ms;
 
-/// Lines in one second: strangers must not fill a disk. All are counted.
+/// Maximum log lines per second, so that an attacker cannot fill the disk. All failures are still
+/// counted.
 const LOG_LINES_PER_SECOND: u32 = 100;
-/// So many characters of a name are told.
+/// Logged names are truncated to this many characters.
 const NAME_LEN_MAX: usize = 128;
 /// What a failure adds to the debt of its address.
 const FAILURE_COST: Duration = Duration::from_millis(100);
-/// The same for a password or token that LDAP or the identity plugin checks. People choose those.
+/// The cost of a failure at LDAP or the identity plugin. It is higher because user-chosen passwords
+/// are easier to guess.
 const EXTERNAL_FAILURE_COST: Duration = Duration::from_secs(1);
-/// The reason for a sign-in whose client left while LDAP or the identity plugin checked it.
+/// The reason recorded if a client disconnects while LDAP or the identity plugin checks its
+/// credential.
 const ABANDONED: &str = "ClientDisconnected";
 
-/// The failed sign-ins of this node since its start.
+/// This node's authentication failures since startup.
 #[derive(Default)]
 pub(crate) struct AuthFailures {
     counts: Mutex<Counts>,
@@ -47,7 +51,8 @@ struct Counts {
     in_second: u32,
 }
 
-/// The client whose signature a connection last carried, unless a sign-in failed on it since.
+/// The client whose signature a connection last carried, unless authentication has failed on it
+/// since.
 ///
 /// That client is not delayed on this connection. A proxy's connection carries several clients.
 #[derive(Clone, Default)]
@@ -102,7 +107,8 @@ impl AuthFailures {
         }
     }
 
-    /// Ends early if the connection would be evicted, or a flood could lock its own address out.
+    /// Waits for `delay`. Ends early if the connection would be evicted, because a flood could
+    /// otherwise lock out valid users at the same address.
     async fn wait(&self, delay: Duration, admission: Option<Arc<dyn Admission>>) {
         self.counts.lock().delayed += 1;
         match admission {
@@ -114,18 +120,21 @@ impl AuthFailures {
     fn record(&self, from: IpAddr, reason: &'static str, name: &str, cost: Duration) {
         self.throttle.charge(from, cost);
         if self.counts.lock().add(reason, clock_ms() / 1000) <= LOG_LINES_PER_SECOND {
-            // What strangers write comes last, where it cannot pass for an address.
+            // The attacker-controlled name is logged last, where it cannot be mistaken for the
+            // address.
             let name: String = name.chars().take(NAME_LEN_MAX).collect();
             let from = from.to_canonical();
             match reason {
                 // The credential may have been right, so fail2ban must not match this line.
-                ABANDONED => tracing::info!(%from, name, "client disconnected during sign-in"),
-                _ => tracing::warn!(%from, reason, name, "a sign-in failed"),
+                ABANDONED => {
+                    tracing::info!(%from, name, "client disconnected during authentication")
+                }
+                _ => tracing::warn!(%from, reason, name, "authentication failed"),
             }
         }
     }
 
-    /// How many there were, by the code of their error.
+    /// Returns the number of failures by error code.
     pub(crate) fn by_reason(&self) -> Vec<(&'static str, u64)> {
         self.counts.lock().by_reason.clone().into_iter().collect()
     }
@@ -193,7 +202,7 @@ fn may_have_credentials<B>(request: &Request<B>) -> bool {
 }
 
 impl Counts {
-    /// Says how many there were in this second.
+    /// Counts a failure, and returns the number of failures in the current second.
     fn add(&mut self, reason: &'static str, second: u64) -> u32 {
         *self.by_reason.entry(reason).or_default() += 1;
         if self.second != second {

@@ -1,4 +1,4 @@
-//! One request and its answer, in the two shapes in which MinIO's tools read them.
+//! The record of one request, and its conversion to MinIO's trace and audit formats.
 
 use std::thread::panicking;
 use std::time::{Duration, Instant};
@@ -15,10 +15,11 @@ use super::redact;
 use crate::cluster::clock_ms;
 use crate::listen::Caller;
 
-/// How others say that a client was gone before its answer.
+/// The conventional status for a client that disconnected before the response.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
-/// One request and its answer. It has secrets in it, and is shown only by what leaves them out.
+/// One request and its response. It contains secrets, so it is exposed only through methods that
+/// redact them.
 pub(crate) struct RequestRecord {
     method: Method,
     uri: Uri,
@@ -36,19 +37,19 @@ pub(crate) struct RequestRecord {
     pub(super) bytes_sent: u64,
 }
 
-/// Where something happened.
+/// The node and deployment that records are attributed to.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeContext {
     /// The deployment's id.
     pub(crate) deployment: String,
-    /// This node, as others name it.
+    /// This node's address as other nodes know it.
     pub(crate) node: String,
-    /// The domains under which names are buckets.
+    /// The domains for virtual-hosted-style requests.
     pub(crate) domains: Domains,
 }
 
 impl NodeContext {
-    /// Something that whoever follows requests should know.
+    /// Builds a trace event that carries a message for subscribers.
     pub(crate) fn notice(&self, message: &str) -> Value {
         json!({
             "type": TraceKind::S3 as u64,
@@ -94,7 +95,7 @@ impl RequestRecord {
         }
     }
 
-    /// The head of the answer is there.
+    /// Records the response status and headers.
     pub(super) fn set_response<B>(&mut self, response: &Response<B>) {
         self.first_byte = self.started.elapsed();
         self.status = response.status();
@@ -102,7 +103,7 @@ impl RequestRecord {
         self.outcome = response.extensions().get().cloned().unwrap_or_default();
     }
 
-    /// Nothing more comes.
+    /// Completes the record when the response ends or the client disconnects.
     pub(super) fn finish(&mut self) {
         self.duration = self.started.elapsed();
         let partial_outcome = self.partial_outcome.take();
@@ -116,7 +117,7 @@ impl RequestRecord {
         }
     }
 
-    /// Whether it is a probe's or a scraper's.
+    /// Returns whether this is a health probe or metrics scrape.
     pub(crate) fn is_internal(&self) -> bool {
         let path = self.uri.path();
         path.starts_with("/minio/") && !admin_api::AdminHandler::handles_path(path)
@@ -137,12 +138,12 @@ impl RequestRecord {
             .unwrap_or_default()
     }
 
-    /// Bytes that the client sent, as it said.
+    /// Returns the size of the request body according to `Content-Length`.
     fn bytes_received(&self) -> u64 {
         self.header(CONTENT_LENGTH).parse().unwrap_or(0)
     }
 
-    /// `PutObject`, or what the path of a request for operators says.
+    /// Returns the S3 operation, such as `PutObject`, or a name derived from the path.
     fn operation(&self) -> String {
         let path = self.uri.path();
         if let Some(operation) = self.outcome.operation {
@@ -151,7 +152,7 @@ impl RequestRecord {
         match path.strip_prefix("/minio/admin/") {
             Some(path) => {
                 let path = path.split_once('/').map_or("", |(_, path)| path);
-                // What is healed follows.
+                // Drop the bucket and prefix that follow.
                 let path = if path.starts_with("heal/") {
                     "heal"
                 } else {
@@ -167,7 +168,7 @@ impl RequestRecord {
         }
     }
 
-    /// `s3.PutObject`.
+    /// Returns the operation with its API prefix, such as `s3.PutObject`.
     fn function_name(&self) -> String {
         let api = match self.outcome.operation {
             Some(_) => "s3",
@@ -179,8 +180,9 @@ impl RequestRecord {
         format!("{api}.{}", self.operation())
     }
 
-    /// The access key of whoever asked, and whose it is. Where the signature proves nothing, it is the key that they named: who
-    /// looks for intruders wants to know.
+    /// Returns the caller's access key and parent user.
+    ///
+    /// If authentication failed, this is the claimed key, which helps to investigate intrusions.
     fn access_key_and_parent(&self) -> (&str, &str) {
         let identity = self
             .outcome
@@ -197,7 +199,7 @@ impl RequestRecord {
         (key, user.filter(|user| *user != key).unwrap_or_default())
     }
 
-    /// For whoever follows requests.
+    /// Formats the record as a trace event.
     pub(crate) fn to_trace(&self, node: &NodeContext) -> Value {
         let (at, path) = (iso8601(self.received_at), self.uri.path());
         let duration = nanos(self.duration);
@@ -237,7 +239,7 @@ impl RequestRecord {
         })
     }
 
-    /// For whoever keeps what was done.
+    /// Formats the record as an audit entry.
     pub(crate) fn to_audit(&self, node: &NodeContext) -> Value {
         let (key, parent) = self.access_key_and_parent();
         let (bucket, object) = self.target(&node.domains);
@@ -289,7 +291,7 @@ impl RequestRecord {
         omit_empty(entry)
     }
 
-    /// The objects that the document of a request names.
+    /// Returns the objects listed in the request body.
     fn listed_objects(&self) -> Option<Vec<Value>> {
         let objects = self.outcome.objects.as_ref()?.0.iter();
         let object = |(key, version): &(String, Option<String>)| {
@@ -298,7 +300,7 @@ impl RequestRecord {
         Some(objects.map(object).collect())
     }
 
-    /// The bucket and the key that a request of S3 names; empty where it names none.
+    /// Returns the bucket and key of an S3 request. Missing parts are empty.
     fn target(&self, domains: &Domains) -> (String, String) {
         let path = self.uri.path().trim_start_matches('/');
         if self.uri.path().starts_with("/minio/") {
@@ -315,7 +317,7 @@ impl RequestRecord {
     }
 }
 
-/// What there is nothing to say about is left out.
+/// Removes null and empty fields, also within `api`.
 fn omit_empty(mut entry: Value) -> Value {
     if let Some(fields) = entry.as_object_mut() {
         fields.retain(|_, value| !value.is_null() && value != "");
@@ -330,7 +332,7 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// `AddCannedPolicy` of `add-canned-policy`.
+/// Converts `add-canned-policy` to `AddCannedPolicy`.
 fn camel_case(path: &str) -> String {
     let words = path.split(|c: char| !c.is_ascii_alphanumeric());
     words.map(redact::capitalize).collect()

@@ -1,13 +1,13 @@
-//! Headers and parameters as others may read them: what is a secret, or proves that somebody knows one, is left out.
+//! Redacts secrets and signatures from headers and query parameters.
 
 use http::header::REFERER;
 use http::{HeaderMap, Uri};
 use s3_types::Query;
 use serde_json::{Map, Value};
 
-/// What stands in place of a secret.
+/// The placeholder for a secret.
 const REDACTED: &str = "*REDACTED*";
-/// Whose names have any of this in them.
+/// A value is redacted if its name contains one of these.
 const SECRET_NAME_PARTS: [&str; 8] = [
     "authorization",
     "cookie",
@@ -24,13 +24,14 @@ fn is_secret(name: &str) -> bool {
     SECRET_NAME_PARTS.iter().any(|secret| name.contains(secret))
 }
 
-/// A word of ASCII with its first letter in upper case.
+/// Capitalises the first letter of an ASCII word.
 pub(super) fn capitalize(word: &str) -> String {
     let (first, rest) = word.split_at(word.len().min(1));
     first.to_ascii_uppercase() + rest
 }
 
-/// Each header with all of its values, and written as `Content-Type`: so clients of traces look for it.
+/// Returns the redacted values of each header. Names are capitalised like `Content-Type`, as trace
+/// clients expect.
 pub(super) fn headers(source: &HeaderMap) -> Map<String, Value> {
     let entries = source.keys().map(|name| {
         let values = source.get_all(name).iter();
@@ -38,7 +39,7 @@ pub(super) fn headers(source: &HeaderMap) -> Map<String, Value> {
             true => REDACTED.to_owned(),
             false => {
                 let text = String::from_utf8_lossy(value.as_bytes());
-                // A page may have been found by a presigned link.
+                // The referrer may be a presigned URL, so its query is dropped.
                 let end = text.find('?').filter(|_| *name == REFERER);
                 text[..end.unwrap_or(text.len())].to_owned()
             }
@@ -49,7 +50,7 @@ pub(super) fn headers(source: &HeaderMap) -> Map<String, Value> {
     entries.collect()
 }
 
-/// Each header as one text.
+/// Returns the redacted headers, with multiple values joined by commas.
 pub(super) fn joined_headers(source: &HeaderMap) -> Map<String, Value> {
     let joined = |values: Value| match values {
         Value::Array(values) => {
@@ -64,7 +65,7 @@ pub(super) fn joined_headers(source: &HeaderMap) -> Map<String, Value> {
         .collect()
 }
 
-/// Each parameter, decoded. Nothing of a query that cannot be read.
+/// Returns the decoded and redacted query parameters, or none if the query is malformed.
 pub(super) fn parameters(source: &Uri) -> Map<String, Value> {
     let Ok(query) = Query::parse(source.query().unwrap_or_default()) else {
         return Map::new();
@@ -76,11 +77,11 @@ pub(super) fn parameters(source: &Uri) -> Map<String, Value> {
     query.pairs().map(redacted).collect()
 }
 
-/// The query as it was sent, but for its secrets.
+/// Returns the raw query with secrets redacted.
 pub(super) fn query(source: &Uri) -> String {
     let pairs = source.query().unwrap_or_default().split('&');
     let redacted = pairs.map(|pair| match pair.split_once('=') {
-        // A name may hide behind its encoding.
+        // Percent-encoding could disguise the name of a secret.
         Some((name, _)) if name.contains('%') || is_secret(name) => format!("{name}={REDACTED}"),
         _ => pair.to_owned(),
     });

@@ -1,4 +1,4 @@
-//! How fast drives write and read files.
+//! The drive speed test.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tokio::task::spawn_blocking;
 use super::{NodeTask, SpeedTestRunner, error_json, per_second, send_line};
 use crate::discovery::Topology;
 
-/// The slowest drive that is waited for: so many bytes in a second.
+/// The lowest drive throughput that the timeout allows for.
 const BYTES_PER_SEC_MIN: u64 = 10 << 20;
 
-/// What one drive got done: bytes in a second, written and read. Or why not.
+/// A drive's write and read throughput in bytes per second, or the error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DriveSpeed {
     path: String,
@@ -26,7 +26,7 @@ pub(super) struct DriveSpeed {
 
 /// Measures the drives of this node.
 pub(super) async fn run(topology: &Arc<Topology>, params: &DriveTestParams) -> Vec<DriveSpeed> {
-    // What is all alike might be stored faster somewhere.
+    // Use random data, which the storage cannot compress.
     let mut block = vec![0; params.block_size];
     let filled = getrandom::fill(&mut block).map_err(|error| error.to_string());
     let (block, size) = (Bytes::from(block), params.size);
@@ -52,7 +52,7 @@ pub(super) async fn run(topology: &Arc<Topology>, params: &DriveTestParams) -> V
     measured.buffered(concurrency).collect().await
 }
 
-/// Has all nodes measure theirs, and tells it node by node.
+/// Runs the test on all nodes and sends one result line per node.
 pub(super) async fn measure(
     test: &SpeedTestRunner,
     params: DriveTestParams,

@@ -1,4 +1,4 @@
-//! How fast nodes send each other bytes.
+//! The network speed test.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,19 +16,20 @@ use crate::local_node::LocalNode;
 use crate::node_admin::NodeRequest;
 use crate::node_admin_client::NodeAdminClient;
 
-/// Bytes of an answer, and how many are under way from each node.
+/// The size of each response, in bytes.
 const PAYLOAD_LEN: usize = 1 << 20;
+/// Requests in flight per peer.
 const CONCURRENCY: usize = 8;
 
-/// Bytes for another node.
+/// Returns a payload for a peer.
 pub(super) fn send(len: usize) -> Result<Vec<u8>, String> {
     match len <= PAYLOAD_LEN {
         true => Ok(vec![0; len]),
-        false => Err("nobody needs as many bytes at once".to_owned()),
+        false => Err("requested payload is too large".to_owned()),
     }
 }
 
-/// What this node got from each other one: bytes in a second, by the node's number.
+/// Returns the bytes per second received from each peer, by node ID.
 pub(super) async fn receive(node: &LocalNode, time: Duration) -> BTreeMap<u64, u64> {
     let Some(admin_client) = node.admin_client.as_ref() else {
         return BTreeMap::new();
@@ -50,7 +51,7 @@ async fn receive_from(admin_client: &NodeAdminClient, peer: NodeId, time: Durati
         while started.elapsed() < time {
             match admin_client.call(peer, &request).await {
                 Ok(bytes) => received.fetch_add(bytes.len() as u64, Ordering::Relaxed),
-                // Others are still under way, or it is gone.
+                // The peer is busy or offline. The other workers continue.
                 Err(_) => return,
             };
         }
@@ -59,7 +60,8 @@ async fn receive_from(admin_client: &NodeAdminClient, peer: NodeId, time: Durati
     per_second(received.load(Ordering::Relaxed), started.elapsed())
 }
 
-/// Has all nodes ask all others at the same time, and tells how much each sent and got.
+/// Makes all nodes download from each other at once, and reports each node's send and receive
+/// rates.
 pub(super) async fn measure(test: &SpeedTestRunner, time: Duration, sender: &mpsc::Sender<Bytes>) {
     let received = test
         .run_on_all::<BTreeMap<u64, u64>>(time, |_| NodeTask::Receive(time))

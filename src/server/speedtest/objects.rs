@@ -1,4 +1,4 @@
-//! How fast objects are written and read, in a bucket of their own.
+//! The object speed test, which uses a temporary bucket.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,24 +23,24 @@ use types::{BucketId, ByteRange, NodeId, ObjectKey, StorageClass, Timestamp};
 use super::{NodeTask, SpeedTestRunner, error_json, per_second, send_line};
 use crate::cluster::clock_ms;
 
-/// Objects under way at once in one node, at most.
+/// Autotuning stops at this many concurrent operations per node.
 const CONCURRENCY_MAX: usize = 256;
-/// What objects are filled with.
+/// Size of the random block that objects are filled with.
 const BLOCK_LEN: usize = 1 << 20;
-/// Objects deleted at once.
+/// Concurrent deletes during cleanup.
 const DELETE_CONCURRENCY: usize = 32;
 
-/// What one node does for as long as a course says.
+/// The write or read phase of a test on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Phase {
     bucket: u64,
     #[serde(rename = "course")]
     params: ObjectTestParams,
-    /// How many objects there are to read. Without it they are written.
+    /// The number of objects available to read, or `None` in the write phase.
     written: Option<u64>,
 }
 
-/// What a node got done: objects, and how long that took in microseconds.
+/// The number of objects processed, and the elapsed microseconds.
 type NodeResult = (u64, u64);
 type NodeResults = BTreeMap<NodeId, Result<NodeResult, String>>;
 
@@ -49,7 +49,7 @@ fn key(node: NodeId, number: u64) -> Result<ObjectKey, String> {
     key.map_err(|error| error.to_string())
 }
 
-/// Does one lap on this node.
+/// Runs one phase on this node.
 pub(super) async fn run(
     store: &Store,
     node_id: NodeId,
@@ -57,7 +57,7 @@ pub(super) async fn run(
 ) -> Result<NodeResult, String> {
     let bucket = BucketId::from_u64(phase.bucket);
     let (started, next, done) = (Instant::now(), AtomicU64::new(0), AtomicU64::new(0));
-    // What is all alike might be stored faster somewhere.
+    // Use random data, which the storage cannot compress.
     let mut block = vec![0; BLOCK_LEN];
     getrandom::fill(&mut block).map_err(|error| error.to_string())?;
     let body = RepeatingBody {
@@ -69,7 +69,7 @@ pub(super) async fn run(
             let number = next.fetch_add(1, Ordering::Relaxed);
             match phase.written {
                 None => write(store, bucket, &key(node_id, number)?, body.clone()).await?,
-                Some(0) => return Err("nothing was written there".to_owned()),
+                Some(0) => return Err("no objects were written on this node".to_owned()),
                 Some(written) => read(store, bucket, &key(node_id, number % written)?).await?,
             }
             done.fetch_add(1, Ordering::Relaxed);
@@ -83,7 +83,7 @@ pub(super) async fn run(
     Ok((done.load(Ordering::Relaxed), duration))
 }
 
-/// A block again and again, as long as an object is to be: its size costs no memory.
+/// A body that repeats one block, so that memory use is independent of the object size.
 #[derive(Clone)]
 struct RepeatingBody {
     block: Bytes,
@@ -133,7 +133,7 @@ async fn read(store: &Store, bucket: BucketId, key: &ObjectKey) -> Result<(), St
     read.await.map_err(|error| error.to_string())
 }
 
-/// Tells how fast it is, again and again with more at once as long as that is faster, if this is wanted.
+/// Runs the test. With autotuning, doubles the concurrency while throughput improves by over 10%.
 pub(super) async fn measure(
     test: &SpeedTestRunner,
     mut params: ObjectTestParams,
@@ -154,7 +154,7 @@ pub(super) async fn measure(
     }
 }
 
-/// Writes, reads, takes away what it wrote, and says how fast the first two were.
+/// Writes, reads and deletes the test objects, and returns the write and read throughput.
 async fn measure_once(test: &SpeedTestRunner, params: &ObjectTestParams) -> Result<Value, String> {
     let cluster_state = &test.node.cluster_state;
     let name = format!("speedtest-{:016x}", getrandom::u64().unwrap_or_default());
@@ -169,7 +169,7 @@ async fn measure_once(test: &SpeedTestRunner, params: &ObjectTestParams) -> Resu
         .buckets
         .get(&name)
         .map(cluster_state::Bucket::id);
-    let bucket = bucket.ok_or("the bucket for it is gone")?;
+    let bucket = bucket.ok_or("the test bucket was deleted")?;
     let task = |written| {
         NodeTask::Objects(Phase {
             bucket: bucket.as_u64(),
@@ -186,7 +186,7 @@ async fn measure_once(test: &SpeedTestRunner, params: &ObjectTestParams) -> Resu
         .run_on_all(params.duration, |node| task(Some(written(node))))
         .await;
     let cleared = delete_bucket(test, &name, bucket).await;
-    cleared.map_err(|reason| format!("the bucket {name} is still there: {reason}"))?;
+    cleared.map_err(|reason| format!("failed to delete the test bucket {name}: {reason}"))?;
     let mut failures = writes.values().map(|result| result.as_ref().err());
     if let Some(Some(reason)) = failures.next()
         && failures.all(|failure| failure.is_some())

@@ -1,4 +1,4 @@
-//! The binary as an operator meets it: what it refuses, how it starts, how it stops.
+//! End-to-end tests of the binary's argument checks, startup and shutdown.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -90,7 +90,8 @@ fn invalid_configuration_prints_one_line_and_writes_nothing() {
             &[("SARSEN_LOG", "loud")],
             &["server", "d"],
             1,
-            "SARSEN_LOG: \"loud\" is no list such as info,store=debug: \"loud\" is no level",
+            "SARSEN_LOG: invalid filter \"loud\": \"loud\" is not a log level; expected a list \
+             such as info,store=debug",
         ),
     ];
     for (variables, arguments, code, line) in table {
@@ -125,7 +126,7 @@ struct Running {
 }
 
 impl Running {
-    /// Tells the server to stop; answers with what it logged.
+    /// Stops the server with SIGTERM and returns its log.
     fn stop(mut self) -> String {
         let pid = Pid::from_child(&self.child);
         kill_process(pid, Signal::TERM).unwrap();
@@ -144,7 +145,7 @@ impl Drop for Running {
     }
 }
 
-/// Starts a server on a port of the system's choice, which the banner tells.
+/// Starts a server on an ephemeral port, which is read from the banner.
 fn start(extra: &[&str]) -> Running {
     let arguments = [&["d{1...4}"], extra].concat();
     start_in(Arc::new(tempfile::tempdir().unwrap()), &[], &arguments)
@@ -166,7 +167,7 @@ fn start_in(home: Arc<TempDir>, extra: &[(&str, &str)], arguments: &[&str]) -> R
         .map(Result::unwrap);
     let mut line = |name: &str| {
         let line = banner.find(|line| line.starts_with(name));
-        line.expect("the server starts and tells how")
+        line.expect("the server should print its banner")
     };
     let address = line("S3 API").split_once("://").unwrap().1.to_owned();
     Running {
@@ -177,7 +178,7 @@ fn start_in(home: Arc<TempDir>, extra: &[(&str, &str)], arguments: &[&str]) -> R
     }
 }
 
-/// The one line with which a start on drives that exist is refused; nothing is written by it.
+/// Asserts that startup on existing drives fails without writing, and returns the error line.
 fn startup_error(home: &Path, variables: &[(&str, &str)], arguments: &[&str]) -> String {
     let before = files(home);
     let variables = [&[("SARSEN_DEV", "on"), ("SARSEN_LOG", "off")], variables].concat();
@@ -191,7 +192,8 @@ fn startup_error(home: &Path, variables: &[(&str, &str)], arguments: &[&str]) ->
     line.trim_end().replace(&home, "")
 }
 
-/// What is below a path, with the bytes of identities; but not the logs, which an open extends.
+/// Lists the files below `path`, with the contents of identity files. Skips the logs, which opening
+/// a drive extends.
 fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(path).into_iter().flatten() {
@@ -213,11 +215,11 @@ fn rejects_change_of_set_size_or_set_count() {
     four.stop();
     for (argument, drives) in [("d{1...3}", 3), ("d{1...8}", 8)] {
         let line = startup_error(home.path(), &[], &[argument]);
-        let message = "sarsen: d1: its set was formatted with 4 drives, and ";
-        let remedy = "name all of them, and new drives as a pool of their own";
-        assert_eq!(line, format!("{message}{drives} are named: {remedy}"));
+        let message = "sarsen: d1: the erasure set was formatted with 4 drives, but ";
+        let remedy = "list all original drives, and add new drives as a separate pool";
+        assert_eq!(line, format!("{message}{drives} are configured; {remedy}"));
     }
-    // The secret is elsewhere, so that it is not what the start lacks.
+    // Keep the secret off the drives, so that startup does not fail for lack of shares.
     let two_drive_sets = [
         ("SARSEN_ERASURE_SET_DRIVE_COUNT", "2"),
         ("SARSEN_STATE_DIR", "state"),
@@ -227,7 +229,7 @@ fn rejects_change_of_set_size_or_set_count() {
     let line = startup_error(home.path(), &two_drive_sets, &["d{1...2}"]);
     assert_eq!(
         line,
-        "sarsen: this deployment has 2 sets of drives, and those that are named form 1"
+        "sarsen: this deployment has 2 erasure sets, but the configured drives form 1"
     );
 }
 
@@ -238,14 +240,14 @@ fn missing_or_wrong_secret_error_names_its_location() {
     start_in(Arc::clone(&home), &state, &["d{1...4}"]).stop();
     let other = "5a".repeat(32);
     for (variables, expected) in [
-        (&[][..], "is not in the shares on the drives: "),
+        (&[][..], "is not in the shares on the drives; "),
         (
             &[("SARSEN_STATE_DIR", "new")],
-            "is not in new/cluster-secret: ",
+            "is not in new/cluster-secret; ",
         ),
         (
             &[("SARSEN_CLUSTER_SECRET", &other)],
-            "in SARSEN_CLUSTER_SECRET does not open the drives: ",
+            "in SARSEN_CLUSTER_SECRET does not decrypt the drives: ",
         ),
     ] {
         let line = startup_error(home.path(), variables, &["d{1...4}"]);
@@ -265,7 +267,7 @@ fn serves_and_logs_error_with_one_unusable_drive() {
                 std::fs::create_dir(path.join("d1")).unwrap();
                 std::fs::write(path.join("d1/photo"), "").unwrap();
             },
-            "not empty and not a drive of sarsen: it holds \"photo\"",
+            "not empty and not a Sarsen drive: contains \"photo\"",
         ),
         (
             "a file",
@@ -281,17 +283,17 @@ fn serves_and_logs_error_with_one_unusable_drive() {
                     .status();
                 assert!(copied.unwrap().success());
             },
-            "d2 holds the drive of its seat",
+            "d2 already occupies this drive position",
         ),
         (
-            "empty, and its drive in another's place",
+            "empty, with its drive at another path",
             |path| {
                 let dir = |name| path.join(name);
                 std::fs::rename(dir("d2"), dir("lost")).unwrap();
                 std::fs::rename(dir("away"), dir("d2")).unwrap();
                 std::fs::create_dir(dir("d1")).unwrap();
             },
-            "d2 holds the drive of its seat",
+            "d2 already occupies this drive position",
         ),
     ];
     let initial = start(&[]);
@@ -310,7 +312,7 @@ fn serves_and_logs_error_with_one_unusable_drive() {
         );
         assert!(get(&running.address, "/minio/health/cluster").starts_with("HTTP/1.1 200 "));
         let log = running.stop();
-        assert!(log.contains("a drive is offline"), "{case}: {log}");
+        assert!(log.contains("drive is offline"), "{case}: {log}");
         assert!(log.replace('\\', "").contains(reason), "{case}: {log}");
         assert!(files(&first) == before, "{case}: touched");
         let removed = std::fs::remove_dir_all(&first);
@@ -331,7 +333,8 @@ fn rejects_in_memory_file_system() {
     };
     assert_eq!(
         run("off"),
-        "sarsen: d1: a file system in memory keeps nothing when the machine stops; SARSEN_DEV=on takes it for tests"
+        "sarsen: d1: an in-memory file system loses all data at shutdown; set SARSEN_DEV=on to \
+         allow it for testing"
     );
     assert_eq!(files(home.path()), BTreeMap::new());
 }
@@ -360,7 +363,7 @@ fn serves_probes_and_stops_on_sigterm() {
     running.stop();
 }
 
-/// Asks over TLS, trusting the certificates in one file alone.
+/// Sends a GET over TLS, trusting only the CA in `trusted`.
 fn get_over_tls(address: &str, trusted: &Path, path: &str) -> String {
     let mut roots = RootCertStore::empty();
     roots
@@ -391,7 +394,7 @@ fn generated_ca_is_trusted_and_plain_http_is_rejected() {
     );
 }
 
-/// Whichever way clients connect, an operator's command finds the node behind the same port.
+/// Operator commands use the S3 port, whether it serves HTTP or HTTPS.
 #[test]
 fn backup_requires_root_credential() {
     let back_up = |running: &Running, password: &str| {
@@ -399,28 +402,29 @@ fn backup_requires_root_credential() {
             ("MINIO_ROOT_USER", "minioadmin"),
             ("MINIO_ROOT_PASSWORD", password),
         ];
-        let arguments = ["ledger", "backup", &running.address, "ledger.backup"];
+        let arguments = ["cluster-state", "backup", &running.address, "state.backup"];
         let output = sarsen(running.home.path(), &variables, &arguments).output();
         let Output { stdout, stderr, .. } = output.unwrap();
         String::from_utf8([stdout, stderr].concat()).unwrap()
     };
     for extra in [&[][..], &["--certs-dir", "certs", "--tls", "auto"]] {
         let running = start(extra);
-        let file = running.home.path().join("ledger.backup");
+        let file = running.home.path().join("state.backup");
         let message = back_up(&running, "another-password");
         let expected = format!(
-            "sarsen: {}: the other side has another root credential: set the current one, or SARSEN_STATE_DIR on a node if the node CA was never rotated\n",
+            "sarsen: {}: the peer has a different root credential: set the current one, or \
+             SARSEN_STATE_DIR on a node if the node CA was never rotated\n",
             running.address
         );
         assert_eq!(message, expected);
         assert!(!file.exists());
         let message = back_up(&running, "minioadmin");
-        assert!(message.starts_with("ledger.backup: "), "{message}");
+        assert!(message.starts_with("state.backup: "), "{message}");
         let backup = std::fs::read(file).unwrap();
         assert!(backup.starts_with(b"sarsen ledger backup 1 "));
         let message = back_up(&running, "minioadmin");
         assert!(
-            message.starts_with("sarsen: ledger.backup: File exists"),
+            message.starts_with("sarsen: state.backup: File exists"),
             "{message}"
         );
         running.stop();

@@ -1,5 +1,5 @@
-//! The laws of the house, read from manifests and sources. Each law is a function from the tree's
-//! files to complaints, and is shown to catch a planted trespass.
+//! Architecture rules, checked against manifests and sources. Each rule maps the repository's files
+//! to a list of violations, and is itself tested with a known violation.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use source::{Source, count_word, production, repository_files, test_modules};
 
-/// The rooms by rank. A room may import rooms of lower ranks only.
+/// The crates by layer. A crate may import only lower layers.
 const LAYERS: [&[&str]; 9] = [
     &["types"],
     &[
@@ -29,26 +29,27 @@ const LAYERS: [&[&str]; 9] = [
     &["server"],
     &["dev-features"],
 ];
-/// Up to this rank a room is pure.
+/// Crates up to this layer are pure: no I/O, clock or randomness.
 const PURE_LAYER_MAX: usize = 1;
 /// Crates with large futures that several other crates await.
 const BOXED_FUTURE_CRATES: [&str; 3] = ["cluster-state", "store", "maintenance"];
 const TRAIT_METHODS_MAX: usize = 12;
-/// The files that may hold `unsafe`, each with its reasons inside.
+/// The files that may contain `unsafe`. Each must justify it.
 const UNSAFE_FILES: [&str; 4] = [
     "src/erasure/kernel/x86.rs",
     "src/erasure/md5/x86.rs",
     "src/server/allocator.rs",
     "src/maintenance/tests/sim/entropy.rs",
 ];
-/// The files that may hold what belongs to a thread: one for the allocator (decision 0022), the others for tests alone.
+/// The files that may use thread-local state: one for the allocator (decision 0022), the others for
+/// tests.
 const THREAD_LOCAL_FILES: [&str; 4] = [
     "src/kms/zeroizing.rs",
     "src/quorum/mutants.rs",
     "src/crypto/recorder.rs",
     "src/maintenance/tests/sim/entropy.rs",
 ];
-/// The files of the admin API that may answer `NotImplemented`: the list, and those that speak another protocol.
+/// The admin API files that may return `NotImplemented`: the central list, and the STS protocol.
 const NOT_IMPLEMENTED_FILES: [&str; 5] = [
     "unsupported.rs",
     "unsupported/routes.rs",
@@ -56,7 +57,7 @@ const NOT_IMPLEMENTED_FILES: [&str; 5] = [
     "sts.rs",
     "sts_request.rs",
 ];
-/// Features that no released binary has.
+/// Features that must not be enabled in a release binary.
 const TEST_FEATURES: [&str; 5] = [
     "\"fuzz\"",
     "\"recorder\"",
@@ -64,7 +65,7 @@ const TEST_FEATURES: [&str; 5] = [
     "\"suite\"",
     "\"mutants\"",
 ];
-/// Crates that no pure room may depend on.
+/// Dependencies that are forbidden in pure crates.
 const IMPURE_CRATES: [&str; 9] = [
     "tokio",
     "tonic",
@@ -76,7 +77,7 @@ const IMPURE_CRATES: [&str; 9] = [
     "libc",
     "openraft",
 ];
-/// What no pure room may name.
+/// Names that are forbidden in pure crates.
 const IMPURE_NAMES: [&str; 16] = [
     "tokio",
     "tonic",
@@ -96,7 +97,7 @@ const IMPURE_NAMES: [&str; 16] = [
     "SystemTime::now",
 ];
 
-/// The room that a path below `src/` lies in, and its rank.
+/// Returns the crate and layer of a path below `src/`.
 fn crate_and_layer(path: &str) -> Option<(&str, usize)> {
     let name = path.strip_prefix("src/")?.split('/').next()?;
     let layer = LAYERS.iter().position(|crates| crates.contains(&name))?;
@@ -127,7 +128,7 @@ fn layer_violations(files: &[Source]) -> Vec<String> {
             continue;
         }
         let Some((name, layer)) = crate_and_layer(&file.path) else {
-            found.push(format!("{}: a room without a rank", file.path));
+            found.push(format!("{}: crate is not assigned to a layer", file.path));
             continue;
         };
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
@@ -135,7 +136,7 @@ fn layer_violations(files: &[Source]) -> Vec<String> {
                 let above = LAYERS.iter().skip(layer).flat_map(|crates| crates.iter());
                 if above.into_iter().any(|candidate| *candidate == other) {
                     found.push(format!(
-                        "{name} (rank {layer}) imports {other}, which is not lower"
+                        "{name} (layer {layer}) imports {other}, which is not in a lower layer"
                     ));
                 }
             }
@@ -166,7 +167,7 @@ fn impure_names(files: &[Source]) -> Vec<String> {
             .iter()
             .filter(|name| count_word(&code, name) > 0)
         {
-            found.push(format!("{}: a pure room names {name}", file.path));
+            found.push(format!("{}: a pure crate uses {name}", file.path));
         }
     }
     found
@@ -193,7 +194,7 @@ fn unboxed_futures(files: &[Source]) -> Vec<String> {
     found
 }
 
-/// Traits with more methods than a reader keeps in mind.
+/// Finds traits with more than [`TRAIT_METHODS_MAX`] methods.
 fn wide_traits(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
@@ -248,13 +249,13 @@ fn unsafe_code(files: &[Source]) -> Vec<String> {
         let is_listed = UNSAFE_FILES.contains(&file.path.as_str());
         if has_unsafe && !is_listed {
             found.push(format!(
-                "{}: holds unsafe and is not named for it",
+                "{}: contains unsafe but is not in UNSAFE_FILES",
                 file.path
             ));
         }
         if is_listed && !(has_unsafe && file.text.contains("SAFETY")) {
             found.push(format!(
-                "{}: is named for unsafe and holds none, or no reason",
+                "{}: is in UNSAFE_FILES but has no unsafe code or no SAFETY comment",
                 file.path
             ));
         }
@@ -262,7 +263,7 @@ fn unsafe_code(files: &[Source]) -> Vec<String> {
     found
 }
 
-/// Features for tests that a room asks for in its own right: then the binary would have them, too.
+/// Finds test features on regular dependencies, which would end up in the binary.
 fn test_features(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files
@@ -282,7 +283,7 @@ fn test_features(files: &[Source]) -> Vec<String> {
     found
 }
 
-/// Routes of the admin API are there, or on one list of those that are not, with what to do instead.
+/// Finds unimplemented admin routes outside the central list, which gives an alternative for each.
 fn unlisted_stubs(files: &[Source]) -> Vec<String> {
     let is_route = |file: &&Source| {
         let name = file.path.strip_prefix("src/admin-api/");
@@ -292,7 +293,12 @@ fn unlisted_stubs(files: &[Source]) -> Vec<String> {
         let code = production(&file.text);
         count_word(&code, "NotImplemented") + count_word(&code, "not_implemented") > 0
     };
-    let describe = |file: &Source| format!("{}: what is not there belongs in absent.rs", file.path);
+    let describe = |file: &Source| {
+        format!(
+            "{}: move this to the list of unimplemented routes",
+            file.path
+        )
+    };
     files
         .iter()
         .filter(is_route)
@@ -301,8 +307,8 @@ fn unlisted_stubs(files: &[Source]) -> Vec<String> {
         .collect()
 }
 
-/// Words for work that was put off, and places that exist on one machine only. Written in parts,
-/// so that this file passes.
+/// Finds markers of unfinished work and machine-specific paths. The patterns are split so that this
+/// file passes.
 fn banned_markers(files: &[Source]) -> Vec<String> {
     let banned = [
         concat!("TO", "DO"),
@@ -330,7 +336,7 @@ fn banned_markers(files: &[Source]) -> Vec<String> {
     found
 }
 
-/// Every crate is a member of the workspace, or a workspace of its own.
+/// Finds crates that are neither workspace members nor workspaces of their own.
 fn non_members(files: &[Source]) -> Vec<String> {
     let manifest = |file: &&Source| file.path.ends_with("/Cargo.toml");
     let root = files.iter().find(|file| file.path == "Cargo.toml");
@@ -354,7 +360,7 @@ fn non_members(files: &[Source]) -> Vec<String> {
         .iter()
         .filter(manifest)
         .filter(is_non_member)
-        .map(|file| format!("{}: no member", file.path))
+        .map(|file| format!("{}: not a workspace member", file.path))
         .collect()
 }
 
@@ -403,7 +409,7 @@ fn check_file(rule: Rule, path: &str, text: &str) -> Vec<String> {
 type Rule = fn(&[Source]) -> Vec<String>;
 type Case = (Rule, &'static str, &'static str);
 
-/// A law, and a file that breaks it once.
+/// Rules, each with a file that violates it once.
 const VIOLATIONS: [Case; 20] = [
     (
         unboxed_futures,

@@ -1,4 +1,4 @@
-//! A certificate from an ACME server such as Let's Encrypt (RFC 8555): when it is ordered, and where it is kept.
+//! Renewal and storage of a certificate from an ACME server such as Let's Encrypt (RFC 8555).
 
 mod challenges;
 mod order;
@@ -17,19 +17,21 @@ use order::{Error, order};
 
 /// How long one order may take, with all its requests.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
-/// The pause after a first failure. It doubles, which stays within the five failures an hour that Let's Encrypt allows.
+/// Delay after the first failure. It doubles, to stay within Let's Encrypt's limit of five failures
+/// per hour.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(120);
-/// The longest pause, after failures or without: the clock may be set, or the file removed.
+/// The longest sleep between checks, because the clock may change or the file may be removed.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
-/// Keeps a file filled with a valid certificate.
+/// Orders the certificate and renews it before it expires.
 #[derive(Debug)]
 pub(super) struct Renewer {
     config: AcmeConfig,
-    /// One for each ACME server: neither the account nor the certificate of a staging server is good for another.
+    /// Specific to the ACME server, because a staging account or certificate is not valid
+    /// elsewhere.
     directory: PathBuf,
     pub(super) challenges: Challenges,
-    /// Ends a pause.
+    /// Triggers an immediate check.
     pub(super) wake: Notify,
 }
 
@@ -49,7 +51,7 @@ impl Renewer {
         CertPair::in_file(self.directory.join("certificate.pem"))
     }
 
-    /// Orders whenever it is time, for ever, and tells of each new certificate.
+    /// Renews the certificate whenever it is due, and signals `renewed` each time. Never returns.
     pub(super) async fn run(self: Arc<Self>, renewed: Arc<Notify>) {
         let mut retry = INITIAL_BACKOFF;
         loop {
@@ -61,16 +63,16 @@ impl Renewer {
                 Err(error) => {
                     let pause = retry;
                     retry = SLEEP_MAX.min(retry * 2);
-                    tracing::error!(%error, retry_s = pause.as_secs(), "no certificate from the ACME server");
+                    tracing::error!(%error, retry_s = pause.as_secs(), "failed to obtain a certificate from the ACME server");
                     pause
                 }
             };
-            // Woken or not, it is time to look again.
+            // Both a timeout and a wake-up lead to the next check.
             let _ = timeout(pause, self.wake.notified()).await;
         }
     }
 
-    /// Answers with the time until the next order.
+    /// Orders a certificate if one is due, and returns the time until the next renewal.
     async fn renew_if_due(&self, renewed: &Notify) -> Result<Duration, Error> {
         if let Some(due_in) = self.due_in() {
             return Ok(due_in);
@@ -79,7 +81,8 @@ impl Renewer {
         let ordering = order(&self.config, &account, &self.challenges);
         let pem = timeout(ORDER_TIMEOUT, ordering).await;
         self.challenges.clear();
-        // The one that is there may be good for weeks, and no start gets past a bad one.
+        // Validate before replacing: the current certificate may be valid for weeks, and an invalid
+        // one would prevent startup.
         let (pem, candidate) = (pem??, CertPair::in_file(self.directory.join("offered.pem")));
         write_atomic(&candidate.certificate, &pem, FileMode::Private)?;
         let read = candidate.read(None);
@@ -91,7 +94,8 @@ impl Renewer {
         self.due_in().ok_or(Error::AlreadyDue)
     }
 
-    /// The time until a third of the certificate's life is left. None if that is past, or if there is no certificate for all domains.
+    /// Returns the time until a third of the validity period remains. `None` if renewal is overdue,
+    /// or no certificate covers all domains.
     fn due_in(&self) -> Option<Duration> {
         let (_, details) = self.pair().read(None).ok()?;
         let mut domains = self.config.domains.iter();

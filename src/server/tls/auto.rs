@@ -1,4 +1,4 @@
-//! An authority of our own, and the certificate that it signs for this machine: `--tls auto`.
+//! `--tls auto`: a generated CA and a server certificate for this machine.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -13,17 +13,17 @@ use crate::tls::details::Purpose;
 use crate::tls::files::{CertPair, FileMode, lock, write_atomic};
 use crate::tls::trust::{covers_name, verify};
 
-/// What clients take at most.
+/// The longest validity that clients accept.
 const LEAF_VALIDITY: Duration = DAY.saturating_mul(397);
-/// A certificate is made anew when it has less than this left.
+/// The certificate is renewed when less than this remains.
 const RENEW_BEFORE: Duration = DAY.saturating_mul(30);
 
-/// The file of the authority's certificate: what clients are to trust.
+/// Returns the path of the CA certificate, which clients must trust.
 pub(crate) fn ca_cert_path(directory: &Path) -> PathBuf {
     CertificateAuthority::files(directory).certificate
 }
 
-/// The certificate for this machine.
+/// Returns the location of the server certificate.
 pub(crate) fn leaf(directory: &Path) -> CertPair {
     CertPair::in_file(directory.join("sarsen-server.pem"))
 }
@@ -46,13 +46,14 @@ pub(crate) fn machine_names(interfaces: &[IpAddr]) -> Vec<String> {
     names
 }
 
-/// Sees to it that `directory` holds an authority and a certificate by it that is good for all
-/// `names` for a while from `now` on. What is good is kept.
+/// Ensures that `directory` has a CA, and a certificate that covers `names` and is not due for
+/// renewal. Valid files are kept.
 pub(crate) fn ensure(directory: &Path, names: &[String], now: SystemTime) -> Result<(), Error> {
     // Nodes of one machine may share the directory.
     let _lock = lock(directory)?;
     let leaf = leaf(directory);
-    // Clients may trust an authority that cannot be read now. A key alone is what a first start left.
+    // An unreadable CA is never replaced, because clients may trust it. A key without any
+    // certificate is left over from an interrupted first start.
     let is_absent = |path: &Path| matches!(path.try_exists(), Ok(false));
     let ca = match CertificateAuthority::open(directory, None) {
         Err(error @ Error::Encrypted { .. }) => return Err(error),
@@ -100,8 +101,8 @@ mod tests {
 
         ensure(&directory, &names(), now + DAY * 380).unwrap();
         let [same, second] = files(&directory);
-        assert_eq!(same, ca, "clients need not trust anew");
-        assert_ne!(second, first, "it would have ended soon");
+        assert_eq!(same, ca, "the CA must not change");
+        assert_ne!(second, first, "the certificate was close to expiry");
 
         let mut more = names();
         more.push("10.9.9.9".to_owned());

@@ -1,4 +1,4 @@
-//! A certificate authority in a directory: that of `--tls auto`, or of `sarsen certs ca`.
+//! A certificate authority (CA) stored in a directory, for `--tls auto` and `sarsen certs ca`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -14,15 +14,15 @@ use crate::tls::details::Purpose;
 use crate::tls::files::{CertPair, FileMode, write_atomic};
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Clocks of clients may be behind by this much.
+/// Certificates are backdated by this much to tolerate clock skew.
 const BACKDATED: Duration = DAY;
 const CA_VALIDITY: Duration = DAY.saturating_mul(3650);
 
-/// Signs certificates.
+/// A CA that can issue certificates.
 pub(super) struct CertificateAuthority(Issuer<'static, KeyPair>);
 
 impl CertificateAuthority {
-    /// Where it is kept. The certificate is what clients are to trust.
+    /// Returns the paths of the CA's certificate and key.
     pub(super) fn files(directory: &Path) -> CertPair {
         CertPair {
             certificate: directory.join("sarsen-ca.crt"),
@@ -30,7 +30,7 @@ impl CertificateAuthority {
         }
     }
 
-    /// Makes a new one, in place of any that is there.
+    /// Creates a new CA, overwriting any existing one.
     pub(super) fn create(directory: &Path, now: SystemTime) -> Result<Self, Error> {
         let (files, key) = (Self::files(directory), KeyPair::generate()?);
         let mut params = ca_params(&key);
@@ -47,7 +47,7 @@ impl CertificateAuthority {
         Ok(Self(Issuer::new(ca_params(&key), key)))
     }
 
-    /// A certificate for `key`, as PEM.
+    /// Issues a certificate for `key`, as PEM.
     pub(super) fn sign(
         &self,
         key: &KeyPair,
@@ -65,7 +65,7 @@ impl CertificateAuthority {
         };
         let mut params = CertificateParams::new(names)?;
         params.distinguished_name.push(DnType::CommonName, name);
-        // By default it follows from the key, and would repeat at a renewal.
+        // The default serial number is derived from the key, and would repeat on renewal.
         let serial =
             getrandom::u64().map_err(|_| Error::Setup(rustls::Error::FailedToGetRandomBytes));
         params.serial_number = Some(serial?.into());
@@ -78,7 +78,7 @@ impl CertificateAuthority {
     }
 }
 
-/// Everything about the authority but its dates follows from its key.
+/// Returns the CA's parameters, except for its dates. They are derived from the key alone.
 fn ca_params(key: &KeyPair) -> CertificateParams {
     let mut params = CertificateParams::default();
     let id = params.key_identifier(key).into_iter().take(8);

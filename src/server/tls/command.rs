@@ -1,4 +1,4 @@
-//! `sarsen certs`: makes, shows, checks and renews certificates in files.
+//! `sarsen certs`: creates, shows, checks and renews certificate files.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -12,7 +12,7 @@ use crate::tls::details::{CertInfo, Purpose, format_date};
 use crate::tls::files::{self, CA_DIR, CertPair, FileMode, pairs_in_subdirs, write_atomic};
 use crate::tls::trust::{covers_name, verify};
 
-/// Does it, and answers with what to print.
+/// Runs the command and returns its output.
 pub(crate) fn run(certs: &CertsCommand) -> Result<String, Error> {
     let password = certs.password.as_ref();
     match &certs.action {
@@ -57,15 +57,15 @@ fn issue(
     show(&pair.certificate)
 }
 
-/// The key stays, so that one file changes, at once.
+/// Renews a certificate with its existing key, so that a single file changes atomically.
 fn renew(signing: &SigningArgs, password: Option<&Secret>) -> Result<String, Error> {
     let pair = CertPair::in_directory(&signing.directory);
     let old = CertInfo::read(&pair.certificate)?;
     let new = sign(signing, &pair.key_pair(password)?, &old.purpose, password)?;
-    // Or whoever can write the old file could have any name signed.
+    // Without this check, write access to the old file would be enough to get any name signed.
     let ca = [CertificateAuthority::files(&signing.ca).certificate];
     if verify(&old, &ca, old.not_before).is_err() {
-        return Err(invalid(&pair.certificate, "not issued by this authority"));
+        return Err(invalid(&pair.certificate, "not issued by this CA"));
     }
     write_atomic(&pair.certificate, new, FileMode::Public)?;
     show(&pair.certificate)
@@ -81,7 +81,7 @@ fn sign(
     let path = CertificateAuthority::files(&signing.ca).certificate;
     let expiry = CertInfo::read(&path)?.not_after;
     if expiry < now + validity {
-        let problem = format!("expires on {}: ask for fewer --days", format_date(expiry));
+        let problem = format!("expires on {}: use a lower --days", format_date(expiry));
         return Err(invalid(&path, &problem));
     }
     CertificateAuthority::open(&signing.ca, password)?.sign(key, purpose, now, validity)
@@ -106,12 +106,12 @@ fn check(
         missing.retain(|name| !covers_name(&details.certificate, name));
     }
     match missing.first() {
-        Some(name) => Err(invalid(directory, &format!("no certificate is for {name}"))),
+        Some(name) => Err(invalid(directory, &format!("no certificate covers {name}"))),
         None => Ok(report),
     }
 }
 
-/// Whether a peer would accept the certificate from now on for so many days.
+/// Checks that a peer would accept the certificate for the next `days` days.
 fn check_validity(details: &CertInfo, ca_paths: &[PathBuf], days: u16) -> Result<String, String> {
     let (now, expiry) = (SystemTime::now(), format_date(details.not_after));
     if now < details.not_before {
@@ -129,14 +129,14 @@ fn check_validity(details: &CertInfo, ca_paths: &[PathBuf], days: u16) -> Result
         Ok(format!("self-signed, valid until {expiry}"))
     } else if let Err(reason) = verify(details, ca_paths, now) {
         Err(format!(
-            "no chain to an authority in CAs or of the system: {reason}"
+            "no chain to a CA in CAs/ or in the system bundle: {reason}"
         ))
     } else {
         Ok(format!("valid until {expiry}"))
     }
 }
 
-/// All that a server would read there.
+/// Lists the pairs that a server would load from `directory`.
 fn pairs(directory: &Path) -> Result<Vec<CertPair>, Error> {
     Ok([
         vec![CertPair::in_directory(directory)],
@@ -145,11 +145,11 @@ fn pairs(directory: &Path) -> Result<Vec<CertPair>, Error> {
     .concat())
 }
 
-/// No key is ever overwritten.
+/// Fails if either file exists, so that a key is never overwritten.
 fn ensure_absent(pair: CertPair) -> Result<CertPair, Error> {
     for path in [&pair.private_key, &pair.certificate] {
         if path.exists() {
-            return Err(invalid(path, "exists already"));
+            return Err(invalid(path, "already exists"));
         }
     }
     Ok(pair)

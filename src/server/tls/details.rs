@@ -1,4 +1,4 @@
-//! What a certificate says.
+//! Parsed fields of an X.509 certificate.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use x509_parser::time::ASN1Time;
 
 use crate::tls::{Error, files};
 
-/// Whom a certificate identifies.
+/// The identity that a certificate asserts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// A server with these DNS names and IP addresses.
@@ -25,7 +25,7 @@ pub(super) enum Purpose {
     Client(String),
 }
 
-/// The first certificate of a file, and the chain that it begins.
+/// The leaf certificate of a PEM file, with its intermediates.
 #[derive(Debug)]
 pub(super) struct CertInfo {
     pub(super) certificate: CertificateDer<'static>,
@@ -43,7 +43,7 @@ impl CertInfo {
     pub(super) fn read(path: &Path) -> Result<Self, Error> {
         let mut chain = files::chain(path)?.into_iter();
         let first = chain.next();
-        let first = first.ok_or_else(|| Error::pem(path, &"no certificate in it"))?;
+        let first = first.ok_or_else(|| Error::pem(path, &"the file contains no certificate"))?;
         Self::parse(&first, chain.collect()).map_err(|reason| Error::pem(path, &reason))
     }
 
@@ -77,7 +77,7 @@ impl CertInfo {
         })
     }
 
-    /// The DNS names and IP addresses for which a server may show it.
+    /// Returns the DNS names and IP addresses of a server certificate.
     pub(super) fn names(&self) -> &[String] {
         match &self.purpose {
             Purpose::Server(names) => names,

@@ -18,17 +18,17 @@ use crate::config::Secret;
 use crate::tls::details::CertInfo;
 use crate::tls::{Error, key};
 
-/// The sub-directory of trusted authorities, which holds no pair.
+/// The subdirectory of trusted CAs. It is not searched for server certificates.
 pub(super) const CA_DIR: &str = "CAs";
 
-/// A certificate chain and its key, each a path.
+/// The paths of a certificate chain and its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CertPair {
     pub(crate) certificate: PathBuf,
     pub(crate) private_key: PathBuf,
 }
 
-/// What tells that a file has changed.
+/// The modification times and sizes of a pair's files, for detecting changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FileStamp([Option<(SystemTime, u64)>; 2]);
 
@@ -40,7 +40,7 @@ impl CertPair {
         }
     }
 
-    /// Key and chain in one file, so that both change at once.
+    /// Returns a pair stored in one file, so that key and chain are replaced atomically.
     pub(crate) fn in_file(file: PathBuf) -> Self {
         Self {
             certificate: file.clone(),
@@ -69,7 +69,8 @@ impl CertPair {
         let key = key::read(&self.private_key, password)?;
         let key = default_provider().key_provider.load_private_key(key);
         let key = key.map_err(mismatch)?;
-        // Not left to rustls, which refuses the certificates of version 1 that `openssl x509 -req` makes.
+        // Checked here because rustls rejects the version 1 certificates that `openssl x509 -req`
+        // creates.
         if key.public_key().as_deref() != Some(&details.public_key[..]) {
             return Err(mismatch(InconsistentKeys::KeyMismatch.into()));
         }
@@ -77,12 +78,12 @@ impl CertPair {
         Ok((CertifiedKey::new(chain.cloned().collect(), key), details))
     }
 
-    /// The same, to show to another server.
+    /// Loads the pair for use as a client certificate.
     pub(crate) fn certified_key(&self, password: Option<&Secret>) -> Result<CertifiedKey, Error> {
         self.read(password).map(|(key, _)| key)
     }
 
-    /// The key, for making certificates; it must belong to the one that is there.
+    /// Loads the key for issuing or renewing, after checking that it matches the certificate.
     pub(super) fn key_pair(&self, password: Option<&Secret>) -> Result<KeyPair, Error> {
         self.read(password)?;
         Ok(KeyPair::try_from(&key::read(&self.private_key, password)?)?)
@@ -93,20 +94,20 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {
     fs::read(path).map_err(Error::file(path))
 }
 
-/// All certificates in a file.
+/// Reads all certificates in a PEM file.
 pub(super) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let chain: Result<_, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
     chain.map_err(|reason| Error::pem(path, &reason))
 }
 
-/// Who may read a file, as its mode.
+/// Unix file permissions.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum FileMode {
     Private = 0o600,
     Public = 0o644,
 }
 
-/// Writes a file, and makes its directory. A crash leaves the old content or the new one.
+/// Writes a file atomically and durably, creating its directory if needed.
 pub(super) fn write_atomic(
     path: &Path,
     content: impl AsRef<[u8]>,
@@ -130,7 +131,7 @@ pub(super) fn write_atomic(
     write().map_err(Error::file(path))
 }
 
-/// Waits until no other process works in a directory, which is made. Others wait until the file is dropped.
+/// Creates `directory` and waits for an exclusive lock on it. Dropping the file releases the lock.
 pub(super) fn lock(directory: &Path) -> Result<fs::File, Error> {
     let locked = create_and_open_dir(directory).and_then(|file| file.lock().map(|()| file));
     locked.map_err(Error::file(directory))
@@ -142,8 +143,8 @@ fn create_and_open_dir(directory: &Path) -> std::io::Result<fs::File> {
     fs::File::open(directory)
 }
 
-/// The pairs in the sub-directories of `directory`, by name. A directory with half a pair is
-/// listed, and fails when it is read.
+/// Lists the pairs in the subdirectories of `directory`, sorted by path. An incomplete pair is
+/// included, and fails when it is read.
 pub(crate) fn pairs_in_subdirs(directory: &Path) -> Result<Vec<CertPair>, Error> {
     let file_error = |reason| Error::File {
         path: directory.to_owned(),

@@ -6,7 +6,7 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConnection};
 
-/// Writes a self-signed pair, and answers with its certificate.
+/// Writes a self-signed pair and returns its certificate.
 fn write_pair(directory: &Path, name: &str) -> CertificateDer<'static> {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
@@ -30,8 +30,7 @@ fn load(tls: &Tls) -> Arc<Certificates> {
     Certificates::load(tls, &[]).unwrap().unwrap()
 }
 
-/// A whole handshake of a client that asks for `name` and trusts `roots` alone; the
-/// certificate that the server showed.
+/// Performs a handshake for `name`, trusting only `roots`, and returns the server's certificate.
 fn handshake(
     certificates: &Arc<Certificates>,
     roots: &[CertificateDer<'static>],
@@ -78,7 +77,7 @@ fn invalid_files_fail_with_one_line_error() {
     let key = fs::read_to_string(dir.path().join("private.key")).unwrap();
     write_pair(dir.path(), "b.example");
     fs::write(dir.path().join("private.key"), &key).unwrap();
-    assert!(failure().contains("do not go together"));
+    assert!(failure().contains("do not match"));
     let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
     fs::write(dir.path().join("private.key"), encrypted).unwrap();
     assert!(failure().contains("set SARSEN_CERT_PASSWD"));
@@ -133,7 +132,11 @@ fn reloads_valid_files_and_keeps_previous_on_error() {
     .unwrap();
     let (reloaded, errors) = certificates.refresh();
     assert_eq!((reloaded, errors.len()), (0, 1));
-    assert_eq!(certificates.refresh().1.len(), 0, "said once");
+    assert_eq!(
+        certificates.refresh().1.len(),
+        0,
+        "an error is reported only once"
+    );
     assert_eq!(
         handshake(&certificates, from_ref(&first), "a.example"),
         Ok(first.clone())

@@ -1,4 +1,4 @@
-//! Whom this server trusts when it asks others, or when they show a certificate, and how it shows who it is.
+//! Trusted CAs for outgoing connections and for verifying client certificates.
 
 use std::fs;
 use std::io;
@@ -19,12 +19,12 @@ use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
 use super::Error;
 use super::details::{CertInfo, Purpose};
 
-/// TLS for its own requests, by the authorities in these files and directories, as far as they are there.
+/// Builds a TLS client configuration that trusts the CAs in `ca_paths`. Missing paths are ignored.
 pub(crate) fn client_config(ca_paths: &[PathBuf]) -> ClientConfig {
     client_builder(ca_paths).with_no_client_auth()
 }
 
-/// The same, for those who want to see a certificate.
+/// Like [`client_config`], with a client certificate for mutual TLS.
 pub(crate) fn client_config_with_cert(
     ca_paths: &[PathBuf],
     (certificate, key): &(PathBuf, PathBuf),
@@ -40,14 +40,14 @@ pub(crate) fn client_config_with_cert(
 fn client_builder(ca_paths: &[PathBuf]) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
     let config = config.with_safe_default_protocol_versions();
-    let config = config.expect("the provider knows the default versions");
+    let config = config.expect("the provider supports the default TLS versions");
     let verifier = cli::CertVerifier::new(load_certificates(ca_paths), Vec::new());
     let config = config.dangerous();
     config.with_custom_certificate_verifier(Arc::new(verifier))
 }
 
-/// Looks at what clients show, who need not show anything, by the authorities in these places. Without a place, nobody is
-/// asked for a certificate.
+/// Builds a verifier for optional client certificates. If `ca_paths` is empty, no certificate is
+/// requested.
 pub(super) fn client_verifier(ca_paths: &[PathBuf]) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     if ca_paths.is_empty() {
         return Ok(WebPkiClientVerifier::no_client_auth());
@@ -61,7 +61,7 @@ pub(super) fn client_verifier(ca_paths: &[PathBuf]) -> Result<Arc<dyn ClientCert
     })
 }
 
-/// Whether the chain leads to an authority in these places, and is valid for its purpose at that time.
+/// Verifies that the chain leads to a CA in `ca_paths` and is valid for its purpose at time `at`.
 pub(super) fn verify(
     details: &CertInfo,
     ca_paths: &[PathBuf],
@@ -89,7 +89,7 @@ pub(super) fn verify(
     }
 }
 
-/// Whether a certificate is for this DNS name or IP address.
+/// Returns whether a certificate covers a DNS name or IP address.
 pub(super) fn covers_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     let parsed = ParsedCertificate::try_from(certificate).ok();
     let both = parsed.zip(ServerName::try_from(name).ok());
@@ -110,7 +110,7 @@ fn load_certificates(ca_paths: &[PathBuf]) -> Vec<CertificateDer<'static>> {
         let (added, invalid) = RootCertStore::empty().add_parsable_certificates(found.clone());
         if added == 0 || invalid > 0 {
             let file = file.display();
-            tracing::warn!(%file, added, invalid, "not all of these authorities are understood");
+            tracing::warn!(%file, added, invalid, "failed to parse some or all CA certificates in file");
         }
         all.extend(found);
     }

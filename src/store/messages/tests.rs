@@ -1,4 +1,4 @@
-//! Errands and their outcomes on their way, whole and damaged.
+//! Encoding tests for forwarded requests and responses.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -225,7 +225,7 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
     prop_oneof![outcome.prop_map(Ok), error.prop_map(Err)]
 }
 
-/// Reads it as everything that may come, and uses what can be read.
+/// Decodes `bytes` as every message type, and uses any frames that result.
 fn decode_any(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     let _ = decode_message::<ForwardResult>(bytes.clone());
@@ -273,8 +273,7 @@ proptest! {
     }
 }
 
-/// Fails if a process that refuses an errand is not understood: its sender would not look for the
-/// holder again.
+/// A sender that did not recognise these errors would not retry on the new leaseholder.
 #[test]
 fn lease_errors_survive_encoding() {
     for error in [NOT_LEASEHOLDER, LEASE_LOST, FENCED] {

@@ -1,4 +1,4 @@
-//! Policies and questions from a seed, of few words: so that they meet.
+//! Generates policies and requests from a seed. The vocabulary is small, so that they often match.
 
 use serde_json::{Map, Value, json};
 
@@ -131,7 +131,7 @@ const CONDITIONS: [(&[&str], &[&str], &[&str]); 7] = [
     ),
 ];
 
-/// What a seed makes of chance.
+/// A seeded generator of policies and requests.
 pub(super) struct Rng(u64);
 
 impl Rng {

@@ -1,4 +1,4 @@
-//! The language as the IAM User Guide tells it, read from the document for every question.
+//! A reference evaluator that follows the IAM User Guide and interprets the JSON for each request.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::PolicyDocuments;
 
-/// Whoever asks.
+/// The caller of a generated request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TestCaller {
     Anonymous,
@@ -15,14 +15,14 @@ pub(super) enum TestCaller {
     User(&'static str),
 }
 
-/// A question, and all that is known of it.
+/// A generated request with its condition values.
 #[derive(Debug)]
 pub(super) struct TestRequest {
     pub(super) caller: TestCaller,
     pub(super) action: &'static str,
-    /// Empty, a bucket, or an object behind its bucket and a slash.
+    /// Empty, `bucket` or `bucket/key`.
     pub(super) resource: &'static str,
-    /// By keys in lower case.
+    /// Condition values by lower-case key.
     pub(super) values: BTreeMap<&'static str, Vec<&'static str>>,
 }
 
@@ -33,7 +33,7 @@ enum Decision {
     Deny,
 }
 
-/// Whether somebody may, by the policies of the user, the bucket and the key.
+/// Returns whether the user, bucket and inline policies together allow the request.
 pub(super) fn is_authorized(documents: &PolicyDocuments, request: &TestRequest) -> bool {
     let policy_actions = [
         "s3:DeleteBucketPolicy",
@@ -84,7 +84,7 @@ fn evaluate(policy: &Value, for_bucket: bool, request: &TestRequest) -> Decision
     decision
 }
 
-/// One, or a list.
+/// Returns a single value or an array as a list.
 fn list(value: &Value) -> Vec<&Value> {
     match value {
         Value::Array(all) => all.iter().collect(),
@@ -100,7 +100,7 @@ fn strings(value: &Value) -> Vec<&str> {
         .collect()
 }
 
-/// Whether a statement names something, or does not by `Not`.
+/// Evaluates the element `field` of a statement, or its `Not` form.
 fn element_matches(statement: &Value, field: &str, is_match: impl Fn(&str) -> bool) -> bool {
     let names = |value: &Value| match value.get("AWS") {
         Some(names) => strings(names).into_iter().any(&is_match),
@@ -138,17 +138,17 @@ fn resource_matches(statement: &Value, for_bucket: bool, request: &TestRequest) 
     })
 }
 
-/// One place of a pattern.
+/// One element of a pattern.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Token {
     Char(char),
     One,
     Any,
-    /// What no text has.
+    /// An unresolved variable, which matches nothing.
     Never,
 }
 
-/// A pattern with its variables replaced.
+/// Tokenises a pattern and substitutes its variables.
 fn tokenize(pattern: &str, values: &BTreeMap<&'static str, Vec<&'static str>>) -> Vec<Token> {
     let mut tokens = Vec::new();
     let mut rest = pattern;
@@ -269,7 +269,7 @@ fn compare(operator: &str, expected: &str, value: &str, request: &TestRequest) -
         "StringLike" => glob_matches(&tokenize(expected, &request.values), value),
         "Bool" => expected == value,
         "IpAddress" => network_contains(expected, value),
-        // Our names have colons in no variable, and no wildcard for several parts.
+        // Generated ARNs have no variables with colons, and no wildcard that spans components.
         "ArnEquals" | "ArnLike" => {
             let (expected, value): (Vec<_>, Vec<_>) = (
                 expected.splitn(6, ':').collect(),
@@ -289,7 +289,7 @@ fn compare(operator: &str, expected: &str, value: &str, request: &TestRequest) -
     }
 }
 
-/// The dates that are asked for.
+/// Converts the dates that the generator uses to Unix time.
 fn seconds(text: &str) -> f64 {
     match text {
         "2020-01-01T00:00:00Z" => 1_577_836_800.0,

@@ -1,4 +1,4 @@
-//! `admin config`: settings of a deployment that change while it runs.
+//! `admin config`: manages a deployment's runtime settings.
 
 use std::io::{read_to_string, stdin};
 
@@ -16,66 +16,66 @@ use crate::output::format_time;
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
-/// What is done about settings.
+/// Subcommands of `admin config`.
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Print the settings of a subsystem, or which ones there are.
+    /// Show a subsystem's settings, or list the subsystems.
     Get(SubsystemArgs),
-    /// Change settings, which count at once; without any, print which ones there are.
+    /// Change settings with immediate effect, or list the available settings if none are given.
     Set {
         #[command(flatten)]
         subsystem: SubsystemArgs,
-        /// Such as requests_max=64.
+        /// Settings to change, such as requests_max=64.
         #[arg(value_name = "KEY=VALUE")]
         settings: Vec<String>,
-        /// Print which ones there are by the names of their variables.
+        /// List the available settings as environment variable names.
         #[arg(long, conflicts_with = "settings")]
         env: bool,
     },
-    /// Have settings be as if nobody had set them.
+    /// Reset settings to their defaults.
     Reset {
         #[command(flatten)]
         subsystem: SubsystemArgs,
-        /// Only these.
+        /// Settings to reset (default: all in the subsystem).
         #[arg(value_name = "KEY")]
         keys: Vec<String>,
     },
-    /// List what was set, and when.
+    /// List past configuration changes.
     History {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// How many changes at most, the last ones.
+        /// Number of recent changes to show.
         #[arg(short = 'n', long, default_value_t = 10)]
         count: u32,
-        /// Forget all of them.
+        /// Delete the history.
         #[arg(short, long)]
         clear: bool,
     },
-    /// Have all settings be as they were.
+    /// Restore the settings from a history entry.
     Restore {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// What `admin config history` says before it.
+        /// The RestoreId shown by `admin config history`.
         restore_id: String,
     },
     /// Print all settings, for `admin config import`.
     Export {
-        /// The server.
+        /// Server alias.
         alias: String,
     },
-    /// Have all settings be as the standard input says.
+    /// Replace all settings with those read from standard input.
     Import {
-        /// The server.
+        /// Server alias.
         alias: String,
     },
 }
 
-/// Settings that belong together.
+/// Identifies a configuration subsystem.
 #[derive(Args)]
 pub(crate) struct SubsystemArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Such as api.
+    /// Subsystem name, such as api.
     #[arg(value_name = "SUBSYSTEM")]
     name: Option<String>,
 }
@@ -134,7 +134,7 @@ impl ConfigCommand {
             Self::History { clear: true, .. } => {
                 let clear = AdminRequest::new(&client, Method::DELETE, "clear-config-history-kv");
                 clear.query("restoreId", "all").send().await?;
-                let message = "The history of settings is forgotten.";
+                let message = "Cleared the configuration history.";
                 session.output.print(json!({ "entries": null }), message)
             }
             Self::History { count, .. } => print_history(session, &client, count).await,
@@ -142,9 +142,7 @@ impl ConfigCommand {
                 let restore = AdminRequest::new(&client, Method::PUT, "restore-config-history-kv");
                 restore.query("restoreId", &restore_id).send().await?;
                 let record = json!({ "restoreID": restore_id });
-                session
-                    .output
-                    .print(record, "Settings are as they were then.")
+                session.output.print(record, "Restored the settings.")
             }
             Self::Export { .. } => {
                 let export = AdminRequest::new(&client, Method::GET, "config");
@@ -163,13 +161,13 @@ impl ConfigCommand {
 }
 
 impl SubsystemArgs {
-    /// To ask which settings it has, or which subsystems there are.
+    /// Builds a request that lists the subsystem's settings, or all subsystems if none is named.
     fn help_request<'a>(&self, client: &'a S3Client) -> AdminRequest<'a> {
         let request = AdminRequest::new(client, Method::GET, "help-config-kv").query("key", "");
         request.query("subSys", self.name.as_deref().unwrap_or_default())
     }
 
-    /// Itself, and what is said of it.
+    /// Joins the subsystem name and `words` into one configuration line.
     fn config_line(&self, words: &[String]) -> String {
         let name = self.name.iter();
         let line: Vec<&str> = name.chain(words).map(String::as_str).collect();
@@ -197,7 +195,7 @@ fn print_applied(session: &Session) -> Result<(), Error> {
         .print(json!({}), "Successfully applied new settings.")
 }
 
-/// A line of settings in the fields of `mc`; `None` for a comment.
+/// Converts a configuration line to `mc`'s JSON format. Returns `None` for a comment.
 fn parse_config_line(line: &str) -> Option<Value> {
     let mut is_quoted = false;
     let mut words = line.split(|ch| {
@@ -216,14 +214,16 @@ fn parse_config_line(line: &str) -> Option<Value> {
     })
 }
 
-/// Settings as they are sent. Shells take quotation marks away, and servers need them around spaces.
+/// Quotes values that contain whitespace. The server requires the quotes that the shell removed.
 pub(crate) fn quote_settings(settings: &[String]) -> Result<Vec<String>, Error> {
     let quote = |setting: &String| match setting.split_once('=') {
         Some((key, value)) if value.contains(char::is_whitespace) && !value.contains('"') => {
             Ok(format!("{key}=\"{value}\""))
         }
         Some(_) => Ok(setting.clone()),
-        None => Err(Error::Usage(format!("`{setting}` is not like KEY=VALUE"))),
+        None => Err(Error::Usage(format!(
+            "invalid setting `{setting}`: expected KEY=VALUE"
+        ))),
     };
     settings.iter().map(quote).collect()
 }

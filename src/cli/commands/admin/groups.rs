@@ -1,4 +1,4 @@
-//! `admin group`.
+//! `admin group`: manages IAM groups.
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -10,46 +10,46 @@ use crate::error::Error;
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
-/// What is done about groups.
+/// Subcommands of `admin group`.
 #[derive(Subcommand)]
 pub(crate) enum GroupCommand {
-    /// Make users members of a group, which is made if it is not there.
+    /// Add users to a group, creating the group if needed.
     Add {
         #[command(flatten)]
         group: GroupArgs,
-        /// The users.
+        /// Users to add.
         #[arg(value_name = "USER", required = true)]
         members: Vec<String>,
     },
-    /// Take users out of a group, or remove one that is empty.
+    /// Remove users from a group, or remove an empty group.
     #[command(visible_alias = "rm")]
     Remove {
         #[command(flatten)]
         group: GroupArgs,
-        /// The users; without any, the group itself goes.
+        /// Users to remove. If omitted, the group itself is removed.
         #[arg(value_name = "USER")]
         members: Vec<String>,
     },
-    /// Say what is known of a group.
+    /// Show a group's status, policies and members.
     Info(GroupArgs),
     /// List all groups.
     #[command(visible_alias = "ls")]
     List {
-        /// The server.
+        /// Server alias.
         alias: String,
     },
-    /// Give members the policies of a group again.
+    /// Enable a group.
     Enable(GroupArgs),
-    /// Give members the policies of a group no more.
+    /// Disable a group, so that its policies no longer apply to its members.
     Disable(GroupArgs),
 }
 
-/// One group.
+/// Identifies a group.
 #[derive(Args)]
 pub(crate) struct GroupArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The group.
+    /// Group name.
     #[arg(value_name = "GROUP")]
     name: String,
 }
@@ -154,7 +154,7 @@ async fn get_group(client: &S3Client, name: &str) -> Result<GroupInfo, Error> {
         .await
 }
 
-/// The policies that a group has.
+/// Returns the names of the policies attached to a group.
 pub(crate) async fn policies(client: &S3Client, name: &str) -> Result<Vec<String>, Error> {
     let policies = get_group(client, name).await?.policy;
     let policies = policies.split(',').filter(|policy| !policy.is_empty());

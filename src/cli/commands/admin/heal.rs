@@ -1,4 +1,4 @@
-//! `admin heal`: what heals by itself, and what an operator wants healed now.
+//! `admin heal`: runs heal jobs and shows the status of background healing.
 
 use std::time::Instant;
 
@@ -13,34 +13,35 @@ use crate::error::Error;
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
-/// Has objects looked at and mended.
+/// Arguments of `admin heal`.
 #[derive(Args)]
 pub(crate) struct HealArgs {
-    /// Read every shard, and do not only look for it.
+    /// Scan mode: `normal` checks that shards exist, `deep` also reads and verifies them.
     #[arg(long, value_parser = ["normal", "deep"], default_value = "normal")]
     scan: String,
-    /// Even if the same is being healed already.
+    /// Start even if a heal of the same path is running.
     #[arg(short, long)]
     force_start: bool,
-    /// End the heal that is under way.
+    /// Stop the running heal.
     #[arg(short = 's', long, conflicts_with = "force_start")]
     force_stop: bool,
-    /// All buckets; without it, of ALIAS is said what heals by itself. In a bucket all is healed anyway.
+    /// Heal all buckets of ALIAS instead of showing the background heal status. A bucket or folder
+    /// is always healed recursively.
     #[arg(short, long)]
     recursive: bool,
-    /// Only look, and mend nothing.
+    /// Check objects without repairing them.
     #[arg(short = 'n', long)]
     dry_run: bool,
-    /// Remove what is left of objects that were never whole.
+    /// Remove dangling data left by incomplete writes.
     #[arg(long)]
     remove: bool,
-    /// Of what heals by itself: name every drive, also those that are well.
+    /// Include healthy drives in the background heal status.
     #[arg(short, long)]
     verbose: bool,
-    /// The same.
+    /// Same as --verbose.
     #[arg(short, long)]
     all_drives: bool,
-    /// No question is asked, whether this is said or not.
+    /// Ignored; there is no confirmation prompt.
     #[arg(long = "force")]
     _force: bool,
     /// ALIAS, ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
@@ -66,7 +67,7 @@ impl HealArgs {
             request.query("forceStop", "true").send().await?;
             return session
                 .output
-                .print(json!({ "alias": self.path }), "The heal has ended.");
+                .print(json!({ "alias": self.path }), "Heal stopped.");
         }
         if self.force_start {
             request = request.query("forceStart", "true");
@@ -106,7 +107,7 @@ impl HealArgs {
                     });
                     session
                         .output
-                        .print(record, format!("{} objects are whole.", objects - failed))?;
+                        .print(record, format!("{} objects are healthy.", objects - failed))?;
                     return match failed == 0 || self.dry_run {
                         true => Ok(()),
                         false => Err(Error::PartialFailure(failed)),
@@ -158,7 +159,7 @@ impl HealArgs {
     }
 }
 
-/// MinIO writes the names of these fields with capitals.
+/// Lowercases the top-level field names, which MinIO capitalizes.
 fn lowercase_keys(fields: Map<String, Value>) -> Value {
     fields
         .into_iter()
@@ -172,12 +173,12 @@ fn count_drives(snapshot: &Value, state: &str) -> usize {
         .count()
 }
 
-/// How many drives have all of an object that should.
+/// Returns the number of drives on which the item is intact. `phase` is `before` or `after`.
 fn healthy_drives(item: &Value, phase: &str) -> usize {
     count_drives(&item[phase], "ok")
 }
 
-/// What was looked at, in the fields of `mc`.
+/// Converts a heal result to `mc`'s JSON format.
 fn item_record(item: &Value, name: &str) -> Value {
     let (kind, name, size) = match str_field(item, "type") {
         kind @ ("object" | "bucket") => (kind, name.to_owned(), item["objectSize"].as_u64()),
@@ -189,13 +190,13 @@ fn item_record(item: &Value, name: &str) -> Value {
     })
 }
 
-/// How an object is, in the fields of `mc`.
+/// Summarizes the item's drive states before or after healing, in `mc`'s JSON format.
 fn health_record(item: &Value, phase: &str) -> Value {
     let (snapshot, online) = (&item[phase], healthy_drives(item, phase) as u64);
     let needed = item["dataBlocks"].as_u64().unwrap_or(0);
     let color = match online.checked_sub(needed) {
         _ if item["diskCount"] == online => "green",
-        // Of a bucket MinIO does not say how many drives there should be.
+        // MinIO does not report the expected drive count for buckets.
         Some(1..)
             if item["type"] != "object"
                 && array_items(&snapshot["drives"]).all(|drive| drive["state"] == "ok") =>
@@ -227,7 +228,7 @@ fn describe(item: &Value) -> String {
         healthy_drives(item, "after"),
     ) {
         ("", before, after) if before == after => format!("on {after} drives"),
-        ("", before, after) => format!("on {after} drives, before on {before}"),
+        ("", before, after) => format!("on {after} drives, previously {before}"),
         (reason, ..) => reason.to_owned(),
     }
 }
@@ -243,7 +244,7 @@ mod tests {
         let healed = item(&["ok", "missing"], &["ok", "ok"]);
         assert_eq!(
             (is_healthy(&healed), describe(&healed).as_str()),
-            (true, "on 2 drives, before on 1")
+            (true, "on 2 drives, previously 1")
         );
         assert!(!is_healthy(&item(&["ok", "missing"], &["ok", "missing"])));
         let failed = json!({ "type": "object", "diskCount": 2, "detail": "too few drives" });

@@ -1,4 +1,4 @@
-//! `admin info`: how a deployment is.
+//! `admin info`: shows the status of a deployment.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
 
-/// Nodes ask for news every second: one that had no answer for longer than so many is cut off.
+/// Nodes refresh the cluster state every second, so a node with older state is likely partitioned.
 const MAX_CLUSTER_STATE_AGE_SECS: u64 = 5;
 
-/// Says how a deployment is.
+/// Arguments of `admin info`.
 #[derive(Args)]
 pub(crate) struct InfoArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Only nodes that are offline, or have a drive that is.
+    /// Show only nodes that are offline or have an offline drive.
     #[arg(long)]
     offline: bool,
 }
@@ -43,7 +43,7 @@ impl InfoArgs {
     }
 }
 
-/// For people: each node, and what there is in all.
+/// Formats the status of each node, followed by deployment totals.
 fn format_info(info: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     for node in info["servers"].as_array().into_iter().flatten() {
@@ -131,7 +131,7 @@ fn fault_tolerance(tolerance: &Value) -> Vec<String> {
     kinds.into_iter().filter_map(line).collect()
 }
 
-/// Where keys come from, and what is wrong with that.
+/// Formats the master key source, its status, and any error or advice.
 fn format_kms_status(status: &Value) -> Option<String> {
     let text = |name: &str| status[name].as_str();
     let line = format!(
@@ -146,7 +146,7 @@ fn format_kms_status(status: &Value) -> Option<String> {
     })
 }
 
-/// The directory and the webhooks, and whether they answer.
+/// Formats the status of the LDAP server and the webhook targets.
 fn format_services(services: &Value) -> Vec<String> {
     let kinds = ["audit", "logger"].into_iter();
     let webhooks = kinds.filter_map(|kind| services[kind].as_array()).flatten();
@@ -158,7 +158,7 @@ fn format_services(services: &Value) -> Vec<String> {
     all.filter_map(line).collect()
 }
 
-/// The two largest units of a time.
+/// Formats a duration with its two most significant units.
 fn format_duration(time: Duration) -> String {
     let seconds = time.as_secs();
     let units = [

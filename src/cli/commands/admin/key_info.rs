@@ -1,4 +1,4 @@
-//! Which access keys there are, of programs and of sessions, and what is known of each.
+//! Lists and describes access keys: service accounts and STS sessions.
 
 use clap::Args;
 use http::Method;
@@ -9,42 +9,42 @@ use crate::admin::{AdminRequest, array_items, str_field};
 use crate::error::Error;
 use crate::session::Session;
 
-/// Where a server tells of a key.
+/// Admin API route that describes any access key. The next two each cover one type.
 pub(crate) const ACCESS_KEY_INFO: &str = "info-access-key";
 pub(crate) const SERVICE_ACCOUNT_INFO: &str = "info-service-account";
 pub(crate) const SESSION_INFO: &str = "temporary-account-info";
 
-/// Which keys are listed.
+/// Selects the access keys to list.
 #[derive(Args)]
 #[group(skip)]
 pub(crate) struct ListKeysArgs {
-    /// The server. For the guests of one OpenID provider, ALIAS:NAME.
+    /// Server alias, or ALIAS:NAME to select one OIDC provider.
     alias: String,
-    /// Of these users; without any, of all whom the alias may see.
+    /// Users whose keys to list (default: all that the alias's user may view).
     #[arg(value_name = "USER", group = "whose")]
     users: Vec<String>,
-    /// Of all users.
+    /// List the keys of all users.
     #[arg(long, group = "whose")]
     all: bool,
-    /// Of the user of the alias.
+    /// List the keys of the alias's own user.
     #[arg(long = "self", group = "whose")]
     own: bool,
-    /// Only those of programs.
+    /// List only service accounts.
     #[arg(long, group = "only")]
     svcacc_only: bool,
-    /// Only those of sessions.
+    /// List only temporary (STS) credentials.
     #[arg(long, group = "only")]
     temp_only: bool,
-    /// Only their users.
+    /// List only the users, without their keys.
     #[arg(long, group = "only")]
     users_only: bool,
 }
 
 impl ListKeysArgs {
-    /// Lists them by user, of those whom a realm knows: `builtin`, `ldap` or `openid`.
+    /// Lists keys grouped by user. `idp` is `builtin`, `ldap` or `openid`.
     pub(crate) async fn run(self, session: &Session, idp: &str) -> Result<(), Error> {
         let response = self.fetch(session, idp).await?;
-        // Guests come in a list of their providers, all others by their names.
+        // The OIDC response is an array of providers. The others are maps keyed by user name.
         for provider in array_items(&response) {
             let users = array_items(&provider["users"])
                 .map(|oidc_user| format_user_keys(str_field(oidc_user, "ID"), oidc_user));
@@ -61,7 +61,7 @@ impl ListKeysArgs {
         Ok(())
     }
 
-    /// Lists those of the programs of users one by one, in the way that old servers know, too.
+    /// Lists service accounts with one request per user, which older servers also support.
     pub(crate) async fn run_flat(self, session: &Session) -> Result<(), Error> {
         if self.users.is_empty() || self.temp_only || self.users_only {
             return self.run(session, "builtin").await;
@@ -136,7 +136,7 @@ fn format_user_keys(user: &str, keys: &Value) -> String {
     lines.join("\n")
 }
 
-/// The beginning of time stands for none.
+/// Returns a key's expiration time, or `no-expiry` if it is missing or the Unix epoch.
 pub(super) fn format_expiration(key: &Value) -> &str {
     let expiration = str_field(key, "expiration");
     match parse_iso8601(expiration) {
@@ -145,15 +145,15 @@ pub(super) fn format_expiration(key: &Value) -> &str {
     }
 }
 
-/// Which key is told of.
+/// Selects the access keys to describe.
 #[derive(Args)]
 pub(crate) struct KeyInfoArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The access keys.
+    /// Access keys to show.
     #[arg(value_name = "ACCESS-KEY", required = true)]
     names: Vec<String>,
-    /// Print only its policy.
+    /// Print only the key's policy.
     #[arg(long)]
     policy: bool,
 }
@@ -168,7 +168,7 @@ impl KeyInfoArgs {
                     .read_encrypted_json()
             };
             let response = match request(path).await {
-                // Older releases of MinIO tell of each kind apart.
+                // Older MinIO releases only have a separate route for each key type.
                 Err(error) if error.code() == "XMinioAdminVersionMismatch" => {
                     match request(SERVICE_ACCOUNT_INFO).await {
                         Err(error) => request(SESSION_INFO).await.map_err(|_| error),
@@ -189,7 +189,7 @@ impl KeyInfoArgs {
         if self.policy {
             return match &info["policy"] {
                 Value::Null => Err(Error::Usage(format!(
-                    "`{name}` has no policy but those of its user"
+                    "`{name}` has no policy of its own and inherits those of its user"
                 ))),
                 policy => session.output.print_line(format!("{policy:#}")),
             };

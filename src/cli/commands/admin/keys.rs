@@ -1,4 +1,4 @@
-//! `admin accesskey`, and `admin user svcacct`, which is the same in older words.
+//! `admin accesskey` and its older name `admin user svcacct`: manage service accounts.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,15 +20,15 @@ use crate::error::Error;
 use crate::s3_client::{S3Client, now};
 use crate::session::Session;
 
-/// What is done about access keys.
+/// Subcommands of `admin accesskey`.
 #[derive(Subcommand)]
 pub(crate) enum AccessKeyCommand {
-    /// Make an access key that may do what its user may, or less.
+    /// Create an access key with at most its user's permissions.
     #[command(alias = "add")]
     Create {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// Whose it is; without it, that of the alias.
+        /// User who owns the key (default: the alias's user).
         user: Option<String>,
         #[command(flatten)]
         args: CreateKeyArgs,
@@ -47,59 +47,59 @@ pub(crate) enum AccessKeyCommand {
     /// Remove an access key.
     #[command(visible_alias = "rm")]
     Remove(KeyArgs),
-    /// Say what is known of an access key.
+    /// Show the details of an access key.
     Info(KeyInfoArgs),
-    /// Let programs sign with it again.
+    /// Enable an access key.
     Enable(KeyArgs),
-    /// Refuse it.
+    /// Disable an access key.
     Disable(KeyArgs),
-    /// End the sessions of a user, which are temporary access keys.
+    /// Revoke a user's STS sessions (temporary credentials).
     StsRevoke(RevokeSessionsArgs),
 }
 
-/// An access key that is to be made.
+/// Flags for a new access key.
 #[derive(Args)]
 pub(crate) struct CreateKeyArgs {
-    /// Made if it is left out.
+    /// Access key ID. Generated if omitted.
     #[arg(long)]
     access_key: Option<String>,
     #[command(flatten)]
     settings: KeySettingsArgs,
 }
 
-/// One access key.
+/// Identifies an access key.
 #[derive(Args)]
 pub(crate) struct KeyArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The access key.
+    /// Access key ID.
     #[arg(value_name = "ACCESS-KEY")]
     access_key: String,
 }
 
-/// Whose sessions are to end.
+/// Selects the sessions to revoke.
 #[derive(Args)]
 pub(crate) struct RevokeSessionsArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Whose they are; without it, of the user of the alias, or of all guests.
+    /// User whose sessions to revoke (default: the alias's user or, for OIDC, all users).
     user: Option<String>,
-    /// All of them, which is the rule.
+    /// Revoke sessions of every token type (default).
     #[arg(long = "all", conflicts_with = "token_type")]
     _all: bool,
-    /// Those of the user of the alias.
+    /// Revoke the sessions of the alias's own user.
     #[arg(long = "self", conflicts_with = "user")]
     own: bool,
-    /// Only those that were begun with this type.
+    /// Revoke only sessions created with this token type.
     #[arg(long)]
     token_type: Option<String>,
 }
 
 impl RevokeSessionsArgs {
-    /// Ends them. Who knows whose they are: `builtin`, `ldap` or `openid`.
+    /// Revokes the sessions. `idp` is `builtin`, `ldap` or `openid`.
     pub(crate) async fn revoke(&self, session: &Session, idp: &str) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        // Among guests, nobody is everybody.
+        // For `openid`, omitting the user means all users, so `--self` must use `builtin`.
         let idp = if self.own { "builtin" } else { idp };
         let mut request = AdminRequest::new(&client, Method::POST, &format!("revoke-tokens/{idp}"));
         request = match &self.token_type {
@@ -110,43 +110,44 @@ impl RevokeSessionsArgs {
             request = request.query("user", user);
         }
         request.send().await?;
-        let line = "Ended the sessions successfully.";
+        let line = "Revoked the sessions successfully.";
         session.output.print(json!({ "user": self.user }), line)
     }
 }
 
-/// A secret may begin with a hyphen. A word that begins with two is the flag behind one that was forgotten.
+/// Accepts a secret key that starts with one hyphen. Two hyphens mean that the value was omitted
+/// and the next flag was consumed instead.
 fn parse_secret_key(text: &str) -> Result<String, &'static str> {
     match text.starts_with("--") {
-        true => Err("this is a flag, and the secret key is missing"),
+        true => Err("the secret key is missing; this value looks like a flag"),
         false => Ok(text.to_owned()),
     }
 }
 
-/// What can be said of an access key.
+/// The configurable properties of an access key.
 #[derive(Args)]
 pub(crate) struct KeySettingsArgs {
-    /// The secret key; one is made for a new access key if it is left out.
+    /// Secret key. Generated for a new access key if omitted.
     #[arg(long, allow_hyphen_values = true, value_parser = parse_secret_key)]
     secret_key: Option<String>,
-    /// A file of JSON with what it may do, of all that its user may.
+    /// JSON policy file that restricts the key to a subset of its user's permissions.
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
-    /// What people call it.
+    /// Display name.
     #[arg(long)]
     name: Option<String>,
-    /// What it is for.
+    /// Description of the key's purpose.
     #[arg(long, alias = "comment")]
     description: Option<String>,
-    /// When it ends, such as 2027-01-31 or 2027-01-31T12:00:00Z.
+    /// Expiration date, such as 2027-01-31 or 2027-01-31T12:00:00Z.
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     expiry: Option<Timestamp>,
-    /// After which time it ends, such as 30d.
+    /// Time until expiration, such as 30d.
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "expiry")]
     expiry_duration: Option<Duration>,
 }
 
-/// Reads a date with or without a time, which is that of UTC.
+/// Parses a date with an optional time. The time zone defaults to UTC.
 pub(crate) fn parse_date(text: &str) -> Result<Timestamp, String> {
     let timestamp = match text.len() {
         10 => format!("{text}T00:00:00Z"),
@@ -155,11 +156,11 @@ pub(crate) fn parse_date(text: &str) -> Result<Timestamp, String> {
         _ => text.to_owned(),
     };
     parse_iso8601(&timestamp)
-        .ok_or_else(|| "it must be like 2027-01-31 or 2027-01-31T12:00:00Z".to_owned())
+        .ok_or_else(|| "expected a date such as 2027-01-31 or 2027-01-31T12:00:00Z".to_owned())
 }
 
 impl KeySettingsArgs {
-    /// The fields that the server is told, each behind `prefix`.
+    /// Returns the request fields for the given flags, with `prefix` prepended in camel case.
     fn fields(&self, prefix: &str) -> Result<Map<String, Value>, Error> {
         let mut fields = Map::new();
         let mut put = |name: &str, value: Value| {
@@ -184,7 +185,10 @@ impl KeySettingsArgs {
             put(
                 "policy",
                 policy.map_err(|error| {
-                    Error::Usage(format!("`{}` is no policy: {error}", path.display()))
+                    Error::Usage(format!(
+                        "`{}` is not a valid policy: {error}",
+                        path.display()
+                    ))
                 })?,
             );
         }
@@ -213,7 +217,7 @@ struct Credentials {
 }
 
 impl AccessKeyCommand {
-    /// Does it about users whom a realm knows: `builtin` or `ldap`.
+    /// Runs the command for the users of `idp`, which is `builtin` or `ldap`.
     pub(crate) async fn run(self, session: &Session, idp: &str) -> Result<(), Error> {
         match self {
             Self::Create { alias, user, args } => {
@@ -228,7 +232,7 @@ impl AccessKeyCommand {
                 let fields = settings.fields("new")?;
                 if fields.is_empty() {
                     return Err(Error::Usage(
-                        "nothing is to be changed: add --secret-key, --policy or another flag"
+                        "no changes specified: add --secret-key, --policy or another flag"
                             .to_owned(),
                     ));
                 }
@@ -281,7 +285,7 @@ pub(crate) async fn create(
         .read_encrypted_json::<CreateKeyResponse>()
         .await?
         .credentials;
-    // The beginning of time stands for none.
+    // The Unix epoch means that the key does not expire.
     let expiration = expiration.unwrap_or_else(|| iso8601(Timestamp::default()));
     let record = json!({ "accessKey": access_key, "secretKey": secret_key, "accountStatus": "enabled", "expiration": expiration });
     let expires = format_expiration(&record).to_owned();

@@ -1,4 +1,4 @@
-//! `admin kms`: master keys, and the objects that are under old ones.
+//! `admin kms`: manages master keys and re-wraps object keys.
 
 use clap::Subcommand;
 use http::Method;
@@ -9,47 +9,48 @@ use crate::commands::batch;
 use crate::error::Error;
 use crate::session::Session;
 
-/// What is done about encryption.
+/// Subcommands of `admin kms`.
 #[derive(Subcommand)]
 pub(crate) enum KmsCommand {
-    /// Master keys.
+    /// Manage master keys.
     #[command(subcommand)]
     Key(MasterKeyCommand),
-    /// Bring all objects under the newest version of their key, and say which keys are still needed. It goes on if this ends.
+    /// Re-wrap all objects under the latest version of their master key, and list the keys still in
+    /// use. The job continues if the client exits.
     Rewrap {
-        /// The server.
+        /// Server alias.
         alias: String,
     },
 }
 
-/// What is done about master keys.
+/// Subcommands of `admin kms key`.
 #[derive(Subcommand)]
 pub(crate) enum MasterKeyCommand {
-    /// Make one.
+    /// Create a master key.
     Create {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// Its name.
+        /// Master key name.
         name: String,
     },
-    /// List them.
+    /// List master keys.
     #[command(alias = "ls")]
     List {
-        /// The server.
+        /// Server alias.
         alias: String,
     },
-    /// Try whether one works.
+    /// Test encryption and decryption with a master key.
     Status {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// Its name, unless it is the default key.
+        /// Master key name. If omitted, the default key is used.
         name: Option<String>,
     },
-    /// Give one a new version, for all that is written from now on.
+    /// Create a new version of a master key, for all future writes.
     Rotate {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// Its name, unless it is the default key.
+        /// Master key name. If omitted, the default key is used.
         name: Option<String>,
     },
 }
@@ -94,8 +95,9 @@ impl MasterKeyCommand {
             Self::Rotate { .. } => {
                 request(Method::POST, "key/rotate").send().await?;
                 let line = format!(
-                    "New objects get the new version; older ones by `admin kms rewrap {alias}`.\n\
-                     If the key is built-in, take a new backup with `sarsen ledger backup`."
+                    "New objects use the new key version. Run `admin kms rewrap {alias}` to \
+                     update existing ones.\nIf the key is built-in, take a new backup with \
+                     `sarsen cluster-state backup`."
                 );
                 output.print(json!({ "keyId": name }), line)
             }
@@ -114,7 +116,9 @@ impl MasterKeyCommand {
                     .as_str()
                     .or(status["decryption-error"].as_str())
                 {
-                    Some(reason) => Err(Error::Usage(format!("`{name}` does not work: {reason}"))),
+                    Some(reason) => Err(Error::Usage(format!(
+                        "master key `{name}` is unusable: {reason}"
+                    ))),
                     None => output.print(
                         json!({ "keyId": name }),
                         format!("Key: {name}\n   - Encryption ✔\n   - Decryption ✔"),

@@ -26,7 +26,7 @@ pub(crate) enum NodeCaCommand {
     ///
     /// After a leak, or the loss of a drive, node or backup, rotate the root password first.
     Rotate {
-        /// The server, by an alias with root's credentials.
+        /// Server alias with the root credentials.
         alias: String,
         /// Also replace the keys that sign session tokens, which ends all STS sessions.
         #[arg(long)]
@@ -34,7 +34,7 @@ pub(crate) enum NodeCaCommand {
     },
     /// Show the generation of the CA and the phase of its rotation on each node.
     Status {
-        /// The server's alias.
+        /// Server alias.
         alias: String,
     },
 }

@@ -1,4 +1,4 @@
-//! `admin service`, `decommission`, `rebalance`, `pool` and `cluster`: what operators do with a deployment.
+//! Deployment operations: `admin service`, `decommission`, `rebalance`, `pool` and `cluster`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,16 +16,17 @@ use crate::output::format_size;
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
-/// How long to wait before it is asked again how far something is.
+/// Delay between progress requests.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long all nodes together may take to restart.
+/// How long `--wait` waits for all nodes to restart.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Uptimes are whole seconds: a node that is younger cannot be told from one that has restarted.
+/// Uptime that every node must reach before `--wait` restarts it. Uptimes are whole seconds, so a
+/// younger node could be mistaken for one that has already restarted.
 const MIN_UPTIME_SECS: u64 = 3;
-/// How an archive begins.
+/// The first bytes of a ZIP archive.
 const ZIP_MAGIC: &[u8] = b"PK";
 
-/// The word of a value, as it is typed.
+/// Returns the command-line spelling of an enum value.
 pub(super) fn value_name(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value();
     value
@@ -33,31 +34,31 @@ pub(super) fn value_name(value: &impl ValueEnum) -> String {
         .unwrap_or_default()
 }
 
-/// Holds up all nodes, or ends them.
+/// Arguments of `admin service`.
 #[derive(Args)]
 pub(crate) struct ServiceArgs {
-    /// What they are to do.
+    /// Action to apply to all nodes.
     action: ServiceAction,
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Only say which nodes there are.
+    /// List the nodes without applying the action.
     #[arg(long)]
     dry_run: bool,
-    /// After a restart, wait until every node has begun again and is online.
+    /// After a restart, wait until every node is back online.
     #[arg(short, long, conflicts_with = "dry_run")]
     wait: bool,
 }
 
-/// What nodes are told.
+/// Actions of `admin service`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ServiceAction {
-    /// End, and begin again.
+    /// Restart the server processes.
     Restart,
-    /// End.
+    /// Stop the server processes.
     Stop,
-    /// Let clients wait.
+    /// Hold client requests until `unfreeze`.
     Freeze,
-    /// Go on.
+    /// Resume serving client requests.
     Unfreeze,
 }
 
@@ -72,7 +73,7 @@ impl ServiceArgs {
         }
         if self.wait {
             if self.action != ServiceAction::Restart {
-                return Err(Error::Usage("--wait is for `restart`".to_owned()));
+                return Err(Error::Usage("--wait only applies to `restart`".to_owned()));
             }
             let min_uptime = uptimes(&client)
                 .await?
@@ -97,7 +98,7 @@ impl ServiceArgs {
                 failed += usize::from(reason.is_some());
                 format!(
                     "{host}: {}",
-                    reason.unwrap_or(if self.dry_run { "is there" } else { &action })
+                    reason.unwrap_or(if self.dry_run { "online" } else { &action })
                 )
             })
             .collect();
@@ -122,7 +123,7 @@ impl ServiceArgs {
     }
 }
 
-/// The seconds of each node; `None` for one that is not online.
+/// Returns each node's uptime in seconds, or `None` for nodes that are not online.
 async fn uptimes(client: &S3Client) -> Result<Vec<Option<u64>>, Error> {
     let info: Value = AdminRequest::new(client, Method::GET, "info")
         .read_json()
@@ -135,7 +136,8 @@ async fn uptimes(client: &S3Client) -> Result<Vec<Option<u64>>, Error> {
     Ok(array_items(&info["servers"]).map(uptime).collect())
 }
 
-/// Nodes restart one after another, so that the deployment is healthy says nothing.
+/// Waits until every node's uptime shows a restart. A health check would not do, because the
+/// deployment stays healthy during a rolling restart.
 async fn wait_for_restart(client: &S3Client, started: Instant) -> Result<(), Error> {
     let has_restarted =
         |uptime: &Option<u64>| uptime.is_some_and(|uptime| uptime <= started.elapsed().as_secs());
@@ -148,30 +150,30 @@ async fn wait_for_restart(client: &S3Client, started: Instant) -> Result<(), Err
         }
     }
     Err(Error::Usage(
-        "not all nodes are back: `admin info` says which".to_owned(),
+        "timed out waiting for all nodes to restart: check `admin info`".to_owned(),
     ))
 }
 
-/// Empties pools.
+/// Arguments of `admin decommission`.
 #[derive(Args)]
 pub(crate) struct DecommissionArgs {
-    /// What is to be done.
+    /// Action to perform.
     action: JobAction,
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The pool, as the status names it.
+    /// Pool, as listed by `status`.
     #[arg(required_if_eq_any = [("action", "start"), ("action", "cancel")])]
     pool: Option<String>,
 }
 
-/// What is done with something that takes long.
+/// Actions on a long-running operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum JobAction {
-    /// Begin.
+    /// Start the operation.
     Start,
-    /// Say how far it is.
+    /// Show the progress.
     Status,
-    /// End it early.
+    /// Cancel the operation.
     #[value(alias = "stop")]
     Cancel,
 }
@@ -215,7 +217,7 @@ impl DecommissionArgs {
         session.output.print(
             record,
             format!(
-                "`{pool}`: {}. `admin decommission status` says how far it is.",
+                "`{pool}`: {} requested. Run `admin decommission status` to see the progress.",
                 value_name(&self.action)
             ),
         )
@@ -229,24 +231,24 @@ fn describe_decommission(info: &Value) -> String {
         format_size(number("currentSize")),
         format_size(number("totalSize"))
     );
-    // For what never began MinIO names the year 1.
+    // MinIO reports year 1 as the start time if decommissioning never started.
     let has_started = info["startTime"]
         .as_str()
         .is_some_and(|time| !time.starts_with("0001"));
     let has_ended = info["canceled"] == true || info["failed"] == true;
     match (info["complete"] == true, has_started && !has_ended) {
-        (true, _) => format!("empty, {space}"),
-        (false, true) => format!("being emptied, {space}"),
-        (false, false) => format!("in use, {space}"),
+        (true, _) => format!("decommissioned, {space}"),
+        (false, true) => format!("decommissioning, {space}"),
+        (false, false) => format!("active, {space}"),
     }
 }
 
-/// Spreads objects over all pools.
+/// Arguments of `admin rebalance`.
 #[derive(Args)]
 pub(crate) struct RebalanceArgs {
-    /// What is to be done.
+    /// Action to perform.
     action: JobAction,
-    /// The server.
+    /// Server alias.
     alias: String,
 }
 
@@ -254,8 +256,8 @@ impl RebalanceArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         let (path, outcome) = match self.action {
-            JobAction::Start => ("rebalance/start", "begun"),
-            JobAction::Cancel => ("rebalance/stop", "ended"),
+            JobAction::Start => ("rebalance/start", "started"),
+            JobAction::Cancel => ("rebalance/stop", "stopped"),
             JobAction::Status => {
                 let status: Value = AdminRequest::new(&client, Method::GET, "rebalance/status")
                     .read_json()
@@ -286,29 +288,29 @@ impl RebalanceArgs {
     }
 }
 
-/// Both of these, in the words of `sarsen pool`.
+/// Arguments of `admin pool`, which has the same actions as `sarsen pool`.
 #[derive(Args)]
 pub(crate) struct PoolArgs {
-    /// What is to be done.
+    /// Action to perform.
     action: PoolAction,
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The pool, by its number or as the status names it.
+    /// Pool number or pattern, as listed by `status`.
     #[arg(required_if_eq_any = [("action", "decommission"), ("action", "cancel")])]
     pool: Option<String>,
 }
 
-/// What is done with pools.
+/// Actions of `admin pool`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum PoolAction {
-    /// Say how they are.
+    /// Show the status of the pools.
     #[value(aliases = ["list", "ls"])]
     Status,
-    /// Move all objects of one to the others.
+    /// Move all objects from a pool to the other pools.
     Decommission,
-    /// Use it again.
+    /// Cancel decommissioning and return the pool to service.
     Cancel,
-    /// Spread objects over all.
+    /// Rebalance objects across all pools.
     Rebalance,
 }
 
@@ -332,41 +334,41 @@ impl PoolArgs {
     }
 }
 
-/// Keeps what a deployment knows in a file, or takes it from one.
+/// Arguments of `admin cluster`.
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
-    /// Of what.
+    /// Type of metadata.
     kind: ArchiveKind,
-    /// Where to.
+    /// Whether to export or import.
     action: ArchiveAction,
     /// ALIAS, or ALIAS/BUCKET for the settings of one bucket.
     path: String,
-    /// The file; what is exported has a name without it.
-    #[arg(required_if_eq("way", "import"))]
+    /// Archive file. For an export, the default name is derived from PATH.
+    #[arg(required_if_eq("action", "import"))]
     file: Option<PathBuf>,
-    /// The file into which is exported.
+    /// File to export to.
     #[arg(short, long, value_name = "FILE", conflicts_with = "file")]
     output: Option<PathBuf>,
-    /// Encrypt or decrypt it with the first line of this file; /dev/stdin will do.
+    /// Encrypt or decrypt the archive with the first line of this file, which may be /dev/stdin.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
-/// What a deployment knows besides objects.
+/// The types of metadata that can be exported and imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ArchiveKind {
-    /// Settings of buckets.
+    /// Bucket settings.
     Bucket,
     /// Users, groups, policies and access keys, with their secrets.
     Iam,
 }
 
-/// In which direction.
+/// Actions of `admin cluster`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ArchiveAction {
-    /// Into a file.
+    /// Save to an archive.
     Export,
-    /// Out of a file.
+    /// Load from an archive.
     Import,
 }
 
@@ -378,7 +380,7 @@ impl ClusterArgs {
             "" => AdminRequest::new(&client, method, path),
             bucket => AdminRequest::new(&client, method, path).query("bucket", bucket),
         };
-        // The names are those of `mc`, which scripts count on, odd as that of one bucket is.
+        // Scripts rely on `mc`'s file names, including the odd one for a single bucket.
         let (export, name) = match (self.kind, target.bucket.as_str()) {
             (ArchiveKind::Iam, _) => ("export-iam", format!("{}-iam-info.zip", target.alias)),
             (ArchiveKind::Bucket, "") => (
@@ -406,7 +408,7 @@ impl ClusterArgs {
             let file_name = file.display().to_string();
             return session.output.print(
                 json!({ "file": file_name }),
-                format!("Everything is in `{file_name}`."),
+                format!("Exported to `{file_name}`."),
             );
         }
         let archive = read_archive(&file, passphrase.as_ref())?;
@@ -425,7 +427,7 @@ impl ClusterArgs {
             }?,
         };
         match (session.output.json, &report) {
-            (_, Value::Null) => session.output.print(json!({}), "Everything is imported.")?,
+            (_, Value::Null) => session.output.print(json!({}), "Import completed.")?,
             (true, report) => session.output.print_line(report)?,
             (false, report) => session.output.print_line(format!("{report:#}"))?,
         }
@@ -449,7 +451,7 @@ fn values(object: &Value) -> impl Iterator<Item = &Value> {
     object.as_object().into_iter().flat_map(Map::values)
 }
 
-/// The archive in a file.
+/// Reads a ZIP archive, decrypting it if a passphrase is given.
 fn read_archive(file: &Path, passphrase: Option<&SecretKey>) -> Result<Vec<u8>, Error> {
     let archive = fs::read(file).map_err(Error::file(file))?;
     let archive = match passphrase {
@@ -459,8 +461,13 @@ fn read_archive(file: &Path, passphrase: Option<&SecretKey>) -> Result<Vec<u8>, 
         None => Some(archive),
     };
     let archive = archive.filter(|archive| archive.starts_with(ZIP_MAGIC));
-    let hint = "if it has a passphrase, give that by --passphrase-file";
-    archive.ok_or_else(|| Error::Usage(format!("`{}` does not open: {hint}", file.display())))
+    let hint = "if it is encrypted, provide the correct passphrase with --passphrase-file";
+    archive.ok_or_else(|| {
+        Error::Usage(format!(
+            "`{}` is not a readable archive: {hint}",
+            file.display()
+        ))
+    })
 }
 
 fn read_passphrase(file: &Path) -> Result<SecretKey, Error> {

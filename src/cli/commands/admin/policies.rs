@@ -1,4 +1,4 @@
-//! `admin policy`.
+//! `admin policy`: manages IAM policies and their attachments.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,69 +13,69 @@ use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::session::Session;
 
-/// What is done about policies.
+/// Subcommands of `admin policy`.
 #[derive(Subcommand)]
 pub(crate) enum PolicyCommand {
-    /// Make a policy, or replace one for all who have it.
+    /// Create a policy, or replace an existing one wherever it is attached.
     #[command(alias = "add")]
     Create {
         #[command(flatten)]
         policy: PolicyArgs,
-        /// A file of JSON.
+        /// JSON policy file.
         file: PathBuf,
     },
-    /// Remove a policy that nobody has.
+    /// Remove a policy that is not attached to any user or group.
     #[command(visible_alias = "rm")]
     Remove(PolicyArgs),
     /// List all policies.
     #[command(visible_alias = "ls")]
     List {
-        /// The server.
+        /// Server alias.
         alias: String,
     },
     /// Print a policy.
     Info {
         #[command(flatten)]
         policy: PolicyArgs,
-        /// Write it to a file, too.
+        /// Also write the policy to this file.
         #[arg(short = 'f', long, value_name = "FILE")]
         policy_file: Option<PathBuf>,
     },
-    /// Give policies to a user or group, beside those that they have.
+    /// Attach policies to a user or group.
     Attach(AttachmentArgs),
-    /// Take policies away from a user or group.
+    /// Detach policies from a user or group.
     Detach(AttachmentArgs),
-    /// Say who has which policies.
+    /// List policy attachments.
     Entities(EntitiesArgs),
-    /// Give policies to a user or group, instead of those that they have: `set ALIAS readwrite user=ann`.
+    /// Replace the policies of a user or group: `set ALIAS readwrite user=ann`.
     Set(LegacyAttachmentArgs),
-    /// The old word for `detach`.
+    /// Legacy form of `detach`.
     #[command(hide = true)]
     Unset(LegacyAttachmentArgs),
-    /// The old word for `attach`.
+    /// Legacy form of `attach`.
     #[command(hide = true)]
     Update(LegacyAttachmentArgs),
 }
 
-/// One policy.
+/// Identifies a policy.
 #[derive(Args)]
 pub(crate) struct PolicyArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The policy.
+    /// Policy name.
     #[arg(value_name = "POLICY")]
     name: String,
 }
 
-/// Policies, and whose they are to be.
+/// Policies and the user or group to attach them to or detach them from.
 #[derive(Args)]
 pub(crate) struct AttachmentArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The policies.
+    /// Policy names.
     #[arg(value_name = "POLICY", required = true, value_delimiter = ',')]
     policies: Vec<String>,
-    /// A user.
+    /// Target user.
     #[arg(
         short,
         long,
@@ -83,39 +83,39 @@ pub(crate) struct AttachmentArgs {
         conflicts_with = "group"
     )]
     user: Option<String>,
-    /// A group.
+    /// Target group.
     #[arg(short, long)]
     group: Option<String>,
 }
 
-/// Whose policies are asked for; without any names: everybody's.
+/// Filters for `entities`. Without any, all attachments are listed.
 #[derive(Args)]
 pub(crate) struct EntitiesArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Of this user.
+    /// Show the policies of this user.
     #[arg(short, long)]
     user: Vec<String>,
-    /// Of this group.
+    /// Show the policies of this group.
     #[arg(short, long)]
     group: Vec<String>,
-    /// Who has this one.
+    /// Show the users and groups that have this policy.
     #[arg(short, long)]
     policy: Vec<String>,
 }
 
-/// The same as it was written before.
+/// The legacy positional form of `AttachmentArgs`.
 #[derive(Args)]
 pub(crate) struct LegacyAttachmentArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The policies, and last user=NAME or group=NAME.
+    /// Policy names, followed by user=NAME or group=NAME.
     #[arg(value_name = "POLICY", required = true)]
     words: Vec<String>,
 }
 
 impl LegacyAttachmentArgs {
-    /// In the new way.
+    /// Parses the positional arguments.
     fn into_attachment(mut self) -> Result<AttachmentArgs, Error> {
         let principal = self.words.pop().unwrap_or_default();
         let (user, group) = match principal.split_once('=') {
@@ -123,7 +123,7 @@ impl LegacyAttachmentArgs {
             Some(("group", name)) if !name.is_empty() => (None, Some(name.to_owned())),
             _ => {
                 return Err(Error::Usage(format!(
-                    "`{principal}`: the last word must be user=NAME or group=NAME"
+                    "`{principal}`: the last argument must be user=NAME or group=NAME"
                 )));
             }
         };
@@ -135,7 +135,7 @@ impl LegacyAttachmentArgs {
             .collect();
         match policies.is_empty() {
             true => Err(Error::Usage(
-                "no policy is named: write POLICY user=NAME".to_owned(),
+                "no policy specified: use POLICY user=NAME".to_owned(),
             )),
             false => Ok(AttachmentArgs {
                 alias: self.alias,
@@ -148,7 +148,7 @@ impl LegacyAttachmentArgs {
 }
 
 impl AttachmentArgs {
-    /// `user` or `group`, and the name.
+    /// Returns the principal's type (`user` or `group`) and name.
     fn principal(&self) -> (&'static str, &str) {
         match (&self.user, &self.group) {
             (Some(user), _) => ("user", user),
@@ -196,7 +196,7 @@ impl PolicyCommand {
     }
 }
 
-/// A policy of which only the name is told, in the fields of `mc`.
+/// Builds `mc`'s JSON record for a policy, without the policy document.
 fn policy_record(name: &str) -> Value {
     json!({ "policy": name, "policyInfo": { "PolicyName": "", "Policy": null }, "isGroup": false })
 }
@@ -204,8 +204,12 @@ fn policy_record(name: &str) -> Value {
 async fn create(session: &Session, policy: &PolicyArgs, file: &PathBuf) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&policy.alias)?.alias)?;
     let text = fs::read_to_string(file).map_err(Error::file(file))?;
-    let document: Value = serde_json::from_str(&text)
-        .map_err(|error| Error::Usage(format!("`{}` is no policy: {error}", file.display())))?;
+    let document: Value = serde_json::from_str(&text).map_err(|error| {
+        Error::Usage(format!(
+            "`{}` is not a valid policy: {error}",
+            file.display()
+        ))
+    })?;
     let create =
         AdminRequest::new(&client, Method::PUT, "add-canned-policy").query("name", &policy.name);
     create.json(&document).send().await?;
@@ -235,7 +239,7 @@ struct AttachmentResponse {
     policies_detached: Vec<String>,
 }
 
-/// Changes the policies of somebody, whom a realm knows: `builtin` or `ldap`.
+/// Attaches or detaches policies. `idp` is `builtin` or `ldap`.
 pub(crate) async fn update_attachments(
     session: &Session,
     attachment: &AttachmentArgs,
@@ -255,7 +259,7 @@ pub(crate) async fn update_attachments(
         .read_encrypted_json()
         .await
     {
-        // Scripts that set a deployment up are run again and again.
+        // Treat this as success, so that provisioning scripts can be rerun.
         Err(error) if error.code() == "XMinioAdminPolicyChangeAlreadyApplied" => {
             AttachmentResponse::default()
         }
@@ -265,7 +269,7 @@ pub(crate) async fn update_attachments(
         "attach" => (changed.policies_attached, "Attached", "To"),
         _ => (changed.policies_detached, "Detached", "From"),
     };
-    // A server that does not say did as it was asked.
+    // If the server does not list the changes, report the requested ones.
     let names = if changed.is_empty() {
         &attachment.policies
     } else {
@@ -300,7 +304,7 @@ async fn set(session: &Session, attachment: &AttachmentArgs) -> Result<(), Error
     )
 }
 
-/// Says who has which policies, of those whom a realm knows.
+/// Prints the policy attachments of the users and groups of `idp`.
 pub(crate) async fn list_entities(
     session: &Session,
     args: EntitiesArgs,

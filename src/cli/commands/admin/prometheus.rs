@@ -1,4 +1,4 @@
-//! `admin prometheus`: what Prometheus needs to read the metrics of a server.
+//! `admin prometheus`: generates scrape configurations and prints metrics.
 
 use std::time::Duration;
 
@@ -17,30 +17,31 @@ use crate::request::ApiRequest;
 use crate::s3_client::now;
 use crate::session::Session;
 
-/// For how long a token is good: nobody wants to change the configuration of Prometheus often.
+/// Lifetime of a token in a generated configuration. It is long so that it never needs renewal.
 const SCRAPE_TOKEN_TTL: Duration = Duration::from_secs(100 * 365 * 86_400);
-/// For how long one is good that is used at once: clocks differ.
+/// Lifetime of a token for a single request, with room for clock skew.
 const ONE_SHOT_TOKEN_TTL: Duration = Duration::from_secs(900);
 
-/// What is done about it.
+/// Subcommands of `admin prometheus`.
 #[derive(Subcommand)]
 pub(crate) enum PrometheusCommand {
-    /// Print a job for Prometheus, with a token that the keys of the alias sign.
+    /// Print a Prometheus scrape configuration with a bearer token signed by the alias's
+    /// credentials.
     Generate {
         #[command(flatten)]
         args: MetricsArgs,
-        /// Without a token, for a server whose metrics anybody may read.
+        /// Omit the token, for servers with public metrics.
         #[arg(long)]
         public: bool,
     },
-    /// Print the metrics, as Prometheus reads them.
+    /// Print metrics in the Prometheus text format.
     Metrics(MetricsArgs),
 }
 
-/// A page of metrics.
+/// Selects a metrics endpoint.
 #[derive(Args)]
 pub(crate) struct MetricsArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
     /// The metric group. By default, `cluster` in version 2 and all groups in version 3.
     metrics: Option<MetricGroup>,
@@ -69,16 +70,16 @@ impl MetricsArgs {
     }
 }
 
-/// Which metrics there are.
+/// The metric groups of API versions 2 and 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum MetricGroup {
-    /// Of all nodes together.
+    /// Cluster-wide metrics.
     Cluster,
-    /// Of the node that is asked.
+    /// Metrics of the node that serves the request.
     Node,
-    /// Of each bucket.
+    /// Per-bucket metrics.
     Bucket,
-    /// Of the machine.
+    /// Host resource metrics.
     Resource,
     /// S3 requests (version 3).
     Api,
@@ -123,13 +124,13 @@ async fn print_metrics(
     entry: &Alias,
     path: &str,
 ) -> Result<(), Error> {
-    // A signature would take the place of the token.
+    // Use an anonymous client, because signing would overwrite the `Authorization` header.
     let client = session.new_client(alias, &Alias::new(&entry.url, "", ""))?;
     let bearer = HeaderValue::from_str(&format!(
         "Bearer {}",
         bearer_token(entry, ONE_SHOT_TOKEN_TTL)
     ));
-    let bearer = bearer.expect("a token is of base64 and dots");
+    let bearer = bearer.expect("a JWT contains only base64url characters and dots");
     let response = client
         .send(&ApiRequest::service(Method::GET, path).header("authorization", bearer))
         .await?;
@@ -138,7 +139,7 @@ async fn print_metrics(
     session.output.print(families.collect(), page.trim_end())
 }
 
-/// One metric with its samples, in the fields of `mc`.
+/// Converts one metric family from the text format to `mc`'s JSON format.
 fn parse_family(text: &str) -> Option<Value> {
     let mut lines = text.lines();
     let (name, help) = lines.next()?.split_once(' ')?;
@@ -159,7 +160,7 @@ fn parse_family(text: &str) -> Option<Value> {
     Some(json!({ "name": name, "help": help, "type": kind, "metrics": samples }))
 }
 
-/// A JSON web token (RFC 7519) with HS512.
+/// Creates a JWT (RFC 7519) signed with the alias's secret key using HS512.
 fn bearer_token(alias: &Alias, lifetime: Duration) -> String {
     let expires = now().as_secs() + lifetime.as_secs();
     let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS512","typ":"JWT"}"#);

@@ -1,4 +1,4 @@
-//! `admin root`: the credential that may do everything.
+//! `admin root`: rotates the root credential.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ use crate::input;
 use crate::request::ApiRequest;
 use crate::session::Session;
 
-/// What is done about root.
+/// Subcommands of `admin root`.
 #[derive(Subcommand)]
 pub(crate) enum RootCommand {
-    /// Give root another secret key, which counts on all nodes at once, and the alias with it.
+    /// Change the root secret key on all nodes at once, and update the alias.
     ///
     /// Revokes root's sessions, and lists root's access keys, which remain valid.
     Rotate {
-        /// The server, by an alias with the keys of root.
+        /// Server alias with the root credentials.
         alias: String,
         /// The new secret key, or `-` to read it from standard input. Generated if omitted.
         #[arg(long)]
@@ -43,14 +43,17 @@ impl RootCommand {
     }
 }
 
-/// The new secret is in the configuration before the server hears of it: if the answer is lost, nobody else knows it.
-/// Until it is known whether it counts, no other one is made.
+/// Rotates the root secret key.
+///
+/// The new key is saved in the configuration before it is sent, so that a lost response cannot lock
+/// the operator out. While the outcome is unknown, retries reuse that key.
 async fn rotate(session: &Session, name: &str, chosen: Option<String>) -> Result<(), Error> {
     let mut config = Config::read(session.config.directory().to_owned(), &BTreeMap::new())?;
     let mut old = session.config.alias(name).unwrap_or_default();
     if config.alias(name).as_ref() != Some(&old) {
         return Err(Error::Usage(format!(
-            "a variable has the keys of `{name}`, and would keep the old ones: use an alias that `alias set` made"
+            "alias `{name}` comes from an environment variable, which cannot be updated: use an \
+             alias created with `alias set`"
         )));
     }
     session.new_client(name, &old)?.require_secret()?;
@@ -78,7 +81,8 @@ async fn rotate(session: &Session, name: &str, chosen: Option<String>) -> Result
     let result = send_rotation(session, name, &old, &new).await;
     let rejection = result.map_err(|error| {
         Error::Usage(format!(
-            "{error}. Whether root has its new secret key is not known: give the command again, which knows both"
+            "{error}. The outcome of the rotation is unknown; both secret keys are saved, so run \
+             the command again"
         ))
     })?;
     if let Some(error) = rejection {
@@ -88,7 +92,7 @@ async fn rotate(session: &Session, name: &str, chosen: Option<String>) -> Result
     }
     save(&new)?;
     let mut record = json!({ "alias": name, "accessKey": new.access_key });
-    let mut line = format!("Root of `{name}` has a new secret key, and so has the alias.");
+    let mut line = format!("Rotated the root secret key of `{name}` and updated the alias.");
     if chosen.is_none() {
         line = format!("{line}\nSecret Key: {}", new.secret_key);
         record["secretKey"] = new.secret_key.as_str().into();
@@ -129,7 +133,10 @@ async fn list_access_keys(
     Ok(keys.collect())
 }
 
-/// Has root sign as `new` does. Says why not, if it surely does not; fails if that is not known.
+/// Requests the change from `old` to `new`.
+///
+/// Returns `Ok(None)` on success, `Ok(Some(_))` if it was definitely rejected, and `Err` if the
+/// outcome is unknown.
 async fn send_rotation(
     session: &Session,
     name: &str,
@@ -143,7 +150,7 @@ async fn send_rotation(
     let Err(error) = rotate.send().await else {
         return Ok(None);
     };
-    // It is refused a second time if only the first answer was lost.
+    // If the first response was lost, the retry is rejected even though the rotation succeeded.
     match credentials_valid(session, name, new).await? {
         true => Ok(None),
         false if error.is_retryable() => Err(error),
@@ -151,12 +158,12 @@ async fn send_rotation(
     }
 }
 
-/// Whether a server knows these keys. Nothing may be done as long as it does not say.
+/// Returns whether the server accepts these credentials. Fails if the response is inconclusive.
 async fn credentials_valid(session: &Session, name: &str, alias: &Alias) -> Result<bool, Error> {
     let client = session.new_client(name, alias)?;
     match client.send(&ApiRequest::service(Method::GET, "")).await {
         Ok(_) => Ok(true),
-        // A proxy's refusal, or one for the clock, says nothing of them.
+        // Only these codes are conclusive, unlike errors from a proxy or from clock skew.
         Err(error) if matches!(error.code(), "SignatureDoesNotMatch" | "InvalidAccessKeyId") => {
             Ok(false)
         }

@@ -1,4 +1,4 @@
-//! `admin trace` and `admin logs`: what happens on the nodes, as it happens.
+//! `admin trace` and `admin logs`: stream trace events and logs from the nodes.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
 
-/// What can happen, in the words of `mc`. Not every server tells all of it.
+/// The trace types of `mc`. Not every server emits all of them.
 const CALL_TYPES: [&str; 13] = [
     "s3",
     "internal",
@@ -31,34 +31,34 @@ const CALL_TYPES: [&str; 13] = [
     "rebalance",
 ];
 
-/// Shows requests as they are answered.
+/// Arguments of `admin trace`.
 #[derive(Args)]
 pub(crate) struct TraceArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// With headers.
+    /// Include request and response headers.
     #[arg(short, long)]
     verbose: bool,
-    /// Also those that are not of clients.
+    /// Trace all call types, not only S3 requests.
     #[arg(short, long)]
     all: bool,
-    /// Only these: s3 are those of clients, internal those of probes.
+    /// Call types to trace: s3 covers client requests, internal covers health probes.
     #[arg(long, value_name = "KIND", value_parser = CALL_TYPES, value_delimiter = ',')]
     call: Vec<String>,
-    /// Only those that fail.
+    /// Show only failed calls.
     #[arg(short, long)]
     errors: bool,
-    /// Only those that take as long, such as 5ms.
+    /// Show only calls that take at least TIME, such as 5ms.
     #[arg(long, visible_alias = "response-duration", value_name = "TIME", value_parser = parse_threshold)]
     response_threshold: Option<Duration>,
     #[command(flatten)]
     filter: TraceFilter,
 }
 
-/// What is done about the scanner.
+/// Subcommands of `admin scanner`.
 #[derive(Subcommand)]
 pub(crate) enum ScannerCommand {
-    /// Show what it does, as `admin trace --call scanner`.
+    /// Trace scanner activity. Same as `admin trace --call scanner`.
     Trace(TraceArgs),
 }
 
@@ -70,43 +70,43 @@ impl ScannerCommand {
     }
 }
 
-/// Which requests are shown.
+/// Trace filters that the client applies.
 #[derive(Args, Default)]
 struct TraceFilter {
-    /// Only those to a path like this: `photos/2026/*`.
+    /// Filter by path, such as `photos/2026/*`.
     #[arg(long, value_name = "PATTERN")]
     path: Vec<String>,
-    /// Only those that are answered with this status.
+    /// Filter by HTTP status code.
     #[arg(long, value_name = "STATUS")]
     status_code: Vec<u64>,
-    /// Only those of this method.
+    /// Filter by HTTP method.
     #[arg(long, value_name = "METHOD")]
     method: Vec<String>,
-    /// Only those that do something called like this: `s3.Put*`.
+    /// Filter by operation name, such as `s3.Put*`.
     #[arg(long, value_name = "PATTERN")]
     funcname: Vec<String>,
-    /// Only those to nodes called like this.
+    /// Filter by node name.
     #[arg(long, value_name = "PATTERN")]
     node: Vec<String>,
-    /// Only those with a header like this: `User-Agent: *rclone*`.
+    /// Filter by request header, such as `User-Agent: *rclone*`.
     #[arg(long, value_name = "PATTERN")]
     request_header: Vec<String>,
-    /// Only those with a parameter like this: `prefix=photos*`.
+    /// Filter by query parameter, such as `prefix=photos*`.
     #[arg(long, value_name = "PATTERN")]
     request_query: Vec<String>,
-    /// Only those that bring more than --filter-size.
+    /// Show only requests larger than --filter-size.
     #[arg(long, requires = "filter_size", group = "sized")]
     filter_request: bool,
-    /// Only those that are answered with more than --filter-size.
+    /// Show only responses larger than --filter-size.
     #[arg(long, requires = "filter_size", group = "sized")]
     filter_response: bool,
-    /// Such as 1MiB.
+    /// Threshold for --filter-request or --filter-response, such as 1MiB.
     #[arg(long, value_name = "SIZE", value_parser = find::parse_size, requires = "sized")]
     filter_size: Option<u64>,
 }
 
 fn parse_threshold(text: &str) -> Result<Duration, String> {
-    types::parse_duration(text).ok_or_else(|| "it must be like 5ms or 1.5s".to_owned())
+    types::parse_duration(text).ok_or_else(|| "expected a duration such as 5ms or 1.5s".to_owned())
 }
 
 impl TraceFilter {
@@ -154,7 +154,7 @@ impl TraceArgs {
         for call in &calls {
             request = request.query(call, "true");
         }
-        // Old servers know no kinds.
+        // Older servers support only `all`, not individual call types.
         request = request.query("all", if self.all { "true" } else { "false" });
         request = request.query("err", if self.errors { "true" } else { "false" });
         if let Some(threshold) = self.response_threshold {
@@ -178,7 +178,7 @@ impl TraceArgs {
     }
 }
 
-/// An event in the fields of `mc`.
+/// Converts an event to `mc`'s JSON format.
 fn event_record(event: &Value) -> Value {
     let (request, response) = (&event["http"]["request"], &event["http"]["response"]);
     let stats = &event["http"]["stats"];
@@ -207,7 +207,7 @@ fn event_record(event: &Value) -> Value {
     })
 }
 
-/// What `mc` calls the kind of an event: `S3` for `s3.PutObject`.
+/// Returns `mc`'s name for the event type, such as `S3` for `s3.PutObject`.
 fn event_type(event: &Value) -> &'static str {
     match str_field(event, "funcname").split('.').next() {
         Some("s3") => "S3",
@@ -231,7 +231,7 @@ fn duration_field(value: &Value, name: &str) -> Duration {
     Duration::from_nanos(value[name].as_u64().unwrap_or(0))
 }
 
-/// An event on one line.
+/// Formats an event as one line.
 fn format_short(event: &Value) -> String {
     let (request, response) = (&event["http"]["request"], &event["http"]["response"]);
     let stats = &event["http"]["stats"];
@@ -267,7 +267,7 @@ fn format_short(event: &Value) -> String {
     )
 }
 
-/// An event with all of its headers.
+/// Formats an event with its request and response headers.
 fn format_verbose(event: &Value) -> String {
     let mut lines = format_short(event);
     for (side, mark) in [("request", '>'), ("response", '<')] {
@@ -275,7 +275,7 @@ fn format_verbose(event: &Value) -> String {
         for (name, values) in headers.into_iter().flatten() {
             for value in values.as_array().into_iter().flatten() {
                 let value = value.as_str().unwrap_or_default();
-                // To write to a string cannot fail.
+                // Writing to a `String` cannot fail.
                 let _ = write!(lines, "\n{mark} {name}: {value}");
             }
         }
@@ -283,17 +283,17 @@ fn format_verbose(event: &Value) -> String {
     lines + "\n"
 }
 
-/// Shows what the nodes log.
+/// Arguments of `admin logs`.
 #[derive(Args)]
 pub(crate) struct LogsArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Only the node of this address.
+    /// Show only the node with this address.
     node: Option<String>,
-    /// How many lines of before come first, of each node.
+    /// Number of recent lines to show first, per node.
     #[arg(short, long, default_value_t = 10)]
     last: usize,
-    /// Only lines of this kind, on a MinIO. Sarsen has one kind, which it always shows.
+    /// Log type to show (MinIO only). Sarsen always shows all lines.
     #[arg(short = 't', long = "type", value_parser = ["minio", "application", "all"], default_value = "all")]
     kind: String,
 }

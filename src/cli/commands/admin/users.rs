@@ -1,4 +1,4 @@
-//! `admin user`.
+//! `admin user`: manages IAM users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,66 +15,67 @@ use crate::input;
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
-/// What is done about users.
+/// Subcommands of `admin user`.
 #[derive(Subcommand)]
 pub(crate) enum UserCommand {
-    /// Make a user, or give one another secret key.
+    /// Create a user, or change an existing user's secret key.
     Add {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// The name, which is the access key. Without it, a line of the standard input.
+        /// User name, which is also the access key. Read from standard input if omitted.
         name: Option<String>,
-        /// Without it, a line that is piped in; if none comes in 3 seconds, a strong one is made and printed.
+        /// Secret key. If omitted, it is read from a pipe; without input within 3 seconds, one is
+        /// generated and printed.
         secret: Option<String>,
     },
-    /// Remove users, with the access keys of their programs.
+    /// Remove users and their service accounts.
     #[command(visible_alias = "rm")]
     Remove(UsersArgs),
-    /// Let users sign again.
+    /// Enable users.
     Enable(UsersArgs),
-    /// Refuse users, and their programs.
+    /// Disable users and their service accounts.
     Disable(UsersArgs),
     /// List all users.
     #[command(visible_alias = "ls")]
     List {
-        /// The server.
+        /// Server alias.
         alias: String,
     },
-    /// Say what is known of a user.
+    /// Show a user's status, policies and groups.
     Info {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// The user.
+        /// User name.
         name: String,
     },
-    /// Access keys of programs; see `admin accesskey`.
+    /// Manage service accounts; see `admin accesskey`.
     #[command(subcommand)]
     Svcacct(keys::AccessKeyCommand),
-    /// Print all that the policies of a user and of their groups say, as one.
+    /// Print the policies of a user and their groups, merged into one document.
     Policy {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// The user.
+        /// User name.
         name: String,
     },
-    /// Temporary access keys.
+    /// Inspect temporary (STS) credentials.
     #[command(subcommand)]
     Sts(StsCommand),
 }
 
-/// What is done about temporary access keys.
+/// Subcommands of `admin user sts`.
 #[derive(Subcommand)]
 pub(crate) enum StsCommand {
-    /// Say what is known of one.
+    /// Show the details of a temporary access key.
     Info(key_info::KeyInfoArgs),
 }
 
-/// Some users.
+/// Identifies one or more users.
 #[derive(Args)]
 pub(crate) struct UsersArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Their names.
+    /// User names.
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
 }
@@ -134,7 +135,7 @@ fn disable<'a>(client: &'a S3Client, name: &str) -> AdminRequest<'a> {
     request.query("accessKey", name).query("status", "disabled")
 }
 
-/// Does the same to each.
+/// Sends `request` for each user and prints the result, stopping at the first error.
 async fn for_each_user(
     session: &Session,
     users: &UsersArgs,
@@ -153,7 +154,7 @@ async fn for_each_user(
     Ok(())
 }
 
-/// One that nobody guesses.
+/// Generates a random secret key.
 pub(crate) fn generate_secret() -> Result<String, Error> {
     let mut random = [0; 40];
     getrandom::fill(&mut random).map_err(|error| std::io::Error::other(error.to_string()))?;
@@ -182,7 +183,7 @@ async fn add(
     let add = AdminRequest::new(&client, Method::PUT, "add-user").query("accessKey", name);
     add.encrypted_json(&document)?.send().await?;
     let record = json!({ "accessKey": name, "secretKey": secret, "userStatus": "enabled" });
-    // A secret that somebody typed is theirs; one that was made is printed this one time.
+    // The text output shows only a generated secret, which cannot be retrieved later.
     let generated = generated
         .map(|secret| format!("\nSecret Key: {secret}"))
         .unwrap_or_default();
@@ -250,7 +251,7 @@ async fn info(session: &Session, alias: &str, name: &str) -> Result<(), Error> {
     session.output.print(record, line)
 }
 
-/// For programs. `groups` keeps the policies of those that were asked for already.
+/// Builds a user's JSON record. `groups` caches group policies across calls.
 async fn user_record(
     client: &S3Client,
     name: &str,
@@ -260,7 +261,7 @@ async fn user_record(
     let mut member_of = Vec::new();
     for group in &user.member_of {
         if !groups.contains_key(group) {
-            // Whoever may see users need not see groups.
+            // The caller may have permission to view users but not groups.
             let policies = groups::policies(client, group).await.unwrap_or_default();
             groups.insert(
                 group.clone(),

@@ -1,4 +1,4 @@
-//! `idp ldap`: users of a directory, and what they may do.
+//! `idp ldap`: manages LDAP providers, and the policies and access keys of LDAP users.
 
 use clap::Subcommand;
 use http::{HeaderValue, Method};
@@ -12,41 +12,42 @@ use crate::request::{ApiRequest, child_text};
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
-/// What is done about them.
+/// Subcommands of `idp ldap`.
 #[derive(Subcommand)]
 pub(crate) enum LdapCommand {
     #[command(flatten)]
     Provider(ProviderCommand),
-    /// Policies, and who has them.
+    /// Manage the policy attachments of LDAP users and groups.
     #[command(subcommand)]
     Policy(LdapPolicyCommand),
-    /// Access keys that are made for programs.
+    /// Manage the access keys of LDAP users.
     #[command(subcommand)]
     Accesskey(LdapKeyCommand),
 }
 
-/// What is done about access keys.
+/// Subcommands of `idp ldap accesskey`.
 #[derive(Subcommand)]
 pub(crate) enum LdapKeyCommand {
     #[command(flatten)]
     Common(keys::AccessKeyCommand),
-    /// Make one for oneself by name and password, which are asked for or piped in.
+    /// Create an access key by logging in. Reads the LDAP user name and password from standard
+    /// input.
     CreateWithLogin {
-        /// The URL of the server.
+        /// Server URL.
         url: String,
         #[command(flatten)]
         args: keys::CreateKeyArgs,
     },
 }
 
-/// What is done about policies.
+/// Subcommands of `idp ldap policy`.
 #[derive(Subcommand)]
 pub(crate) enum LdapPolicyCommand {
-    /// Give policies to a user or group, beside those that they have.
+    /// Attach policies to a user or group.
     Attach(policies::AttachmentArgs),
-    /// Take policies away from a user or group.
+    /// Detach policies from a user or group.
     Detach(policies::AttachmentArgs),
-    /// Say who has which policies.
+    /// List policy attachments.
     Entities(policies::EntitiesArgs),
 }
 
@@ -79,7 +80,7 @@ async fn login(session: &Session, url: &str) -> Result<S3Client, Error> {
         .query("Version", "2011-06-15")
         .query("LDAPUsername", &input::read_secret("LDAP user: ")?)
         .query("LDAPPassword", &input::read_secret("LDAP password: ")?);
-    // In a URL the password would be in the logs of proxies.
+    // Send the parameters in the body, because proxies log URLs.
     let form = std::mem::take(&mut request.query);
     let content_type = HeaderValue::from_static("application/x-www-form-urlencoded");
     let response = client

@@ -1,4 +1,4 @@
-//! What servers know of those who say who somebody is.
+//! Configuration commands shared by OIDC and LDAP identity providers.
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -10,46 +10,46 @@ use crate::commands::admin::config::quote_settings;
 use crate::error::Error;
 use crate::session::Session;
 
-/// What is done about providers.
+/// Subcommands that configure providers.
 #[derive(Subcommand)]
 pub(crate) enum ProviderCommand {
-    /// Let the users of a provider in.
+    /// Add an identity provider.
     Add(ProviderSettingsArgs),
-    /// Change what is known of a provider.
+    /// Update a provider's settings.
     Update(ProviderSettingsArgs),
-    /// Forget a provider.
+    /// Remove a provider.
     #[command(visible_alias = "rm")]
     Remove(ProviderArgs),
     /// List all providers.
     #[command(visible_alias = "ls")]
     List {
-        /// The server.
+        /// Server alias.
         alias: String,
     },
-    /// Say what is known of a provider.
+    /// Show a provider's settings.
     Info(ProviderArgs),
-    /// Let the users of a provider in again.
+    /// Enable logins through a provider.
     Enable(ProviderArgs),
-    /// Let no more users of a provider in.
+    /// Disable logins through a provider.
     Disable(ProviderArgs),
 }
 
-/// One provider.
+/// Identifies a provider.
 #[derive(Args)]
 pub(crate) struct ProviderArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The provider; the one without a name if it is left out.
+    /// Provider name; `_` is the unnamed default provider.
     #[arg(default_value = "_")]
     name: String,
 }
 
-/// What is to be known of a provider.
+/// A provider and its new settings.
 #[derive(Args)]
 pub(crate) struct ProviderSettingsArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// The name of the provider if it has one, and then settings such as client_id=sarsen.
+    /// Optional provider name, followed by settings such as client_id=sarsen.
     #[arg(value_name = "NAME|KEY=VALUE", required = true)]
     settings: Vec<String>,
 }
@@ -58,13 +58,13 @@ pub(crate) struct ProviderSettingsArgs {
 struct ProviderSummary {
     name: String,
     enabled: bool,
-    /// What its users ask for who want its role.
+    /// The ARN that users pass to STS to assume the provider's role.
     #[serde(default, rename = "roleARN")]
     role: String,
 }
 
 impl ProviderSettingsArgs {
-    /// The provider, and its settings as they are sent.
+    /// Returns the provider and the request body that holds its settings.
     fn split(self) -> Result<(ProviderArgs, String), Error> {
         let Self {
             alias,
@@ -76,7 +76,7 @@ impl ProviderSettingsArgs {
             false => "_".to_owned(),
         };
         if settings.is_empty() {
-            let reason = "nothing is said of it: add settings such as client_id=sarsen";
+            let reason = "no settings given: add settings such as client_id=sarsen";
             return Err(Error::Usage(format!("`{name}`: {reason}")));
         }
         Ok((
@@ -87,7 +87,7 @@ impl ProviderSettingsArgs {
 }
 
 impl ProviderCommand {
-    /// `kind` is `openid` or `ldap`.
+    /// Runs the command. `kind` is `openid` or `ldap`.
     pub(crate) async fn run(self, session: &Session, kind: &str) -> Result<(), Error> {
         let (provider, method, text, action) = match self {
             Self::List { alias } => return list(session, &alias, kind).await,
@@ -151,7 +151,7 @@ impl ProviderArgs {
         let line = |setting: &Value| {
             let field = |name: &str| setting[name].as_str().unwrap_or_default();
             let origin = match setting["isEnv"] == true {
-                true => " (a variable)",
+                true => " (environment)",
                 false => "",
             };
             format!("{:<14} {}{origin}", field("key"), field("value"))

@@ -1,4 +1,4 @@
-//! `support perf`: how fast objects, drives and the network are.
+//! `support perf`: measures object, drive and network throughput.
 
 use std::time::Duration;
 
@@ -12,57 +12,57 @@ use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
 
-/// What is measured.
+/// Subcommands of `support perf`.
 #[derive(Subcommand)]
 pub(crate) enum PerfCommand {
-    /// Have all nodes write and read objects of their own for a while.
+    /// Measure PUT and GET throughput with test objects on all nodes.
     Object(ObjectPerfArgs),
-    /// Have all nodes write a file to each of their drives, and read it back.
+    /// Measure the write and read throughput of every drive.
     Drive(DrivePerfArgs),
-    /// Have all nodes send bytes to each other.
+    /// Measure network throughput between nodes.
     Net {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// For how long.
+        /// Test duration.
         #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
         duration: Duration,
     },
 }
 
-/// How objects are measured.
+/// Arguments of `support perf object`.
 #[derive(Args)]
 pub(crate) struct ObjectPerfArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// How long to write, and to read.
+    /// Duration of the write phase and of the read phase.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     duration: Duration,
-    /// Of an object.
+    /// Object size.
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = parse_size)]
     size: u64,
-    /// Objects under way at once in each node. Without it, as many as are fastest.
+    /// Concurrent requests per node. Tuned automatically if omitted.
     #[arg(long, value_name = "COUNT")]
     concurrent: Option<u32>,
 }
 
-/// How drives are measured.
+/// Arguments of `support perf drive`.
 #[derive(Args)]
 pub(crate) struct DrivePerfArgs {
-    /// The server.
+    /// Server alias.
     alias: String,
-    /// Of a file.
+    /// Test file size.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size)]
     filesize: u64,
-    /// What is written and read at once.
+    /// Size of each read and write.
     #[arg(long, value_name = "SIZE", default_value = "4MiB", value_parser = parse_size)]
     blocksize: u64,
-    /// The drives of a node one after another, and not all at once.
+    /// Test each node's drives one at a time instead of in parallel.
     #[arg(long)]
     serial: bool,
 }
 
 fn parse_duration(text: &str) -> Result<Duration, String> {
-    types::parse_duration(text).ok_or_else(|| "it must be like 10s or 1m".to_owned())
+    types::parse_duration(text).ok_or_else(|| "expected a duration such as 10s or 1m".to_owned())
 }
 
 fn format_seconds(time: Duration) -> String {
@@ -83,7 +83,7 @@ impl PerfCommand {
     }
 }
 
-/// All that a server tells of a measurement.
+/// Runs a speed test and collects its results.
 async fn measure(
     alias: &str,
     kind: &str,
@@ -97,7 +97,7 @@ async fn measure(
         .fold(request, |request, (name, value)| request.query(name, value));
     let (mut stream, mut results) = (request.stream_json().await?, Vec::new());
     while let Some(result) = stream.next().await? {
-        // What one node says of itself is shown beside the others.
+        // An error from a single node is not fatal; it is printed with the other results.
         let reason = result["error"]
             .as_str()
             .filter(|_| result["endpoint"].is_null());
@@ -178,7 +178,7 @@ fn format_objects(result: &Value) -> String {
         )
     };
     let parameters = format!(
-        "{} nodes, {} drives, objects of {}, {} at once in each node",
+        "{} nodes, {} drives, {} objects, {} concurrent requests per node",
         result["servers"],
         result["disks"],
         format_size(result["size"].as_u64().unwrap_or(0)),
@@ -187,7 +187,7 @@ fn format_objects(result: &Value) -> String {
     [line("PUT", "PUTStats"), line("GET", "GETStats"), parameters].join("\n")
 }
 
-/// The drives of one node, a line for each.
+/// Formats one node's results, one line per drive.
 fn format_drives(result: &Value) -> String {
     let node = str_field(result, "endpoint");
     let Some(drives) = result["drivePerf"].as_array() else {
@@ -204,7 +204,7 @@ fn format_drives(result: &Value) -> String {
     drives.iter().map(drive).collect::<Vec<_>>().join("\n")
 }
 
-/// A line for each node.
+/// Formats network results, one line per node.
 fn format_network(result: &Value) -> String {
     let node = |result: &Value| {
         let node = str_field(result, "endpoint");
@@ -232,7 +232,8 @@ mod tests {
             "servers": 4, "disks": 16, "size": 64 << 20, "concurrent": 32,
             "PUTStats": stats(3 << 20, 7), "GETStats": stats(9 << 30, 11),
         });
-        let lines = "PUT  3MiB/s  7 objects/s\nGET  9GiB/s  11 objects/s\n4 nodes, 16 drives, objects of 64MiB, 32 at once in each node";
+        let lines = "PUT  3MiB/s  7 objects/s\nGET  9GiB/s  11 objects/s\n4 nodes, 16 drives, 64MiB \
+             objects, 32 concurrent requests per node";
         assert_eq!(format_objects(&result), lines);
         let result = json!({ "endpoint": "a:1", "drivePerf": [
             { "path": "/d1", "writeThroughput": 1 << 20, "readThroughput": 2 << 20 },

@@ -1,4 +1,4 @@
-//! `support top`: what takes longest, or most.
+//! `support top`: shows the oldest locks and live network traffic.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,22 +12,22 @@ use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
 
-/// What takes it.
+/// Subcommands of `support top`.
 #[derive(Subcommand)]
 pub(crate) enum TopCommand {
-    /// The keys that clients have been changing for the longest time.
+    /// List the object keys that writes have kept locked the longest.
     Locks {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// As many at most.
+        /// Maximum number of locks to show.
         #[arg(long, default_value_t = 10)]
         count: usize,
     },
-    /// What nodes send and get, second by second.
+    /// Show each node's network throughput every second.
     Net {
-        /// The server.
+        /// Server alias.
         alias: String,
-        /// For so many seconds. Without it: until it is stopped.
+        /// Number of one-second samples (default: until interrupted).
         #[arg(short = 'n', value_name = "COUNT")]
         count: Option<u32>,
     },
@@ -57,12 +57,12 @@ async fn locks(alias: &str, count: usize, session: &Session) -> Result<(), Error
     })
 }
 
-/// Bytes that a node got and sent.
+/// Cumulative bytes received and sent, by node.
 type Traffic = BTreeMap<String, [u64; 2]>;
 
 async fn network(alias: &str, count: Option<u32>, session: &Session) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    // The first sample is what others are compared with.
+    // Request one extra sample as the baseline.
     let samples = count.map_or(0, |count| count.saturating_add(1));
     let request = AdminRequest::new(&client, Method::GET, "metrics")
         .query("types", "32")
@@ -96,7 +96,7 @@ fn parse_traffic(sample: &Value) -> Traffic {
 
 fn format_rates(before: &Traffic, now: &Traffic) -> Vec<String> {
     let line = |(node, [received, sent]): (&String, &[u64; 2])| {
-        // One that was not there before is shown from the next second on.
+        // A new node has no baseline until the next sample.
         let [received_before, sent_before] = before.get(node)?;
         let (received, sent) = (
             received.saturating_sub(*received_before),

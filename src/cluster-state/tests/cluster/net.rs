@@ -1,4 +1,4 @@
-//! Nodes on twins of drives, and what is between them.
+//! An in-memory cluster with a network that can inject faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,16 +29,16 @@ struct Net {
     nodes: Mutex<BTreeMap<u64, Arc<ClusterState>>>,
     /// Nodes whose messages get lost.
     isolated: Mutex<BTreeSet<u64>>,
-    /// Two nodes that do not hear each other.
+    /// A pair of nodes that cannot reach each other.
     broken_link: Mutex<BTreeSet<u64>>,
-    /// A node that does not hear some answers to long requests, and how many are still to be lost.
+    /// The node that loses the next `responses_to_drop` responses to its proposals.
     lossy_node: Mutex<u64>,
     responses_to_drop: AtomicU32,
-    /// Whether gossip knows nobody.
+    /// Whether no node is reported as live.
     hides_live_nodes: Mutex<bool>,
-    /// Whether entries get lost by which node 1 shares its vote, and how many did.
+    /// If set, entries that add voters to node 1 are dropped and counted here.
     dropped_joint_configs: Mutex<Option<u32>>,
-    /// How long each chunk of a snapshot travels.
+    /// The delay of each snapshot chunk.
     snapshot_delay: Mutex<Duration>,
     vote_requests: AtomicU32,
 }
@@ -72,7 +72,7 @@ impl Net {
         lost.map(|lost| *lost += 1).is_some()
     }
 
-    /// Whether the answer to a proposal gets lost.
+    /// Whether to drop the response to a proposal.
     fn drops_response(&self, to: u64, request: &[u8]) -> bool {
         let proposes = request.starts_with(b"{\"Propose\"") && *self.lossy_node.lock() == to;
         let decrement = |left: u32| left.checked_sub(1);
@@ -106,7 +106,8 @@ impl RaftTransport for TestTransport {
                 sleep(delay).await;
             }
             let handle = net.nodes.lock().get(&to).cloned();
-            let handle = handle.ok_or(RaftTransportError::Unreachable("it is down".to_owned()))?;
+            let handle =
+                handle.ok_or(RaftTransportError::Unreachable("node is down".to_owned()))?;
             let is_dropped = net.drops_response(node, &request);
             let response = handle.handle_request(node, request).await;
             if !net.is_connected(node, to) {
@@ -125,12 +126,12 @@ pub(crate) struct Cluster {
     net: Arc<Net>,
     secret: ClusterSecret,
     drives: BTreeMap<u64, Vec<MemoryDrive>>,
-    /// Whether nodes that start are told that there was a ledger.
+    /// Whether starting nodes are configured as members of an existing deployment.
     pub(crate) was_bootstrapped: bool,
 }
 
 impl Cluster {
-    /// Nodes that were never started.
+    /// Creates a cluster without starting its nodes.
     pub(crate) fn new(nodes: u64) -> Self {
         let memory_drive =
             |node: u64, drive_index: u8| MemoryDrive::at(u16::try_from(node).unwrap(), drive_index);
@@ -150,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// Nodes that are all ready.
+    /// Starts a cluster and waits until all nodes are ready.
     pub(crate) async fn bootstrap(nodes: u64) -> Self {
         let cluster = Self::new(nodes);
         join_all((1..=nodes).map(|node| cluster.start(node))).await;
@@ -204,7 +205,7 @@ impl Cluster {
         self.net.nodes.lock().insert(node, handle);
     }
 
-    /// Starts a node that knows of no other.
+    /// Starts a node as a single-node deployment.
     pub(crate) async fn start_single_node(&self, node: u64) {
         let config = ClusterStateConfig::single_node(self.drives(node), self.secret.clone(), node);
         let handle = ClusterState::open(config).await.unwrap();
@@ -218,7 +219,7 @@ impl Cluster {
         self.drives[&node].iter().for_each(MemoryDrive::crash);
     }
 
-    /// Begins the ledger anew on a node that is down, if nobody who answers speaks against it.
+    /// Forces a recovery on a stopped node, if the status of the reachable peers allows it.
     pub(crate) async fn recover(&self, node: u64) -> Result<u16, RecoveryCheckError> {
         let transport = TestTransport {
             net: Arc::clone(&self.net),
@@ -287,7 +288,7 @@ impl Cluster {
         self.net.responses_to_drop.store(count, Ordering::SeqCst);
     }
 
-    /// For a while, lets no change of the voters from node 1 alone to others through. Says how often one was tried.
+    /// Drops the entries that add voters to node 1 for `time`. Returns how many were dropped.
     pub(crate) async fn block_voter_changes(&self, time: Duration) -> u32 {
         *self.net.dropped_joint_configs.lock() = Some(0);
         sleep(time).await;
@@ -306,7 +307,7 @@ impl Cluster {
         *self.net.hides_live_nodes.lock() = true;
     }
 
-    /// Makes buckets, many at once.
+    /// Creates buckets in concurrent batches.
     pub(crate) async fn create_buckets(&self, node: u64, buckets: usize) {
         let handle = self.node(node);
         for first in (0..buckets).step_by(100) {

@@ -1,4 +1,4 @@
-//! Ledgers that one node begins anew, and what becomes of the nodes of before.
+//! Tests of forced recovery, and of how nodes of the old generation rejoin.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use crate::TIMEOUT;
 use crate::net::{Cluster, create};
 
-/// Waits until these nodes know the ledger of this generation, vote there, and take changes: each makes a bucket.
+/// Waits until `nodes` are voters in `generation`, and creates a bucket through each.
 async fn wait_joined(cluster: &Cluster, nodes: &[u64], generation: u16, bucket: &str) {
     for node in nodes {
         let handle = cluster.node(*node);
@@ -18,7 +18,11 @@ async fn wait_joined(cluster: &Cluster, nodes: &[u64], generation: u16, bucket: 
             }
         };
         let joined = timeout(TIMEOUT, joined).await;
-        assert!(joined.is_ok(), "node {node} knows {:?}", handle.view());
+        assert!(
+            joined.is_ok(),
+            "node {node} did not join; its state is {:?}",
+            handle.view()
+        );
         handle.wait_ready(TIMEOUT).await.unwrap();
         let result = handle.propose(create(&format!("{bucket}-{node}"))).await;
         assert_eq!(result.unwrap().generation(), generation, "node {node}");
@@ -36,7 +40,7 @@ async fn recovery_is_rejected_with_quorum_or_more_recent_peer() {
         Err(RecoveryCheckError::QuorumAvailable)
     );
     cluster.crash(2).await;
-    // With this one the two others are a majority.
+    // Node 1 and the two running nodes still form a majority.
     assert_eq!(
         cluster.recover(1).await,
         Err(RecoveryCheckError::QuorumAvailable)
@@ -46,7 +50,7 @@ async fn recovery_is_rejected_with_quorum_or_more_recent_peer() {
         cluster.recover(1).await,
         Err(RecoveryCheckError::PeerAhead(4))
     );
-    // Nothing was changed by any of that.
+    // The rejected attempts must not have changed anything.
     for node in [1, 2, 3] {
         cluster.start(node).await;
     }
@@ -71,39 +75,43 @@ async fn all_nodes_join_recovered_survivor() {
         .await;
     let last = cluster.node(1).propose(create("last")).await.unwrap();
     assert!(lease.unwrap() < last);
-    // At once: else the rest has a new leader for a moment, whose first entry not all of them get.
+    // Isolate all nodes first. Otherwise the survivors could briefly elect a leader whose first
+    // entry reaches only some of them.
     (1..=4).for_each(|node| cluster.isolate(node));
     for node in [1, 2, 3] {
         cluster.crash(node).await;
     }
     (1..=4).for_each(|node| cluster.reconnect(node));
-    // Node 4 still runs, and knows as much.
+    // Node 4 is still running, with the same log.
     assert_eq!(cluster.recover(3).await, Ok(3));
     cluster.start(3).await;
     cluster.node(3).wait_ready(TIMEOUT).await.unwrap();
     let view = cluster.node(3).view();
     assert!(
         view.buckets.contains_key("last"),
-        "the last change is there"
+        "the last change must survive"
     );
-    assert!(view.leases.is_empty(), "leases are void");
-    // One that went on running learns as it is.
+    assert!(view.leases.is_empty(), "leases must be cleared");
+    // A running node joins without a restart.
     wait_joined(&cluster, &[3, 4], 3, "survivor").await;
 
-    // Those that were lost are back, and more than half of the ledger of before. The new one is away.
+    // The lost nodes return while the nodes of the new generation are offline.
     cluster.crash(3).await;
     cluster.crash(4).await;
     cluster.start(1).await;
     cluster.start(2).await;
     let early = cluster.node(1).wait_ready(Duration::from_secs(3)).await;
-    assert!(early.is_err(), "two of four are no ledger");
+    assert!(early.is_err(), "two of four nodes are not a quorum");
     let old = cluster.node(1);
-    assert!(!old.is_superseded().await, "nobody is there to say so");
+    assert!(!old.is_superseded().await, "no recovered node is reachable");
     cluster.start(4).await;
     assert!(old.is_superseded().await || old.view().generation == 3);
     assert!(!cluster.node(4).is_superseded().await);
     let result = timeout(Duration::from_secs(3), old.propose(create("old"))).await;
-    assert!(!matches!(result, Ok(Ok(_))), "node 4 has no part in it");
+    assert!(
+        !matches!(result, Ok(Ok(_))),
+        "node 4 must not vote in the old generation"
+    );
     cluster.start(3).await;
     wait_joined(&cluster, &[1, 2, 3, 4], 3, "all").await;
     for node in 1..=4 {
@@ -111,14 +119,14 @@ async fn all_nodes_join_recovered_survivor() {
         handle.barrier().await.unwrap();
         assert_eq!(handle.view(), cluster.node(3).view(), "node {node}");
     }
-    // The log of the new ledger is cut like any other.
+    // Log compaction must work in the new generation.
     cluster.create_buckets(3, 1_100).await;
     cluster.crash(3).await;
     cluster.start(3).await;
     cluster.node(3).wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(cluster.node(3).view(), cluster.node(1).view());
     let created = cluster.node(1).view().buckets["all-1"].id();
-    assert!(created.as_u64() > last.as_u64(), "epochs grow");
+    assert!(created.as_u64() > last.as_u64(), "epochs must increase");
 }
 
 #[tokio::test]
@@ -149,14 +157,14 @@ async fn empty_nodes_that_saw_survivor_do_not_bootstrap_while_it_is_stopped() {
         cluster.start(node).await;
     }
     let ready = cluster.node(other).wait_ready(Duration::from_secs(3)).await;
-    assert!(ready.is_err(), "a second ledger");
+    assert!(ready.is_err(), "a second Raft group was bootstrapped");
     let generation = cluster.recover(survivor).await.unwrap();
     cluster.start(survivor).await;
     wait_joined(&cluster, &[1, 2, 3], generation, "all").await;
     assert!(cluster.node(other).view().buckets.contains_key("old"));
 }
 
-/// Nobody can know that a majority is lost: one that was only cut off must not go on beside the new ledger.
+/// A partitioned majority looks like a lost one. It must not continue alongside the new generation.
 #[tokio::test]
 async fn partitioned_majority_discards_its_state_after_recovery() {
     let cluster = Cluster::bootstrap(3).await;
@@ -176,7 +184,7 @@ async fn partitioned_majority_discards_its_state_after_recovery() {
     }
 }
 
-/// Two that begin anew at once, each without the other: one of the ledgers goes on.
+/// When two nodes recover independently, the higher generation wins.
 #[tokio::test]
 async fn concurrent_recoveries_converge() {
     let cluster = Cluster::bootstrap(3).await;
@@ -191,7 +199,7 @@ async fn concurrent_recoveries_converge() {
     wait_joined(&cluster, &[1, 2, 3], 2, "all").await;
 }
 
-/// Fails if the first of its two entries stays the last: node 1 would be needed for ever.
+/// If the group stayed in joint consensus, it would depend on node 1 permanently.
 #[tokio::test]
 async fn interrupted_voter_change_is_completed() {
     let cluster = Cluster::bootstrap(3).await;
@@ -210,7 +218,8 @@ async fn interrupted_voter_change_is_completed() {
     wait_joined(&cluster, &[2, 3], generation, "after").await;
 }
 
-/// So it is when most nodes come up without their mounts, and hear of the deployment from one whose ledger is not open yet.
+/// This happens when most nodes start without their mounts, and learn of the deployment from a node
+/// that has not opened its cluster state yet.
 #[tokio::test]
 async fn empty_nodes_of_existing_deployment_do_not_bootstrap() {
     let mut cluster = Cluster::bootstrap(3).await;

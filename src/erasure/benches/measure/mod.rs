@@ -1,9 +1,9 @@
-//! How fast something codes stripes: the same measurement for every codec.
+//! The throughput measurement shared by all codecs.
 //!
-//! *256 KiB* and *1 MiB*: one block of that size again and again, as when it was just received; the
-//! smaller one fits an L2 cache with its parity. *Cold*: a ring of 192 blocks of 1 MiB, larger than
-//! any cache. Figures are GiB of object data a second on one core, the best of
-//! several rounds: noise of other work only ever slows down.
+//! The *256 KiB* and *1 MiB* columns process one block repeatedly, as if it had just been received;
+//! the smaller one fits into an L2 cache with its parity. *Cold* cycles through 192 blocks of 1
+//! MiB, more than any cache holds. Results are GiB/s of object data on one core. The best round is
+//! reported, because interference can only slow a round down.
 
 use std::array;
 use std::hint::black_box;
@@ -27,7 +27,7 @@ pub(crate) trait Coder {
     fn rebuild(&self, shards: &mut [&mut [u8]]);
 }
 
-/// What one codec does on one geometry, in GiB/s.
+/// The throughput of one codec for one geometry, in GiB/s.
 pub(crate) struct Speed {
     encode: [f64; 3],
     rebuild: [f64; 3],
@@ -44,7 +44,7 @@ pub(crate) fn measure(coder: &dyn Coder, data: usize, parity: usize) -> Speed {
     }
 }
 
-/// One line of the table.
+/// Formats one line of the table.
 pub(crate) fn line(name: &str, data: usize, parity: usize, speed: &Speed) -> String {
     let figures: Vec<String> = speed
         .encode
@@ -59,7 +59,7 @@ pub(crate) fn line(name: &str, data: usize, parity: usize, speed: &Speed) -> Str
     )
 }
 
-/// The head of the table.
+/// Formats the table header.
 pub(crate) fn head() -> String {
     let columns = ["256 KiB", "1 MiB", "cold"]
         .map(|column| format!("{column:>8}"))
@@ -91,7 +91,7 @@ fn best_throughput(
     let block_len = (shard_len * (data + parity)).next_multiple_of(PAGE_LEN);
     let mut memory = vec![0u8; blocks * block_len + PAGE_LEN];
     fill(&mut memory);
-    // A block lies as it was received: in one piece, shard after shard, from a page's start.
+    // Lay each block out like a received one: page-aligned, with contiguous shards.
     let skip = memory.as_ptr().align_offset(PAGE_LEN);
     let mut ring: Vec<Vec<&mut [u8]>> = memory[skip..]
         .chunks_exact_mut(block_len)

@@ -1,4 +1,4 @@
-//! A node that hears nothing of the others any more.
+//! Tests of authentication on a partitioned node.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use super::*;
 const STALENESS_MAX: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is between three nodes. The first may be cut off.
+/// A network of three nodes, in which node 1 can be partitioned.
 #[derive(Default)]
 struct Net {
     nodes: Mutex<BTreeMap<u64, Arc<ClusterState>>>,
@@ -28,13 +28,13 @@ impl RaftTransport for TestTransport {
             let unreachable = |reason: &str| RaftTransportError::Unreachable(reason.to_owned());
             if net.partitioned.load(Ordering::SeqCst) && (from == 1 || to == 1) {
                 sleep(within).await;
-                return Err(unreachable("it is cut off"));
+                return Err(unreachable("partitioned"));
             }
             let cluster_state = net.nodes.lock().get(&to).cloned();
-            let cluster_state = cluster_state.ok_or_else(|| unreachable("it is down"))?;
+            let cluster_state = cluster_state.ok_or_else(|| unreachable("node is down"))?;
             let response = timeout(within, cluster_state.handle_request(from, request)).await;
             let response =
-                response.map_err(|_| RaftTransportError::NoResponse("it is slow".to_owned()))?;
+                response.map_err(|_| RaftTransportError::NoResponse("timed out".to_owned()))?;
             response.map_err(|error| unreachable(&error.to_string()))
         })
     }
@@ -74,7 +74,7 @@ async fn partitioned_node_serves_until_staleness_limit() {
     net.partitioned.store(true, Ordering::SeqCst);
     assert!(
         authorize_list_buckets(&strict, "eve", NOW).await.is_ok(),
-        "it heard a moment ago"
+        "the state is still fresh"
     );
     let remove = IdentityChange::RemoveUser {
         name: "eve".to_owned(),
@@ -101,6 +101,6 @@ async fn partitioned_node_serves_until_staleness_limit() {
     assert_eq!(
         removed,
         Err(ErrorCode::InvalidAccessKeyId),
-        "first it applies, then it serves"
+        "missed changes must be applied before requests are served"
     );
 }

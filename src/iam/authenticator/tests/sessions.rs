@@ -1,5 +1,5 @@
-//! A session or a key of a program may what its owner may at that moment and its own policy allows, and nothing once it
-//! was ended.
+//! Tests that a session or service account has the intersection of its owner's current permissions
+//! and its inline policy, and none once it is revoked.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use types::{BucketName, ObjectKey};
 
 use super::*;
 
-/// Policies that allow and deny more or less of what is asked.
+/// Policies that allow or deny different subsets of the sample requests.
 const POLICIES: [&str; 6] = [
     r#"{"Statement": {"Effect": "Allow", "Action": ["s3:*", "admin:*"], "Resource": "arn:aws:s3:::*"}}"#,
     r#"{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::abc/*"}}"#,
@@ -28,19 +28,19 @@ const NAMES: [&str; 2] = ["one", "other"];
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// A policy says something else.
+    /// Replaces the text of a named policy.
     SetPolicy(&'static str, &'static str),
-    /// Eve has this policy and no other, by herself or by her group.
+    /// Makes this the only policy of Eve, or of her group.
     Assign(&'static str, bool),
-    /// Eve is let in, or kept out.
+    /// Enables or disables Eve.
     Enable(bool),
-    /// The bucket lets Eve in, or keeps her out.
+    /// Sets a bucket policy with this effect for Eve.
     SetBucketPolicy(&'static str),
-    /// Eve is gone, and there is another one of that name.
+    /// Deletes Eve and creates a new user of the same name.
     RecreateUser,
     RevokeSessions,
     CreateSession(Option<&'static str>),
-    /// Eve makes a key for a program.
+    /// Creates a service account for Eve.
     CreateServiceAccount(Option<&'static str>),
 }
 
@@ -58,7 +58,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A session or a key, and what it should be.
+/// A session or service account, with its expected validity.
 struct DerivedCredential {
     name: String,
     secret: SecretKey,
@@ -192,7 +192,7 @@ fn sample_requests() -> Vec<(Action, Resource)> {
     ]
 }
 
-/// What somebody may, of all that is asked.
+/// Returns for each sample request whether the caller is allowed.
 fn decisions(iam: &Iam, authenticated: &Result<AuthenticatedRequest, ErrorCode>) -> Vec<bool> {
     let requests = sample_requests().into_iter();
     let outcome = requests.map(|(action, resource)| {
@@ -203,7 +203,7 @@ fn decisions(iam: &Iam, authenticated: &Result<AuthenticatedRequest, ErrorCode>)
     outcome.map(|permit| permit.is_some()).collect()
 }
 
-/// What a policy allows by itself.
+/// Returns for each sample request whether `policy` alone allows it.
 fn allowed_by_policy(identity: &Identity, policy: Option<&str>) -> Vec<bool> {
     let Some(policy) = policy else {
         return vec![true; sample_requests().len()];
@@ -324,7 +324,8 @@ async fn session_token_requires_matching_key_and_secret() {
     assert_eq!(try_auth("eve", &own, None, NOW).await, Ok(true));
 }
 
-/// Fails if a guest is taken for a user of the same name, or for root, who is no user either.
+/// Fails if a federated user is mistaken for a local user of the same name, or for root, which has
+/// no user entry either.
 #[tokio::test]
 async fn federated_user_has_only_their_own_policies() {
     let iam = new_iam().await;

@@ -35,19 +35,19 @@ impl AwsKms {
 
 #[async_trait]
 impl VendorApi for AwsKms {
-    /// Names travel in bodies here, not in URLs.
+    /// Also allows `:` and `/`, because names are sent in request bodies instead of URLs.
     fn is_name_char(&self, character: char) -> bool {
         is_url_safe(character) || matches!(character, ':' | '/')
     }
 
-    /// An alias without all before it; for a key's id or ARN its first alias, or else the id. So it is, too, for a key whose
-    /// aliases this account may not list.
+    /// Returns the bare alias. A key ID or ARN resolves to its alphabetically first alias, or to
+    /// the ID if it has none or the account may not list them.
     async fn canonical_name(&self, name: KeyName<'_>) -> Result<String, Error> {
         let id = key_id(name.as_str());
         if let Some((_, alias)) = id.split_once("alias/") {
             return Ok(alias.to_owned());
         }
-        // A key has 50 at most.
+        // A key has at most 50 aliases, so one page is enough.
         let body = json!({ "KeyId": id, "Limit": 100 });
         let page = self.0.exchange("ListAliases", body).await?;
         let page = match exception(&page) {
@@ -70,7 +70,8 @@ impl VendorApi for AwsKms {
         })
     }
 
-    /// The ciphertext names its key, and still does when the alias has moved on to another.
+    /// Sends no key ID: the ciphertext identifies its key, even after the alias has been
+    /// reassigned.
     async fn decrypt(
         &self,
         name: KeyName<'_>,
@@ -96,7 +97,8 @@ impl VendorApi for AwsKms {
         let id = created.text("/KeyMetadata/KeyId")?;
         let body = json!({ "AliasName": alias, "TargetKeyId": id });
         let aliased = self.0.call("CreateAlias", name, body).await.map(drop);
-        // Only a refusal proves that nobody uses the new key. If it stays, it costs money and nothing else.
+        // Only an explicit rejection proves that the new key is unused. A leftover key only costs
+        // money.
         if let Err(Error::KeyExists(_) | Error::Denied(_)) = aliased {
             let _ = self
                 .0
@@ -125,13 +127,14 @@ impl VendorApi for AwsKms {
     }
 }
 
-/// The names on a page of aliases.
+/// Returns the alias names in a `ListAliases` response.
 fn aliases(page: &Response) -> impl Iterator<Item = &str> {
     let aliases = page.list_field("/Aliases", "/AliasName");
     aliases.filter_map(|alias| alias.strip_prefix("alias/"))
 }
 
-/// A name is an alias, unless it is a key's id or an ARN, from which S3 may have cut `arn:aws:kms:`.
+/// Converts a name to a `KeyId`. It is an alias, unless it is a key ID or an ARN, from which the S3
+/// layer may have stripped `arn:aws:kms:`.
 fn key_id(name: &str) -> String {
     let is_hex = |text: &str| {
         text.chars()
@@ -147,7 +150,8 @@ fn key_id(name: &str) -> String {
     }
 }
 
-/// CloudTrail logs this in the clear, and its size is limited: hence a hash.
+/// Builds the encryption context. It holds a hash, because CloudTrail logs it in plaintext and its
+/// size is limited.
 fn encryption_context(name: KeyName<'_>, context: &[u8]) -> Value {
     json!({ "sarsen:key": name.as_str(), "sarsen:context": base64(sha256(context)) })
 }

@@ -11,15 +11,15 @@ use crate::server::transport::Transport;
 
 /// Metadata services replace credentials at least this long before they expire.
 const METADATA_TTL: Duration = Duration::from_secs(300);
-/// How long STS lets a session last by default.
+/// The default duration of an STS session.
 const ROLE_SESSION_TTL: Duration = Duration::from_secs(3600);
 
-/// What signs requests.
+/// Credentials for signing AWS requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AwsCredentials {
-    /// The key's id.
+    /// The access key ID.
     pub access_key: AccessKey,
-    /// Its secret.
+    /// The secret access key.
     pub secret_key: SecretKey,
     /// The token of a temporary key.
     pub session_token: Option<SecretKey>,
@@ -28,7 +28,7 @@ pub struct AwsCredentials {
 /// Where credentials come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AwsLogin {
-    /// From the operator.
+    /// From the configuration.
     Static(AwsCredentials),
     /// From STS, for the token of a service account in EKS.
     WebIdentity {
@@ -43,7 +43,7 @@ pub enum AwsLogin {
     Container {
         /// The URL of the credentials.
         url: String,
-        /// What the agent wants as `Authorization`.
+        /// The value of the `Authorization` header for the agent.
         token: Option<Credential>,
     },
     /// From the instance metadata service of EC2 (IMDSv2) at this URL.

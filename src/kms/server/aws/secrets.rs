@@ -91,8 +91,8 @@ impl SecretStore for SecretsManager {
     }
 }
 
-/// The service refuses a second value under the same token. So of two rotations that race one fails, and does not
-/// overwrite the other.
+/// Returns the idempotency token of a version. The service rejects a different value with the same
+/// token, so concurrent rotations cannot overwrite each other.
 fn request_token(version: usize) -> String {
     format!("sarsen-master-key-version-{version:010}")
 }

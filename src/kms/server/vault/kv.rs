@@ -29,7 +29,8 @@ impl Kv {
         Self { vault, folder }
     }
 
-    /// The secret and its revision. Version 1 of the engine, which would overwrite keys, has none and fails here.
+    /// Returns the secret and its revision. This fails on version 1 of the engine, which has no
+    /// revisions and would overwrite keys.
     async fn fetch(&self, name: KeyName<'_>) -> Result<(Response, u64), Error> {
         let response = self.vault.send(Request::get(self.path(name))).await?;
         if is_not_found(&response) {

@@ -1,7 +1,8 @@
-//! The transit engine: master keys never leave the server.
+//! Vault's transit engine, whose master keys never leave the server.
 //!
-//! Its `encrypt` creates keys that are missing, so `datakey` is used. That ignores the context unless the master key is a
-//! derived one; so the data key wraps ours on this node, which binds the context under any master key.
+//! This uses `datakey`, because `encrypt` would create missing keys. `datakey` ignores the context
+//! unless the master key is a derived key. The data key therefore wraps the bucket key locally,
+//! which binds the context with any master key.
 
 use async_trait::async_trait;
 use crypto::KeyEncryptionKey;
@@ -67,7 +68,7 @@ impl VendorApi for Transit {
             .ok_or_else(|| name.wrong_key())
     }
 
-    /// The engine leaves a key alone that exists, so a race does no harm.
+    /// The engine never overwrites an existing key, so concurrent calls are safe.
     async fn create(&self, name: KeyName<'_>) -> Result<(), Error> {
         let path = format!("keys/{name}");
         let found = self.0.send(Request::get(&path)).await?;

@@ -1,4 +1,4 @@
-//! What clients do, and what they are told.
+//! The client workload and the history of its results.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -23,13 +23,13 @@ use crate::rng::Rng;
 use crate::versions::KnownVersions;
 use crate::world::World;
 
-/// How often a version is looked for whose bytes go between its being found and read.
+/// How often a read is attempted if the version's data disappears between lookup and read.
 const READ_ATTEMPTS_MAX: usize = 4;
-/// One body in so many has files of its own.
+/// One in this many bodies is too large to be stored inline.
 const LARGE_BODY_ONE_IN: u64 = 10;
-/// One write in so many is made in parts.
+/// One in this many writes is a multipart upload.
 const MULTIPART_ONE_IN: u64 = 7;
-/// Things on a page of a list.
+/// The page size of listings.
 const PAGE_MAX: usize = 3;
 
 pub(crate) fn now() -> Timestamp {
@@ -40,7 +40,7 @@ pub(crate) fn key(number: usize) -> ObjectKey {
     ObjectKey::parse(&format!("key{number}")).unwrap()
 }
 
-/// The bytes of a value.
+/// Returns the object body that encodes `value`.
 fn bytes_of(value: u64) -> Bytes {
     let repeated = if value.is_multiple_of(LARGE_BODY_ONE_IN) {
         17_000
@@ -51,23 +51,25 @@ fn bytes_of(value: u64) -> Bytes {
 }
 
 fn value_of(bytes: &[u8]) -> Result<u64, String> {
-    let first = bytes.first_chunk().ok_or("an object of no bytes")?;
+    let first = bytes
+        .first_chunk()
+        .ok_or("the body is empty or truncated")?;
     let value = u64::from_le_bytes(*first);
     match bytes_of(value) == bytes {
         true => Ok(value),
-        false => Err(format!("{value} is not whole")),
+        false => Err(format!("the body of value {value} is corrupt")),
     }
 }
 
-/// What clients were told of all keys.
+/// The operations and results of all clients, per key.
 pub(crate) struct History {
     clock: AtomicU64,
     values: AtomicU64,
     keys: Vec<Mutex<Vec<Event>>>,
-    /// Of the secret of a user, which is judged as a key is.
+    /// The history of one user's secret key, which must be linearizable too.
     pub(crate) user: Mutex<Vec<Event>>,
     pub(crate) versions: Mutex<Vec<KnownVersions>>,
-    /// Which value has a tag.
+    /// Identifies the value behind a listed ETag.
     values_by_etag: Mutex<HashMap<Etag, u64>>,
 }
 
@@ -87,7 +89,7 @@ impl History {
         self.clock.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A value that was never written, and its bytes.
+    /// Returns a unique value and its body.
     pub(crate) fn new_value(&self) -> (u64, Bytes) {
         let value = self.values.fetch_add(1, Ordering::Relaxed);
         let bytes = bytes_of(value);
@@ -106,18 +108,18 @@ impl History {
     }
 
     fn is_full(&self, key: usize) -> bool {
-        // What follows the contest is judged, too.
+        // Leave space for the reads of the final checks.
         self.keys[key].lock().len() >= MAX_EVENTS - 40
     }
 
-    /// Whether some order explains what was told of each key.
+    /// Checks that the history of each key is linearizable.
     pub(crate) fn check_linearizable(&self) -> Result<(), String> {
         for (key, events) in self.keys.iter().chain([&self.user]).enumerate() {
             let events = events.lock();
             if !is_linearizable(&events) {
                 let lines = events.iter().map(|event| format!("\n    {event:?}"));
                 return Err(format!(
-                    "no order explains what was told of key {key}:{}",
+                    "the history of key {key} is not linearizable:{}",
                     lines.collect::<String>()
                 ));
             }
@@ -126,7 +128,7 @@ impl History {
     }
 }
 
-/// A client, and the node that it talks to.
+/// A client connected to one node.
 pub(crate) struct Client {
     pub(crate) world: Arc<World>,
     pub(crate) history: Arc<History>,
@@ -134,7 +136,7 @@ pub(crate) struct Client {
     pub(crate) store: Arc<Store>,
     pub(crate) bucket: BucketId,
     process: Process,
-    /// How long it waits for an answer.
+    /// How long the client waits for a response.
     request_timeout: Duration,
 }
 
@@ -146,7 +148,7 @@ fn into_store_error(error: WriteError<Infallible>) -> Error {
 }
 
 impl Client {
-    /// A client of a node, if that has a process.
+    /// Connects to a node. Returns `None` if the node is not serving.
     pub(crate) fn connect(
         world: &Arc<World>,
         history: &Arc<History>,
@@ -165,7 +167,7 @@ impl Client {
         })
     }
 
-    /// What it is told: nothing, if it gives up or its node dies.
+    /// Awaits a request. Returns `None` if it times out or the node is killed.
     pub(crate) async fn call<T>(&self, request: impl Future<Output = T>) -> Option<T> {
         let net: &Net = &self.world.net;
         tokio::select! {
@@ -203,7 +205,7 @@ impl Client {
         request.await.map_err(into_store_error)
     }
 
-    /// The same in two parts.
+    /// Like [`Self::put`], as a multipart upload with two parts.
     pub(crate) async fn upload(
         &self,
         key: usize,
@@ -247,7 +249,8 @@ impl Client {
         request.await
     }
 
-    /// Writes, on one condition or none. `seen` is what was there when this client looked last.
+    /// Writes a new value, with a precondition selected by `mode`. `seen` is the value that this
+    /// client last read.
     pub(crate) async fn write(&self, key: usize, mode: usize, seen: Option<u64>) {
         let started = self.history.tick();
         let (value, bytes) = self.history.new_value();
@@ -283,7 +286,7 @@ impl Client {
         self.record(key, op, started, Some(self.history.tick()));
     }
 
-    /// Deletes a key or a version. `false` if nobody says that it is done.
+    /// Deletes a key or a version. Returns whether the deletion was acknowledged.
     pub(crate) async fn remove(&self, key: usize, version: Option<VersionId>) -> bool {
         let delete = DeleteParams {
             versioning: self.world.plan.versioning,
@@ -304,7 +307,7 @@ impl Client {
         self.record(key, ClientOp::Delete, started, ended);
     }
 
-    /// Reads. `None` if nobody would say.
+    /// Reads a key's value. The outer `None` means that the key was unavailable.
     pub(crate) async fn read(&self, key: usize) -> Result<Option<Option<u64>>, String> {
         let started = self.history.tick();
         let seen = match self.call(self.read_body(key, None)).await {
@@ -313,7 +316,7 @@ impl Client {
             }
             Some(Err(Error::NoSuchKey | Error::DeleteMarker { .. })) => None,
             Some(Err(Error::Damaged)) => {
-                return Err(format!("a read of key {key} finds too few shards"));
+                return Err(format!("read of key {key} found too few shards"));
             }
             _ => return Ok(None),
         };
@@ -321,8 +324,8 @@ impl Client {
         Ok(Some(seen))
     }
 
-    /// Reads as the door does: a version that was replaced after it was found has lost its bytes and not
-    /// damaged them.
+    /// Reads a body, retrying like the S3 handler: a version that is overwritten after the lookup
+    /// loses its data, which is not corruption.
     pub(crate) async fn read_body(
         &self,
         key: usize,
@@ -331,7 +334,7 @@ impl Client {
         let (name, mut before) = (self::key(key), None);
         for attempt in 1.. {
             let found = match self.store.find(self.bucket, &name, version).await {
-                // Its row went, before it could be read.
+                // The record was removed before it could be read.
                 Err(Error::Damaged) if attempt < READ_ATTEMPTS_MAX => continue,
                 found => found?,
             };
@@ -353,7 +356,10 @@ impl Client {
                     read?;
                     let bytes = self.decrypt(key, &metadata, bytes);
                     let actual = (bytes.len() as u64, Etag::Md5(store::md5_of(&bytes)));
-                    assert_eq!(declared, actual, "what is said of key {key}, and its bytes");
+                    assert_eq!(
+                        declared, actual,
+                        "size and ETag of key {key} must match its body"
+                    );
                     return Ok(bytes);
                 }
             }
@@ -361,7 +367,8 @@ impl Client {
         unreachable!("the last try returns");
     }
 
-    /// Lists all keys, page by page. What a page says of a key is a read of it. `false` if nobody would say.
+    /// Lists all keys, recording each page as a read of the keys that it covers. Returns `false` if
+    /// the listing was unavailable.
     pub(crate) async fn list(&self) -> Result<bool, String> {
         let mut after: Option<String> = None;
         loop {
@@ -425,11 +432,11 @@ impl Client {
             .lock()
             .get(&header.etag)
             .copied();
-        value.ok_or_else(|| format!("{name} is listed with a tag that nothing has"))
+        value.ok_or_else(|| format!("{name} is listed with an unknown ETag"))
     }
 }
 
-/// One client's life: what it does, through whatever node, until it has done enough.
+/// Runs one client's random operations, each through a random node.
 pub(crate) async fn run_client(
     world: Arc<World>,
     history: Arc<History>,

@@ -1,6 +1,9 @@
-//! Drives as the processes see them: their own at hand, those of other nodes through the network, with
-//! what the room `peer` keeps to. The status of such a drive is the one last heard; who takes its answer
-//! for a vote is refused by one that joins by then; what is settled is told until it was heard.
+//! Drive access from a simulated process: direct for local drives, and over the network for remote
+//! ones.
+//!
+//! Remote access has the semantics of the `rpc` crate. The drive's status is cached, a drive that
+//! has started rebuilding rejects reads that would count as votes, and commit marks are resent
+//! until they are delivered.
 
 use std::future::{Future, pending, ready};
 use std::pin::Pin;
@@ -23,20 +26,20 @@ use crate::net::{CallError, CallFuture, Net, Process, Traffic};
 use crate::node_loss::WriteEvent;
 use crate::world::Plan;
 
-/// How long a drive may take to answer.
+/// The timeout of a remote drive request.
 pub(crate) const DRIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// So many looks without an answer, and the drives of a node are offline.
+/// A node's drives count as offline after this many failed status polls.
 const MISSED_POLLS_MAX: u32 = 2;
 
-/// A place for a drive in a node.
+/// A drive position on a node, whose drive can be replaced.
 pub(crate) struct DriveBay {
     pub(crate) node: usize,
     pub(crate) set: usize,
     pub(crate) drive_index: usize,
     drive: Mutex<MemoryDrive>,
-    /// A drive that is to take the place: an empty one, or the same one with less on it.
+    /// The drive waiting to be admitted here: an empty one, or the same one rolled back.
     replacement: Mutex<Option<MemoryDrive>>,
-    /// The drive that has made room for it.
+    /// The drive that was retired for the replacement.
     vacated: Mutex<Option<DriveId>>,
 }
 
@@ -57,18 +60,19 @@ impl DriveBay {
         })
     }
 
-    /// What sits there now.
+    /// Returns the installed drive.
     pub(crate) fn drive(&self) -> MemoryDrive {
         self.drive.lock().clone()
     }
 
-    /// The drive is gone for good, and another one is to take its place.
+    /// Takes the installed drive offline and queues its replacement.
     pub(crate) fn replace(&self, replacement: MemoryDrive) {
         self.drive().inject_fault(Fault::Offline);
         *self.replacement.lock() = Some(replacement);
     }
 
-    /// A drive that lies loses its power, and is found out by what its peers remember: it comes back as one that joins.
+    /// Cuts the power of a drive that acknowledges without syncing. Its peers are assumed to detect
+    /// the lost writes, so it returns as a rebuilding drive.
     pub(crate) fn roll_back(&self) {
         if let Some(replacement) = self.drive().rolled_back() {
             self.drive().clear_fault(Fault::IgnoreSync);
@@ -77,8 +81,10 @@ impl DriveBay {
         }
     }
 
-    /// Ends a fault of a drive that sat here. One that was replaced may come to life again until its seat is vacated, one that was
-    /// exposed cannot: what it lost with its power is nowhere any more.
+    /// Clears a fault of a drive that is or was installed here.
+    ///
+    /// A replaced drive may come back online until the bay is vacated. A rolled-back one may not,
+    /// because its lost writes no longer exist.
     pub(crate) fn clear_fault(&self, drive: &MemoryDrive, fault: Fault) {
         let is_rolled_back = |replacement: MemoryDrive| replacement.identity() == drive.identity();
         let has_left =
@@ -89,8 +95,10 @@ impl DriveBay {
         }
     }
 
-    /// The guest is about to be admitted. A server does that for an empty seat alone. From then on it leaves the old
-    /// drive alone, and a start would have that admitted anew.
+    /// Retires the old drive just before its replacement is admitted.
+    ///
+    /// A real server admits a drive only to an empty position. It then stops using the old drive,
+    /// which would need a new admission after a restart.
     pub(crate) fn vacate(&self) {
         let drive = self.drive();
         drive.inject_fault(Fault::Offline);
@@ -101,22 +109,22 @@ impl DriveBay {
         self.replacement.lock().clone()
     }
 
-    /// The guest takes its place.
+    /// Installs the queued replacement.
     pub(crate) fn install_replacement(&self) {
         if let Some(replacement) = self.replacement.lock().take() {
-            // Whoever still waits for the old one hears that it is gone.
+            // Fail the requests that are pending on the old drive.
             std::mem::replace(&mut *self.drive.lock(), replacement).crash();
         }
     }
 
-    /// The drive, if it is the one that is meant, and votes if that is minded.
+    /// Returns the installed drive if it has the expected ID and, if `votes`, is not rebuilding.
     fn checked_drive(&self, expected_id: DriveId, votes: bool) -> Result<MemoryDrive, Error> {
         let drive = self.drive();
         if drive.identity().drive != expected_id {
-            return Err(offline("another drive has its seat"));
+            return Err(offline("the drive was replaced"));
         }
         if votes && drive.status() == Status::Rebuilding {
-            return Err(offline("it joins, and does not vote"));
+            return Err(offline("the drive is rebuilding"));
         }
         Ok(drive)
     }
@@ -126,7 +134,7 @@ fn offline(reason: &str) -> Error {
     Error::Offline(reason.into())
 }
 
-/// What was last heard of a drive.
+/// The last known state of a remote drive.
 #[derive(Clone)]
 struct CachedStatus {
     identity: Identity,
@@ -135,7 +143,7 @@ struct CachedStatus {
     misses: u32,
 }
 
-/// A drive as one process sees it.
+/// One process's handle to a local or remote drive.
 #[derive(Clone)]
 pub(crate) struct DriveClient {
     net: Arc<Net>,
@@ -147,7 +155,7 @@ pub(crate) struct DriveClient {
     mutant: Option<Mutant>,
 }
 
-/// Whom a request is for.
+/// The drive that a request is meant for, and whether the sender expects it to vote.
 #[derive(Clone, Copy)]
 struct RequestTarget {
     drive: DriveId,
@@ -163,7 +171,7 @@ impl DriveClient {
     pub(crate) fn new(net: &Arc<Net>, local: Process, bay: &Arc<DriveBay>, plan: &Plan) -> Self {
         let cached = CachedStatus {
             identity: bay.drive().identity(),
-            status: Status::Offline("its node was not heard yet".into()),
+            status: Status::Offline("node not contacted yet".into()),
             positions: (0, Vec::new()),
             misses: MISSED_POLLS_MAX,
         };
@@ -184,7 +192,8 @@ impl DriveClient {
         self.bay.node == self.local.node
     }
 
-    /// Hears how the drive fares, if its node answers, and tells it what is settled.
+    /// Refreshes a remote drive's status and delivers pending commit marks, if its node is
+    /// reachable.
     pub(crate) fn poll_status(&self) {
         if self.is_local() {
             return;
@@ -193,7 +202,7 @@ impl DriveClient {
         if !self.net.is_reachable(self.local.node, self.bay.node) {
             cached.misses += 1;
             if cached.misses >= MISSED_POLLS_MAX {
-                cached.status = Status::Offline("its node does not answer".into());
+                cached.status = Status::Offline("node is not responding".into());
             }
             return;
         }
@@ -224,7 +233,7 @@ impl DriveClient {
         }
     }
 
-    /// Notes that this process has something open on the drive.
+    /// Registers an open handle for leak detection.
     fn open_handle(&self, description: &str) -> Handle {
         let description = format!(
             "{description} on drive {} of set {}",
@@ -233,7 +242,7 @@ impl DriveClient {
         self.net.handles.open(self.local, description)
     }
 
-    /// Begins a shard file.
+    /// Starts staging a shard file.
     fn start_staging(
         &self,
         data: DataId,
@@ -255,7 +264,7 @@ impl DriveClient {
         })
     }
 
-    /// Asks a drive at hand, which does it at once.
+    /// Calls a local drive. The operation starts immediately, and only its response is delayed.
     fn call_local<T: Send + 'static>(
         &self,
         operation: impl FnOnce(&MemoryDrive) -> DriveFuture<T>,
@@ -275,7 +284,7 @@ impl DriveClient {
         })
     }
 
-    /// Asks the drive. `votes` says whether an answer would be taken for a vote.
+    /// Calls the drive. `votes` is true if the response would count toward a read quorum.
     fn call<T: Send + 'static>(
         &self,
         votes: bool,
@@ -322,10 +331,10 @@ pub(crate) fn describe_header(header: &RecordHeader) -> String {
         prev,
         ..
     } = header;
-    format!("{kind:?} {location:?} {seq:?}, born {created_seq:?} after {prev:?}")
+    format!("{kind:?} {location:?} {seq:?}, created {created_seq:?}, prev {prev:?}")
 }
 
-/// Says what a drive made of a request, for those who look for a cause.
+/// Logs the outcome of a drive request, for debugging.
 fn log_result<T: Send + 'static>(
     net: &Arc<Net>,
     drive: &MemoryDrive,
@@ -349,14 +358,14 @@ fn log_result<T: Send + 'static>(
     })
 }
 
-/// An answer in time.
+/// Applies the drive timeout and converts network errors to drive errors.
 fn with_timeout<T: Send + 'static>(
     call: CallFuture<Result<Result<T, Error>, CallError>>,
 ) -> DriveFuture<T> {
     Box::pin(async move {
         match timeout(DRIVE_TIMEOUT, call).await {
             Ok(Ok(response)) => response,
-            Ok(Err(CallError::NotSent)) => Err(offline("its node cannot be reached")),
+            Ok(Err(CallError::NotSent)) => Err(offline("node is unreachable")),
             Ok(Err(CallError::NoResponse)) => Err(offline("the connection broke")),
             Err(_) => Err(Error::Timeout),
         }
@@ -422,7 +431,7 @@ impl Drive for DriveClient {
         Box::pin(async move {
             let result = reply.await;
             if let Err(Error::SequenceConflict(seq)) = &result {
-                net.report_violation(format!("order {seq:?} was given twice"));
+                net.report_violation(format!("sequence number {seq:?} was issued twice"));
             }
             let result = result?;
             let mut cached = cached.lock();
@@ -435,13 +444,17 @@ impl Drive for DriveClient {
         let fence_only = request.raise_fence.is_some()
             && request.selector == VersionSelector::CreatedAt(SequenceNumber::ZERO);
         if fence_only && self.net.is_reachable(self.local.node, self.bay.node) {
-            // There are a thousand of them at once, and nothing hangs on how long each takes.
+            // Bypass the network: these come in batches of a thousand, and their timing is
+            // irrelevant.
             return self.bay.drive().read_records(request);
         }
         let mutant = self.mutant;
         let net = Arc::clone(&self.net);
         self.call(true, move |drive| {
-            let description = format!("rows at {:?}", request.raise_fence.map(|fence| fence.epoch));
+            let description = format!(
+                "read at fence {:?}",
+                request.raise_fence.map(|fence| fence.epoch)
+            );
             log_result(
                 &net,
                 drive,
@@ -468,7 +481,7 @@ impl Drive for DriveClient {
         let net = Arc::clone(&self.net);
         self.call(false, move |drive| {
             let description = format!(
-                "{} without {:?} at {:?}",
+                "{}: discard {:?} at {:?}",
                 describe_key(&discard.record_key),
                 discard.records,
                 discard.fence.epoch
@@ -531,10 +544,10 @@ impl Drive for DriveClient {
     }
 }
 
-/// The small store of a drive is its node's own.
+/// A drive's metadata store is accessible only from its own node.
 const REMOTE_METADATA_ERROR: Error = Error::Io(std::io::ErrorKind::Unsupported);
 
-/// A shard file that is written on another node: it travels as a whole.
+/// A shard file for a remote drive, buffered and sent in one message.
 struct RemoteStage {
     client: DriveClient,
     data: DataId,
@@ -571,7 +584,7 @@ impl ShardStager for RemoteStage {
     }
 }
 
-/// Shard files that stay as long as this lives, and the process that has them.
+/// Keeps shard files readable while both this reader and the host process are alive.
 struct SimShardReader {
     client: DriveClient,
     host: Option<Process>,
@@ -594,7 +607,7 @@ impl ShardReader for SimShardReader {
                         .call(self.client.local, host, Traffic::Data, handler),
                 )
             }
-            None => Box::pin(ready(Err(offline("its node cannot be reached")))),
+            None => Box::pin(ready(Err(offline("node is unreachable")))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Encrypted objects: what the S3 door does for them, with the same `seal`.
+//! Encrypts and decrypts objects as the S3 handler does, with the real `crypto` crate.
 
 use std::convert::Infallible;
 
@@ -13,10 +13,10 @@ use types::ByteRange;
 use crate::clients::{Client, key};
 use crate::world::deployment;
 
-/// One for all envelopes, so that only salts keep their ciphers apart.
+/// Shared by all envelopes, so that only the salts make their wrapping keys distinct.
 const SSE_C_KEY: [u8; 32] = [9; 32];
 
-/// The key of a new object and its envelope; neither in a plain world.
+/// The data key and envelope of a new object. Empty in runs without encryption.
 #[derive(Default)]
 pub(crate) struct ObjectEncryption {
     key: Option<DataKey>,
@@ -24,7 +24,7 @@ pub(crate) struct ObjectEncryption {
 }
 
 impl ObjectEncryption {
-    /// The body of a part, or with the number 0 that of a whole object.
+    /// Returns the body of a part, or of a single-part object if `number` is 0.
     pub(crate) fn body(&self, number: u16, mut plain: Bytes) -> SimBody {
         let Some(key) = &self.key else {
             return SimBody {
@@ -51,7 +51,7 @@ impl ObjectEncryption {
     }
 }
 
-/// What the store gets.
+/// A request body as passed to the store.
 #[derive(Default)]
 pub(crate) struct SimBody {
     pub(crate) bytes: Bytes,
@@ -96,7 +96,7 @@ impl Client {
         }
     }
 
-    /// What was written, of all that the store gave of a version.
+    /// Returns the plaintext of a version's complete stored data.
     pub(crate) fn decrypt(
         &self,
         number: usize,
@@ -110,16 +110,16 @@ impl Client {
         let parts: Vec<EncryptedPart> = metadata.extents.iter().map(Extent::to_segment).collect();
         let mut decryptor = StreamDecryptor::new(&data_key, &parts, ByteRange::full(u64::MAX));
         let (len, plain) = (stored.len() as u64, decryptor.update(stored.into()));
-        let plain = plain.expect("each package opens");
+        let plain = plain.expect("every chunk decrypts");
         let expected_len: u64 = parts
             .iter()
             .map(|part| crypto::ciphertext_len(part.size))
             .sum();
-        assert_eq!(len, expected_len, "each package is whole");
+        assert_eq!(len, expected_len, "the ciphertext is complete");
         plain.into()
     }
 
-    /// Gives the current version another envelope, of which no reader may notice anything.
+    /// Replaces the current version's envelope, which must be invisible to readers.
     pub(crate) async fn rewrap(&self, number: usize) -> Result<(), Error> {
         let name = key(number);
         let found = self.store.find(self.bucket, &name, None).await?;
@@ -139,12 +139,12 @@ impl Client {
     fn unwrap_key(&self, number: usize, metadata: &ObjectMetadata) -> (Envelope, DataKey) {
         assert!(
             metadata.version_mac.is_some(),
-            "key {number} is bound to no version"
+            "key {number} has no version MAC"
         );
         let envelope = Envelope::from_bytes(metadata.envelope.as_deref().unwrap()).unwrap();
         let data_key =
             envelope.unwrap_key(&KeyEncryptionKey::new(SSE_C_KEY), &self.context(number));
-        (envelope, data_key.expect("an envelope opens"))
+        (envelope, data_key.expect("the envelope decrypts"))
     }
 
     fn context(&self, number: usize) -> EnvelopeContext {
@@ -152,11 +152,16 @@ impl Client {
     }
 }
 
-/// Encrypts one text, which the recorder must see: one that is blind finds nothing twice.
+/// Runs one encryption and asserts that the nonce recorder saw it. Otherwise the reuse check would
+/// pass vacuously.
 fn assert_recorded<T>(encrypt: impl FnOnce() -> T) -> T {
     let before = crypto::recorded_nonce_count();
     let encrypted = encrypt();
-    assert_eq!(crypto::recorded_nonce_count(), before + 1, "pairs recorded");
+    assert_eq!(
+        crypto::recorded_nonce_count(),
+        before + 1,
+        "nonces recorded"
+    );
     encrypted
 }
 

@@ -1,11 +1,10 @@
-//! The randomness of a thread, as the operating system would give it, from a seed.
+//! Replaces operating system randomness with a per-thread seeded stream.
 //!
-//! Whatever the rooms and their crates draw (names of data, hash keys, the order in which tasks are
-//! looked at) comes from two functions of the C library. This program has its own, so that a seed repeats
-//! a world to the last message and the rooms need no seam for it. Threads without a seed get what
-//! the system gives.
+//! All randomness in the code under test and its dependencies (data IDs, hash keys, polling order)
+//! comes from two libc functions. Overriding them makes runs reproducible without test hooks in
+//! production code. Unseeded threads get real randomness.
 
-#![expect(unsafe_code, reason = "it stands in for a function of the C library")]
+#![expect(unsafe_code, reason = "overrides libc functions")]
 
 use std::cell::Cell;
 use std::ffi::{c_long, c_uint, c_void};
@@ -15,16 +14,16 @@ thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From now on this thread's randomness comes from a seed. For a thread that has drawn nothing yet.
+/// Seeds the current thread, which must not have consumed any randomness yet.
 pub(crate) fn seed(seed: u64) {
     SEED.set(Some(seed));
 }
 
-/// What the C library calls so.
+/// Overrides libc's `getrandom`.
 #[unsafe(no_mangle)]
 extern "C" fn getrandom(buffer: *mut c_void, len: usize, flags: c_uint) -> isize {
     let Some(mut seed) = SEED.get() else {
-        // SAFETY: the arguments are the caller's, who keeps the system call's contract.
+        // SAFETY: the arguments are forwarded unchanged, and the caller upholds their contract.
         let got = unsafe { libc::syscall(libc::SYS_getrandom, buffer, len, flags) };
         return isize::try_from(got).unwrap_or(-1);
     };
@@ -43,8 +42,8 @@ extern "C" fn getrandom(buffer: *mut c_void, len: usize, flags: c_uint) -> isize
     isize::try_from(len).unwrap_or(isize::MAX)
 }
 
-/// Likewise: some crates ask the kernel for randomness by number. On x86-64 and AArch64 Linux passes variable arguments
-/// as it does fixed ones.
+/// Overrides libc's `syscall`, which some crates use to call `getrandom`. On x86-64 and AArch64
+/// Linux, variadic arguments are passed like fixed ones.
 #[unsafe(no_mangle)]
 extern "C" fn syscall(
     call: c_long,
@@ -55,20 +54,20 @@ extern "C" fn syscall(
     e: usize,
     f: usize,
 ) -> isize {
-    // No lock: that would come here to wait.
+    // A lock cannot be used here, because its futex call would re-enter this function.
     static REAL: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
     if call == libc::SYS_getrandom && SEED.get().is_some() {
         return getrandom(a, b, 0);
     }
     let mut real = REAL.load(Ordering::Relaxed);
     if real.is_null() {
-        // SAFETY: the name ends with a zero.
+        // SAFETY: the symbol name is NUL-terminated.
         real = unsafe { libc::dlsym(libc::RTLD_NEXT, c"syscall".as_ptr()) };
         REAL.store(real, Ordering::Relaxed);
     }
-    // SAFETY: the C library has this function, and so it is declared.
+    // SAFETY: libc exports `syscall` with this signature.
     let real: unsafe extern "C" fn(c_long, ...) -> isize = unsafe { std::mem::transmute(real) };
-    // SAFETY: the arguments are the caller's, who keeps the system call's contract.
+    // SAFETY: the arguments are forwarded unchanged, and the caller upholds their contract.
     unsafe { real(call, a, b, c, d, e, f) }
 }
 

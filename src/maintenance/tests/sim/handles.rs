@@ -1,7 +1,8 @@
-//! What keeps a drive's collector from a file.
+//! Leak detection for the handles that keep a drive from garbage-collecting a file.
 //!
-//! A real drive gives up a finished stage after an hour, and a file that no row lists after two, whatever the rooms
-//! above do. It never takes a stage that is still open, or a file that has a reader: those are what can leak.
+//! A real drive removes a finished staged file after one hour and an unreferenced file after two,
+//! regardless of the higher layers. It never removes a file with an open writer or reader, so only
+//! those can leak.
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -15,13 +16,13 @@ use tokio::time::sleep;
 use crate::net::{Net, Process};
 use crate::world::Plan;
 
-/// How long a stage or a reader may outlast all requests: longer than anybody waits for an answer.
+/// How long a handle may stay open after the last request. Longer than any request timeout.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Counts as open until it is dropped. Says who opened what.
+/// The owner and description of a handle, which counts as open until it is dropped.
 pub(crate) type Handle = Arc<(Process, String)>;
 
-/// All that were ever opened.
+/// All handles ever opened.
 #[derive(Default)]
 pub(crate) struct Handles(Mutex<Vec<Weak<(Process, String)>>>);
 
@@ -52,7 +53,8 @@ impl ShardStager for OpenStage {
     }
 }
 
-/// Waits until all is closed that is open now. What the dead had open went with their connections.
+/// Waits until all currently open handles are closed. Those of dead processes are ignored, since
+/// they close with their connections.
 pub(crate) async fn check_all_closed(net: &Net) -> Result<(), String> {
     let (opened, deadline) = (net.handles.0.lock().clone(), net.elapsed() + CLOSE_TIMEOUT);
     loop {
@@ -62,9 +64,11 @@ pub(crate) async fn check_all_closed(net: &Net) -> Result<(), String> {
             return Ok(());
         }
         if net.elapsed() > deadline {
-            return Err(format!("never closed, and so never collected: {open:?}"));
+            return Err(format!(
+                "leaked handles prevent garbage collection: {open:?}"
+            ));
         }
-        // Else they would be open for our sake.
+        // These references would keep the handles open.
         drop(open);
         sleep(Duration::from_secs(1)).await;
     }

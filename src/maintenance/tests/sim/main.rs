@@ -1,8 +1,10 @@
-//! Small worlds from seeds: the real store, ledger and upkeep of several nodes on drives and a network in memory, in
-//! one thread and without a clock. Everything that goes wrong is decided by the seed, and so the same seed repeats a
-//! world to the last message. `README.md` beside this says what is asked of each world.
+//! Deterministic simulation of a cluster.
+//!
+//! The real store, Raft and maintenance code of several nodes runs on one thread, with in-memory
+//! drives, a simulated network and a paused clock. A seed determines all faults and delays, so
+//! every run is exactly reproducible. `README.md` in this directory lists the invariants.
 
-#![expect(clippy::unwrap_used, reason = "a test may fail")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod availability;
 mod clients;
@@ -40,15 +42,15 @@ use crate::mutants::{CAUGHT, CAUGHT_BY_NODE_LOSS, CAUGHT_ELSEWHERE, Mutant, RARE
 use crate::node_loss::{SHAPES, Shape};
 use crate::world::{Plan, run};
 
-/// As many are played each time, unless `SARSEN_SIM_WORLDS` says otherwise.
+/// The number of seeds to run unless `SARSEN_SIM_RUNS` is set.
 const DEFAULT_RUNS: u64 = 500;
 /// The default number of node loss simulations.
 const NODE_LOSS_SEEDS: u64 = 10;
-/// After so many that went wrong there is enough to do.
+/// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
-/// More worlds than any mutant needs.
+/// More runs than any mutant needs to be caught.
 const MUTANT_SEARCH_RUNS_MAX: u64 = 10_000;
-/// Bytes of the heap that may outlast a world: what a process or a thread makes once, which is some 500.
+/// Heap bytes that may remain after a run. One-time process and thread allocations take about 500.
 const LEAKED_BYTES_MAX: i64 = 2 << 10;
 /// Regression seeds. `README.md` in this directory describes the bug that each one found.
 const REGRESSION_SEEDS: [u64; 19] = [
@@ -73,20 +75,25 @@ const REGRESSION_SEEDS: [u64; 19] = [
     271_188_690_765_203,
 ];
 
-/// Plays the world of `SARSEN_SIM_SEED`, with the mutant of `SARSEN_SIM_MUTANT` if there is one. With
-/// `SARSEN_SIM_SAY=1` the rooms say what they do, and with `SARSEN_SIM_LIES=1` a drive lies.
+/// Runs the seed in `SARSEN_SIM_SEED`, with the mutant in `SARSEN_SIM_MUTANT` if set.
+///
+/// `SARSEN_SIM_LOG=1` prints the nodes' logs. `SARSEN_SIM_LOST_WRITES=1` makes a drive lose
+/// acknowledged writes.
 #[test]
-#[expect(clippy::print_stderr, reason = "what happened is the result")]
+#[expect(
+    clippy::print_stderr,
+    reason = "the parent process reads the result from stderr"
+)]
 fn replay_seed() {
     let Some(seed) = env_u64("SARSEN_SIM_SEED") else {
         return;
     };
-    // That of a task would end the task alone.
+    // A panic in a task would otherwise end only that task.
     std::panic::set_hook(Box::new(|panic| {
         eprintln!("{panic}");
         process::exit(1);
     }));
-    if env_u64("SARSEN_SIM_SAY").is_some() {
+    if env_u64("SARSEN_SIM_LOG").is_some() {
         let subscriber = tracing_subscriber::fmt().without_time().with_ansi(false);
         let targets = Targets::new()
             .with_default(Level::DEBUG)
@@ -98,7 +105,7 @@ fn replay_seed() {
             .init();
     }
     let plan = plan_from_env(seed, requested_mutant());
-    // A thread that has drawn nothing yet.
+    // Use a new thread, which has not consumed any randomness yet.
     let handle = thread::spawn(move || {
         entropy::seed(seed);
         let mut trace = String::new();
@@ -113,12 +120,12 @@ fn replay_seed() {
                 process::exit(1)
             });
             drop(runtime);
-            // Forgets those that it has seen.
+            // Reset the nonce recorder, so that its memory does not count as a leak.
             crypto::detect_nonce_reuse();
         });
         let (bytes, blocks) = (heap.bytes_current, heap.count_current);
-        // Who listens to the rooms keeps buffers.
-        let leaks = bytes > LEAKED_BYTES_MAX && env_u64("SARSEN_SIM_SAY").is_none();
+        // The log subscriber retains buffers.
+        let leaks = bytes > LEAKED_BYTES_MAX && env_u64("SARSEN_SIM_LOG").is_none();
         let verdict = if leaks { "memory leaks: " } else { "" };
         eprintln!("{verdict}{bytes} bytes in {blocks} blocks are left after {trace}");
         process::exit(i32::from(leaks));
@@ -126,12 +133,12 @@ fn replay_seed() {
     handle.join().unwrap()
 }
 
-/// Any world is a duel, or has a drive that lies, if that is asked for.
+/// Derives the plan for a seed and applies the overrides from the environment.
 fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> Plan {
     if env_u64("SARSEN_SIM_LOSS").is_some() {
         return node_loss_plan(seed, mutant);
     }
-    let plan = match env_u64("SARSEN_SIM_DUELS").is_some()
+    let plan = match env_u64("SARSEN_SIM_LEASE_CHURN").is_some()
         || mutant.is_some_and(Mutant::needs_lease_churn)
     {
         true => Plan::with_lease_churn(seed),
@@ -139,7 +146,7 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> Plan {
     };
     Plan {
         mutant,
-        loses_writes: plan.loses_writes || env_u64("SARSEN_SIM_LIES").is_some(),
+        loses_writes: plan.loses_writes || env_u64("SARSEN_SIM_LOST_WRITES").is_some(),
         ..plan
     }
 }
@@ -166,15 +173,17 @@ fn requested_mutant() -> Option<Mutant> {
     all_mutants().find(|mutant| format!("{mutant:?}") == name)
 }
 
-/// Plays a world, and says what happened or what went wrong. In a process of its own: tokio chooses among what is
-/// ready by how many runtimes and threads there were before.
+/// Runs a simulation and returns its summary or its error.
+///
+/// Each run needs its own process, because Tokio's random choices depend on how many runtimes and
+/// threads were created before.
 fn run_in_subprocess(plan: &Plan) -> Result<String, String> {
     let mutant = plan.mutant.map(|mutant| format!("{mutant:?}"));
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "one_world", "--nocapture"])
+        .args(["--exact", "replay_seed", "--nocapture"])
         .env("SARSEN_SIM_SEED", plan.seed.to_string())
         .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
-        .envs(plan.lease_churn.then_some(("SARSEN_SIM_DUELS", "1")))
+        .envs(plan.lease_churn.then_some(("SARSEN_SIM_LEASE_CHURN", "1")))
         .envs(plan.loss.map(|_| ("SARSEN_SIM_LOSS", "1")))
         .output()
         .unwrap();
@@ -185,18 +194,19 @@ fn run_in_subprocess(plan: &Plan) -> Result<String, String> {
     }
 }
 
-/// What is asked of this program by a variable.
+/// Returns the numeric value of an environment variable.
 fn env_u64(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// A world that went wrong.
+/// A failed run.
 struct Failure {
     plan: Plan,
     error: String,
 }
 
-/// The CPU time of the worlds that have ended: `cutime` and `cstime` of proc_pid_stat(5), in hundredths of a second.
+/// Returns the CPU time of finished child processes: `cutime` and `cstime` in proc_pid_stat(5),
+/// which count hundredths of a second.
 fn children_cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
@@ -204,8 +214,10 @@ fn children_cpu_time() -> Duration {
     Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
-/// Plays the worlds of these seeds on all cores until so many went wrong, but not for more CPU time than that. Says
-/// how many it were, too. With `SARSEN_SIM_POOLS=1` only those in which slots move: one in six.
+/// Runs `seeds` on all cores until `max_failures` have failed or `cpu_budget` is spent. Returns the
+/// number of runs and the failures.
+///
+/// With `SARSEN_SIM_POOLS=1`, runs only the seeds with pool migration, about one in six.
 fn search(
     seeds: Range<u64>,
     cpu_budget: Duration,
@@ -218,7 +230,7 @@ fn search(
     let worker = || {
         while failures.lock().len() < max_failures {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            // The first one is played in any case.
+            // The first seed runs regardless of the budget.
             if seed >= seeds.end
                 || seed > seeds.start && children_cpu_time() - started >= cpu_budget
             {
@@ -250,16 +262,15 @@ fn same_seed_produces_same_trace() {
     }
 }
 
-/// The same worlds each time, or those from `SARSEN_SIM_FROM` on: `scripts/test` plays other ones for each
-/// commit, and `scripts/soak` for each run. `SARSEN_SIM_CPU_S` ends it earlier on a slow machine, if it runs alone.
+/// Runs consecutive seeds from `SARSEN_SIM_FROM`, or from 0.
+///
+/// `scripts/test` chooses new seeds for each commit, and `scripts/soak` for each run.
+/// `SARSEN_SIM_CPU_S` limits the CPU time, which is accurate only if no other test is running.
 #[test]
-#[expect(
-    clippy::print_stdout,
-    reason = "how many there were is part of the result"
-)]
+#[expect(clippy::print_stdout, reason = "reports the number of runs")]
 fn random_worlds_hold_invariants() {
     let from = env_u64("SARSEN_SIM_FROM").unwrap_or(0);
-    let runs = env_u64("SARSEN_SIM_WORLDS").unwrap_or(DEFAULT_RUNS);
+    let runs = env_u64("SARSEN_SIM_RUNS").unwrap_or(DEFAULT_RUNS);
     let started = Instant::now();
     let cpu_budget = env_u64("SARSEN_SIM_CPU_S").map_or(Duration::MAX, Duration::from_secs);
     let (count, failures) = search(
@@ -269,13 +280,13 @@ fn random_worlds_hold_invariants() {
         FAILURES_MAX,
     );
     println!(
-        "{count} worlds from seed {from} on in {:.0?}",
+        "ran {count} simulations from seed {from} in {:.0?}",
         started.elapsed()
     );
     for Failure { plan, error } in &failures {
         println!("{plan:?}\nSARSEN_SIM_SEED={}: {error}", plan.seed);
     }
-    assert!(failures.is_empty(), "{} worlds went wrong", failures.len());
+    assert!(failures.is_empty(), "{} seeds failed", failures.len());
 }
 
 /// Selects seeds like the test above. With `SARSEN_SIM_MUTANT`, it counts those that catch a mutant.
@@ -283,7 +294,7 @@ fn random_worlds_hold_invariants() {
 #[expect(clippy::print_stdout, reason = "reports the failures per shape")]
 fn keys_stay_available_after_node_loss() {
     let from = env_u64("SARSEN_SIM_FROM").unwrap_or(0);
-    let seeds = from..from + env_u64("SARSEN_SIM_WORLDS").unwrap_or(NODE_LOSS_SEEDS);
+    let seeds = from..from + env_u64("SARSEN_SIM_RUNS").unwrap_or(NODE_LOSS_SEEDS);
     let cpu_budget = env_u64("SARSEN_SIM_CPU_S").map_or(Duration::MAX, Duration::from_secs);
     let make_plan = |seed| node_loss_plan(seed, requested_mutant());
     let (count, failures) = search(seeds, cpu_budget, make_plan, usize::MAX);
@@ -317,8 +328,8 @@ fn regression_worlds_hold_invariants() {
     }
 }
 
-/// Each way to lose goes wrong in the world that is noted for it. After a change of what worlds are made of
-/// another one may be the first: then that is told, to be noted.
+/// Each mutant must fail at its recorded seed. If a code change has invalidated that seed, the test
+/// searches for a new one and prints it.
 #[test]
 fn known_seeds_catch_mutants() {
     assert_caught(CAUGHT, plan_from_env);
@@ -338,7 +349,7 @@ fn node_loss_catches_its_mutants() {
     assert_caught(CAUGHT_BY_NODE_LOSS, node_loss_plan);
 }
 
-#[expect(clippy::print_stdout, reason = "the world is to be noted")]
+#[expect(clippy::print_stdout, reason = "reports seeds that need updating")]
 fn assert_caught(mutants: &[(Mutant, u64)], make_plan: fn(u64, Option<Mutant>) -> Plan) {
     for (mutant, known_seed) in mutants {
         let seeds = *known_seed..known_seed + MUTANT_SEARCH_RUNS_MAX;
@@ -351,7 +362,7 @@ fn assert_caught(mutants: &[(Mutant, u64)], make_plan: fn(u64, Option<Mutant>) -
         let found = found
             .first()
             .unwrap_or_else(|| panic!("{mutant:?} is not caught any more"));
-        // Else any world that goes wrong by itself would do.
+        // The seed must pass without the mutant, or any failing seed would count.
         let without = run_in_subprocess(&Plan {
             mutant: None,
             ..found.plan.clone()
@@ -359,18 +370,18 @@ fn assert_caught(mutants: &[(Mutant, u64)], make_plan: fn(u64, Option<Mutant>) -
         assert!(without.is_ok(), "{mutant:?}: {without:?}");
         if found.plan.seed != *known_seed {
             println!(
-                "{mutant:?} is caught by {}, and no more by {known_seed}",
+                "{mutant:?} is now caught by seed {} instead of {known_seed}",
                 found.plan.seed
             );
         }
     }
 }
 
-/// Looks for worlds that catch each mutant anew, for so many seconds of CPU each as `SARSEN_SIM_HUNT` says.
+/// Searches for a seed that catches each mutant, for `SARSEN_SIM_SEARCH_CPU_S` CPU seconds each.
 #[test]
-#[expect(clippy::print_stdout, reason = "the worlds are the result")]
+#[expect(clippy::print_stdout, reason = "reports the seeds found")]
 fn find_mutant_seeds() {
-    let Some(seconds) = env_u64("SARSEN_SIM_HUNT") else {
+    let Some(seconds) = env_u64("SARSEN_SIM_SEARCH_CPU_S") else {
         return;
     };
     let from = env_u64("SARSEN_SIM_FROM").unwrap_or(0);
@@ -394,7 +405,7 @@ fn find_mutant_seeds() {
                     .iter()
                     .find(|(candidate, _)| *candidate == mutant);
                 let other_test = other_test.map_or("", |(_, test)| test);
-                println!("{mutant:?} was not caught in {count} worlds; {other_test}");
+                println!("{mutant:?} was not caught in {count} runs; {other_test}");
             }
         }
     }

@@ -1,6 +1,7 @@
-//! Ways to lose, as switches. Some are rules that the rooms leave out; the others are drives, ledgers and
-//! messengers that do.
-//! `README.md` says which known bugs of other stores they stand for.
+//! Injected bugs that the simulation must detect.
+//!
+//! Some disable a rule in production code, and the others alter the simulated drives, nodes or
+//! network. `README.md` maps them to known bugs of other stores.
 
 use std::sync::Arc;
 
@@ -15,33 +16,34 @@ use types::{BucketId, Epoch, ObjectKey, RecordKind, Slot};
 /// An injected bug, numbered as in `docs/internals/commit-protocol.md` where applicable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mutant {
-    /// The rooms leave out a rule.
+    /// Production code skips a rule.
     Disabled(ProtocolRule),
-    /// Drives do not raise a fence when they are read (1).
+    /// Reads do not raise the drive's fence (counterexample 1).
     ReadWithoutFencing,
-    /// Drives take what a newer holder has shut out (rule 2).
+    /// Drives accept requests with a stale fence (rule 2).
     AcceptAnyFence,
-    /// Drives drop the older version when they take a newer one (3).
+    /// Drives drop older records when they store a newer one (counterexample 3).
     DropOlder,
-    /// A drive that takes an empty seat votes at once (5).
+    /// An empty replacement drive votes immediately (counterexample 5).
     EmptyVotes,
-    /// It has the fences of a peer, and not that of the entry that admits it (6).
+    /// A replacement drive copies a peer's fences instead of using the membership index
+    /// (counterexample 6).
     FencesFromPeers,
-    /// Drives forget what is deleted (8).
+    /// Drives drop tombstones immediately (counterexample 8).
     DropTombstones,
-    /// A process that starts again goes on with the lease of the one before (10).
+    /// A restarted process keeps its predecessor's lease (counterexample 10).
     RestartInEpoch,
-    /// An errand without an answer is sent again (12).
+    /// A forwarded request with an unknown outcome is sent again (counterexample 12).
     SendTwice,
-    /// A commit is acknowledged before it is there.
+    /// A commit is acknowledged before the drive has stored it.
     AckEarly,
-    /// Drives acknowledge what they did not sync.
+    /// Drives acknowledge writes without syncing them.
     NoSync,
-    /// Raft's votes do not outlive a process.
+    /// Raft votes are not persisted.
     VoteNotSynced,
-    /// A holder drains a bucket before it has heard that this is closed.
+    /// A leaseholder confirms a drain before it knows that the bucket is being deleted.
     DrainWithoutCatchUp,
-    /// Versioning is said to be enabled before all holders have heard of it.
+    /// Enabling versioning is acknowledged before all leaseholders have applied it.
     VersioningWithoutSync,
 }
 
@@ -88,27 +90,28 @@ pub(crate) const CAUGHT_BY_NODE_LOSS: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::QuorumCoversNode), 5),
 ];
 
-/// Those for which no seed is noted, and the test that catches them. `README.md` says what each would take.
+/// Mutants without a known seed, and the test that catches each. `README.md` describes the
+/// schedules that they would need.
 pub(crate) const CAUGHT_ELSEWHERE: &[(Mutant, &str)] = &[
     (
         Mutant::FencesFromPeers,
-        "store: replaced::an_empty_drive_with",
+        "store: copying_fences_from_peer_is_caught",
     ),
     (
         Mutant::Disabled(ProtocolRule::RereadOnMismatch),
-        "quorum: a_read_that_does_not_ask_again",
+        "quorum: detects_mutant_that_skips_reread",
     ),
     (
         Mutant::Disabled(ProtocolRule::DiscardNeedsAllVotes),
-        "quorum: a_discard_before_all_were_heard",
+        "quorum: detects_mutant_that_discards_before_all_votes",
     ),
     (
         Mutant::Disabled(ProtocolRule::RecommitWithNewSeq),
-        "store: holders::a_row_that_is_finished",
+        "store: recovery_under_old_sequence_number_is_caught",
     ),
     (
         Mutant::Disabled(ProtocolRule::NoGapInHistory),
-        "quorum: way_17",
+        "quorum: counterexample_17",
     ),
 ];
 
@@ -117,7 +120,7 @@ impl Mutant {
         active == Some(mutant)
     }
 
-    /// Whether it is looked for in duels: it takes several leases of one key within one request.
+    /// Returns whether catching the mutant needs several lease transfers within one request.
     pub(crate) fn needs_lease_churn(self) -> bool {
         matches!(
             self,
@@ -129,7 +132,7 @@ impl Mutant {
     }
 }
 
-/// A request with a fence, made again under the fence that refused it.
+/// Sends a fenced request. If it is rejected, resends it with the drive's own fence.
 fn bypass_fence<T: Send + 'static>(
     drive: &MemoryDrive,
     fence: Epoch,
@@ -143,7 +146,7 @@ fn bypass_fence<T: Send + 'static>(
     }
 }
 
-/// Commits, as a drive does that may have something wrong with it.
+/// Commits to a drive, applying the mutant if it affects commits.
 pub(crate) fn commit(
     mutant: Option<Mutant>,
     drive: &MemoryDrive,
@@ -186,7 +189,7 @@ pub(crate) fn commit(
     response
 }
 
-/// Reads, likewise.
+/// Reads from a drive, applying the mutant if it affects reads.
 pub(crate) fn read_records(
     mutant: Option<Mutant>,
     drive: &MemoryDrive,

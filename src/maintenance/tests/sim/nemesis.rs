@@ -1,4 +1,4 @@
-//! What goes wrong in a world. Each one has some kinds of trouble, and not the others.
+//! Fault injection. Each run enables a random subset of the fault types.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,28 +15,28 @@ use crate::node::leaseholder_id;
 use crate::rng::Rng;
 use crate::world::{MIRRORS, World};
 
-/// The kinds of trouble that a world has.
+/// The fault types enabled in a run.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FaultSet {
-    /// Processes are killed and start again.
+    /// Processes are killed and restarted.
     kills: bool,
     /// All nodes lose their power at once.
     power_cuts: bool,
     /// Links are cut, one way or both.
     partitions: bool,
-    /// Processes stand still.
+    /// Processes are paused.
     pauses: bool,
     /// Drives hang, fail or are full for a while.
     drives: bool,
-    /// What one drive holds is damaged.
+    /// Data on the victim drive is corrupted.
     pub(crate) corruption: bool,
-    /// The same drive is replaced by an empty one.
+    /// The victim drive is replaced by an empty one.
     replacement: bool,
-    /// Drives that hold the ledger hang or fail for a while.
+    /// Drives that store Raft state hang or fail temporarily.
     pub(crate) mirrors: bool,
-    /// One node loses them all.
+    /// One node loses all of its Raft state.
     pub(crate) raft_wipe: bool,
-    /// The ledger's leader moves slots of the living.
+    /// Leases are taken away from live processes.
     lease_moves: bool,
 }
 
@@ -56,7 +56,7 @@ impl FaultSet {
         }
     }
 
-    /// Nothing that holds the ledger up.
+    /// Enables only faults that do not stall Raft.
     pub(crate) fn for_lease_churn(rng: &mut Rng) -> Self {
         Self {
             drives: rng.one_in(2),
@@ -81,7 +81,7 @@ enum FaultKind {
     MoveSlot,
 }
 
-/// Faults that pass.
+/// Drive faults that end after a while.
 const TRANSIENT_FAULTS: [Fault; 6] = [
     Fault::Offline,
     Fault::Full,
@@ -91,7 +91,7 @@ const TRANSIENT_FAULTS: [Fault; 6] = [
     Fault::LateCommits,
 ];
 
-/// Makes trouble for ever.
+/// Injects random faults until cancelled.
 pub(crate) async fn inject_faults(world: Arc<World>, mut rng: Rng) {
     let enabled = &world.plan.faults;
     let kinds = [
@@ -114,13 +114,13 @@ pub(crate) async fn inject_faults(world: Arc<World>, mut rng: Rng) {
     ];
     let kinds = kinds.iter().filter(|(enabled, _)| *enabled);
     let kinds: Vec<FaultKind> = kinds.map(|(_, kind)| *kind).collect();
-    // As long as there is something to disturb.
+    // Scale the interval to the expected duration of the workload.
     let interval_ms = world.plan.think_max_ms * world.plan.ops_per_client / 8;
     while !kinds.is_empty() {
         sleep(rng.millis(1, interval_ms)).await;
         let kind = rng.pick(&kinds);
         world.net.trace_event(&[3, kind as u64]);
-        // Some outlast an election, and the patience of who waits for all.
+        // Some faults outlast a Raft election and the timeouts for slow drives or nodes.
         let max_ms = rng.pick(&[interval_ms, interval_ms, interval_ms, 5_000]);
         let duration = rng.millis(1, max_ms);
         inject(&world, kind, duration, &mut rng).await;
@@ -168,7 +168,7 @@ async fn inject(world: &Arc<World>, kind: FaultKind, duration: Duration, rng: &m
             .await;
         }
         FaultKind::Corrupt => corrupt_victim(world, rng),
-        // What a second one takes with it may be the last copy.
+        // Only once: a second replacement could remove the last copy.
         FaultKind::Replace if !world.drive_replaced.swap(true, Ordering::Relaxed) => {
             lose_victim(world, duration).await;
         }
@@ -196,7 +196,7 @@ async fn inject(world: &Arc<World>, kind: FaultKind, duration: Duration, rng: &m
     }
 }
 
-/// The victim loses what it acknowledges for a while, or all.
+/// Makes the victim lose the writes it acknowledges during `duration`, or replaces it.
 async fn lose_victim(world: &World, duration: Duration) {
     let (set, drive_index) = world.plan.victim;
     let bay = &world.bays[set][drive_index];
@@ -236,7 +236,7 @@ async fn fail_drives(bays: &[Arc<DriveBay>], fault: Fault, duration: Duration) {
     pairs.for_each(|(bay, drive)| bay.clear_fault(drive, fault));
 }
 
-/// Asks for a change, and does not wait long for what becomes of it.
+/// Proposes a command with a short timeout and ignores the result.
 async fn propose(world: &World, node: usize, command: Command) {
     if let Some(services) = world.services(node) {
         let _ = timeout(
@@ -247,7 +247,7 @@ async fn propose(world: &World, node: usize, command: Command) {
     }
 }
 
-/// Has slots granted to whoever lives, as by a leader that takes their holders for dead.
+/// Grants slots to random live processes, like a leader that wrongly suspects their leaseholders.
 pub(crate) async fn move_leases(world: Arc<World>, mut rng: Rng) {
     let plan = &world.plan;
     if !plan.faults.lease_moves {
@@ -276,8 +276,8 @@ pub(crate) async fn move_leases(world: Arc<World>, mut rng: Rng) {
     }
 }
 
-/// Has drives give up what is staged, as if its commit had taken an hour. Often: a file waits for
-/// no longer than a few messages take.
+/// Makes drives discard their staged files, as if the commits had taken an hour. It runs
+/// frequently, because a file stays staged for only a few message delays.
 pub(crate) async fn expire_staged_files(world: Arc<World>, mut rng: Rng) {
     loop {
         sleep(rng.millis(1, 20 + 4 * world.plan.delay_max_ms)).await;
@@ -285,19 +285,19 @@ pub(crate) async fn expire_staged_files(world: Arc<World>, mut rng: Rng) {
         let bay = rng.pick(&set);
         let files = bay.drive().discard_staged();
         if files > 0 {
-            tracing::debug!(at = ?world.net.elapsed(), set = bay.set, place = bay.drive_index, files, "Tidy");
+            tracing::debug!(at = ?world.net.elapsed(), set = bay.set, place = bay.drive_index, files, "discarded staged files");
         }
     }
 }
 
-/// Damages what the victim holds of some key.
+/// Corrupts the victim's copy of a random key.
 fn corrupt_victim(world: &World, rng: &mut Rng) {
     let (set, drive_index) = world.plan.victim;
     let drive = world.bays[set][drive_index].drive();
     let number = rng.below(world.plan.keys);
     let record_key = RecordKey::object(world.bucket(), &key(number));
     let records = world.records(&drive, number).unwrap_or_default();
-    // Damage in an index is another thing: a drive that finds it joins.
+    // Index corruption is a separate case: a drive that detects it is rebuilt.
     for header in records.iter().map(|record| record.header) {
         let (created_seq, seq) = (header.created_seq, header.seq);
         match rng.below(3) {
@@ -315,7 +315,7 @@ impl World {
         }
     }
 
-    /// Everything works again, and every node has a process.
+    /// Ends all transient faults and restarts all stopped nodes.
     pub(crate) fn clear_faults(self: &Arc<Self>) {
         self.restore_links();
         for node in 0..self.plan.nodes {
@@ -323,7 +323,7 @@ impl World {
             self.start(node);
         }
         for bay in self.all_bays() {
-            // One that is being replaced stays away.
+            // A drive that is being replaced stays offline.
             let cleared = TRANSIENT_FAULTS
                 .iter()
                 .filter(|fault| **fault != Fault::Offline || bay.replacement().is_none());

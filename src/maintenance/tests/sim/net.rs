@@ -1,8 +1,8 @@
-//! The network between the nodes, and which of their processes live.
+//! The simulated network and process liveness.
 //!
-//! A message takes some time. Where a link is cut it waits for the link, or is lost with its connection;
-//! what a process had sent may arrive after its death. A process that is dead does nothing any more:
-//! whatever its tasks ask for never comes.
+//! Messages are delayed. On a cut link, a message either waits for the link or is lost with its
+//! connection. It can arrive after its sender has died. A dead process has no further effects,
+//! because all I/O of its tasks blocks forever.
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::{Future, pending};
@@ -23,56 +23,56 @@ use crate::node_loss::WriteEvent;
 use crate::rng::Rng;
 use crate::world::Plan;
 
-/// Whatever is asked of a process is answered sooner.
+/// A live process that takes longer than this to handle a request is considered hung.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// One start of a node's process.
+/// One incarnation of a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Process {
     pub(crate) node: usize,
-    /// Counts all starts of a world, from 1.
+    /// A start ID that is unique within the run, from 1.
     pub(crate) start: u64,
 }
 
-/// Why a request has no answer.
+/// The reason why a call returned no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallError {
-    /// It surely reached nobody.
+    /// The request was definitely not delivered.
     NotSent,
-    /// It may have been done, or still be.
+    /// The request may have been executed, or may still be.
     NoResponse,
 }
 
 pub(crate) type CallFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What a message is.
+/// The traffic class of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Traffic {
     Data,
-    /// The ledger's, which waits behind no data.
+    /// Raft traffic, which does not queue behind data.
     Control,
 }
 
-/// How long that takes at most, in milliseconds, but for one in some.
+/// The maximum delay of control traffic, apart from outliers.
 const CONTROL_DELAY_MAX_MS: usize = 5;
 
-/// The last change of each version in each pool.
+/// The highest sequence number seen for each version in each pool.
 type LatestSeqs = HashMap<(u16, RecordKey, VersionId), SequenceNumber>;
 
 struct Links {
     rng: Rng,
-    /// The start of each node's process; 0 for none.
+    /// The start ID of each node's running process, or 0 if there is none.
     running: Vec<u64>,
     starts: u64,
-    /// Ways on which nothing travels.
+    /// The directed links that are cut.
     cut: BTreeSet<(usize, usize)>,
     /// Processes whose messages in flight never arrive.
     muted: BTreeSet<Process>,
-    /// Nodes whose process stands still.
+    /// Nodes whose process is paused.
     paused: BTreeSet<usize>,
-    /// Until when nothing of the ledger travels to or from each node.
+    /// Per node, the time until which its Raft traffic is blocked.
     raft_blocked_until: Vec<Instant>,
-    /// What happened so far.
+    /// A hash of all events, for checking determinism.
     trace: DefaultHasher,
     messages: u64,
 }
@@ -81,17 +81,17 @@ pub(crate) struct Net {
     links: Mutex<Links>,
     changes: Notify,
     started: Instant,
-    /// How long a message takes at most, in milliseconds, but for one in some.
+    /// The maximum message delay, apart from outliers.
     delay_max_ms: usize,
-    /// Whether all data is as slow as those few.
+    /// Whether every data message is delayed like an outlier.
     slow_data: bool,
     /// Whether a request fails when its process dies, instead of running into its timeout.
     resets_connections: bool,
-    /// What must never be said.
+    /// The first invariant violation reported.
     violation: Mutex<Option<String>>,
-    /// What came to drives, and when something new last did.
+    /// The newest records that reached any drive, and when the last new one did.
     latest_seqs: Mutex<(LatestSeqs, Duration)>,
-    /// Every record of the ledger that came to a drive, by its nonce.
+    /// Every encrypted Raft record written to a drive, by nonce.
     raft_records: Mutex<HashMap<Bytes, Bytes>>,
     /// The stages and readers of all processes.
     pub(crate) handles: Handles,
@@ -127,7 +127,7 @@ impl Net {
         })
     }
 
-    /// Something was said that must never be.
+    /// Reports an invariant violation, which fails the run.
     pub(crate) fn report_violation(&self, message: String) {
         self.violation.lock().get_or_insert(message);
     }
@@ -156,7 +156,7 @@ impl Net {
         self.links.lock().muted.extend(process);
     }
 
-    /// A change comes to a drive.
+    /// Records that a commit has reached a drive.
     pub(crate) fn observe_commit(&self, pool: u16, record_key: &RecordKey, header: &RecordHeader) {
         let (known, newest) = &mut *self.latest_seqs.lock();
         let known = known
@@ -181,7 +181,7 @@ impl Net {
             == Some(&header.seq)
     }
 
-    /// A record of the ledger comes to a drive. All are sealed by one key.
+    /// Checks a Raft record for nonce reuse. All such records are encrypted with the same key.
     pub(crate) fn check_raft_nonce(&self, record: &Bytes) {
         let before = self
             .raft_records
@@ -192,7 +192,7 @@ impl Net {
         }
     }
 
-    /// When a change last came to a drive that none had seen before.
+    /// Returns when a previously unseen record last reached a drive.
     pub(crate) fn last_change_time(&self) -> Duration {
         self.latest_seqs.lock().1
     }
@@ -201,14 +201,14 @@ impl Net {
         self.links.lock().running.len()
     }
 
-    /// Adds to what happened.
+    /// Adds an event to the trace hash.
     pub(crate) fn trace_event(&self, event: &[u64]) {
         let now = u64::try_from(self.started.elapsed().as_micros()).unwrap();
         let mut links = self.links.lock();
         (now, links.messages, event).hash(&mut links.trace);
     }
 
-    /// What happened so far, in short.
+    /// Returns a summary of the run: message count, simulated time and trace hash.
     pub(crate) fn trace(&self) -> String {
         let links = self.links.lock();
         format!(
@@ -219,18 +219,18 @@ impl Net {
         )
     }
 
-    /// Whether any process has died.
+    /// Returns whether any node has been restarted.
     pub(crate) fn has_restarts(&self) -> bool {
         let links = self.links.lock();
         links.starts > links.running.len() as u64
     }
 
-    /// Since when the world exists.
+    /// Returns the simulated time since the run started.
     pub(crate) fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// Starts a node's process, whose drives are its own from now on.
+    /// Registers a new process for a node, which takes over the node's drives.
     pub(crate) fn start(&self, node: usize) -> Process {
         let start = {
             let mut links = self.links.lock();
@@ -256,13 +256,13 @@ impl Net {
         self.links.lock().running[process.node] == process.start
     }
 
-    /// The process that a node has now.
+    /// Returns a node's running process.
     pub(crate) fn process(&self, node: usize) -> Option<Process> {
         let start = self.links.lock().running[node];
         (start > 0).then_some(Process { node, start })
     }
 
-    /// Cuts one way, or mends it.
+    /// Cuts or restores one direction of a link.
     pub(crate) fn cut(&self, from: usize, to: usize, cut: bool) {
         {
             let cuts = &mut self.links.lock().cut;
@@ -274,12 +274,12 @@ impl Net {
         self.changes.notify_waiters();
     }
 
-    /// Breaks the connections that a node has for the ledger, and no others.
+    /// Blocks a node's Raft traffic, but not its data traffic.
     pub(crate) fn block_raft(&self, node: usize, duration: Duration) {
         self.links.lock().raft_blocked_until[node] = Instant::now() + duration;
     }
 
-    /// Has a node's process stand still, or go on.
+    /// Pauses or resumes a node's process.
     pub(crate) fn pause(&self, node: usize, pause: bool) {
         {
             let paused = &mut self.links.lock().paused;
@@ -291,7 +291,7 @@ impl Net {
         self.changes.notify_waiters();
     }
 
-    /// Whether a node answers another one now.
+    /// Returns whether two nodes can currently exchange messages.
     pub(crate) fn is_reachable(&self, from: usize, to: usize) -> bool {
         let links = self.links.lock();
         let open = !links.cut.contains(&(from, to)) && !links.cut.contains(&(to, from));
@@ -299,7 +299,7 @@ impl Net {
         from == to && runnable(to) || open && runnable(from) && runnable(to)
     }
 
-    /// Returns when the process may go on; never if it is dead.
+    /// Waits while the process is paused. Never returns if it is dead.
     pub(crate) async fn wait_runnable(&self, process: Process) {
         while !self.is_runnable(process) {
             if !self.is_alive(process) {
@@ -327,7 +327,8 @@ impl Net {
         }
     }
 
-    /// How long a disk at hand takes. Without any time whatever is tried again and again would never end.
+    /// Returns the latency of a local drive request. It must sometimes be non-zero, or retry loops
+    /// would never advance the paused clock.
     pub(crate) fn disk_delay(&self) -> Duration {
         let mut links = self.links.lock();
         let slow = links.rng.one_in(4);
@@ -341,7 +342,7 @@ impl Net {
         };
         let mut links = self.links.lock();
         links.messages += 1;
-        // Most are as fast as that, and a few may be overtaken by whatever happens meanwhile.
+        // Most messages are fast, but outliers are slow enough to be overtaken by other events.
         let all_are_late = self.slow_data && traffic == Traffic::Data;
         let max_ms = match links.rng.below(if all_are_late { 4 } else { 64 }) {
             0 => usual * 100,
@@ -351,7 +352,7 @@ impl Net {
         links.rng.millis(0, max_ms)
     }
 
-    /// Takes a message to a process. `false` if it is lost.
+    /// Waits until a message reaches `to`. Returns `false` if it is lost.
     async fn deliver(&self, from: Process, to: Process, traffic: Traffic) -> bool {
         let delay = self.delay(traffic);
         if !delay.is_zero() {
@@ -375,8 +376,8 @@ impl Net {
         }
     }
 
-    /// Has another process do something. The request travels, and so does the answer; what arrived is done
-    /// whoever waits for it.
+    /// Runs `handler` on another process, with network delays in both directions. A delivered
+    /// request is executed even if the caller has stopped waiting.
     pub(crate) fn call<T, F>(
         self: &Arc<Self>,
         from: Process,
@@ -410,14 +411,14 @@ impl Net {
                 let Ok(response) = outcome else {
                     if task_net.is_alive(to) {
                         task_net.report_violation(format!(
-                            "{} is never answered",
+                            "handler {} timed out",
                             std::any::type_name::<F>()
                         ));
                     }
                     return;
                 };
                 if task_net.deliver(to, from, traffic).await {
-                    // Who asked may have given up.
+                    // The caller may have timed out.
                     let _ = tx.send(response);
                 }
             });
@@ -431,7 +432,7 @@ impl Net {
         })
     }
 
-    /// The same for whatever process the node has when it is asked.
+    /// Like [`Self::call`], addressed to the node's current process.
     pub(crate) fn call_node<T, F>(
         self: &Arc<Self>,
         from: Process,

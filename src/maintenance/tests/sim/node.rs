@@ -1,4 +1,5 @@
-//! A node's process: the real ledger, store and upkeep, and what stands in for gossip and for the care of seats.
+//! A simulated server process: the real cluster state, store and maintenance, with stand-ins for
+//! gossip and drive management.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -27,19 +28,19 @@ use crate::rng::Rng;
 use crate::transport::{SimForwarder, SimRaftTransport, node_id};
 use crate::world::{World, deployment};
 
-/// How often drives of other nodes are looked at.
+/// How often the status of remote drives is refreshed.
 const DRIVE_POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// A process that was not heard of for so long is taken for dead.
+/// A process that is unreachable for this long is considered dead.
 const FAILURE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// A process that lives, as far as it has come.
+/// A running process. Its fields are set as startup progresses.
 #[derive(Default)]
 pub(crate) struct Node {
     pub(crate) cluster_state: OnceLock<Arc<ClusterState>>,
     pub(crate) services: OnceLock<Arc<Services>>,
 }
 
-/// A process that serves.
+/// The components of a fully started process.
 pub(crate) struct Services {
     pub(crate) process: Process,
     pub(crate) cluster_state: Arc<ClusterState>,
@@ -48,7 +49,7 @@ pub(crate) struct Services {
     pub(crate) maintenance: Maintenance,
 }
 
-/// What leases call a process.
+/// Returns the identity under which a process holds leases.
 pub(crate) fn leaseholder_id(world: &World, process: Process) -> LeaseholderId {
     let start = match world.plan.mutant {
         Some(Mutant::RestartInEpoch) => 1,
@@ -58,7 +59,7 @@ pub(crate) fn leaseholder_id(world: &World, process: Process) -> LeaseholderId {
 }
 
 impl Node {
-    /// All that a process does, until its death.
+    /// Runs the process until it is killed.
     pub(crate) async fn run(self: Arc<Self>, world: Arc<World>, local: Process) {
         tokio::select! {
             biased;
@@ -67,7 +68,7 @@ impl Node {
         }
         let cluster_state = self.cluster_state.get().cloned();
         drop(self);
-        // It reaches neither drives nor nodes any more, but its timers would go on.
+        // A killed process cannot reach drives or nodes, but its Raft timers would keep running.
         if let Some(cluster_state) = cluster_state {
             cluster_state.close().await;
         }
@@ -164,7 +165,7 @@ fn as_dyn_drives(clients: &[DriveClient]) -> Vec<Arc<dyn Drive>> {
         .collect()
 }
 
-/// Opens it as soon as enough drives are there.
+/// Opens the cluster state, retrying until enough mirror drives are available.
 async fn open_cluster_state(world: &Arc<World>, local: Process) -> Arc<ClusterState> {
     let node = NodeConfig {
         pools: [0].into(),
@@ -195,12 +196,12 @@ async fn open_cluster_state(world: &Arc<World>, local: Process) -> Arc<ClusterSt
         match ClusterState::open(config).await {
             Ok(cluster_state) => return cluster_state,
             Err(cluster_state::Error::TooFewDrives) => sleep(DRIVE_POLL_INTERVAL).await,
-            Err(error) => panic!("the ledger of {local:?} does not open: {error}"),
+            Err(error) => panic!("failed to open the cluster state of {local:?}: {error}"),
         }
     }
 }
 
-/// Does this, but while there is trouble goes on only some time after it could.
+/// Runs `work`, delaying each of its wakeups randomly while faults are being injected.
 async fn with_wakeup_lag(world: Arc<World>, local: Process, work: impl Future<Output = ()>) {
     let (mut work, mut rng) = (pin!(work), Rng::new(world.plan.seed, 100 + local.start));
     loop {
@@ -219,7 +220,8 @@ async fn with_wakeup_lag(world: Arc<World>, local: Process, work: impl Future<Ou
     }
 }
 
-/// Grants slots to the processes that this one hears of, be it through another.
+/// Runs the lease allocator with simulated gossip: a process is live if it is reachable directly or
+/// through one other node.
 async fn allocate_leases(world: Arc<World>, local: Process, cluster_state: Arc<ClusterState>) {
     let ((serving_tx, serving), (_changed, changes)) =
         (watch::channel(Vec::new()), watch::channel(0));
@@ -261,7 +263,7 @@ fn membership(cluster_state: &ClusterState, drive: &impl Drive) -> Epoch {
         .membership_epoch(identity.pool, identity.set)
 }
 
-/// What the ledger calls a drive.
+/// Returns a drive's position and ID for a cluster state command.
 pub(crate) fn assignment_of(drive: &MemoryDrive) -> PositionedDrive {
     let identity = drive.identity();
     PositionedDrive {
@@ -273,8 +275,8 @@ pub(crate) fn assignment_of(drive: &MemoryDrive) -> PositionedDrive {
 }
 
 impl Services {
-    /// Moves keys, and looks after the node's own seats: an empty drive is admitted and then rebuilt before it votes.
-    /// What fails is tried again.
+    /// Migrates keys, admits this node's replacement drives, and activates them once rebuilt.
+    /// Failed steps are retried.
     async fn manage_drives(self: Arc<Self>, world: Arc<World>) {
         loop {
             sleep(world.plan.poll_interval).await;
@@ -296,7 +298,7 @@ impl Services {
         }
     }
 
-    /// Has the ledger admit a drive, which then refuses all that is older, and takes its seat.
+    /// Admits a replacement drive, fences it at the new membership index, and installs it.
     async fn admit_drive(
         &self,
         world: &World,
@@ -335,7 +337,7 @@ impl Services {
         Some(())
     }
 
-    /// Lets a drive vote that holds everything, as the recounts of all nodes say.
+    /// Lets a drive count toward quorum once the heal scans of all nodes report it up to date.
     async fn activate_if_rebuilt(&self, bay: &DriveBay) {
         let (up_to_date, drive) = (self.store.verified_drives().await, bay.drive());
         let rebuilt = store::VerifiedDrive {

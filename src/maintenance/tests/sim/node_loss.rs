@@ -474,7 +474,7 @@ async fn replace_and_rebuild(world: &Arc<World>, loss: &LossPlan) -> Result<(), 
     match timeout(REBUILD_TIMEOUT, world.wait_until(is_rebuilt)).await {
         Ok(()) => Ok(()),
         Err(_) => Err(format!(
-            "the new drives are still joining\n{}",
+            "the new drives are still rebuilding\n{}",
             oracles::describe_unhealed(world).await
         )),
     }

@@ -1,4 +1,5 @@
-//! What operators do: they change a user, make and delete a bucket into which others write, and have one keep versions.
+//! The administrative workload: updating a user, creating and deleting a bucket under concurrent
+//! writes, and enabling versioning.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const USER: &str = "user";
 const TRANSIENT_BUCKET: &str = "fleeting";
 const VERSIONED_BUCKET: &str = "keeping";
-/// What each operator does.
+/// The number of operations per operator.
 const OPS_PER_OPERATOR: usize = 8;
 
 pub(crate) fn create_bucket(name: &str) -> Command {
@@ -50,7 +51,7 @@ impl Client {
         self.history.user.lock().push(Event { op, started, ended });
     }
 
-    /// `false` if the node cannot tell that it knows the newest.
+    /// Reads the user linearizably. Returns `false` if the read barrier fails.
     pub(crate) async fn read_user(&self) -> bool {
         let started = self.history.tick();
         let Some(Ok(())) = self.call(self.cluster_state.barrier()).await else {
@@ -64,7 +65,8 @@ impl Client {
         true
     }
 
-    /// Makes the bucket, deletes it, or keeps an object there for a while: so long the bucket must stay.
+    /// Creates the bucket, deletes it, or stores an object in it for a while and checks that the
+    /// bucket survives.
     async fn use_bucket(mut self, deletes: bool, rng: &mut Rng) -> Result<(), String> {
         let Some(bucket) = self
             .cluster_state
@@ -121,19 +123,20 @@ impl Client {
         Ok(())
     }
 
-    /// Deletes the bucket while a node hears nothing of the ledger, and then writes through that one.
+    /// Deletes the bucket while a node is cut off from Raft, then writes through that node.
     async fn delete_with_stale_node(self, rng: &mut Rng) -> Result<(), String> {
         let (world, node) = (Arc::clone(&self.world), rng.below(self.world.plan.nodes));
         let Some(stale_client) = Self::connect(&world, &self.history, node, REQUEST_TIMEOUT) else {
             return Ok(());
         };
-        tracing::debug!(at = ?world.net.elapsed(), node, "deaf");
+        tracing::debug!(at = ?world.net.elapsed(), node, "blocking Raft traffic");
         world.net.block_raft(node, Duration::from_secs(6));
         self.use_bucket(true, rng).await?;
         stale_client.use_bucket(false, rng).await
     }
 
-    /// Makes a bucket, and enables its versioning while that node is deaf. `None` unless it is told that all is done.
+    /// Creates a bucket and enables versioning while `stale_node` is cut off from Raft. Returns
+    /// `None` unless every step is acknowledged.
     async fn enable_versioning(&self, stale_node: usize) -> Option<()> {
         self.call(self.cluster_state.propose(create_bucket(VERSIONED_BUCKET)))
             .await?
@@ -158,7 +161,7 @@ impl Client {
         .ok()
     }
 
-    /// The version that a write makes there whose sender knows of no versioning.
+    /// Writes as a node that assumes versioning is off, and returns the resulting version ID.
     async fn put_as_unversioned(&self, number: usize) -> Option<VersionId> {
         let bucket = self
             .cluster_state
@@ -179,7 +182,8 @@ impl Client {
     }
 }
 
-/// Once versioning is said to be enabled every write makes a version, also through a node that was deaf meanwhile.
+/// Checks that every write creates a version once versioning is acknowledged, even through a node
+/// that missed the change.
 pub(crate) async fn check_versioning_with_stale_node(
     world: Arc<World>,
     history: Arc<History>,
@@ -193,14 +197,14 @@ pub(crate) async fn check_versioning_with_stale_node(
     {
         for number in 0..OPS_PER_OPERATOR {
             if stale_client.put_as_unversioned(number).await == Some(VersionId::Null) {
-                return Err("a write replaced what its bucket was to keep".to_owned());
+                return Err("a write created a null version in a versioned bucket".to_owned());
             }
         }
     }
     Ok(())
 }
 
-/// One operator's life.
+/// Runs one operator's random operations.
 pub(crate) async fn run_operator(
     world: Arc<World>,
     history: Arc<History>,

@@ -1,4 +1,4 @@
-//! What must hold in every world, beside what clients are told.
+//! Invariant checks other than linearizability.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use crate::drives::{DRIVE_TIMEOUT, DriveBay, describe_header, describe_key};
 use crate::rng::Rng;
 use crate::world::World;
 
-/// How long it may take, after all troubles, until everything is whole.
+/// How long healing may take after all faults have ended.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
-/// After so many scrubs more one must have found all whole.
+/// The number of extra scrubs after which one must find nothing to repair.
 const SCRUBS_MAX: usize = 3;
-/// How long the last readers wait.
+/// The timeout of the final reads.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(330);
 
-/// After the same entry all nodes have the same state, and always had.
+/// Checks that all nodes have the same cluster state at the same Raft index.
 pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterState>) {
     let mut changes = cluster_state.watch_applied();
     while changes.changed().await.is_ok() {
@@ -36,16 +36,17 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
         }
         let mut states = world.states.lock();
         let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
-        // Equal values may still be written differently into snapshots and backups.
+        // Equal values could still serialise differently in snapshots and backups.
         if *first != view || serialize_state(first) != serialize_state(&view) {
             tracing::debug!(at = ?world.net.elapsed(), "first {first:?}, now {view:?}");
-            let message = format!("nodes differ on entry {index} of the ledger");
+            let message = format!("cluster state differs between nodes at index {index}");
             world.net.report_violation(message);
         }
     }
 }
 
-/// Without the leases: a list of numbers has one way to be written, and that was a tenth of all work.
+/// Serialises the state without its leases. Their encoding cannot vary, and it took a tenth of the
+/// CPU time.
 fn serialize_state(state: &State) -> Vec<u8> {
     let without_leases = State {
         leases: Vec::new(),
@@ -54,7 +55,7 @@ fn serialize_state(state: &State) -> Vec<u8> {
     serde_json::to_vec(&without_leases).unwrap()
 }
 
-/// No drive loses its copy of what is committed, as long as nothing newer is there.
+/// Checks that no drive loses its copy of a committed record unless a newer record exists.
 pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
     let (mut before, record_key) = (Vec::new(), RecordKey::object(world.bucket(), &key(number)));
     loop {
@@ -78,7 +79,8 @@ pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
     }
 }
 
-/// Pool, place and head of each whole copy of a key, but the victim's. `None` unless all drives say.
+/// Returns the pool, drive index and header of each intact copy of a key, excluding the victim's.
+/// Returns `None` unless all drives respond.
 fn copies(world: &World, number: usize) -> Option<Vec<(u16, usize, RecordHeader)>> {
     let mut copies = Vec::new();
     for bay in world
@@ -105,10 +107,10 @@ pub(crate) fn alive_tasks() -> usize {
     Handle::current().metrics().num_alive_tasks()
 }
 
-/// Waits until nothing is left of all the work: no more tasks than at `first`, if that is known.
+/// Waits until no store is busy and the task count is back at `baseline`, if given.
 pub(crate) async fn check_quiescent(world: &World, baseline: Option<usize>) -> Result<(), String> {
     let deadline = world.net.elapsed() + HEAL_TIMEOUT;
-    // Who has led keeps Raft's tasks for the others until it leads again.
+    // A former leader keeps its Raft replication tasks until it leads again.
     let streams = (world.plan.nodes - 1).pow(2);
     loop {
         let is_busy = world
@@ -120,7 +122,7 @@ pub(crate) async fn check_quiescent(world: &World, baseline: Option<usize>) -> R
         }
         if world.net.elapsed() > deadline {
             return Err(format!(
-                "no rest: {} tasks after {baseline:?}, busy: {is_busy}",
+                "not quiescent: {} tasks, baseline {baseline:?}, busy: {is_busy}",
                 alive_tasks()
             ));
         }
@@ -128,7 +130,8 @@ pub(crate) async fn check_quiescent(world: &World, baseline: Option<usize>) -> R
     }
 }
 
-/// Whether every node says that all is whole which it holds, and the ledger that nothing is under way.
+/// Returns whether every node reports its keys as healed, and no rebuild, deletion or migration is
+/// in progress.
 fn reports_healed(world: &World) -> bool {
     let is_healthy = world.serving().iter().all(|services| {
         let state = services.cluster_state.view();
@@ -145,7 +148,7 @@ fn reports_healed(world: &World) -> bool {
     is_healthy && world.is_fully_serving() && world.all_bays().all(is_online)
 }
 
-/// All that a drive has of the bucket.
+/// Returns all of a drive's records in the bucket.
 fn drive_contents(world: &World, drive: &MemoryDrive) -> Vec<(RecordKey, RecordHeader)> {
     let prefix = world.bucket().as_u64().to_be_bytes().to_vec();
     let scan = Scan {
@@ -168,14 +171,14 @@ fn drive_contents(world: &World, drive: &MemoryDrive) -> Vec<(RecordKey, RecordH
     records.collect()
 }
 
-/// Says that of all drives, for those who look for a cause.
+/// Logs the records of all drives, for debugging.
 pub(crate) fn log_drive_contents(world: &World) {
     for bay in world.bays.iter().flatten() {
         for (record_key, header) in drive_contents(world, &bay.drive()) {
             tracing::debug!(
                 set = bay.set,
                 place = bay.drive_index,
-                "in the end {}: {}",
+                "final state of {}: {}",
                 describe_key(&record_key),
                 describe_header(&header)
             );
@@ -183,7 +186,7 @@ pub(crate) fn log_drive_contents(world: &World) {
     }
 }
 
-/// Whether a drive has an upload or a part that is not over.
+/// Returns whether a drive has a live record of an upload or part.
 fn has_upload_records(world: &World, drive: &MemoryDrive) -> bool {
     let mut records = drive_contents(world, drive);
     records.dedup_by(|older, newer| older.0 == newer.0);
@@ -192,7 +195,7 @@ fn has_upload_records(world: &World, drive: &MemoryDrive) -> bool {
     })
 }
 
-/// Waits until all nodes say that everything is whole: then it is.
+/// Waits until all nodes report that healing is complete, then verifies that it is.
 pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
     let since = world.net.elapsed();
     while world.net.elapsed() < since + HEAL_TIMEOUT {
@@ -204,8 +207,8 @@ pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
         let started = world.net.elapsed();
         if aborted == Ok(0) && reports_healed(world) {
             let result = verify_drives(world).await;
-            // What clients gave up may still have been on its way. Whoever orders a change waits so long
-            // for each drive, and only then knows that one lacks it.
+            // Writes that clients abandoned may still have been in flight. A leaseholder notices a
+            // missing copy only after the drive timeout, so earlier failures do not count.
             if result.is_ok() || world.net.last_change_time().max(since) + DRIVE_TIMEOUT < started {
                 return result;
             }
@@ -214,18 +217,19 @@ pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
     Err(describe_unhealed(world).await)
 }
 
-/// Whether every drive has everything, and all of it is good.
+/// Checks that every drive has all records and valid shards, and nothing else.
 async fn verify_drives(world: &World) -> Result<(), String> {
     for set in &world.bays {
         for number in 0..world.plan.keys {
-            // Older rows of a version go when a drive has something else to write.
+            // Ignore older records of a version, which drives remove lazily on their next write.
             let newest = |bay: &Arc<DriveBay>| {
                 let mut headers: Vec<RecordHeader> = world
                     .records(&bay.drive(), number)?
                     .iter()
                     .map(|record| record.header)
                     .collect();
-                // Those of the null version have other versions between them.
+                // Sort first, because other versions can lie between the records of the null
+                // version.
                 headers.sort_by_key(|header| (header.version, Reverse(header.seq)));
                 headers.dedup_by_key(|header| header.version);
                 Some(headers)
@@ -233,7 +237,7 @@ async fn verify_drives(world: &World) -> Result<(), String> {
             let records: Vec<_> = set.iter().map(newest).collect();
             if records.iter().any(|other| *other != records[0]) {
                 return Err(format!(
-                    "healed, and drives differ on key {number}: {records:?}"
+                    "reported healed, but drives differ on key {number}: {records:?}"
                 ));
             }
         }
@@ -247,30 +251,32 @@ async fn verify_drives(world: &World) -> Result<(), String> {
         };
         let mut scan_stats = scrub().await;
         for _ in 0..SCRUBS_MAX {
-            // Damage that nobody met is found by a scrub; else there is nothing left to repair.
+            // Only corruption that was never read may be left for the scrub to repair.
             let repairs = scan_stats.repaired > 0 && !world.plan.faults.corruption;
             if repairs || scan_stats.is_healed() {
                 break;
             }
-            // A message may be slower than anybody waits for it.
+            // Retry, because a delayed message can time out even without faults.
             scan_stats = scrub().await;
         }
         if !scan_stats.is_healed() {
-            return Err(format!("healed, and node {node} finds {scan_stats:?}"));
+            return Err(format!(
+                "reported healed, but the scrub of node {node} found {scan_stats:?}"
+            ));
         }
     }
-    // A part that reached a drive after its upload was swept is the scrub's to find.
+    // Checked after the scrub, which removes parts that arrived after their upload was aborted.
     for bay in world.bays.iter().flatten() {
         if has_upload_records(world, &bay.drive()) {
             return Err(format!(
-                "healed, and drive {} keeps something of an upload",
+                "reported healed, but drive {} still has upload records",
                 bay.drive_index
             ));
         }
         let orphans = bay.drive().orphans();
         if !orphans.is_empty() {
             return Err(format!(
-                "healed, and drive {} keeps files that no row lists: {orphans:?}",
+                "reported healed, but drive {} has orphaned files: {orphans:?}",
                 bay.drive_index
             ));
         }
@@ -278,9 +284,9 @@ async fn verify_drives(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// Why a world is not healed.
+/// Returns a diagnostic report for a cluster that failed to heal.
 pub(crate) async fn describe_unhealed(world: &World) -> String {
-    let mut report = String::from("it is not healed long after all troubles:");
+    let mut report = String::from("the cluster did not heal after the faults ended:");
     for services in world.serving() {
         let (state, leader) = (
             services.cluster_state.view(),
@@ -293,7 +299,8 @@ pub(crate) async fn describe_unhealed(world: &World) -> String {
             .count();
         let (process, moves) = (services.process, &state.pools.migrations);
         report += &format!(
-            "\n    {process:?}: led by {leader:?}, {rebuilding} drives join, {moves:?} move"
+            "\n    {process:?}: leader {leader:?}, {rebuilding} drives rebuilding, migrating \
+                 {moves:?}"
         );
         for number in 0..world.plan.keys {
             let healed = services
@@ -308,7 +315,7 @@ pub(crate) async fn describe_unhealed(world: &World) -> String {
     report
 }
 
-/// Reads with each drive away before anything is healed.
+/// Reads all keys with one random drive offline at a time, without waiting for healing.
 pub(crate) async fn read_while_degraded(
     world: &Arc<World>,
     history: &Arc<History>,
@@ -330,7 +337,7 @@ pub(crate) async fn read_while_degraded(
     Ok(())
 }
 
-/// Reads everything through every node, also with as many drives away as there is parity.
+/// Reads and lists everything through every node, then reads again with m drives offline.
 pub(crate) async fn final_reads(world: &Arc<World>, history: &Arc<History>) -> Result<(), String> {
     let mut rng = Rng::new(world.plan.seed, 5);
     for node in 0..world.plan.nodes {
@@ -338,15 +345,15 @@ pub(crate) async fn final_reads(world: &Arc<World>, history: &Arc<History>) -> R
             Client::connect(world, history, node, REQUEST_TIMEOUT).ok_or("a node is dead")?;
         for number in 0..world.plan.keys {
             if client.read(number).await?.is_none() {
-                return Err(format!("node {node} does not say what key {number} is"));
+                return Err(format!("node {node} failed to read key {number}"));
             }
             client.list_versions(number).await?;
         }
         if !client.read_user().await {
-            return Err(format!("node {node} does not hear of the ledger"));
+            return Err(format!("node {node} failed to read the cluster state"));
         }
         if !client.list().await? {
-            return Err(format!("node {node} does not list"));
+            return Err(format!("node {node} failed to list the bucket"));
         }
     }
     let (drives, parity) = (world.plan.geometry.drives(), world.plan.geometry.parity());
@@ -358,7 +365,7 @@ pub(crate) async fn final_reads(world: &Arc<World>, history: &Arc<History>) -> R
     offline
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Offline));
-    // Others hear of it a moment later.
+    // Give the other nodes time to notice.
     sleep(Duration::from_secs(1)).await;
     let client = Client::connect(world, history, 0, REQUEST_TIMEOUT).ok_or("a node is dead")?;
     for number in 0..world.plan.keys {

@@ -1,13 +1,13 @@
-//! Chances that repeat themselves from a seed.
+//! A seeded pseudo-random number generator.
 
 use std::time::Duration;
 
-/// A stream of numbers (splitmix64).
+/// A SplitMix64 generator.
 #[derive(Debug, Clone)]
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// One of many streams of a seed.
+    /// Creates one of a seed's independent streams.
     pub(crate) fn new(seed: u64, stream: u64) -> Self {
         let mut rng = Self(seed ^ stream.wrapping_mul(0xd6e8_feb8_6659_fd93));
         rng.next_u64();
@@ -22,7 +22,7 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         let bound = u64::try_from(bound.max(1)).unwrap();
         usize::try_from(self.next_u64() % bound).unwrap()
@@ -36,7 +36,7 @@ impl Rng {
         from[self.below(from.len())].clone()
     }
 
-    /// A time from one number of milliseconds up to another.
+    /// Returns a duration of `from..=to` milliseconds.
     pub(crate) fn millis(&mut self, from: usize, to: usize) -> Duration {
         let millis = from + self.below(to - from + 1);
         Duration::from_millis(u64::try_from(millis).unwrap())

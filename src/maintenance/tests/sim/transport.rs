@@ -1,4 +1,4 @@
-//! How the ledger and the store of a process reach those of others.
+//! Raft and request forwarding transports over the simulated network.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::mutants::Mutant;
 use crate::net::{CallError, Process, Traffic};
 use crate::world::World;
 
-/// How long an errand may take.
+/// The timeout of a forwarded request.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The number that the ledger knows a node by.
+/// Returns the one-based node ID for a node index.
 pub(crate) fn node_id(node: usize) -> u64 {
     u64::try_from(node).unwrap() + 1
 }
 
-/// The way to the ledgers of other nodes.
+/// Sends Raft messages to other nodes.
 pub(crate) struct SimRaftTransport(pub(crate) Arc<World>, pub(crate) Process);
 
 impl RaftTransport for SimRaftTransport {
@@ -44,13 +44,13 @@ impl RaftTransport for SimRaftTransport {
                 Ok(Ok(None) | Err(CallError::NotSent)) => {
                     Err(RaftTransportError::Unreachable("refused".into()))
                 }
-                _ => Err(RaftTransportError::NoResponse("unheard".into())),
+                _ => Err(RaftTransportError::NoResponse("no response".into())),
             }
         })
     }
 }
 
-/// The way to the holders of slots, as this node reads the ledger.
+/// Forwards requests to the leaseholders named in this node's cluster state.
 pub(crate) struct SimForwarder {
     pub(crate) world: Arc<World>,
     pub(crate) local: Process,
@@ -88,7 +88,7 @@ impl SimForwarder {
                 Ok(Ok(None) | Err(CallError::NotSent)) => {
                     Err(ForwardError::NotExecuted("not reached".into()))
                 }
-                _ => Err(ForwardError::OutcomeUnknown("unheard".into())),
+                _ => Err(ForwardError::OutcomeUnknown("no response".into())),
             }
         })
     }
@@ -114,9 +114,11 @@ impl ForwardTransport for SimForwarder {
                 })
             }
             Some(node) => self.send_to_node(node, request),
-            None => {
-                Box::pin(async { Err(ForwardError::NotExecuted("it is being handed over".into())) })
-            }
+            None => Box::pin(async {
+                Err(ForwardError::NotExecuted(
+                    "the lease is being transferred".into(),
+                ))
+            }),
         }
     }
 
@@ -126,7 +128,8 @@ impl ForwardTransport for SimForwarder {
         let responses: Vec<_> = others
             .map(|node| self.send_to_node(node, request.clone()))
             .collect();
-        // Gossip may take any node for dead that does not answer, and then it is not asked.
+        // Drop failures: gossip could have declared any unresponsive node dead, and it would then
+        // not be contacted.
         let keep_successful =
             |responses: Vec<Result<_, _>>| responses.into_iter().filter(Result::is_ok).collect();
         Box::pin(async move { keep_successful(join_all(responses).await) })

@@ -1,5 +1,5 @@
-//! The history of a key: what was shown stays until it is deleted, what was deleted stays so, and nothing turns up
-//! between versions that were shown.
+//! The version history oracle. An observed version stays until it is deleted, a deleted version
+//! never returns, and no version appears between versions that were already listed.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use crate::rng::Rng;
 /// What clients know of the versions of a key.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KnownVersions {
-    /// Acknowledged, or listed.
+    /// Versions that were acknowledged or listed.
     observed: BTreeSet<SequenceNumber>,
-    /// Somebody asked for their deletion.
+    /// Versions that a client has tried to delete.
     delete_requested: BTreeSet<SequenceNumber>,
-    /// That was acknowledged, or seen.
+    /// Versions whose deletion was acknowledged or observed.
     deleted: BTreeSet<SequenceNumber>,
-    /// The newest that was listed.
+    /// The newest version in any listing.
     newest_listed: Option<SequenceNumber>,
 }
 
@@ -34,7 +34,7 @@ impl KnownVersions {
         self.observed.extend(created_seq_of(version));
     }
 
-    /// Judges a list by what was known `before` it was asked for.
+    /// Checks a listing against what was known `before` it was requested, and records it.
     fn check_listing(
         &mut self,
         before: &Self,
@@ -45,13 +45,13 @@ impl KnownVersions {
             return Err(format!("version {lost:?} is lost"));
         }
         if let Some(resurrected) = listed.intersection(&before.deleted).next() {
-            return Err(format!("version {resurrected:?} is back"));
+            return Err(format!("deleted version {resurrected:?} reappeared"));
         }
         if let Some(late) = listed
             .difference(&before.observed)
             .find(|new| Some(**new) < before.newest_listed)
         {
-            return Err(format!("version {late:?} turns up between others"));
+            return Err(format!("version {late:?} appeared between listed versions"));
         }
         self.deleted.extend(missing);
         self.observed.extend(listed);
@@ -61,7 +61,8 @@ impl KnownVersions {
 }
 
 impl Client {
-    /// Lists the versions of a key, the oldest first; none if nobody would say.
+    /// Lists and checks a key's versions, oldest first. Returns none if the listing was
+    /// unavailable.
     pub(crate) async fn list_versions(&self, number: usize) -> Result<Vec<SequenceNumber>, String> {
         let before = self.history.versions.lock()[number].clone();
         let started = self.world.net.elapsed();
@@ -90,7 +91,7 @@ impl Client {
         Ok(listed.into_iter().collect())
     }
 
-    /// Reads an older version, and perhaps deletes it. The current one stays what it is.
+    /// Reads a random non-current version and usually deletes it.
     pub(crate) async fn prune_old_version(&self, key: usize, rng: &mut Rng) -> Result<(), String> {
         let mut older = self.list_versions(key).await?;
         older.pop();
@@ -106,7 +107,7 @@ impl Client {
             && !known.lock()[key].delete_requested.contains(&created_seq)
         {
             return Err(format!(
-                "key {key}: version {created_seq:?} is listed, and: {error}"
+                "key {key}: version {created_seq:?} is listed but unreadable: {error}"
             ));
         }
         if !rng.one_in(4) {

@@ -1,4 +1,4 @@
-//! A small world from one seed: nodes with drives, clients, and what goes wrong.
+//! The simulated cluster, the plan that a seed expands to, and the phases of a run.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,16 +26,16 @@ use crate::node_loss::{self, LossPlan};
 use crate::rng::Rng;
 use crate::{handles, operators, oracles};
 
-/// No world takes so long, unless something waits for ever.
+/// A run that exceeds this simulated time is considered hung.
 const SIMULATED_TIME_MAX: Duration = Duration::from_secs(3_600);
-/// Drives over which a node mirrors the ledger.
+/// The number of drives on which each node mirrors its Raft state.
 pub(crate) const MIRRORS: usize = 3;
 
 pub(crate) fn deployment() -> DeploymentId {
     DeploymentId::from_bytes([7; 16])
 }
 
-/// What a world is made of.
+/// The topology, workload and faults of one run.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
@@ -44,36 +44,37 @@ pub(crate) struct Plan {
     pub(crate) geometry: Geometry,
     pub(crate) keys: usize,
     pub(crate) clients: usize,
-    /// What each client does.
+    /// The number of operations per client.
     pub(crate) ops_per_client: usize,
-    /// The most that it rests in between, in milliseconds.
+    /// The maximum pause between a client's operations.
     pub(crate) think_max_ms: usize,
     pub(crate) delay_max_ms: usize,
-    /// Whether nodes take all keys from each other again and again, and most messages may outlast a lease.
+    /// Whether the leases of all keys move constantly, so that many messages outlive a lease.
     pub(crate) lease_churn: bool,
-    /// The drive that is damaged or replaced: its set and place. Others may lack what it has.
+    /// The `(set, index)` of the only drive that is corrupted or replaced, since other drives may
+    /// already lack copies.
     pub(crate) victim: (usize, usize),
     /// Whether each set is a pool.
     pub(crate) pools: bool,
     pub(crate) versioning: Versioning,
     /// Whether objects are encrypted.
     pub(crate) encrypted: bool,
-    /// After so many rows drives end a page, whatever they were asked for: few keys show what happens between pages.
+    /// Caps the drives' scan pages, so that page boundaries are exercised with few keys.
     pub(crate) page_records: usize,
-    /// Whether drives give up staged files while their commits are on the way.
+    /// Whether drives discard staged files while their commits are in flight.
     pub(crate) expires_staged: bool,
-    /// Whether the victim acknowledges what it then loses, in place of being replaced.
+    /// Whether the victim loses acknowledged writes instead of being replaced.
     pub(crate) loses_writes: bool,
-    /// Whether buckets are made and deleted.
+    /// Whether buckets are created and deleted.
     pub(crate) buckets: bool,
-    /// Whether one gets versioning while a node hears nothing of the ledger.
+    /// Whether versioning is enabled on a bucket while one node is cut off from Raft.
     pub(crate) enables_versioning: bool,
-    /// How often nodes hear who lives.
+    /// How often nodes update their view of which processes are live.
     pub(crate) gossip_interval: Duration,
-    /// How long the store may take to hear what its ledger knows, in milliseconds.
+    /// The maximum delay before a cluster state change reaches the store.
     pub(crate) lag_max_ms: usize,
     pub(crate) snapshot_every: u64,
-    /// How often upkeep looks for work.
+    /// How often maintenance checks for work.
     pub(crate) poll_interval: Duration,
     pub(crate) faults: FaultSet,
     /// If set, this permanent loss replaces the usual clients and faults.
@@ -82,8 +83,10 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// For what takes several leases of one key within one request. Most have versions: each names the one before it,
-    /// and so shows what its holder knew.
+    /// Returns a plan for bugs that need several lease transfers within one request.
+    ///
+    /// Most such plans enable versioning, because each version's `prev` reveals what its
+    /// leaseholder had seen.
     pub(crate) fn with_lease_churn(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 9);
         let (nodes, data, parity) = rng.pick(&[(3, 1, 2), (3, 1, 2), (3, 1, 2), (4, 2, 2)]);
@@ -144,14 +147,15 @@ impl Plan {
             } else {
                 Versioning::Off
             },
-            // One in four, and not by chance: the seeds that are noted for mutants keep their worlds.
+            // One in four. Derived from the seed, not the RNG, so that recorded mutant seeds stay
+            // valid.
             encrypted: matches!(seed % 8, 0 | 7),
             page_records: if matches!(seed % 8, 5 | 6) {
                 1
             } else {
                 usize::MAX
             },
-            // Likewise: no seed that was noted before has one of the remainders of these three.
+            // For the same reason, these remainders avoid all seeds that were recorded earlier.
             expires_staged: matches!(seed % 23, 0 | 2 | 6 | 16 | 22),
             loses_writes: matches!(seed % 29, 0 | 5 | 13 | 14),
             enables_versioning: matches!(seed % 31, 2 | 6),
@@ -174,18 +178,18 @@ impl Plan {
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) net: Arc<Net>,
-    /// The drives' places, by set and place.
+    /// The data drive bays, by set and drive index.
     pub(crate) bays: Vec<Vec<Arc<DriveBay>>>,
-    /// Those that hold the ledger, by node.
+    /// The bays of the drives that store Raft state, by node.
     pub(crate) mirrors: Vec<Vec<Arc<DriveBay>>>,
-    /// The state after an entry, as the first node had it that was seen there.
+    /// The cluster state at each Raft index, from the first node observed there.
     pub(crate) states: Mutex<BTreeMap<u64, Arc<State>>>,
     bucket: OnceLock<BucketId>,
     nodes: Mutex<Vec<Option<Arc<Node>>>>,
-    /// Counts drives, so that each has a name of its own.
+    /// The source of unique drive IDs.
     drives_created: Mutex<u8>,
     fault_free: AtomicBool,
-    /// Whether a drive was replaced, and whether a node lost its ledger.
+    /// Each of these two faults happens at most once per run.
     pub(crate) drive_replaced: AtomicBool,
     pub(crate) raft_state_wiped: AtomicBool,
 }
@@ -232,7 +236,7 @@ impl World {
         })
     }
 
-    /// Starts all nodes for the first time, and makes the bucket.
+    /// Starts all nodes, bootstraps the cluster and creates the bucket.
     pub(crate) async fn bootstrap(self: &Arc<Self>) {
         (0..self.plan.nodes).for_each(|node| self.start(node));
         self.wait_until(|| self.cluster_state(0).is_some()).await;
@@ -255,7 +259,7 @@ impl World {
             .get_or_init(|| cluster_state.view().buckets["bucket"].id());
         self.wait_until(|| self.is_fully_serving()).await;
         if self.plan.faults.raft_wipe {
-            // Beside a node that has no vote yet, one that forgets may be the loss of the majority.
+            // Until all nodes are voters, wiping one node's Raft state could lose the majority.
             self.wait_until(|| {
                 self.serving()
                     .iter()
@@ -280,7 +284,7 @@ impl World {
         placement::locate(deployment(), self.bucket(), &key(number)).slot
     }
 
-    /// A drive that was never written to.
+    /// Creates an empty drive with a new ID.
     pub(crate) fn new_drive(&self, set: usize, drive_index: usize) -> MemoryDrive {
         let number = {
             let mut drives = self.drives_created.lock();
@@ -311,7 +315,7 @@ impl World {
         });
     }
 
-    /// Kills a node's process, or cuts its power. What its drives had not acknowledged may be lost.
+    /// Simulates a crash or power cut of a node. Unacknowledged drive writes may be lost.
     pub(crate) fn kill(&self, node: usize) {
         self.net.kill(node);
         self.nodes.lock()[node] = None;
@@ -346,7 +350,7 @@ impl World {
             .collect()
     }
 
-    /// Whether every node serves, and every slot is somebody's.
+    /// Returns whether every node is serving and every slot has a leaseholder.
     pub(crate) fn is_fully_serving(&self) -> bool {
         let serving = self.serving();
         let is_held = |slot| {
@@ -357,12 +361,12 @@ impl World {
         serving.len() == self.plan.nodes && (0..Slot::COUNT).map(Slot::new).all(is_held)
     }
 
-    /// Whether troubles have not begun, or are over.
+    /// Returns whether fault injection has not started or has ended.
     pub(crate) fn is_fault_free(&self) -> bool {
         self.fault_free.load(Ordering::Relaxed)
     }
 
-    /// What a drive has of a key, if it says so at once.
+    /// Returns a drive's records of a key, or `None` if the read fails or would block.
     pub(crate) fn records(&self, drive: &MemoryDrive, number: usize) -> Option<Vec<DriveRecord>> {
         let request = RecordsRequest {
             raise_fence: None,
@@ -374,7 +378,7 @@ impl World {
     }
 }
 
-/// Whether a node has a vote, as it tells whoever meets it.
+/// Returns whether a node reports itself as a Raft voter.
 pub(crate) fn is_raft_voter(cluster_state: &ClusterState) -> bool {
     let response = cluster_state
         .handle_request(0, b"\"Meet\"\0\0".to_vec())
@@ -382,7 +386,7 @@ pub(crate) fn is_raft_voter(cluster_state: &ClusterState) -> bool {
     String::from_utf8_lossy(&response.unwrap().unwrap()).contains(r#""votes":true"#)
 }
 
-/// Lets a world run its course. Says in short what happened, or what went wrong.
+/// Runs one simulation. Returns a summary of its trace, or the violation.
 pub(crate) async fn run(plan: Plan) -> Result<String, String> {
     if let Some(Mutant::Disabled(rule)) = plan.mutant {
         quorum::disable_rule(rule);
@@ -395,9 +399,9 @@ pub(crate) async fn run(plan: Plan) -> Result<String, String> {
     };
     oracles::log_drive_contents(&world);
     world.net.check_violations()?;
-    result.map_err(|_| "it never ends")??;
+    result.map_err(|_| "the simulation timed out")??;
     let trace = world.net.trace();
-    // The world and its nodes hold each other.
+    // Break the reference cycles between the world and its nodes.
     (0..world.plan.nodes).for_each(|node| world.kill(node));
     Ok(trace)
 }
@@ -441,7 +445,7 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     if plan.expires_staged {
         nemesis.spawn(expire_staged_files(Arc::clone(world), rng(8)));
     }
-    // Clients that are held up for long finish in peace.
+    // Faults stop after this period, so that blocked clients can finish.
     let fault_period = sleep(Duration::from_millis(
         (5_000 + plan.ops_per_client * plan.think_max_ms) as u64,
     ));
@@ -459,11 +463,11 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     world.clear_faults();
     world.fault_free.store(true, Ordering::Relaxed);
     work().await?;
-    // An operator may have begun that with the last of his acts.
+    // An operator's last action may have cut a node off from Raft.
     (0..plan.nodes).for_each(|node| world.net.block_raft(node, Duration::ZERO));
     oracles::read_while_degraded(world, history).await?;
     oracles::check_healed(world).await?;
-    // Tasks of the dead may wait for ever, but further work must not add to them.
+    // Tasks of killed processes may block forever, but further work must not add to them.
     oracles::check_quiescent(world, (!world.net.has_restarts()).then_some(tasks)).await?;
     let tasks = oracles::alive_tasks();
     oracles::final_reads(world, history).await?;

@@ -1,4 +1,4 @@
-//! The ledger: leases, replaced drives, and their rebuild (rules 1 and 10).
+//! Cluster state transitions: lease grants, drive replacement and rebuilds (rules 1 and 10).
 
 use quorum::{RecoveryDecision, VersionSelector};
 
@@ -34,7 +34,8 @@ impl Model {
                 let index = next.cluster_state.index;
                 let before = next.nodes[node_index];
                 if before.in_flight.is_some() {
-                    // The process lives, and does not give up what it sends (rule 4).
+                    // The process keeps running, so it must not abandon its commit in flight (rule
+                    // 4).
                     let mut next = next.clone();
                     next.nodes[node_index].pending_grant = index;
                     out.push((Step::Renew { node: node_index }, next));
@@ -71,7 +72,7 @@ impl Model {
         }
     }
 
-    /// What a process sent under an older grant has ended: it goes on by the newer one.
+    /// Switches to a newer grant, if there is one, after the commit under the old grant has ended.
     pub(crate) fn apply_pending_grant(&self, state: &mut State, node_index: usize) {
         let index = state.nodes[node_index].pending_grant;
         if index > 0 {
@@ -91,8 +92,8 @@ impl Model {
         }
     }
 
-    /// The holder learns that a drive was replaced: its fence rises. What it sends begins anew, without the
-    /// acknowledgements that it has; else it touches the key again.
+    /// The leaseholder learns of a drive admission and raises its fence. It resends any commit in
+    /// flight with a fresh tally, or otherwise repeats the recovery read.
     fn apply_membership(&self, state: &State, out: &mut Successors) {
         let node_index = usize::from(state.cluster_state.leaseholder);
         if state.nodes[node_index].fence < state.cluster_state.membership
@@ -143,7 +144,7 @@ impl Model {
         }
     }
 
-    /// The mutant of rule 11.
+    /// The transitions of `Mutant::CopyUnfenced`, which violates rule 11.
     fn copy(&self, state: &State, drive: usize, out: &mut Successors) {
         if !self.config.has(Mutant::CopyUnfenced) {
             return;
@@ -175,8 +176,8 @@ impl Model {
         out.push((Step::Admit { drive }, next));
     }
 
-    /// Reads one more voting drive at the fence of the admission; done when what was read and
-    /// what was committed here meanwhile decide the key.
+    /// Reads one more voting drive, fenced at the membership index. The rebuild can finish once
+    /// these responses and the drive's own records decide the key.
     fn rebuild(&self, state: &State, drive: usize, out: &mut Successors) {
         let membership = state.cluster_state.membership;
         for from in 0..self.drives() {
@@ -188,7 +189,8 @@ impl Model {
             if raises
                 && next.drives[from].raise_fence(membership, &self.config) == DriveResult::Rejected
             {
-                // A newer holder has it already; what it holds is as good.
+                // A newer leaseholder has already fenced the drive, so its contents are equally
+                // valid.
                 next.drives[from].fence = state.drives[from].fence;
             }
             if self.config.has(Mutant::FencesFromPeers) {
@@ -226,7 +228,8 @@ impl Model {
             else {
                 return None;
             };
-            // The holder takes leftovers away first: whoever reads beside it may have read too early.
+            // Wait for the leaseholder to remove stale records. The rebuild cannot do so itself,
+            // because its reads may have preceded a concurrent commit.
             let contents = &responses.records[drive];
             let voted = |record: Record| {
                 state

@@ -1,6 +1,6 @@
-//! What a run of the model is about.
+//! The parameters of a model checker run.
 
-/// What a client does.
+/// A client operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Operation {
     Put,
@@ -17,127 +17,132 @@ impl Operation {
         matches!(self, Self::Get | Self::ListVersions)
     }
 
-    /// Whether it may be told that something is, or is not, there.
+    /// Returns whether the operation's result depends on the key's state.
     pub(crate) fn observes_state(self) -> bool {
         self.is_read() || self == Self::PutIfAbsent
     }
 }
 
-/// An omitted rule, numbered as in `docs/internals/commit-protocol.md`.
+/// A deliberate protocol violation. Rules and counterexamples are numbered as in
+/// `docs/internals/commit-protocol.md`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mutant {
-    /// 1: R drives are raised, then any R are read without a fence.
+    /// Counterexample 1: R drives are fenced, then any R drives are read without a fence.
     FenceThenRead,
-    /// 2: what shows fewer than k shards is undone.
+    /// Counterexample 2: a record is rolled back if fewer than k shards are seen.
     RollBackBelowK,
-    /// 3: a commit drops what is older on the drive.
+    /// Counterexample 3: a commit drops the drive's older records.
     DropOlder,
-    /// 4: a reader takes the newest row that W of its answers hold.
+    /// Counterexample 4: a reader returns the newest record that W responses contain.
     OlderOnQuorum,
-    /// 5: an empty drive votes.
+    /// Counterexample 5: an empty drive votes.
     EmptyVotes,
-    /// 6: an empty drive learns its fences from its peers.
+    /// Counterexample 6: an empty drive copies its fences from its peers.
     FencesFromPeers,
-    /// 7: an empty drive takes its fences from the ledger, without a new membership index.
+    /// Counterexample 7: an empty drive is admitted without a new membership index.
     NoMembershipIndex,
-    /// 8: a tombstone is collected in its own epoch.
+    /// Counterexample 8: a tombstone is collected in its own epoch.
     CollectInOwnEpoch,
-    /// 9: a settled row is returned although answers differ.
+    /// Counterexample 9: a marked record is returned although responses differ.
     NoReread,
-    /// 10: a holder starts again with the grant it had.
+    /// Counterexample 10: a restarted leaseholder reuses its grant.
     RestartInEpoch,
-    /// 11: a holder gives up on a commit and believes what it believed before.
+    /// Counterexample 11: a leaseholder abandons a commit and keeps its cached history.
     AbandonKeepCache,
-    /// 11: a holder gives up on a commit and touches the key again in the same epoch.
+    /// Counterexample 11: a leaseholder abandons a commit and repeats the recovery read in the same
+    /// epoch.
     AbandonAndRecover,
-    /// 12: a holder answers 412 from its cache.
+    /// Counterexample 12: a leaseholder returns 412 from its cache.
     RejectFromCache,
-    /// 12: a router sends an operation twice.
+    /// Counterexample 12: an operation is forwarded twice.
     CommitTwice,
-    /// 13: void rows are discarded before all drives voted. Its way is shut twice since what is
-    /// finished gets a new order, which the late discard does not name: so this leaves out that too.
+    /// Counterexample 13: void records are discarded before all drives have voted.
+    ///
+    /// This also implies `RecommitWithOldSeq`, because a delayed discard would not match a record
+    /// with a new sequence number.
     DiscardWithoutAllVotes,
-    /// 15: a new grant of the same process orders by what the one before it had found.
+    /// Counterexample 15: a process reuses a recovery decision under a new grant.
     KeepDecision,
-    /// 16: a drive that lost its newest writes votes with what it has left.
+    /// Counterexample 16: a drive that lost its latest writes votes with its remaining records.
     VoteWithStaleRecords,
-    /// 18: the write quorum is k + 1 although a node has several drives.
+    /// Counterexample 18: the write quorum is k + 1 although a node has several drives.
     QuorumIgnoresNodes,
-    /// Rule 3: the shortcut is taken for a put on a condition.
+    /// Rule 3: a conditional put skips the recovery read.
     BlindCondition,
-    /// Rule 5: a holder answers reads from its cache.
+    /// Rule 5: a leaseholder serves reads from its cache.
     ReadFromCache,
-    /// Rule 7: a drive that does not answer a reader counts as one that holds nothing.
+    /// Rule 7: a reader treats an unresponsive drive as empty.
     FailureIsAbsence,
-    /// Rule 10: a rebuild reads drives without raising them to the admission.
+    /// Rule 10: a rebuild reads drives without fencing them at the membership index.
     RebuildUnfenced,
-    /// Rule 10: a rebuild removes what a commit put on the drive meanwhile.
+    /// Rule 10: a rebuild removes records that were committed to the drive concurrently.
     RebuildReplaces,
-    /// Rule 11: drives copy rows from each other, under no fence.
+    /// Rule 11: drives copy records from each other without a fence.
     CopyUnfenced,
-    /// Rule 2: drives take commits under a lower fence.
+    /// Rule 2: drives accept commits with a lower fence.
     NoFence,
-    /// Rule 2: a raise is not stored.
+    /// Rule 2: drives do not store a higher fence.
     FenceNotStored,
-    /// Rule 6: a settle is sent with the commit.
+    /// Rule 6: the commit mark is sent together with the record.
     MarkEarly,
     /// Rule 4: a commit is acknowledged one drive early.
     AckEarly,
-    /// Rule 3b: what could be finished is believed without being finished.
+    /// Rule 3b: a record is adopted without being recommitted.
     AdoptWithoutRecommit,
-    /// 14: what is finished keeps its order.
+    /// Counterexample 14: a recommitted record keeps its sequence number.
     RecommitWithOldSeq,
     /// Rule 8: a tombstone is collected when a read quorum has it.
     CollectOnQuorum,
-    /// Rule 10: acknowledgements of a drive count on after it was replaced.
+    /// Rule 10: a drive's acknowledgements still count after it was replaced.
     KeepAcks,
-    /// Rule 10: a joining drive votes.
+    /// Rule 10: a rebuilding drive votes.
     RebuildingVotes,
     /// Rule 10: a drive votes when its rebuild has read one drive.
     RebuildFromOne,
-    /// Rule 8: drives are told that all of older epochs is settled, though not all were heard, or some
-    /// have what was never committed.
+    /// Rule 8: all older epochs are marked as committed, although some drives did not respond or
+    /// hold void records.
     RaiseFloorEarly,
-    /// Decision 0006: what is coded anew keeps its order.
+    /// Decision 0006: a re-encoded record keeps its sequence number.
     ReencodeWithOldSeq,
-    /// Histories: rows name no predecessor.
+    /// Version histories: records do not name their predecessor.
     NoPredecessor,
 }
 
-/// One run.
+/// The workload, faults and protocol features of one run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Config {
     pub(crate) data: u8,
     pub(crate) parity: u8,
-    /// What each client does, one operation after another.
+    /// The sequence of operations of each client.
     pub(crate) programs: &'static [&'static [Operation]],
-    /// How many operations were done before: the row of the last one is settled on all drives.
+    /// The number of operations already completed in the initial state. The record of the last one
+    /// is marked on all drives.
     pub(crate) initial_ops: usize,
-    /// How many leases the ledger grants in all.
+    /// The total number of lease grants.
     pub(crate) epochs: u8,
     /// How many drives are replaced by empty ones.
     pub(crate) wipes: u8,
-    /// Whether those are not empty after all: they hold what the first operation wrote, as a drive that
-    /// was restored from a copy.
+    /// Whether a replacement is restored from a backup that holds the first operation's record,
+    /// instead of being empty.
     pub(crate) restored: bool,
-    /// Whether holders send settles.
+    /// Whether leaseholders send commit marks.
     pub(crate) commit_marks: bool,
-    /// Whether holders heal: write again what drives lack, and take away what is void, replaced or a
-    /// tombstone that all have.
+    /// Whether leaseholders rewrite missing records and collect void records, superseded records
+    /// and tombstones.
     pub(crate) heal: bool,
-    /// Whether a commit that lacks drives goes on with another code and the next order.
+    /// Whether a commit may be re-encoded with more parity under the next sequence number.
     pub(crate) reencode: bool,
-    /// Whether the shortcut of rule 3 is taken.
+    /// Whether unconditional puts may skip the recovery read (rule 3, shortcut).
     pub(crate) blind_puts: bool,
-    /// Whether the bucket keeps versions.
+    /// Whether versioning is enabled.
     pub(crate) versioned: bool,
-    /// Drives per node. If not 0, every state must survive the loss of any so many drives.
+    /// Drives per node. If not 0, every state must survive the loss of any group of that size.
     pub(crate) node_drives: usize,
     pub(crate) mutant: Option<Mutant>,
 }
 
 impl Config {
-    /// Unversioned, two leases, nothing else: to be changed field by field.
+    /// The base configuration: unversioned, with two leases and no optional features.
     pub(crate) const BASE: Config = Config {
         data: 1,
         parity: 2,

@@ -43,7 +43,7 @@ fn counterexample_03_older_record_dropped_at_commit() {
     );
 }
 
-/// The older version needs every drive: the next one reaches two, and three shards are not left.
+/// At 3+1, an overwrite that reaches two drives leaves neither record with three shards.
 #[test]
 fn counterexample_03_without_drive_fault() {
     let config = Config {
@@ -68,7 +68,7 @@ fn counterexample_04_older_record_on_write_quorum() {
     );
 }
 
-/// A drive is replaced while one writes and one reads.
+/// A drive is replaced while one client writes and another reads.
 const REPLACED: Config = Config {
     wipes: 1,
     epochs: 1,
@@ -168,13 +168,13 @@ fn counterexample_12_cached_response_or_duplicate_forward() {
     );
 }
 
-/// Two leases, over which way 14 alone does not show.
+/// Uses two leases, too few for counterexample 14 alone to cause a violation.
 #[test]
 fn counterexample_13_delayed_discard_of_void_record() {
     assert_detected(Mutant::DiscardWithoutAllVotes, TWO_LEASES);
 }
 
-/// An object was deleted. The tombstone is collected; then a drive comes back as it was before.
+/// An object is deleted and its tombstone collected. A drive is then restored to its earlier state.
 const RESTORED: Config = Config {
     initial_ops: 2,
     commit_marks: true,
@@ -190,7 +190,7 @@ fn counterexample_16_restored_drive_votes() {
     assert_detected(Mutant::VoteWithStaleRecords, RESTORED);
 }
 
-/// Finds what is lost if the room itself leaves out a rule.
+/// Asserts that disabling a rule inside the `quorum` crate causes a violation.
 #[cfg(feature = "mutants")]
 fn assert_rule_needed(rule: quorum::ProtocolRule, config: Config) {
     quorum::disable_rule(rule);
@@ -217,7 +217,7 @@ fn counterexample_17_history_relies_on_rebuilding_drive() {
     assert_rule_needed(quorum::ProtocolRule::NoGapInHistory, config);
 }
 
-/// More than way 13 takes.
+/// More states than are needed to find counterexample 13.
 const COUNTEREXAMPLE_13_STATES: usize = 500_000;
 
 const TWO_LEASES: Config = Config {
@@ -226,7 +226,8 @@ const TWO_LEASES: Config = Config {
     ..FOUR_DRIVES
 };
 
-/// What the mutant of way 13 leaves out besides is not what is caught: as many states without it.
+/// The mutant of counterexample 13 includes that of 14. This checks that 14 alone causes no
+/// violation within as many states.
 #[test]
 fn counterexample_13_is_distinct_from_14() {
     let config = Config {
@@ -252,7 +253,7 @@ fn counterexample_14_recommit_keeps_sequence_number() {
     print_report(&config, "walked", &found, start);
     assert!(
         matches!(found.outcome, Outcome::Violated(..)),
-        "it was not caught"
+        "the mutant was not detected"
     );
 }
 
@@ -356,7 +357,7 @@ fn detects_remaining_mutants() {
     );
 }
 
-/// The room's `README.md` names a file, and then tests in it.
+/// Each table row in the crate's `README.md` names a file, followed by tests in that file.
 #[test]
 fn tests_listed_in_readme_exist() {
     let readme = include_str!("../../README.md");

@@ -1,11 +1,10 @@
-//! The drives of the model: a few lines that keep the promises that the rules ask of a drive, or
-//! break one of them.
+//! A minimal drive that implements the protocol's requirements, unless a mutant breaks one.
 
 use crate::config::{Config, Mutant};
 use crate::record::{Record, Records, pack_records, present};
 use crate::state::{Drive, Message, MessageKind};
 
-/// Whether the drive took it.
+/// Whether a drive accepted a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DriveResult {
     Accepted,
@@ -13,7 +12,7 @@ pub(crate) enum DriveResult {
 }
 
 impl Drive {
-    /// Rule 2. Refuses a lower fence, stores a higher one.
+    /// Rejects a lower fence and stores a higher one (rule 2).
     pub(crate) fn raise_fence(&mut self, fence: u8, config: &Config) -> DriveResult {
         if self.fence > fence && !config.has(Mutant::NoFence) {
             return DriveResult::Rejected;
@@ -54,13 +53,15 @@ impl Drive {
         DriveResult::Accepted
     }
 
-    /// Whether a row finds a place: the model holds few. What does not is late.
+    /// Returns whether the record fits into the model's fixed-size drive. If not, its delivery is
+    /// delayed.
     pub(crate) fn has_capacity(&self, record: Record) -> bool {
         present(&self.records).count() < self.records.len()
             || present(&self.records).any(|stored| stored.same_as(record))
     }
 
-    /// Adds a row; keeps older ones (rule 6). The same order with other data is refused.
+    /// Adds a record and keeps older ones (rule 6). Rejects a known sequence number with different
+    /// data.
     pub(crate) fn commit(&mut self, record: Record, config: &Config) -> DriveResult {
         if let Some(stored) = present(&self.records).find(|stored| stored.seq() == record.seq()) {
             return if stored.same_as(record) {
@@ -83,7 +84,7 @@ impl Drive {
         DriveResult::Accepted
     }
 
-    /// Marks rows as settled, and drops what the newest of them replaces.
+    /// Marks the matching records as committed, and drops those that the newest one supersedes.
     fn mark_committed(&mut self, covered: impl Fn(Record) -> bool, config: &Config) {
         for record in &mut self.records {
             if record.is_some() && covered(*record) {
@@ -107,8 +108,8 @@ impl Drive {
         );
     }
 
-    /// What it answers when asked for what is current: down to the first version whose newest row
-    /// is settled and alive.
+    /// Returns the response to a read of the current version: all records down to the first version
+    /// whose newest record is marked and live.
     pub(crate) fn current(&self, is_live: impl Fn(Record) -> bool) -> Records {
         let (mut response, mut last): (Vec<Record>, Option<Record>) = (Vec::new(), None);
         for record in present(&self.records) {

@@ -1,4 +1,4 @@
-//! Holders: first touch, commits, answers.
+//! Leaseholder transitions: recovery reads, commits and responses to clients.
 
 use quorum::{
     CommitTally, HealPlan, RecoveryDecision, Sequencer, ShardHealth, TallyStatus, VersionSelector,
@@ -35,7 +35,7 @@ impl Model {
         }
     }
 
-    /// Begins to touch the key, for all who wait now.
+    /// Starts a recovery read, which covers all operations that are currently waiting.
     pub(crate) fn start_recovery(&self, state: &mut State, node_index: usize) {
         let waits = |op: &usize| {
             state.ops[*op] == Progress::Invoked && self.operations[*op].observes_state()
@@ -62,7 +62,7 @@ impl Model {
         }
     }
 
-    /// The mutant that raises R drives before it reads any.
+    /// The transitions of `Mutant::FenceThenRead`, which fences R drives before reading any.
     fn fence_without_reading(&self, state: &State, node_index: usize, out: &mut Successors) {
         let node = &state.nodes[node_index];
         for drive in 0..self.drives() {
@@ -89,7 +89,7 @@ impl Model {
         }
     }
 
-    /// Rule 3: raise and read one more drive, and decide if that is enough.
+    /// Performs a fenced read of one more drive, and decides the key if possible (rule 3).
     fn continue_recovery(&self, state: &State, node_index: usize, out: &mut Successors) {
         let node = &state.nodes[node_index];
         let unfenced = self.config.has(Mutant::FenceThenRead);
@@ -112,7 +112,8 @@ impl Model {
                 self.selector(node),
             );
             let decided = self.decide(&next, node_index);
-            // What is decided is so at once; only heal goes on, to hear all.
+            // A decision takes effect immediately. Only heal keeps reading, because it needs all
+            // drives.
             let ended =
                 matches!(&decided, Some(state) if state.nodes[node_index].phase == Phase::Ready);
             if let Some(decided) = decided {
@@ -193,7 +194,8 @@ impl Model {
         }
     }
 
-    /// A process that started again within its epoch counts on from what it sees.
+    /// Advances the counter past all observed records. Matters only after a restart within an
+    /// epoch.
     fn restore_counter(&self, node: &mut Node) {
         let seen = node
             .responses
@@ -204,8 +206,8 @@ impl Model {
         node.sequence = seen.map(Record::counter).fold(node.sequence, u8::max);
     }
 
-    /// What heal does about what a touch found: it writes again what drives lack, takes away what they need
-    /// not keep, and tells them from where on there is anything to settle.
+    /// Heals after a recovery read: rewrites missing records, discards obsolete ones, and raises
+    /// the epoch below which all records count as committed.
     fn heal_and_collect(
         &self,
         state: &State,
@@ -254,7 +256,9 @@ impl Model {
         let stored = |seq| {
             let mut stored = responses.records.iter().flat_map(present);
             let found = stored.find(|record| record.seq() == pack_seq(seq));
-            found.expect("what goes was seen").with_mark(false)
+            found
+                .expect("discarded records come from the responses")
+                .with_mark(false)
         };
         let to_records = |seqs: &[(SequenceNumber, SequenceNumber)]| {
             pack_records(seqs.iter().map(|(_, seq)| stored(*seq)).collect())
@@ -280,7 +284,8 @@ impl Model {
         }
     }
 
-    /// Rule 11: `send` gets the rows that drives lack, and which drives. Says whether all have all.
+    /// Calls `send` with each missing record and the drives that lack it (rule 11). Returns whether
+    /// all drives have all records.
     fn repair(
         &self,
         responses: &Responses,
@@ -340,7 +345,7 @@ impl Model {
         }
     }
 
-    /// Too few drives take a commit, and would do for another code (decision 0006).
+    /// Re-encodes the commit in flight so that fewer drives form its write quorum (decision 0006).
     fn reencode(&self, state: &State, node_index: usize, out: &mut Successors) {
         let node = &state.nodes[node_index];
         let record = node.in_flight;
@@ -360,7 +365,7 @@ impl Model {
         }
     }
 
-    /// Orders what clients want written, or refuses it.
+    /// Starts a commit for each eligible write, or rejects it if its precondition fails.
     fn write(&self, state: &State, node_index: usize, out: &mut Successors) {
         let node = &state.nodes[node_index];
         let recovering = node.phase == Phase::Recovering;
@@ -432,7 +437,8 @@ impl Model {
         next
     }
 
-    /// Rule 5: touches the key again for those who came since, and answers those who waited.
+    /// Responds to the reads covered by the last recovery read, and starts a new one for operations
+    /// that arrived later (rule 5).
     fn serve_reads(&self, state: &State, node_index: usize, out: &mut Successors) {
         let node = &state.nodes[node_index];
         for op in 0..self.operations.len() {
@@ -463,7 +469,7 @@ impl Model {
         }
     }
 
-    /// What a read is told of these versions.
+    /// Returns the result of a read operation, given the decided versions.
     pub(crate) fn read_result(&self, kind: Operation, versions: &Records) -> OpResult {
         if kind == Operation::ListVersions {
             return OpResult::Versions(
@@ -478,7 +484,7 @@ impl Model {
         )
     }
 
-    /// Rule 4 left out.
+    /// The transitions of the mutants that violate rule 4.
     fn abandon_commit(&self, state: &State, node_index: usize, out: &mut Successors) {
         let mut next = state.clone();
         if self.config.has(Mutant::AbandonKeepCache) {
@@ -519,7 +525,8 @@ impl Model {
         }
     }
 
-    /// A drive refused the commit in flight. What it becomes, a later touch decides.
+    /// Handles a drive's rejection of the commit in flight. A later recovery read decides its
+    /// outcome.
     fn on_rejected(&self, state: &mut State, sent: &Message) {
         let node_index = usize::from(sent.node);
         let node = &state.nodes[node_index];
@@ -552,7 +559,7 @@ impl Model {
         }
     }
 
-    /// W drives have it.
+    /// Handles a commit reaching its write quorum.
     fn on_committed(&self, state: &mut State, node_index: usize) {
         let node = &mut state.nodes[node_index];
         let record = node.in_flight;
@@ -600,10 +607,10 @@ impl Model {
 }
 
 impl Node {
-    /// A holder that has ordered so much stops, for the model's sake.
+    /// Maximum number of commits per lease, which keeps the state space finite.
     const SEQUENCE_MAX: u8 = 7;
 
-    /// The next order of the lease.
+    /// Issues the lease's next sequence number.
     fn issue(&mut self) -> u8 {
         self.sequence += 1;
         self.uncommitted |= 1 << self.sequence;
@@ -611,7 +618,7 @@ impl Node {
     }
 }
 
-/// The lease's settle mark.
+/// Returns the lease's commit watermark.
 fn commit_watermark(node: &Node) -> u8 {
     let mut sequencer = Sequencer::new(epoch(node.grant));
     for sequence in 1..=node.sequence {
@@ -620,5 +627,5 @@ fn commit_watermark(node: &Node) -> u8 {
             sequencer.mark_committed(seq);
         }
     }
-    u8::try_from(sequencer.watermarks().0).expect("models have few orders")
+    u8::try_from(sequencer.watermarks().0).expect("the model's sequence numbers are small")
 }

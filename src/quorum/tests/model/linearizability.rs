@@ -1,34 +1,34 @@
-//! Linearizability of one key, checked as the run goes: every way in which the operations that
-//! were invoked may have happened so far.
+//! An online linearizability checker for one key. It tracks every linearization that is consistent
+//! with the results returned so far.
 
 use std::collections::HashSet;
 
 use crate::config::Operation;
 use crate::state::{OPS, Progress};
 
-/// One way in which operations may have happened.
+/// The state after one possible ordering of the operations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub(crate) struct Linearization {
-    /// The key: the operations that wrote its versions, from 1, four bits each, the newest in the
-    /// lowest. An unversioned key has one at most.
+    /// The key's versions, as the one-based numbers of the operations that wrote them: four bits
+    /// each, newest in the lowest. An unversioned key has at most one.
     value: u16,
-    /// The operations that have happened, as bits.
+    /// Bit mask of the operations that have taken effect.
     applied: u8,
-    /// What those that still owe their client an answer will say.
+    /// The encoded results of operations that have taken effect but not yet returned.
     results: [u16; OPS],
 }
 
 impl Linearization {
-    /// The client of this operation waits no more.
+    /// Drops the result of an operation whose client has timed out.
     pub(crate) fn discard_result(&mut self, op: usize) {
         self.results[op] = 0;
     }
 }
 
-/// What a client is told.
+/// The result returned to a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum OpResult {
-    /// The write happened.
+    /// The write succeeded.
     Written,
     /// The condition failed.
     PreconditionFailed,
@@ -54,15 +54,15 @@ impl OpResult {
     }
 }
 
-/// The operations of a program, and whether its bucket keeps versions.
+/// The sequential specification of a run's operations.
 pub(crate) struct Semantics<'a> {
     pub(crate) operations: &'a [Operation],
     pub(crate) versioned: bool,
 }
 
 impl Semantics<'_> {
-    /// The ways that remain when a client is told something; none means that no order of the
-    /// operations explains what clients were told.
+    /// Returns the linearizations that are consistent with `op` returning `result`. If there are
+    /// none, the history is not linearizable.
     pub(crate) fn observe(
         &self,
         candidates: &[Linearization],
@@ -98,7 +98,7 @@ impl Semantics<'_> {
         remaining
     }
 
-    /// The one way in which so many operations have happened, and their client knows.
+    /// Returns the state after the first `ops` operations have completed in order.
     pub(crate) fn initial(&self, ops: usize) -> Linearization {
         (0..ops).fold(Linearization::default(), |candidate, op| {
             let mut candidate = self.apply(candidate, op);

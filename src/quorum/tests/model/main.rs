@@ -1,15 +1,16 @@
-//! An exhaustive model of the commit rules: one key on one set, two processes that may hold its
-//! lease and take it from each other, clients, messages that are late, lost or out of order, heal,
-//! collection of tombstones, commits that are coded anew, and a drive that is replaced by an empty
-//! one or restored from a copy. Every decision is made by the functions of this room; only the
-//! drives and the wires between are written here.
+//! An explicit-state model checker for the commit protocol.
 //!
-//! A drive that is away is one that messages reach late. That a fence was raised and nobody heard of
-//! it is no step of its own: it is as if what the drive refuses then had not arrived.
+//! The model has one key on one erasure set, two processes that compete for its lease, and
+//! concurrent clients. It includes delayed, lost and reordered messages, heal, tombstone
+//! collection, re-encoding, and replacing a drive with an empty or restored one. All decisions come
+//! from the `quorum` crate; only the drives and the network are modelled here.
 //!
-//! A run visits every state within its bound (or all there are) and checks that what clients are
-//! told is linearizable and that what they were told is durable is there. With a rule left out it
-//! must find the way to lose (`ways`). `SARSEN_MODEL_STATES` raises the bound of the sound runs.
+//! An offline drive is modelled as message delay. A fenced request whose response is lost needs no
+//! transition of its own: it is equivalent to losing the messages that the drive would then reject.
+//!
+//! A run visits all states up to a bound, and checks that results are linearizable and acknowledged
+//! writes are durable. With a mutant it must find a violation (see `counterexamples`).
+//! `SARSEN_MODEL_STATES` sets the bound of the runs that are not exhaustive.
 
 mod cluster;
 mod config;
@@ -41,9 +42,9 @@ pub(crate) const FOUR_DRIVES: Config = Config {
     ..THREE_DRIVES
 };
 
-/// States visited by each sound run that is not exhausted.
+/// The number of states that a bounded run visits.
 const DEFAULT_STATE_LIMIT: usize = 250_000;
-/// More than any run has that is to be exhausted, or to find what is wrong.
+/// A limit that no exhaustive run or mutant search should reach.
 const STATES_MAX: usize = 4_000_000;
 
 #[expect(
@@ -53,7 +54,7 @@ const STATES_MAX: usize = 4_000_000;
 pub(crate) fn print_report(config: &Config, method: &str, report: &Report, start: Instant) {
     let outcome = match &report.outcome {
         Outcome::Exhausted => "exhausted".to_owned(),
-        Outcome::Bounded => "nothing wrong".to_owned(),
+        Outcome::Bounded => "no violation".to_owned(),
         Outcome::Violated(violation, steps) => format!("{violation:?} after {} steps", steps.len()),
     };
     let Config {
@@ -66,7 +67,7 @@ pub(crate) fn print_report(config: &Config, method: &str, report: &Report, start
     } = config;
     let mutant = config
         .mutant
-        .map(|mutant| format!(" without {mutant:?}"))
+        .map(|mutant| format!(" with mutant {mutant:?}"))
         .unwrap_or_default();
     println!(
         "{data}+{parity} {programs:?}, {epochs} epochs, {wipes} replaced{mutant}: {} states {method}, {outcome}, {:.1} s",
@@ -81,7 +82,7 @@ fn assert_no_violation(config: &Config, report: &Report) {
     }
 }
 
-/// Sees every state.
+/// Checks every reachable state.
 fn check_exhaustive(config: Config) {
     let start = Instant::now();
     let result = explore(&Model::new(config), STATES_MAX);
@@ -89,11 +90,11 @@ fn check_exhaustive(config: Config) {
     assert_no_violation(&config, &result);
     assert!(
         matches!(result.outcome, Outcome::Exhausted),
-        "{config:?} has grown"
+        "{config:?} exceeds the state limit"
     );
 }
 
-/// Sees the nearer states, and goes many random ways to deeper ones.
+/// Checks states breadth-first up to the limit, then samples deeper ones with random walks.
 fn check_bounded(config: Config) {
     let limit = std::env::var("SARSEN_MODEL_STATES")
         .ok()
@@ -111,7 +112,7 @@ fn check_bounded(config: Config) {
     }
 }
 
-/// Finds what is lost without a rule.
+/// Asserts that the mutant causes a violation.
 pub(crate) fn assert_detected(mutant: Mutant, config: Config) {
     let config = Config {
         mutant: Some(mutant),
@@ -120,7 +121,7 @@ pub(crate) fn assert_detected(mutant: Mutant, config: Config) {
     assert_violation(config, "searched");
 }
 
-/// A search must find a way to lose; `how` is for its report.
+/// Asserts that the search finds a violation. `method` labels the report.
 pub(crate) fn assert_violation(config: Config, method: &str) {
     let start = Instant::now();
     let result = explore(&Model::new(config), STATES_MAX);
@@ -275,14 +276,14 @@ fn one_delete_and_its_collection() {
         commit_marks: true,
         ..config
     });
-    // The delete itself may still be on its way.
+    // The delete itself may still be in flight.
     check_exhaustive(Config {
         initial_ops: 1,
         ..config
     });
 }
 
-/// A drive is admitted before, while or after the slot changes hands.
+/// A drive is admitted before, during or after a lease transfer.
 #[test]
 fn drive_admission_during_lease_transfer() {
     let config = Config {
@@ -298,7 +299,7 @@ fn drive_admission_during_lease_transfer() {
     });
 }
 
-/// A slot goes from one process to the other and back, while what each sent is still on its way.
+/// The lease moves between two processes and back while their messages are still in flight.
 #[test]
 fn lease_moves_back_and_forth() {
     check_exhaustive(Config {
@@ -316,7 +317,7 @@ fn lease_moves_back_and_forth() {
     });
 }
 
-/// Way 16, and what else such a drive may do.
+/// Covers counterexample 16 and other effects of a restored drive.
 #[test]
 fn one_of_three_drives_restored_from_a_copy() {
     let config = Config {
@@ -339,7 +340,7 @@ fn one_of_three_drives_restored_from_a_copy() {
     });
 }
 
-/// Decision 0006: W is three for the first code, and two for the next one.
+/// W is 3 for the original geometry and 2 after re-encoding (decision 0006).
 #[test]
 fn reencoded_commits() {
     let config = Config {

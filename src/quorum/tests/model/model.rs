@@ -1,4 +1,4 @@
-//! The model: who may do what in a state. The decisions are those of the room.
+//! The model's transition relation and invariants. Protocol decisions are delegated to `quorum`.
 
 use quorum::{
     DriveMask, QuorumResponses, RecoveryDecision, ReplicaRecord, VersionSelector, WritePolicy,
@@ -11,7 +11,7 @@ use crate::linearizability::{OpResult, Semantics};
 use crate::record::{Record, Records, pack_records, present};
 use crate::state::{Drive, Mode, Phase, Progress, Responses, State};
 
-/// What happened between two states.
+/// The label of a state transition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Grant { node: usize },
@@ -40,7 +40,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Whether a client is told what it read.
+    /// Returns whether the step returns an observation of the key to a client.
     pub(crate) fn returns(self) -> bool {
         matches!(
             self,
@@ -52,7 +52,7 @@ impl Step {
     }
 }
 
-/// What the first operation wrote, if it was done before.
+/// The record of the first operation, if that is part of the initial state.
 pub(crate) const INITIAL_RECORD: Record = Record::initial();
 
 /// Steps and the states they lead to.
@@ -61,7 +61,7 @@ pub(crate) type Successors = Vec<(Step, State)>;
 pub(crate) struct Model {
     pub(crate) config: Config,
     pub(crate) operations: Vec<Operation>,
-    /// The operation that the same client does before.
+    /// For each operation, the preceding operation of the same client.
     previous_op: Vec<Option<usize>>,
     pub(crate) geometry: Geometry,
 }
@@ -92,7 +92,8 @@ impl Model {
         (0..self.drives()).fold(0, |mask, drive| mask | 1 << drive)
     }
 
-    /// One lease is granted to the first node, and everything is empty.
+    /// Returns the state in which the first node holds the lease and the initial operations are
+    /// complete.
     pub(crate) fn initial_state(&self) -> State {
         let mut state = State {
             drives: [Drive {
@@ -128,7 +129,7 @@ impl Model {
         state
     }
 
-    /// Every state that may follow.
+    /// Appends all successors of `state` to `out`.
     pub(crate) fn successors(&self, state: &State, out: &mut Successors) {
         self.reader_steps(state, out);
         self.leaseholder_steps(state, out);
@@ -136,7 +137,7 @@ impl Model {
         self.delivery_steps(state, out);
     }
 
-    /// The same state under its canonical name.
+    /// Returns the canonical representative of the states equivalent to `state`.
     pub(crate) fn canonical(&self, state: State) -> State {
         let config = &self.config;
         let breaks_fencing = [Mutant::EmptyVotes, Mutant::FencesFromPeers, Mutant::NoFence]
@@ -207,12 +208,12 @@ impl Model {
         })
     }
 
-    /// Whether a reader of the row finds an object.
+    /// Returns whether the record is an object rather than a deletion.
     pub(crate) fn is_live(&self, record: Record) -> bool {
         record.is_some() && self.operations[record.op()] != Operation::Delete
     }
 
-    /// What a drive answers to the question.
+    /// Returns the drive's response to a read.
     pub(crate) fn read_drive(&self, drive: &Drive, selector: VersionSelector) -> Records {
         match selector {
             VersionSelector::Current => {
@@ -231,7 +232,7 @@ impl Model {
             .collect()
     }
 
-    /// The answers as votes.
+    /// Converts the model's responses into the input of the `quorum` functions.
     pub(crate) fn to_votes(&self, responses: &Responses) -> QuorumResponses {
         let mut votes = QuorumResponses::new(self.drives());
         for drive in 0..self.drives() {
@@ -248,7 +249,7 @@ impl Model {
         votes
     }
 
-    /// Rule 3, or the mutant that undoes what shows fewer than k shards.
+    /// Applies rule 3, or the mutant that rolls back records with fewer than k visible shards.
     pub(crate) fn recover(
         &self,
         responses: &Responses,
@@ -283,7 +284,7 @@ impl Model {
         }
     }
 
-    /// Notes an answer of a drive.
+    /// Reads a drive and adds its response.
     pub(crate) fn add_response(
         &self,
         responses: &mut Responses,
@@ -308,7 +309,7 @@ impl Model {
         state.ops[op] == Progress::Idle && self.previous_op[op].is_none_or(has_moved_on)
     }
 
-    /// The client sends the operation. It gave up on the one before.
+    /// Invokes an operation. If the client's previous operation is still pending, it times out.
     pub(crate) fn invoke(&self, state: &mut State, op: usize) {
         if state.ops[op] != Progress::Idle {
             return;
@@ -334,7 +335,7 @@ impl Model {
         }
     }
 
-    /// The client hears something; one that gave up does not.
+    /// Returns a result to the client, unless it has timed out.
     pub(crate) fn respond(&self, state: &mut State, op: usize, result: OpResult) {
         if state.ops[op] != Progress::Invoked {
             return;
@@ -345,8 +346,8 @@ impl Model {
         state.ops[op] = Progress::Completed;
     }
 
-    /// Whether a row that a client was told of is gone: no row that new has enough shards. Only
-    /// where nothing is deleted.
+    /// Returns whether an acknowledged write is lost: neither its record nor a newer one has enough
+    /// shards. Checked only for unversioned keys that have not been deleted.
     pub(crate) fn has_lost_write(&self, state: &State) -> bool {
         if !state.acked.is_some() || self.config.versioned {
             return false;
@@ -367,7 +368,7 @@ impl Model {
         !all().any(|record| record.seq() >= state.acked.seq() && is_recoverable(record))
     }
 
-    /// Whether two rows carry one order, on any drives: an alarm that must never ring.
+    /// Returns whether two different records on any drives share a sequence number.
     pub(crate) fn has_duplicate_seq(&self, state: &State) -> bool {
         let all = || {
             state.drives[..self.drives()]
@@ -377,7 +378,8 @@ impl Model {
         all().any(|record| all().any(|other| other.seq() == record.seq() && !other.same_as(record)))
     }
 
-    /// Whether nothing that may follow can be told to a client as a lie.
+    /// Returns whether all observing operations have completed, so that no later step can violate
+    /// linearizability.
     pub(crate) fn is_terminal(&self, state: &State) -> bool {
         let mut observers = self
             .operations

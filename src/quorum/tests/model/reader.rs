@@ -1,4 +1,4 @@
-//! Readers without a fence (rule 7).
+//! Transitions of unfenced readers (rule 7).
 
 use quorum::{
     ReadDecision, VersionSelector, VersionsDecision, decide_read, decide_reread, decide_versions,
@@ -34,7 +34,8 @@ impl Model {
                     drive_state,
                     selector_for(kind),
                 );
-                // Whoever knows the answer gives it: later, less could be wrong with it.
+                // Return as soon as the read is decided. Returning later would only permit more
+                // linearizations.
                 match self.read(kind, &next.readers[reader]) {
                     Some(result) => {
                         self.finish_read(&mut next, op, result);
@@ -49,7 +50,7 @@ impl Model {
         }
     }
 
-    /// Which of the state's readers serves the operation.
+    /// Returns the operation's index in `State::readers`.
     fn reader_index(&self, op: usize) -> usize {
         self.operations[..op]
             .iter()
@@ -111,7 +112,7 @@ impl Model {
         )
     }
 
-    /// Asks the drive that the decision names once more, and believes it if it has not changed.
+    /// Queries the drive chosen by the decision again, and returns the record if it is unchanged.
     fn reread(&self, state: &State, op: usize, out: &mut Successors) {
         let votes = self.to_votes(&state.readers[self.reader_index(op)]);
         let ReadDecision::Reread { drive_index } = decide_read(&votes, VersionSelector::Current)
@@ -138,7 +139,7 @@ impl Model {
         }
     }
 
-    /// The mutant of way 4.
+    /// Implements `Mutant::OlderOnQuorum` (counterexample 4).
     fn newest_on_quorum(&self, responses: &Responses) -> Option<OpResult> {
         let all = || responses.records.iter().flat_map(present);
         let copies = |record: Record| all().filter(|other| other.same_as(record)).count();

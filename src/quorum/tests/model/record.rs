@@ -1,4 +1,4 @@
-//! Rows of the model, small enough to keep millions of states, and the heads they stand for.
+//! Records packed into 32 bits, so that millions of states fit into memory.
 
 use std::fmt;
 
@@ -7,13 +7,15 @@ use types::{
     StorageClass, Timestamp, VersionId,
 };
 
-/// One row on one drive: its order (epoch and sequence, four bits each), the order that it names
-/// as its predecessor, its birth, the operation that wrote it (from 1), whether it was coded anew, and
-/// whether it is settled.
+/// One drive's copy of a record.
+///
+/// The first three bytes are its sequence number, `prev` and `created_seq`, each with four bits of
+/// epoch and four of counter. The last holds the one-based operation number and the `REENCODED` and
+/// `MARKED` flags.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub(crate) struct Record(u32);
 
-/// The rows of a drive, newest born first.
+/// A drive's records, newest version first.
 pub(crate) type Records = [Record; 4];
 
 const MARKED: u32 = 1;
@@ -27,18 +29,18 @@ impl Record {
         Self(u32::from_be_bytes([seq, prev, seq, op << 1]))
     }
 
-    /// The row of the first operation, if that was done before.
+    /// Returns the record of the first operation in the initial state.
     pub(crate) const fn initial() -> Self {
         Self(u32::from_be_bytes([0x11, 0, 0x11, 2]))
     }
 
-    /// The same row ordered anew.
+    /// Returns the record with a new sequence number.
     pub(crate) fn with_seq(self, seq: u8) -> Self {
         let [_, prev, created_seq, rest] = self.0.to_be_bytes();
         Self(u32::from_be_bytes([seq, prev, created_seq, rest]))
     }
 
-    /// The order of its version's first row.
+    /// Returns the sequence number at which the version was created.
     pub(crate) fn created_seq(self) -> u8 {
         self.0.to_be_bytes()[2]
     }
@@ -63,17 +65,17 @@ impl Record {
         self.0.to_be_bytes()[1]
     }
 
-    /// All of it.
+    /// Returns the packed representation.
     pub(crate) fn bits(self) -> u32 {
         self.0
     }
 
-    /// The operation that wrote it, from 0.
+    /// Returns the zero-based index of the operation that wrote the record.
     pub(crate) fn op(self) -> usize {
         usize::from((self.0 & !REENCODED).to_be_bytes()[3] >> 1).saturating_sub(1)
     }
 
-    /// The same version with its bytes coded anew, for fewer drives.
+    /// Returns the record re-encoded with more parity.
     pub(crate) fn reencoded(self) -> Self {
         Self(self.0 | REENCODED)
     }
@@ -94,12 +96,12 @@ impl Record {
         })
     }
 
-    /// The same row, settled or not.
+    /// Compares two records, ignoring their commit marks.
     pub(crate) fn same_as(self, other: Record) -> bool {
         self.with_mark(false) == other.with_mark(false)
     }
 
-    /// The head of this row: of the null version, or of one of its own.
+    /// Expands the record into a header. Unless `versioned`, it belongs to the null version.
     pub(crate) fn to_header(
         self,
         kind: RecordKind,
@@ -137,7 +139,7 @@ impl Record {
         }
     }
 
-    /// The row that a head stands for.
+    /// The inverse of [`Self::to_header`].
     pub(crate) fn from_header(header: &RecordHeader, marked: bool) -> Self {
         let [.., a, b, c, d] = header.data_id.to_bytes();
         Self(u32::from_be_bytes([a, b, c, d])).with_mark(marked)
@@ -146,7 +148,7 @@ impl Record {
 
 impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let marked = if self.is_marked() { " settled" } else { "" };
+        let marked = if self.is_marked() { " marked" } else { "" };
         write!(
             f,
             "op{} ({},{}){marked}",
@@ -157,36 +159,36 @@ impl fmt::Debug for Record {
     }
 }
 
-/// The order that one byte stands for.
+/// Expands a one-byte sequence number.
 fn unpack_seq(byte: u8) -> SequenceNumber {
     SequenceNumber::new(epoch(byte >> 4), u64::from(byte & 15))
 }
 
-/// The epoch that a ledger index of the model stands for.
+/// Returns the epoch for a Raft index of the model.
 pub(crate) fn epoch(index: u8) -> Epoch {
     Epoch::new(0, u64::from(index))
 }
 
-/// The byte of an order of the model.
+/// Packs a sequence number into one byte.
 pub(crate) fn pack_seq(seq: SequenceNumber) -> u8 {
     let index = u8::try_from(seq.epoch.as_u64()).expect("models have few epochs");
-    (index << 4) | u8::try_from(seq.sequence).expect("models have few orders")
+    (index << 4) | u8::try_from(seq.sequence).expect("the model's sequence numbers are small")
 }
 
-/// Sorts rows, newest born first and then newest first, into a drive's places.
+/// Sorts records by descending `(created_seq, seq)` into a fixed-size array.
 pub(crate) fn pack_records(mut list: Vec<Record>) -> Records {
     list.retain(|record| record.is_some());
     list.sort_unstable_by_key(|record| std::cmp::Reverse((record.created_seq(), record.seq())));
     let mut records = Records::default();
     assert!(
         list.len() <= records.len(),
-        "a program with more unsettled rows than the model holds"
+        "the program needs more records per drive than the model supports"
     );
     records[..list.len()].copy_from_slice(&list);
     records
 }
 
-/// The rows that are there.
+/// Iterates over the occupied entries.
 pub(crate) fn present(records: &Records) -> impl Iterator<Item = Record> + '_ {
     records.iter().copied().filter(|record| record.is_some())
 }

@@ -1,4 +1,4 @@
-//! Breadth-first search over all states, and the way to the first that is wrong.
+//! State space exploration: breadth-first search, random walks and counterexample traces.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -6,14 +6,14 @@ use std::hash::{BuildHasherDefault, Hasher};
 use crate::model::{Model, Step, Successors};
 use crate::state::State;
 
-/// What a client or an operator would complain of.
+/// A violated invariant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Violation {
-    /// No order of the operations explains what clients were told.
+    /// No ordering of the operations explains their results.
     NotLinearizable,
-    /// What a client was told is durable is gone.
+    /// An acknowledged write is lost.
     LostWrite,
-    /// Two rows carry one order.
+    /// Two different records share a sequence number.
     DuplicateSeq,
     /// The loss of one node would leave the key undecidable or unreadable.
     DependsOnNode,
@@ -22,11 +22,11 @@ pub(crate) enum Violation {
 /// How a search ended.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// Every state was seen.
+    /// Every reachable state was visited.
     Exhausted,
-    /// So many states were seen that the search stopped.
+    /// The search reached its limit without a violation.
     Bounded,
-    /// Something is wrong, and this is how it came about.
+    /// An invariant was violated after these steps.
     Violated(Violation, Vec<Step>),
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Report {
     pub(crate) outcome: Outcome,
 }
 
-/// Fingerprints are hashes already.
+/// Passes fingerprints through, since they are already hashes.
 #[derive(Default)]
 struct IdentityHasher(u64);
 
@@ -52,7 +52,7 @@ impl Hasher for IdentityHasher {
     }
 }
 
-/// Where a state was reached from: its parent's number, and which of the parent's steps.
+/// For each state, the index of its parent and of the parent's step that led to it.
 type ParentLinks = Vec<(u32, u32)>;
 
 /// Visits up to about `limit` states.
@@ -100,7 +100,7 @@ pub(crate) fn explore(model: &Model, limit: usize) -> Report {
     }
 }
 
-/// Goes `walks` random ways from the start, to states deeper than a bounded search sees.
+/// Performs random walks from the initial state, which go deeper than a bounded search.
 pub(crate) fn random_walks(model: &Model, walks: usize) -> Report {
     const STEPS_MAX: usize = 100;
     let mut rng: u64 = 0x5EED_0F5A_125E_4001;
@@ -113,7 +113,7 @@ pub(crate) fn random_walks(model: &Model, walks: usize) -> Report {
                 break;
             }
             let mut choice = xorshift(&mut rng) % next.len();
-            // A read that returns ends most runs: let them come seldom.
+            // Bias against completing a read, which usually ends the walk.
             if next[choice].0.returns() && !xorshift(&mut rng).is_multiple_of(8) {
                 choice = xorshift(&mut rng) % next.len();
             }
@@ -158,7 +158,7 @@ fn check_invariants(model: &Model, state: &State) -> Option<Violation> {
     }
 }
 
-/// The steps that led to a state, found by doing them again.
+/// Returns the steps that led to a state, by replaying them from the initial state.
 fn reconstruct_trace(model: &Model, parents: &ParentLinks, mut id: u32) -> Vec<Step> {
     let mut choices = Vec::new();
     while let Some((parent, step)) = parents

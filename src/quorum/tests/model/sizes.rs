@@ -1,5 +1,7 @@
-//! Sets of every size. Drives are alike, so a decision depends on nothing but how many of those that vote,
-//! that join and that are silent have the row: all such counts are tried.
+//! Checks the decisions for every set size.
+//!
+//! Drives are interchangeable, so a decision depends only on how many voting, rebuilding and
+//! unresponsive drives have the record. All such counts are enumerated.
 
 use quorum::{
     QuorumResponses, ReadDecision, RecoveryDecision, ReplicaRecord, VersionSelector, decide_read,
@@ -9,7 +11,7 @@ use types::{Geometry, RecordHeader, RecordKind};
 
 use crate::record::Record;
 
-/// How many drives have the row, and how many of the same kind there are.
+/// The number of drives in a group that have the record, and the size of the group.
 type CopyCount = (usize, usize);
 
 fn build_responses(
@@ -37,7 +39,7 @@ fn build_responses(
     responses
 }
 
-/// Every row that a set of up to 16 drives may hold.
+/// Returns a header for every valid geometry and record kind.
 fn all_headers() -> impl Iterator<Item = RecordHeader> {
     let codes = (1..=16).flat_map(|drives| (1..=drives).map(move |data| (data, drives - data)));
     let codes = codes.filter_map(|(data, parity)| Geometry::new(data, parity).ok());
@@ -50,7 +52,7 @@ fn all_headers() -> impl Iterator<Item = RecordHeader> {
         .flat_map(move |code| kinds.map(|kind| Record::new(0x11, 0, 0).to_header(kind, true, code)))
 }
 
-/// Whoever answers, of what W drives have nobody says that it was never there.
+/// A record on W drives is never reported as absent, whichever drives respond.
 #[test]
 fn committed_record_is_never_void() {
     for header in all_headers() {
@@ -73,7 +75,8 @@ fn committed_record_is_never_void() {
                         (rebuild_copies, rebuilding),
                     );
                     let case = format!(
-                        "{header:?}: {voter_copies} of {voters}, {rebuild_copies} of {rebuilding} that join"
+                        "{header:?}: on {voter_copies}/{voters} voting, \
+                         {rebuild_copies}/{rebuilding} rebuilding"
                     );
                     match decide_recovery(&responses, VersionSelector::All) {
                         RecoveryDecision::Decided(history) => {
@@ -94,7 +97,7 @@ fn committed_record_is_never_void() {
     }
 }
 
-/// As many may be away as the code has parity: what is settled is read, and its slot taken over.
+/// With m drives offline, both an unfenced read and a recovery read decide a marked record.
 #[test]
 fn marked_record_is_available_with_m_drives_offline() {
     for header in all_headers().filter(|header| header.kind == RecordKind::Object) {

@@ -1,5 +1,5 @@
-//! One state of the model: drives, holders, readers, messages in flight, the ledger, and what
-//! clients were told.
+//! The model's state: drives, leaseholders, readers, messages in flight, the cluster state and the
+//! client history.
 
 use std::hash::{Hash, Hasher};
 
@@ -8,10 +8,10 @@ use crate::record::{Record, Records, present};
 
 pub(crate) const DRIVES: usize = 4;
 pub(crate) const OPS: usize = 4;
-/// Reads in one program.
+/// Maximum number of reads in a run.
 pub(crate) const READERS: usize = 2;
 
-/// Whether a drive answers, and whether its answers count.
+/// Whether a drive responds, and whether its responses count as votes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub(crate) enum Mode {
     #[default]
@@ -23,13 +23,14 @@ pub(crate) enum Mode {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Drive {
     pub(crate) fence: u8,
-    /// What is of an epoch below is settled.
+    /// All records from lower epochs count as committed.
     pub(crate) floor: u8,
     pub(crate) mode: Mode,
     pub(crate) records: Records,
 }
 
-/// Answers to one question: who answered, who of them as a joining drive, and what.
+/// The responses to one read: bit masks of the responding and the rebuilding drives, and their
+/// records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Responses {
     pub(crate) received: u8,
@@ -41,48 +42,48 @@ pub(crate) struct Responses {
 pub(crate) enum Phase {
     #[default]
     Idle,
-    /// Only in the mutant that raises before it reads.
+    /// Used only by `Mutant::FenceThenRead`.
     Fencing,
     Recovering,
     Recommitting,
     Ready,
 }
 
-/// A process that holds the lease, or believes so.
+/// A process that acts as the leaseholder, possibly with a superseded lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Node {
     pub(crate) grant: u8,
     pub(crate) fence: u8,
     pub(crate) phase: Phase,
-    /// Whether the whole history is asked for.
+    /// Whether the recovery read requests all versions.
     pub(crate) reads_all_versions: bool,
     pub(crate) responses: Responses,
-    /// What it knows to be decided, newest first.
+    /// The decided versions, newest first.
     pub(crate) versions: Records,
     pub(crate) sequence: u8,
-    /// The sequences issued and not known to be on W drives, as bits.
+    /// Bit mask of the issued counters that are not known to be on W drives.
     pub(crate) uncommitted: u8,
     /// A newer grant, which waits for the end of the commit in flight.
     pub(crate) pending_grant: u8,
-    /// Sequences under which the commit in flight was sent before it was coded anew, as bits.
+    /// Bit mask of the counters that the commit in flight had before it was re-encoded.
     pub(crate) replaced: u8,
     /// The commit in flight.
     pub(crate) in_flight: Record,
     pub(crate) acks: u8,
-    /// The operations that were there when its last touch began.
+    /// Bit mask of the operations that were pending when the last recovery read started.
     pub(crate) covered_ops: u8,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum MessageKind {
     Commit,
-    /// This order is settled.
+    /// Marks this record as committed.
     Mark,
-    /// Everything of this order's epoch up to it is settled.
+    /// Marks all records of the epoch up to this one as committed.
     Watermark,
-    /// Everything of older epochs is settled.
+    /// Marks all records of older epochs as committed.
     Floor,
-    /// These rows go.
+    /// Removes these records.
     Discard,
 }
 
@@ -93,8 +94,9 @@ pub(crate) struct Message {
     pub(crate) node: u8,
     pub(crate) fence: u8,
     pub(crate) record: Record,
-    /// More rows that go.
+    /// Further records to discard.
     pub(crate) extra_records: [Record; 3],
+    /// Bit mask of the drives that have not received the message.
     pub(crate) remaining: u8,
 }
 
@@ -110,14 +112,14 @@ impl Message {
     }
 }
 
-/// Where an operation stands.
+/// The status of a client operation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) enum Progress {
     #[default]
     Idle,
     Invoked,
     Completed,
-    /// The client heard nothing and went on; it may still happen.
+    /// The client stopped waiting. The operation may still take effect.
     TimedOut,
 }
 
@@ -139,16 +141,16 @@ pub(crate) struct State {
     pub(crate) readers: [Responses; READERS],
     pub(crate) messages: Vec<Message>,
     pub(crate) ops: [Progress; OPS],
-    /// How often each operation was ordered.
+    /// How many times each operation has started a commit.
     pub(crate) starts: [u8; OPS],
     pub(crate) cluster_state: ClusterState,
     pub(crate) linearizations: Vec<Linearization>,
-    /// The newest row that a client was told is durable.
+    /// The newest record acknowledged to a client.
     pub(crate) acked: Record,
 }
 
 impl State {
-    /// Puts a message on its way to all drives.
+    /// Queues a message, merging it with an identical one in flight.
     pub(crate) fn send(&mut self, message: Message) {
         match self
             .messages
@@ -160,15 +162,17 @@ impl State {
         }
     }
 
-    /// A number that tells this state from others.
+    /// Returns a 64-bit hash that identifies the state.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut hasher = FoldHasher(0x9E37_79B9_7F4A_7C15);
         self.hash(&mut hasher);
         hasher.finish()
     }
 
-    /// Renames the drives so that states that differ only in names become one, and forgets
-    /// messages that can change nothing. `forget` must be off where a drive's fence may fall.
+    /// Sorts the drives so that symmetric states become equal.
+    ///
+    /// With `prune`, also drops messages that can no longer have an effect. That is unsound if a
+    /// drive's fence can decrease.
     pub(crate) fn canonical(mut self, drives: usize, prune: bool) -> Self {
         if prune {
             self.prune_messages();
@@ -258,7 +262,7 @@ impl State {
         words
     }
 
-    /// The same state with the drive `order[i]` called `i`.
+    /// Returns the state with drive `permutation[i]` moved to index `i`.
     fn permuted(&self, permutation: &[usize]) -> Self {
         let mask = |old: u8| -> u8 {
             let bits = permutation
@@ -297,7 +301,7 @@ impl State {
     }
 }
 
-/// A fast hash of many small numbers; states are told apart by 64 bits.
+/// A fast 64-bit hasher for sequences of small integers.
 struct FoldHasher(u64);
 
 impl FoldHasher {

@@ -1,5 +1,7 @@
-//! Prints what it costs to move shard bytes between two nodes, both ends together, beside HTTP/1.1 and a
-//! bare stream of tonic over the same TLS. `shards SECONDS` measures each for so long.
+//! Measures the CPU cost (both ends together) and throughput of shard transfers, compared with
+//! HTTP/1.1 and a plain tonic stream over the same TLS.
+//!
+//! The optional argument is the duration of each measurement in seconds.
 #![expect(clippy::print_stdout, reason = "a program that prints a table")]
 
 mod memory;
@@ -13,11 +15,11 @@ use tokio::runtime::Builder;
 
 use crate::transports::{Direction, Http, SarsenRpc, Tonic, Transport};
 
-/// As the server has it.
+/// The allocator that the server uses.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
-/// One frame of a block of 1 MiB, cut for twelve drives and for two.
+/// Frame sizes of a 1 MiB block with twelve and with two data shards.
 const FRAME_LENS: [usize; 2] = [87_414, 524_320];
 const ROUNDS: usize = 3;
 
@@ -31,7 +33,7 @@ fn cpu_time_ns() -> u64 {
     tasks.filter_map(thread_time).sum()
 }
 
-/// CPU in ms, and MiB a second.
+/// Returns the CPU time in ms per GiB, and the throughput in MiB/s.
 async fn measure(transport: &dyn Transport, direction: Direction, seconds: f64) -> (f64, f64) {
     transport.transfer(direction).await;
     let (before, started, mut bytes) = (cpu_time_ns(), Instant::now(), 0);
@@ -49,7 +51,9 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 async fn print_table(seconds: f64) {
-    println!("| | frame | way | CPU ms/GiB | / HTTP/1.1 | MiB/s |\n|---|---:|---|---:|---:|---:|");
+    println!(
+        "| | frame | transport | CPU ms/GiB | / HTTP/1.1 | MiB/s |\n|---|---:|---|---:|---:|---:|"
+    );
     for len in FRAME_LENS {
         let transports: [(&str, Box<dyn Transport>); 3] = [
             ("HTTP/1.1", Box::new(Http::new(len).await)),

@@ -1,4 +1,4 @@
-//! A drive that has every shard file in memory, and takes all that is staged.
+//! A stub drive that returns the same frame for every read and discards all writes.
 
 use std::future::{Future, ready};
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! TLS between two nodes, and bodies made of one frame again and again.
+//! TLS connections and HTTP bodies for the baseline transports.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -16,33 +16,37 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use types::NodeId;
 
 pub(crate) fn credentials(node: u64) -> Credentials {
-    let authority = CertificateAuthority::new(&[7; 32]).expect("a seed is enough");
+    let authority = CertificateAuthority::new(&[7; 32]).expect("failed to derive the CA");
     let credentials = authority.credentials(NodeId::new(node));
-    credentials.expect("a node gets its certificate")
+    credentials.expect("failed to issue a certificate")
 }
 
-/// Both ends of a connection, from node one to node two, with the buffers that nodes have.
+/// Returns both ends of a TLS connection from node 1 to node 2, with production buffer sizes.
 pub(crate) async fn connection() -> (ClientStream<Socket>, TlsStream<Socket>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("its number");
+    let listener = TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("failed to bind");
+    let address = listener.local_addr().expect("no local address");
     let client = async {
-        let stream = TcpStream::connect(address).await.expect("a connection");
-        stream.set_nodelay(true).expect("a socket");
-        let name = ServerName::try_from("node-2").expect("a name");
+        let stream = TcpStream::connect(address)
+            .await
+            .expect("failed to connect");
+        stream.set_nodelay(true).expect("failed to set TCP_NODELAY");
+        let name = ServerName::try_from("node-2").expect("invalid server name");
         let connector = TlsConnector::from(credentials(1).client());
         connector
             .connect(name, buffered_socket(stream))
             .await
-            .expect("a handshake")
+            .expect("handshake failed")
     };
     let server = async {
-        let (stream, _) = listener.accept().await.expect("a connection");
-        stream.set_nodelay(true).expect("a socket");
+        let (stream, _) = listener.accept().await.expect("failed to accept");
+        stream.set_nodelay(true).expect("failed to set TCP_NODELAY");
         let acceptor = TlsAcceptor::from(credentials(2).server());
         acceptor
             .accept(buffered_socket(stream))
             .await
-            .expect("a handshake")
+            .expect("handshake failed")
     };
     let (mut client, mut server) = tokio::join!(client, server);
     enlarge_write_buffer(client.get_mut().1);
@@ -50,7 +54,7 @@ pub(crate) async fn connection() -> (ClientStream<Socket>, TlsStream<Socket>) {
     (client, server)
 }
 
-/// That many times the same frame.
+/// A body that repeats one frame.
 pub(crate) struct Frames(VecDeque<Bytes>);
 
 impl Frames {

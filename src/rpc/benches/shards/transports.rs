@@ -1,4 +1,4 @@
-//! The ways in which frames may travel from one node to another.
+//! The transports that the benchmark compares.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,26 +33,26 @@ use types::{BucketId, DataId, DeploymentId, DriveId, NodeId, ObjectKey};
 use crate::memory::StubDrive;
 use crate::plain::{Frames, connection, credentials};
 
-/// What is carried at once.
+/// Bytes per transfer.
 const TRANSFER_LEN: usize = 64 << 20;
-/// Reads on their way at once.
+/// Number of reads in flight.
 const CONCURRENT_READS: usize = 8;
 const WINDOW: u32 = 4 << 20;
-/// Frames that wait for the connection, as a PUT has them wait.
+/// Number of frames queued for the connection, as in a PUT.
 const QUEUE_LEN: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// To who asks.
+    /// From server to client.
     Read,
-    /// From who asks.
+    /// From client to server.
     Stage,
 }
 
 type TransferFuture<'a> = Pin<Box<dyn Future<Output = usize> + Send + 'a>>;
 
 pub(crate) trait Transport {
-    /// Carries some 64 MiB, and says how many bytes these are.
+    /// Transfers about 64 MiB, and returns the exact number of bytes.
     fn transfer(&self, direction: Direction) -> TransferFuture<'_>;
 }
 
@@ -64,13 +64,16 @@ async fn drain_body(mut body: impl http_body::Body<Data = Bytes> + Unpin) -> usi
     len
 }
 
-/// Frames as they come of a PUT: one after another, and not all at once.
+/// Produces frames one at a time through a bounded queue, as a PUT does.
 fn frame_stream(frame: &Bytes, count: usize) -> ReceiverStream<Bytes> {
     let (queue, frames) = mpsc::channel(QUEUE_LEN);
     let frame = frame.clone();
     tokio::spawn(async move {
         for _ in 0..count {
-            queue.send(frame.clone()).await.expect("somebody takes it");
+            queue
+                .send(frame.clone())
+                .await
+                .expect("receiver was dropped");
         }
     });
     ReceiverStream::new(frames)
@@ -80,7 +83,7 @@ fn frame(len: usize) -> (Bytes, usize) {
     (vec![7; len].into(), TRANSFER_LEN / len)
 }
 
-/// Bodies of HTTP/1.1.
+/// Transfers frames as HTTP/1.1 bodies.
 pub(crate) struct Http {
     frame: Bytes,
     count: usize,
@@ -133,9 +136,9 @@ impl Transport for Http {
                 .header(CONTENT_LENGTH, sent)
                 .body(Body::new(StreamBody::new(body)));
             let mut client = self.client.lock().await;
-            client.ready().await.expect("a connection");
-            let response = client.send_request(request.expect("a request")).await;
-            sent + drain_body(response.expect("an answer").into_body()).await
+            client.ready().await.expect("connection closed");
+            let response = client.send_request(request.expect("invalid request")).await;
+            sent + drain_body(response.expect("request failed").into_body()).await
         })
     }
 }
@@ -148,14 +151,14 @@ struct Message {
 
 type Codec = ProstCodec<Message, Message>;
 
-/// A stream of tonic's, as it comes.
+/// Transfers frames as a tonic stream with the default codec.
 pub(crate) struct Tonic {
     message: Message,
     count: usize,
     client: tonic::client::Grpc<Sender>,
 }
 
-/// One connection, as tonic wants it.
+/// Adapts an HTTP/2 connection for tonic.
 #[derive(Clone)]
 struct Sender(client2::SendRequest<Body>);
 
@@ -176,7 +179,7 @@ impl tower::Service<Request<Body>> for Sender {
     }
 }
 
-/// Takes what comes, and sends that many messages if nothing came.
+/// Drains the request stream. If that was empty, responds with the given number of messages.
 struct BenchService(Message, usize);
 
 impl tonic::server::StreamingService<Message> for BenchService {
@@ -254,9 +257,9 @@ impl Transport for Tonic {
             let mut client = self.client.clone();
             let request = tonic::Request::new(messages);
             let response = client.streaming(request, path, Codec::default()).await;
-            let mut responses = response.expect("an answer").into_inner();
+            let mut responses = response.expect("request failed").into_inner();
             let mut received = 0;
-            while let Some(message) = responses.message().await.expect("a message") {
+            while let Some(message) = responses.message().await.expect("stream failed") {
                 received += message.frames.len();
             }
             received + count * self.message.frames.len()
@@ -264,7 +267,7 @@ impl Transport for Tonic {
     }
 }
 
-/// A drive of another node.
+/// Transfers frames through a `RemoteDrive`.
 pub(crate) struct SarsenRpc {
     frame: Bytes,
     count: usize,
@@ -288,16 +291,18 @@ impl SarsenRpc {
             frame: frame.clone(),
         };
         server.attach_drive((0, 0, 0), Arc::new(memory));
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("its number").to_string();
+        let listener = TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("failed to bind");
+        let address = listener.local_addr().expect("no local address").to_string();
         let acceptor = TlsAcceptor::from(credentials(2).server());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                stream.set_nodelay(true).expect("a socket");
+                stream.set_nodelay(true).expect("failed to set TCP_NODELAY");
                 let stream = acceptor
                     .accept(rpc::buffered_socket(stream))
                     .await
-                    .expect("a handshake");
+                    .expect("handshake failed");
                 tokio::spawn(Arc::clone(&server).serve(stream));
             }
         });
@@ -334,23 +339,23 @@ impl SarsenRpc {
             .buffered(CONCURRENT_READS);
         reads
             .fold(0, |sum, frame| async move {
-                sum + frame.expect("a frame").len()
+                sum + frame.expect("read failed").len()
             })
             .await
     }
 
     async fn stage(&self) -> usize {
-        let key = ObjectKey::parse("key").expect("a key");
+        let key = ObjectKey::parse("key").expect("invalid key");
         let record_key = Arc::new(RecordKey::object(BucketId::from_u64(1), &key));
         let stage = self.drive.stage(DataId::from_bytes([5; 16]), record_key);
-        let mut stage = stage.await.expect("a stage");
+        let mut stage = stage.await.expect("failed to start staging");
         for _ in 0..self.count {
             stage
                 .append(self.frame.clone())
                 .await
-                .expect("it takes all");
+                .expect("append failed");
         }
-        let staged = stage.finish().await.expect("it takes all");
+        let staged = stage.finish().await.expect("finish failed");
         usize::try_from(staged.len).expect("64 MiB")
     }
 }

@@ -13,18 +13,18 @@ use crate::config::settings::{Setting, Settings};
 use crate::config::values::{Secret, parse_http_url};
 use crate::tls::CertPair;
 
-/// Variables are named here by what follows the prefix.
+/// Reads one vendor's variables. Methods take names without the vendor prefix.
 pub(super) struct VendorVars<'a> {
     pub(super) settings: &'a Settings<'a>,
     pub(super) prefix: &'static str,
-    /// One that is set, to name when another is missing.
+    /// A variable that is set, for error messages about missing ones.
     pub(super) first_set: Setting,
-    /// The authorities that this node trusts anyway.
+    /// The CAs that this node trusts by default.
     pub(super) ca_paths: Vec<PathBuf>,
 }
 
 impl VendorVars<'_> {
-    /// Adds what all vendors have.
+    /// Builds a server configuration, adding the options that all vendors share.
     pub(super) fn server(
         &self,
         service: Service,
@@ -60,13 +60,13 @@ impl VendorVars<'_> {
         self.first_set.requires(&self.prefixed(name))
     }
 
-    /// A variable that the vendor's own tools read, by its whole name.
+    /// Reads a standard variable of the vendor's SDK, by its full name.
     pub(super) fn sdk_variable(&self, name: &str) -> Option<Setting> {
         let (value, name) = (self.settings.unprefixed(name)?, name.to_owned());
         Some(Setting { name, value })
     }
 
-    /// A secret whose file, if it has one, may be replaced while the server runs.
+    /// Reads a secret. If it comes from a file, the file may be replaced at runtime.
     pub(super) fn credential(&self, name: &str) -> Result<Option<Credential>, Error> {
         let file = self.value(&format!("{name}_FILE"));
         Ok(self.secret(name)?.map(|secret| match file {
@@ -75,13 +75,13 @@ impl VendorVars<'_> {
         }))
     }
 
-    /// A value that becomes part of a URL's path.
+    /// Reads a value that becomes part of a URL path.
     pub(super) fn path(&self, name: &str, default: &str) -> Result<String, Error> {
         self.value(name)
             .map_or_else(|| Ok(default.to_owned()), |setting| path(&setting))
     }
 
-    /// The items of a list with commas.
+    /// Reads a comma-separated list, sorted and without duplicates.
     pub(super) fn list(&self, name: &str, default: &str) -> Vec<String> {
         let text = self
             .value(name)
@@ -92,7 +92,7 @@ impl VendorVars<'_> {
         items
     }
 
-    /// URLs with commas in between, and with ellipses as for drives.
+    /// Reads the comma-separated endpoint URLs, expanding `{1...n}` patterns.
     pub(super) fn endpoints(&self) -> Result<Vec<String>, Error> {
         let urls = |text: &str| {
             let lists = text
@@ -137,7 +137,7 @@ impl VendorVars<'_> {
     }
 }
 
-/// The URL that a setting names, if it is set.
+/// Parses `setting` as a base URL, or returns `default` if it is unset.
 pub(super) fn url_or(setting: Option<Setting>, default: &str) -> Result<String, Error> {
     setting.map_or_else(
         || Ok(default.to_owned()),
@@ -151,7 +151,7 @@ pub(super) fn path(setting: &Setting) -> Result<String, Error> {
     setting.parse_with(path, "made of letters, digits and \"-_./\"")
 }
 
-/// The file of a token that the platform replaces from time to time.
+/// Returns the credential for a token file that the platform rotates.
 pub(super) fn token_file(setting: Setting) -> Result<Credential, Error> {
     match fs::File::open(&setting.value) {
         Ok(_) => Ok(Credential::File(setting.value.into())),

@@ -156,7 +156,7 @@ fn cluster_page_reports_offline_drives() {
         ("minio_cluster_capacity_raw_free_bytes", 80.0),
         ("minio_cluster_capacity_usable_free_bytes", 40.0),
         ("minio_cluster_bucket_total", 3.0),
-        ("sarsen_ledger_age_seconds", 7.0),
+        ("sarsen_cluster_state_staleness_seconds", 7.0),
         ("minio_heal_objects_errors_total", 1.0),
         ("sarsen_cluster_state_snapshot_bytes", 5000.0),
         ("sarsen_cluster_state_log_entries", 12.0),
@@ -176,7 +176,7 @@ fn drive_counters_are_reported_per_drive() {
     for (name, expected) in [
         ("minio_node_drive_errors_availability", [0.0, 1.0]),
         ("sarsen_node_drive_log_batches_total", [5.0, 5.0]),
-        ("sarsen_node_drive_returns_total", [1.0, 0.0]),
+        ("sarsen_node_drive_reattachments_total", [1.0, 0.0]),
     ] {
         let drive_value = |drive| {
             let labels = format!("{{drive=\"{drive}\",server=\"127.0.0.1:9000\"}}");
@@ -189,7 +189,7 @@ fn drive_counters_are_reported_per_drive() {
 #[test]
 fn rejected_gossip_is_counted() {
     let page = render(Section::Node, &Metrics::new(), &test_snapshot());
-    let sample = "sarsen_gossip_refused_total{server=\"127.0.0.1:9000\"}";
+    let sample = "sarsen_gossip_rejected_total{server=\"127.0.0.1:9000\"}";
     assert_eq!(value(&page, sample), 4.0);
 }
 

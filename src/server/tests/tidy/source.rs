@@ -1,9 +1,9 @@
-//! The tree's files, and as much of the grammar of Rust as the laws need.
+//! Reads the repository's files, with the minimal Rust lexing that the architecture rules need.
 
 use std::fs;
 use std::path::Path;
 
-/// A file of the tree.
+/// A text file in the repository.
 #[derive(Debug)]
 pub(crate) struct Source {
     /// Its path below the root, with `/`.
@@ -40,7 +40,7 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<Source>) {
         if path.is_dir() && !ignored.contains(&name.as_str()) {
             walk(root, &path, files);
         } else if path.is_file() && name != "Cargo.lock" {
-            // What is no text has no lines to judge.
+            // Skip binary files.
             let Ok(text) = fs::read_to_string(&path) else {
                 continue;
             };
@@ -54,7 +54,7 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<Source>) {
     }
 }
 
-/// The code without comments and without what stands in quotes.
+/// Removes comments and string and character literals, keeping line breaks.
 pub(crate) fn code_only(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -121,7 +121,7 @@ fn raw_string_len(text: &str) -> usize {
         .map_or(text.len(), |pos| open + 1 + pos + close.len())
 }
 
-/// A character in quotes; nothing for a lifetime.
+/// Returns the length of a character literal, or zero for a lifetime.
 fn char_literal_len(text: &str) -> usize {
     let mut chars = text.char_indices().skip(1);
     match chars.next() {
@@ -136,8 +136,8 @@ fn char_literal_len(text: &str) -> usize {
     }
 }
 
-/// The bare code before the tests of the file, with nested imports of the standard library spelt
-/// out, so that `use std::{fmt, fs}` reads as `std::fs` too.
+/// Returns the code before the test module, without comments and literals. Expands nested `std`
+/// imports, so that `use std::{fmt, fs}` matches `std::fs`.
 pub(crate) fn production(text: &str) -> String {
     let mut code = code_only(text);
     if let Some(pos) = code.find("#[cfg(test)]\nmod tests") {
@@ -158,7 +158,7 @@ pub(crate) fn production(text: &str) -> String {
     code
 }
 
-/// How often a word, or a path of words, stands in the code by itself.
+/// Counts whole-word occurrences of an identifier or path.
 pub(crate) fn count_word(code: &str, word: &str) -> usize {
     let is_ident = |c: char| c.is_alphanumeric() || c == '_';
     let is_whole_word = |(pos, _): &(usize, &str)| {

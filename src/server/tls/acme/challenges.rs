@@ -1,5 +1,5 @@
-//! What an ACME server finds on the port of clients while an order is open: `http-01` (RFC 8555, section 8.3) and
-//! `tls-alpn-01` (RFC 8737).
+//! Serves the ACME challenges of a pending order on the client port: `http-01` (RFC 8555, section
+//! 8.3) and `tls-alpn-01` (RFC 8737).
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ const PATH: &str = "/.well-known/acme-challenge/";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Challenges(Arc<Mutex<Vec<Response>>>);
 
-/// For one domain, in both forms.
+/// The response for one domain, for both challenge types.
 #[derive(Debug)]
 struct Response {
     token: String,
@@ -69,7 +69,7 @@ impl AlpnHandler for Challenges {
         Some(Arc::new(config))
     }
 
-    /// The handshake was all.
+    /// The handshake itself completes the challenge, so there is nothing to serve.
     fn serve(&self, _: TlsStream<rpc::Socket>, _connection: Arc<Connection>) -> ConnectionFuture {
         Box::pin(async {})
     }

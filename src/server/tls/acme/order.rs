@@ -1,4 +1,4 @@
-//! One order of a certificate, from the account to the chain.
+//! The ACME order flow, from account registration to the issued chain.
 
 use std::error::Error as StdError;
 use std::fs;
@@ -31,7 +31,7 @@ const POLLING: RetryPolicy = RetryPolicy::new()
 const RESPONSE_LEN_MAX: usize = 1 << 20;
 const NO_SUCH_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
 
-/// Why an order brought no certificate.
+/// The reason an order failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(transparent)]
@@ -40,17 +40,17 @@ pub(super) enum Error {
     Tls(#[from] tls::Error),
     #[error("account.json: {0}")]
     Account(#[from] serde_json::Error),
-    #[error("the order took too long")]
+    #[error("the order timed out")]
     Timeout(#[from] Elapsed),
     #[error("the server does not offer this challenge: see SARSEN_ACME_CHALLENGE")]
     NoChallenge,
-    #[error("the server refused the order, and does not say why")]
+    #[error("the server rejected the order without a reason")]
     Rejected,
-    #[error("the new certificate is due for renewal already: is the clock right?")]
+    #[error("the new certificate is already due for renewal: check the system clock")]
     AlreadyDue,
 }
 
-/// Answers with a chain and its new key, as PEM.
+/// Orders a certificate, and returns the chain and its new key as PEM.
 pub(super) async fn order(
     config: &AcmeConfig,
     account_file: &Path,
@@ -82,7 +82,7 @@ pub(super) async fn order(
     Ok(format!("{chain}\n{key}"))
 }
 
-/// The account in the file, or a new one, which is put there.
+/// Loads the account from `file`, or registers a new one and stores it there.
 async fn load_or_create_account(config: &AcmeConfig, file: &Path) -> Result<Account, Error> {
     let builder = Account::builder_with_http(Box::new(HttpsClient::new(config)));
     if file.exists() {
@@ -104,7 +104,8 @@ async fn load_or_create_account(config: &AcmeConfig, file: &Path) -> Result<Acco
     Ok(account)
 }
 
-/// Waits until the server has tried all challenges. Why one failed, only that challenge tells.
+/// Waits until the server has validated all challenges. On failure, the cause is fetched from the
+/// failed challenge.
 async fn wait_for_validation(order: &mut Order) -> Result<(), Error> {
     if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
         return Ok(());
@@ -119,7 +120,7 @@ async fn wait_for_validation(order: &mut Order) -> Result<(), Error> {
     Err(Error::Rejected)
 }
 
-/// A client that trusts whom this server trusts.
+/// An HTTPS client that uses this server's trusted CAs.
 struct HttpsClient(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
 
 impl HttpsClient {

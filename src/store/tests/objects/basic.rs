@@ -219,7 +219,7 @@ async fn preconditions_can_be_checked_before_write() {
     );
 }
 
-/// Fails if drives remove what is being read.
+/// Drives must keep the shard files of an open read.
 #[tokio::test(start_paused = true)]
 async fn open_read_survives_overwrite_and_delete() {
     let fixture = Fixture::new(2, 2);
@@ -235,7 +235,7 @@ async fn open_read_survives_overwrite_and_delete() {
         let mut deleted = Box::pin(find(&store, "k").await.unwrap().stream(range));
         let mut read = replaced.next().await.unwrap().unwrap().to_vec();
         put(&store, "k", &content(size, 2)).await;
-        // Settled, and a batch that says so: from here on the first one has no row.
+        // After the watermark and one more batch, the first version has no record.
         tokio::time::sleep(second).await;
         put(&store, "other", b"x").await;
         for (drive, before) in fixture.drives.iter().zip(&before) {
@@ -257,11 +257,11 @@ async fn open_read_survives_overwrite_and_delete() {
             "{size}: and then deleted, before its first byte"
         );
         assert_eq!(store.counters().bad_shards(), 0);
-        assert_eq!(store.heal_queue_len(), 0, "nothing is amiss");
+        assert_eq!(store.heal_queue_len(), 0, "nothing needs healing");
     }
 }
 
-/// With cores to spare, a thread of its own reads it.
+/// With spare cores, the body is read on a dedicated thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn large_body_is_read_correctly_on_dedicated_thread() {
     let (fixture, bytes) = (Fixture::new(2, 2), content(11 << 20 | 5, 1));

@@ -1,4 +1,4 @@
-//! Deleting what a put that was cut off left on some drives.
+//! Deletion of keys with interrupted writes, and tombstone collection.
 
 use std::sync::atomic::Ordering;
 
@@ -13,8 +13,8 @@ use crate::fixture::{
 use crate::heal_scan::run_scan;
 use crate::upload_crashes::crashing_store;
 
-/// A put reaches two drives that no read quorum need meet, and its process ends: so many by its
-/// turn, and then these.
+/// Crashes a process during a put that reaches two drives, which a read quorum may miss: the first
+/// `writes` drives and those in `late`.
 async fn interrupted_put(versioning: Versioning, writes: usize, late: &[usize]) -> Fixture {
     let fixture = Fixture::new(2, 2);
     put(&fixture.store(1), "another", b"batch").await;
@@ -42,7 +42,7 @@ async fn interrupted_put_is_not_completed_after_delete() {
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
 }
 
-/// However the null version is named, and whatever became of the bucket since.
+/// Covers both ways to address the null version, and versioning changes between put and delete.
 #[tokio::test(start_paused = true)]
 async fn interrupted_put_is_not_completed_after_delete_with_drive_offline() {
     let null = Some(VersionId::Null);
@@ -69,8 +69,7 @@ async fn interrupted_put_is_not_completed_after_delete_with_drive_offline() {
     }
 }
 
-/// The tombstone of what nobody heard of stands in the history where it was made: what is written
-/// then follows it, and older versions stay.
+/// The tombstone takes its place in the history: later versions follow it, and older ones remain.
 #[tokio::test(start_paused = true)]
 async fn tombstone_for_absent_null_version_keeps_other_versions() {
     let fixture = Fixture::new(2, 2);
@@ -99,7 +98,7 @@ async fn tombstone_for_absent_null_version_keeps_other_versions() {
     assert_eq!(get(&store, "k").await.unwrap(), b"new!");
 }
 
-/// Takes rows of a key away, as a holder of their epoch does.
+/// Discards records of the key under their own epoch.
 async fn discard_records(drive: &MemoryDrive, headers: &[RecordHeader]) {
     let gone = Discard {
         fence: Fence {
@@ -116,8 +115,8 @@ async fn discard_records(drive: &MemoryDrive, headers: &[RecordHeader]) {
     drive.discard(gone).await.unwrap();
 }
 
-/// A drive that lost a part of its index may show again what was collected long ago, and have no
-/// more of it than the head. Fails if that is called lost: nothing would be healed ever after.
+/// A drive that lost part of its index may bring back the header of a collected tombstone.
+/// Reporting it as lost would keep the store unhealed forever.
 #[tokio::test(start_paused = true)]
 async fn header_only_tombstone_is_collected() {
     let fixture = Fixture::new(2, 2);
@@ -138,8 +137,8 @@ async fn header_only_tombstone_is_collected() {
     }
 }
 
-/// A drive that goes offline while a tombstone is collected keeps it, and what it took away. Fails if the
-/// tombstone is void because its row is damaged: the object would be back.
+/// A drive that misses a collection keeps the tombstone and the deleted record. Voiding the
+/// tombstone because it is corrupt would resurrect the object.
 #[tokio::test(start_paused = true)]
 async fn object_stays_deleted_when_last_tombstone_is_corrupt() {
     let fixture = Fixture::new(1, 2);
@@ -148,7 +147,7 @@ async fn object_stays_deleted_when_last_tombstone_is_corrupt() {
     quiesce().await;
     delete(&store, "k").await.unwrap();
     let stored = headers(&fixture.drives[2], "k").await;
-    assert_eq!(stored.len(), 2, "not settled yet");
+    assert_eq!(stored.len(), 2, "not marked committed yet");
     for drive in &fixture.drives[..2] {
         discard_records(drive, &stored).await;
     }
@@ -165,8 +164,8 @@ async fn object_stays_deleted_when_last_tombstone_is_corrupt() {
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
 }
 
-/// Fails if the tombstone that one drive keeps voids the next version, which does not name it; or is voided by that, and
-/// leaves what it took away.
+/// One drive keeps a tombstone that the next version does not name as its predecessor. Neither may
+/// void the other.
 #[tokio::test(start_paused = true)]
 async fn partial_tombstone_collection_loses_and_resurrects_nothing() {
     let write = async |store: &Store, bytes: &[u8]| {
@@ -208,7 +207,8 @@ async fn partial_tombstone_collection_loses_and_resurrects_nothing() {
     }
 }
 
-/// Fails if a recount calls a key clean, and so settles all that drives have of it, while the put lies before the tombstone.
+/// A clean key gets a commit floor that covers all its records. That must not happen while the put
+/// sorts before the tombstone.
 #[tokio::test(start_paused = true)]
 async fn key_is_not_clean_until_superseded_put_is_discarded() {
     let fixture = Fixture::new(2, 2);

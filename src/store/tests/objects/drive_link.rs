@@ -1,5 +1,5 @@
-//! A real drive as one holder reaches it: messages that are late or lost, a drive that is cut
-//! off, and drives that leave out a rule.
+//! An unreliable link from one leaseholder to a real drive. It delays and drops messages, simulates
+//! partitions and applies protocol mutants.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -20,30 +20,30 @@ use crate::schedule::{Schedule, Sender};
 /// An omitted rule, numbered as in `docs/internals/commit-protocol.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mutant {
-    /// A raise-and-read only reads (1; a fence that is forgotten is the same).
+    /// A fenced read does not raise the fence, which is equivalent to losing the fence (1).
     NoRaise,
-    /// Commits are taken under any fence (rule 2).
+    /// Commits are accepted under any fence (rule 2).
     NoFence,
-    /// A commit drops what is older (3).
+    /// A commit drops older records (3).
     DropOlder,
-    /// A reader is shown what is settled and nothing newer (4).
+    /// Reads see only records that are marked committed (4).
     OnlyCommitted,
-    /// A drive that takes an empty seat votes at once (5). Not a drive's doing: the contest's, as the
-    /// next two.
+    /// An empty replacement drive counts toward quorum immediately (5). The test harness applies
+    /// this mutant and the next two.
     EmptyVotes,
-    /// It has the fences of a peer, and not that of the entry that admits it (6).
+    /// A replacement drive copies a peer's fences instead of using its admission index (6).
     FencesFromPeers,
-    /// It is rebuilt under the membership index that was there before (7).
+    /// A replacement drive is rebuilt under the previous membership index (7).
     NoMembershipIndex,
     /// A tombstone is collected at once, in its own epoch (8).
     ForgetTombstone,
-    /// A commit is acknowledged before it is there (rule 4; what an acknowledgement counts).
+    /// A commit is acknowledged before it is stored (rule 4).
     AckEarly,
-    /// Both holders have the same epoch (10). Not a drive's doing: the contest's.
+    /// Both leaseholders have the same epoch (10). Applied by the test harness.
     SameEpoch,
 }
 
-/// What the holders of one drive share: a seat, and the drive that has it when a message arrives.
+/// A drive position that all links share. A message reaches the drive that occupies it on arrival.
 pub(crate) struct DriveBay {
     identity: Identity,
     drive: Mutex<Option<Arc<LocalDrive>>>,
@@ -60,12 +60,12 @@ impl DriveBay {
         }
     }
 
-    /// The drive, to whoever stands before it.
+    /// Returns the current drive, bypassing all links.
     pub(crate) fn local(&self) -> Option<Arc<LocalDrive>> {
         self.drive.lock().clone()
     }
 
-    /// Puts another drive there, or none. The one that was there is returned.
+    /// Replaces or removes the drive, and returns the previous one.
     pub(crate) fn replace(&self, drive: Option<Arc<LocalDrive>>) -> Option<Arc<LocalDrive>> {
         std::mem::replace(&mut *self.drive.lock(), drive)
     }
@@ -75,20 +75,20 @@ impl DriveBay {
     }
 }
 
-/// The way of one holder to one drive.
+/// The link from one leaseholder to one drive.
 pub(crate) struct DriveLink {
     bay: Arc<DriveBay>,
     mutant: Option<Mutant>,
     rng: Mutex<u64>,
-    /// What the messages of this holder wait for, if a drive is replaced.
+    /// Delays this leaseholder's commits during a drive replacement.
     schedule: Option<(Arc<Schedule>, Sender)>,
-    /// The drive answers this holder nothing.
+    /// Whether the link is partitioned.
     pub(crate) offline: AtomicBool,
-    /// The holder is dead: what it sent and did not arrive yet never will.
+    /// Whether the leaseholder has crashed, which drops its messages in flight.
     pub(crate) dead: Arc<AtomicBool>,
 }
 
-/// The next number of a chance that repeats itself from a seed.
+/// Returns the next number of a seeded xorshift generator.
 pub(crate) fn next_random(state: &mut u64) -> u64 {
     *state ^= *state << 13;
     *state ^= *state >> 7;
@@ -118,13 +118,13 @@ impl DriveLink {
         self.offline.load(Ordering::SeqCst)
     }
 
-    /// The drive, if this holder reaches it.
+    /// Returns the drive unless the link is partitioned.
     fn reachable_drive(&self) -> Option<Arc<LocalDrive>> {
         self.bay.local().filter(|_| !self.is_offline())
     }
 
-    /// How long a message takes: half of them no time, some longer than a whole operation. Where
-    /// messages wait for the course of a replacement, that says which are late.
+    /// Returns a random message delay: zero for half of the messages, and sometimes longer than a
+    /// whole operation. With a schedule, only that causes long delays.
     fn delay(&self) -> Duration {
         let mut rng = self.rng.lock();
         match next_random(&mut rng) % 8 {
@@ -134,7 +134,7 @@ impl DriveLink {
         }
     }
 
-    /// How long rows take to a reader or a holder, after the drive read them.
+    /// Returns a random delay between a drive's read and the delivery of its response.
     fn response_delay(&self, selector: VersionSelector) -> Duration {
         let mut rng = self.rng.lock();
         match self.schedule.is_some()
@@ -154,10 +154,10 @@ impl DriveLink {
 }
 
 fn offline_reply<T: Send + 'static>() -> DriveFuture<T> {
-    Box::pin(ready(Err(Error::Offline("cut off".into()))))
+    Box::pin(ready(Err(Error::Offline("partitioned".into()))))
 }
 
-/// Leaves out what a drive keeps although a newer row is there.
+/// Discards records that a correct drive would retain.
 async fn discard(
     drive: &dyn Drive,
     commit: &Commit,
@@ -181,7 +181,7 @@ async fn discard(
             .collect(),
         keep: Arc::new([]),
     };
-    // A fence that was raised meanwhile refuses it, as it would in a drive that does this.
+    // A concurrently raised fence rejects the discard, as it would inside a drive with this bug.
     let _ = drive.discard(discard).await;
 }
 
@@ -202,7 +202,7 @@ async fn deliver(
     Ok(ack)
 }
 
-/// A reader who was cut off.
+/// The shard reader of a partitioned link.
 struct OfflineReader;
 
 impl ShardReader for OfflineReader {
@@ -219,7 +219,7 @@ impl Drive for DriveLink {
     fn status(&self) -> Status {
         match self.reachable_drive() {
             Some(drive) => drive.status(),
-            None => Status::Offline("cut off".into()),
+            None => Status::Offline("partitioned".into()),
         }
     }
 
@@ -237,7 +237,7 @@ impl Drive for DriveLink {
             let hold = schedule.delivery(*sender, &commit.record_key, bay.identity.drive_index);
             (Arc::clone(schedule), hold)
         });
-        // It is under way whoever waits for it.
+        // Spawned so that delivery continues if the caller stops waiting.
         let sent = tokio::spawn(async move {
             let arrives = match held {
                 Some((schedule, hold)) => schedule.wait_for_delivery(hold).await,
@@ -267,7 +267,7 @@ impl Drive for DriveLink {
         if self.mutant == Some(Mutant::NoRaise) {
             request.raise_fence = None;
         }
-        // A walk raises a thousand slots.
+        // Do not delay fence-only requests, because a heal scan sends one per slot.
         let delay = match request.selector == VersionSelector::CreatedAt(SequenceNumber::ZERO) {
             true => Duration::ZERO,
             false => self.delay(),

@@ -1,10 +1,10 @@
-//! Two holders at once, and a drive that is replaced by an empty one while they compete: ways 5, 6
-//! and 7 as switches that are caught. Otherwise as in `contest`.
+//! Replaces a drive with an empty one while two leaseholders race, and checks that the mutants for
+//! counterexamples 5, 6 and 7 are caught. The setup is otherwise that of `races`.
 //!
-//! A message reaches the drive that has the seat when it arrives. The successor is admitted by an
-//! entry of a ledger, has the fences of that entry, joins, is rebuilt by the walk of whoever holds
-//! the slots by then, and votes once the walk finds it sound. A holder that was replaced itself learns
-//! nothing of it: who reads the ledger that far has read that it holds nothing.
+//! A message reaches the drive that is attached when it arrives. The replacement is admitted by a
+//! cluster state entry and fenced at its index. It counts toward quorum once the current
+//! leaseholder's heal scan has verified it. A superseded leaseholder never learns of the admission,
+//! because it would first have read that it lost its leases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,32 +25,31 @@ use crate::races::{
 };
 use crate::schedule::{Phase, Schedule, Sender, TakeOver};
 
-/// Rounds without a switch.
+/// The number of rounds without a mutant.
 const DEFAULT_ROUNDS: u64 = 8;
-/// More rounds than any switch needs until it is caught.
+/// Every mutant must be caught within this many rounds.
 const MAX_MUTANT_ROUNDS: u64 = 100;
-/// Rounds that are played side by side.
+/// How many rounds run in parallel.
 const PARALLEL_ROUNDS: usize = 4;
-/// Keys of a round.
+/// The number of keys per round.
 const KEYS: u64 = 24;
-/// The code: four drives.
+/// Data and parity shards.
 const GEOMETRY: (u8, u8) = (2, 2);
 /// How long clients wait: longer than any commit.
 const TIMEOUTS: ClientTimeouts = ClientTimeouts {
     writes: Duration::from_millis(700),
     reads: Duration::from_millis(150),
 };
-/// When the newer holder takes over, if the drive is still there.
+/// The delay before a takeover that precedes the replacement.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(10);
-/// When the drive goes, at the earliest: whoever wrote and read by then did it with that drive.
+/// The minimum delay before the drive is removed, so that early operations use it.
 const MIN_REMOVAL_DELAY: Duration = Duration::from_millis(25);
-/// So long the holders of the contest try to rebuild the drive.
+/// How long the racing leaseholders try to rebuild the drive.
 const REBUILD_TIMEOUT: Duration = Duration::from_millis(600);
-/// So often the last holder does. Others are gone by then.
+/// How many heal scans the last leaseholder may need for the rebuild.
 const MAX_REBUILD_ATTEMPTS: usize = 10;
-/// So often a read is tried with all drives there.
+/// How often the final read is attempted with all drives online.
 const MAX_READ_ATTEMPTS: usize = 100;
-/// And after this long again.
 const READ_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 struct FakeClusterState {
@@ -68,7 +67,7 @@ struct Scenario {
     number: u64,
 }
 
-/// A time up to that many milliseconds.
+/// Returns a random duration below `millis` milliseconds.
 fn random_delay(rng: &mut u64, millis: u64) -> Duration {
     Duration::from_micros(next_random(rng) % (millis * 1_000))
 }
@@ -103,7 +102,7 @@ impl Scenario {
         }
     }
 
-    /// The ledger grants all slots.
+    /// Starts a process and grants it all slots.
     fn start_leaseholder(&self, sender: Sender) -> Process {
         let grant = {
             let mut cluster_state = self.cluster_state.lock();
@@ -118,7 +117,7 @@ impl Scenario {
             .start_leaseholder(grant, self.mutant, self.number, schedule)
     }
 
-    /// Sends clients to a holder.
+    /// Starts clients on a leaseholder.
     fn spawn_clients(
         &self,
         leaseholder: &Process,
@@ -146,7 +145,7 @@ impl Scenario {
         }
     }
 
-    /// The drive goes, and its successor comes. `holder` has the newest grant.
+    /// Replaces the drive. `leaseholder` must have the newest grant.
     async fn replace(&self, leaseholder: &Process, rng: &mut u64) {
         sleep(MIN_REMOVAL_DELAY + random_delay(rng, 10)).await;
         let bay = &self.harness.drives[usize::from(self.schedule.replaced_drive)];
@@ -169,13 +168,13 @@ impl Scenario {
         sleep(random_delay(rng, 20)).await;
         if !next_random(rng).is_multiple_of(4) {
             let rebuilt = async { while !self.rebuild(leaseholder).await {} };
-            // What cannot be decided yet is left to the last holder.
+            // An unfinished rebuild is left to the last leaseholder.
             let _ = timeout(REBUILD_TIMEOUT, rebuilt).await;
         }
         self.schedule.advance_to(Phase::Finished);
     }
 
-    /// The entry that gives the seat to the successor.
+    /// Admits the replacement and returns the index of that entry.
     fn admit(&self) -> u64 {
         let mut cluster_state = self.cluster_state.lock();
         if self.mutant != Some(Mutant::NoMembershipIndex) {
@@ -195,7 +194,7 @@ impl Scenario {
         }
     }
 
-    /// One walk. Says whether the successor votes by it.
+    /// Runs one heal scan. Returns whether that finished the rebuild.
     async fn rebuild(&self, leaseholder: &Process) -> bool {
         let drive = VerifiedDrive {
             set: 0,
@@ -214,7 +213,7 @@ impl Scenario {
         verified
     }
 
-    /// Reads with each drive away.
+    /// Reads all keys with each drive offline in turn.
     async fn read_with_each_drive_offline(
         &self,
         leaseholder: &Process,
@@ -234,7 +233,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// A third holder reads, and rebuilds the drive if nobody did: then it must come to vote.
+    /// Reads through a third leaseholder, which must also finish any outstanding rebuild.
     async fn run_final_reads(&self, rng: &mut u64) -> Result<(), String> {
         let last = self.start_leaseholder(Sender::Last);
         self.read_with_each_drive_offline(&last, next_random(rng))
@@ -246,7 +245,7 @@ impl Scenario {
                 }
                 sleep(READ_RETRY_DELAY).await;
             }
-            Err(format!("no read of {} is answered", history.key))
+            Err(format!("key {} stays unavailable", history.key))
         };
         try_join_all(self.histories.iter().map(read_until_available)).await?;
         if self.replacement.status() == Status::Rebuilding {
@@ -254,7 +253,7 @@ impl Scenario {
             while !self.rebuild(&last).await {
                 tries += 1;
                 if tries == MAX_REBUILD_ATTEMPTS {
-                    return Err("the drive never comes to vote".to_owned());
+                    return Err("the rebuild never finishes".to_owned());
                 }
             }
             self.read_with_each_drive_offline(&last, next_random(rng))
@@ -264,7 +263,7 @@ impl Scenario {
     }
 }
 
-/// Raises a fence on a drive, past all posts.
+/// Raises a fence directly on a drive, bypassing the links.
 async fn raise_fence(
     drive: &LocalDrive,
     history: &KeyHistory,
@@ -280,7 +279,7 @@ async fn raise_fence(
     drive.read_records(request).await.map(drop)
 }
 
-/// One contest over some keys. Says what went wrong.
+/// Runs one race on several keys. The error describes the violation.
 async fn round(number: u64, mutant: Option<Mutant>) -> Result<(), String> {
     let mut rng = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let scenario = Scenario::new(number, mutant, &mut rng);
@@ -318,7 +317,7 @@ async fn round(number: u64, mutant: Option<Mutant>) -> Result<(), String> {
         .try_for_each(|history| history.check_linearizable())
 }
 
-/// Rounds on drives of their own until something is wrong.
+/// Runs each round on fresh drives and returns the first violation.
 fn find_violation(mutant: Option<Mutant>, rounds: std::ops::Range<u64>) -> Option<(u64, String)> {
     let rounds: Vec<u64> = rounds.collect();
     let run = |number: u64| run_round(number, round(number, mutant));

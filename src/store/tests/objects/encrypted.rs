@@ -1,4 +1,4 @@
-//! Encrypted versions: what they are bound to, and how their envelopes are replaced.
+//! Authentication of encrypted versions, and re-wrapping of their envelopes.
 
 use std::convert::Infallible;
 
@@ -79,7 +79,7 @@ async fn rewrap_fails_if_object_was_overwritten() {
     rewrap(envelope(2, 1), envelope(2, 2)).await.unwrap();
     let found = store.find(bucket(), &key, None).await.unwrap();
     assert_eq!(found.metadata.envelope, Some(envelope(2, 2).to_bytes()));
-    // The envelope of another version, as whoever writes to the drives could put it there.
+    // Substitute another version's envelope, as an attacker with access to the drives could.
     rewrap(envelope(2, 2), envelope(1, 2)).await.unwrap();
     assert_eq!(
         store.find(bucket(), &key, None).await.err(),
@@ -87,7 +87,8 @@ async fn rewrap_fails_if_object_was_overwritten() {
     );
 }
 
-/// Fails if the upload is taken for done while a drive that is not heard may have it as an object, with the old envelope.
+/// The re-wrap must not succeed while an offline drive may have the completed object with the old
+/// envelope.
 #[tokio::test(start_paused = true)]
 async fn upload_rewrap_recovers_interrupted_completion() {
     let (fixture, key) = (Fixture::new(2, 2), key("k"));
@@ -104,7 +105,7 @@ async fn upload_rewrap_recovers_interrupted_completion() {
     let id = store.create_upload(bucket(), &key, &upload).await.unwrap();
     let only = part(&store, "k", id, 1, b"bytes").await;
     quiesce().await;
-    // Four drives take the upload's mark, and the first one the object.
+    // Four drives store the upload's completion mark, and the first one stores the object.
     let (crashing, _) = crashing_store(&fixture, 2, 5, &[]);
     assert!(complete(&crashing, "k", id, vec![only]).await.is_err());
     let store = fixture.store(3);

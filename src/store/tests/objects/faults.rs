@@ -1,4 +1,4 @@
-//! Drives away, drives damaged, clients that go away, and power cuts.
+//! Offline and corrupt drives, client disconnects and power cuts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::fixture::{
 
 const SIZES: [usize; 4] = [0, 4 << 10, 200 << 10, (2 << 20) + 5];
 
-/// All ways to choose up to `max` of `all` places.
+/// Returns all subsets of `0..all` with at most `max` elements.
 fn subsets(all: usize, max: usize) -> impl Iterator<Item = Vec<usize>> {
     let drive_indices = move |mask: u32| {
         (0..all)
@@ -48,7 +48,7 @@ async fn committed_objects_are_readable_with_any_m_drives_offline() {
                         read.err()
                     );
                 }
-                assert_eq!(store.counters().bad_shards(), 0, "away is not bad");
+                assert_eq!(store.counters().bad_shards(), 0, "offline is not corrupt");
                 fixture
                     .drives
                     .iter()
@@ -71,7 +71,7 @@ async fn flushed_watermarks_allow_reads_without_write_quorum() {
     assert_eq!(get(&fixture.store(2), "k").await, Ok(bytes));
 }
 
-/// Fails if a list waits for a drive that it can do without, or leaves out what comes after its first page.
+/// Also checks that the pages after the first are complete.
 #[tokio::test(start_paused = true)]
 async fn stalled_drive_does_not_delay_listing() {
     let fixture = Fixture::new(2, 2);
@@ -101,7 +101,7 @@ async fn stalled_drive_does_not_delay_listing() {
     }
 }
 
-/// Fails if the deletion of nothing waits for a drive, or lets something come back that only that one has.
+/// Deleting a missing key must neither wait for the drive nor let a record on it reappear.
 #[tokio::test(start_paused = true)]
 async fn stalled_drive_does_not_delay_deletion() {
     for drive_index in 0..4 {
@@ -118,7 +118,6 @@ async fn stalled_drive_does_not_delay_deletion() {
     }
 }
 
-/// Fails if a client waits as long as heal does for a drive.
 #[tokio::test(start_paused = true)]
 async fn heal_yields_to_client_when_drive_stalls() {
     let fixture = Fixture::new(2, 2);
@@ -135,11 +134,13 @@ async fn heal_yields_to_client_when_drive_stalls() {
         started.elapsed()
     };
     let (report, elapsed) = tokio::join!(store.heal_next(), writes);
-    assert!(report.is_some_and(|report| report.is_err()), "it gave way");
+    assert!(
+        report.is_some_and(|report| report.is_err()),
+        "heal must yield"
+    );
     assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
 }
 
-/// Fails if an upload waits for a drive that it can do without.
 #[tokio::test]
 async fn stalled_drive_is_dropped_from_upload() {
     let bytes = content((2 << 20) + 5, 1);
@@ -154,12 +155,15 @@ async fn stalled_drive_is_dropped_from_upload() {
             tokio::task::yield_now().await;
         }
         let report = store.heal_next().await.unwrap().unwrap();
-        assert!(report.clean && report.repaired > 0, "heal was told");
+        assert!(
+            report.clean && report.repaired > 0,
+            "heal must repair the key"
+        );
     }
 }
 
-/// Fails if a write that its client never heard of stands before an acknowledged one, and cannot be read
-/// or finished, since a bit of it was flipped.
+/// An unacknowledged write with a flipped bit can be neither read nor completed, and must be
+/// skipped.
 #[tokio::test(start_paused = true)]
 async fn corrupt_interrupted_write_does_not_hide_previous_version() {
     for size in [4 << 10, 200 << 10] {
@@ -248,8 +252,7 @@ async fn corruption_on_more_than_m_drives_is_never_served() {
     }
 }
 
-/// A drive that lost its shards, and two more away: its shards are not lost, and nobody says so.
-/// Fails if a drive that does not answer counts as one that lacks the shard.
+/// With one drive wiped and two offline, the object is unavailable but not lost.
 #[tokio::test(start_paused = true)]
 async fn shards_on_offline_drives_are_not_reported_lost() {
     for size in [100, 200 << 10] {
@@ -335,7 +338,7 @@ async fn client_disconnect_during_body_keeps_old_version() {
     }
 }
 
-/// Their clients send next to nothing, and would keep every buffer for blocks.
+/// Slow clients would otherwise hold every pooled buffer.
 #[tokio::test(start_paused = true)]
 async fn slow_uploads_do_not_block_other_writes() {
     let store = Fixture::new(2, 2).store(1);
@@ -396,7 +399,7 @@ async fn commit_without_quorum_blocks_key_until_drives_return() {
         .for_each(|drive| drive.inject_fault(Fault::Stall));
     let result = try_put(&store, "k", &put_params(3), b"new").await;
     assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
-    // Whatever needs the key's holder hears 503 in time, and does not wait for ever.
+    // Requests that need the key's lock time out with 503.
     let limit = std::time::Duration::from_secs(60);
     let waited = tokio::time::timeout(limit, put_if_absent(&store, "k", b"?")).await;
     assert!(
@@ -411,11 +414,11 @@ async fn commit_without_quorum_blocks_key_until_drives_return() {
     assert_eq!(get(&store, "k").await.unwrap(), b"new");
 }
 
-/// A shard file that was staged may go with its drive, before the commit that names it is there.
-/// Fails if the commit waits for those drives alone that had their files when it began.
+/// A drive can lose its staged file before the commit arrives. The commit must not depend only on
+/// the drives that had files when it started.
 #[tokio::test(start_paused = true)]
 async fn commit_rebuilds_shard_files_needed_for_quorum() {
-    // The drive that takes no part in the upload is there afterwards, or is not.
+    // The drive that missed the upload may or may not return.
     for (data, parity, returns) in [(2, 2, true), (1, 2, false)] {
         let fixture = Fixture::new(data, parity);
         let store = fixture.store(1);
@@ -436,26 +439,26 @@ async fn commit_rebuilds_shard_files_needed_for_quorum() {
         replaced.inject_fault(Fault::Rebuilding);
         replaced.clear_fault(Fault::LateCommits);
         let result = writing.await.unwrap();
-        // Its client may hear that a drive is full; it goes on.
+        // The client may get a full-drive error, but the commit continues.
         assert!(result.is_ok() || !returns, "{result:?}");
         quiesce().await;
         assert_eq!(get(&store, "k").await, Ok(content(200 << 10, 1)));
     }
 }
 
-/// Rule 4, by the holder's own hand: a row that it commits again for an older holder is a commit
-/// in flight like any other, and nothing is decided of its key before it is on W drives.
+/// Rule 4 also applies to recovery: while an earlier leaseholder's record is being committed again,
+/// nothing is decided about its key.
 #[tokio::test(start_paused = true)]
 async fn record_under_recovery_is_not_reported_absent() {
     let fixture = Fixture::new(2, 2);
     let first = fixture.store(1);
-    // An older holder's write reaches two drives.
+    // An earlier leaseholder's write reaches two drives.
     let (online, offline) = fixture.drives.split_at(2);
     offline
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Full));
     let result = try_put(&first, "k", &put_params(3), b"old").await;
-    assert_eq!(result, Err(Error::Full), "not even begun");
+    assert_eq!(result, Err(Error::Full), "the commit must not start");
     offline
         .iter()
         .for_each(|drive| drive.clear_fault(Fault::Full));
@@ -468,7 +471,7 @@ async fn record_under_recovery_is_not_reported_absent() {
     offline
         .iter()
         .for_each(|drive| drive.clear_fault(Fault::Stall));
-    // The next holder does not begin to finish it while too few drives would take it.
+    // The next leaseholder does not start to complete it while too few drives are writable.
     offline
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Full));
@@ -477,7 +480,7 @@ async fn record_under_recovery_is_not_reported_absent() {
     for drive in online {
         assert_eq!(headers(drive, "k").await.len(), 1);
     }
-    // It begins, but no other drive takes it.
+    // The commit starts, but reaches no further drive.
     offline
         .iter()
         .for_each(|drive| drive.clear_fault(Fault::Full));
@@ -489,12 +492,15 @@ async fn record_under_recovery_is_not_reported_absent() {
         matches!(finishing, Err(Error::Unavailable(_))),
         "{finishing:?}"
     );
-    // Now those two alone are there, and they know nothing.
+    // Only the two drives without the record are online now.
     online
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Offline));
     let deleted = futures_util::poll!(Box::pin(delete(&second, "k")));
-    assert!(deleted.is_pending(), "{deleted:?}: then it appears");
+    assert!(
+        deleted.is_pending(),
+        "delete must wait for the pending commit: {deleted:?}"
+    );
     online
         .iter()
         .for_each(|drive| drive.clear_fault(Fault::Offline));
@@ -505,15 +511,15 @@ async fn record_under_recovery_is_not_reported_absent() {
     assert_eq!(get(&second, "k").await.unwrap(), b"old");
 }
 
-/// What is known of a key: what it shows, and the later writes that did not end.
+/// The visible value of a key, and the later writes whose outcome is unknown.
 struct KeyModel {
     visible: Result<Vec<u8>, Error>,
     unfinished: Vec<Vec<u8>>,
 }
 
 impl KeyModel {
-    /// Whether it may be seen so: as before, or as a write left it that had not ended. One that
-    /// became visible has taken the place of all before it.
+    /// Returns whether `seen` is the visible value or that of an unfinished write. A write that
+    /// becomes visible supersedes all earlier ones.
     fn observe(&mut self, seen: Result<Vec<u8>, Error>) -> bool {
         let appeared = |write: &Vec<u8>| seen.as_ref() == Ok(write);
         if let Some(index) = self.unfinished.iter().position(appeared) {
@@ -525,8 +531,8 @@ impl KeyModel {
     }
 }
 
-/// Power cuts of all drives in the middle of writes: what was acknowledged is there, what was
-/// not is old or new, and whichever was shown first stays.
+/// Cuts the power of all drives during writes. An unacknowledged write may or may not take effect,
+/// but reads never return to an older value.
 #[tokio::test(start_paused = true)]
 async fn power_cut_keeps_acknowledged_writes_and_reads_stay_monotonic() {
     let fixture = Fixture::new(2, 2);
@@ -588,7 +594,7 @@ async fn power_cut_keeps_acknowledged_writes_and_reads_stay_monotonic() {
             let err = again.as_ref().err().cloned();
             assert!(
                 !decided || model.observe(again),
-                "round {round}: flipped with {subset:?} away: {err:?}"
+                "round {round}: value changed with {subset:?} offline: {err:?}"
             );
         }
         for kept in 0..=round {

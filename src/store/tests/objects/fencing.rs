@@ -1,4 +1,4 @@
-//! Two holders at once over the same drives: the older one is fenced.
+//! Two leaseholders on the same drives, of which the older one is fenced.
 
 use drive::Fault;
 use quorum::ProtocolRule;
@@ -14,7 +14,7 @@ async fn fenced_leaseholder_cannot_change_key() {
         let fixture = Fixture::new(2, 2);
         let (older, newer) = (fixture.store(1), fixture.store(2));
         put(&older, "k", &content(size, 1)).await;
-        // The first touch of the newer one fences.
+        // The newer leaseholder's recovery read raises the fence.
         let conflict = put_if_absent(&newer, "k", &content(size, 2)).await;
         assert_eq!(conflict, Err(Error::PreconditionFailed));
         delete(&newer, "k").await.unwrap();
@@ -47,7 +47,8 @@ async fn fenced_leaseholder_cannot_change_key() {
     }
 }
 
-/// Way 12: the older holder's cache must not answer 412 after the newer one deleted.
+/// Counterexample 12: the older leaseholder must not return 412 from cached state after the newer
+/// one deleted the key.
 #[tokio::test(start_paused = true)]
 async fn fenced_leaseholder_does_not_evaluate_preconditions() {
     let fixture = Fixture::new(2, 1);
@@ -65,7 +66,8 @@ async fn fenced_leaseholder_does_not_evaluate_preconditions() {
     );
 }
 
-/// Way 1: a late commit of the older holder against a take-over, drive by drive.
+/// Counterexample 1: a late commit from the older leaseholder races a takeover, for every subset of
+/// drives.
 #[tokio::test(start_paused = true)]
 async fn late_commit_from_old_leaseholder_never_makes_second_winner() {
     for stalled in 0..16usize {
@@ -121,9 +123,8 @@ async fn new_grant_restores_lease_of_fenced_process() {
     assert_eq!(seq.epoch, types::Epoch::new(0, 3));
 }
 
-/// Way 14, with three leases: what is finished needs an order of the lease that finishes it. With
-/// the order it had, the put of the second holder, which had found nothing there, would be the
-/// newer one, and be finished after the first was shown.
+/// Counterexample 14, with three leases. Under its old sequence number, the recovered record would
+/// be older than the second leaseholder's put, which could then replace it after it was served.
 #[tokio::test(start_paused = true)]
 async fn recovered_record_is_not_replaced_by_intermediate_lease() {
     for size in [20, 100 << 10] {
@@ -134,7 +135,7 @@ async fn recovered_record_is_not_replaced_by_intermediate_lease() {
             let (store, bytes) = (fixture.store(epoch), bytes.to_vec());
             tokio::spawn(async move { put_if_absent(&store, "k", &bytes).await })
         };
-        // The first holder's put reaches one drive; the second holder does not see it.
+        // The first leaseholder's put reaches one drive, and the second leaseholder misses it.
         fixture.drives[..2]
             .iter()
             .for_each(|drive| drive.inject_fault(Fault::LateCommits));
@@ -143,7 +144,7 @@ async fn recovered_record_is_not_replaced_by_intermediate_lease() {
         fixture.drives[2].inject_fault(Fault::LateCommits);
         let two = try_new(2, &second);
         pause().await;
-        // The third one does, finishes it and shows it.
+        // The third leaseholder finds, completes and serves it.
         fixture.drives[0].inject_fault(Fault::Offline);
         let third = fixture.store(3);
         let actual = tokio::spawn(async move { get(&third, "k").await });
@@ -152,25 +153,29 @@ async fn recovered_record_is_not_replaced_by_intermediate_lease() {
             .iter()
             .for_each(|drive| drive.clear_fault(Fault::LateCommits));
         assert_eq!(actual.await.unwrap(), Ok(first.clone()));
-        // Now the second holder's put reaches a drive.
+        // Now the second leaseholder's put reaches a drive.
         fixture.drives[0].clear_fault(Fault::Offline);
         fixture.drives[0].clear_fault(Fault::LateCommits);
         assert!(one.await.unwrap().is_err() && two.await.unwrap().is_err());
         quiesce().await;
-        assert_eq!(get(&fixture.store(4), "k").await, Ok(first), "way 14");
+        assert_eq!(
+            get(&fixture.store(4), "k").await,
+            Ok(first),
+            "counterexample 14"
+        );
     }
 }
 
-/// A rule is left out by one thread, which is all that the runtime of these tests has.
+/// Mutants are thread-local, which suffices for these single-threaded runtimes.
 #[test]
-#[should_panic(expected = "way 14")]
+#[should_panic(expected = "counterexample 14")]
 fn recovery_under_old_sequence_number_is_caught() {
     quorum::disable_rule(ProtocolRule::RecommitWithNewSeq);
     recovered_record_is_not_replaced_by_intermediate_lease();
 }
 
-/// Way 15: the drives say that nothing is there. Before the holder hears it, another one has had the
-/// slot and has written.
+/// Counterexample 15: the drives report the key absent, but another leaseholder writes it before
+/// the responses are processed.
 #[tokio::test(start_paused = true)]
 async fn decision_is_not_reused_under_next_lease() {
     let fixture = Fixture::new(2, 2);
@@ -179,7 +184,7 @@ async fn decision_is_not_reused_under_next_lease() {
         .drives
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Stall));
-    // No task of its own: it stands still while nobody waits for it.
+    // Not spawned, so that the request pauses while it is not polled.
     let mut late = Box::pin(put_if_absent(&one, "k", b"1"));
     let waited = tokio::time::timeout(std::time::Duration::from_millis(300), &mut late).await;
     assert!(waited.is_err(), "{waited:?}");
@@ -189,12 +194,12 @@ async fn decision_is_not_reused_under_next_lease() {
         .for_each(|drive| drive.clear_fault(Fault::Stall));
     put_if_absent(&other, "k", b"2").await.unwrap();
     crate::fixture::grant(&one, 3);
-    assert!(late.await.is_err(), "way 15: two winners");
+    assert!(late.await.is_err(), "counterexample 15: two winners");
     assert_eq!(get(&one, "k").await.unwrap(), b"2");
 }
 
 #[test]
-#[should_panic(expected = "way 15")]
+#[should_panic(expected = "counterexample 15")]
 fn commit_under_different_lease_is_caught() {
     quorum::disable_rule(ProtocolRule::DecideAndCommitInOneLease);
     decision_is_not_reused_under_next_lease();

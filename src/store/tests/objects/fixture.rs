@@ -1,4 +1,4 @@
-//! A store on twins, and short words for what the tests do with it.
+//! A store on in-memory drives, and shared test helpers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) fn deployment() -> DeploymentId {
     DeploymentId::from_bytes([7; 16])
 }
 
-/// The identity of the drive of that number at a place.
+/// Returns the identity of a drive whose ID is derived from `number`.
 pub(crate) fn drive_identity(drive_index: u8, number: u8) -> Identity {
     Identity {
         deployment: deployment(),
@@ -39,7 +39,7 @@ pub(crate) fn key(text: &str) -> ObjectKey {
     ObjectKey::parse(text).unwrap()
 }
 
-/// Bytes that differ from place to place and from seed to seed.
+/// Returns deterministic pseudo-random bytes.
 pub(crate) fn content(len: usize, seed: u64) -> Vec<u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let next = || {
@@ -52,13 +52,13 @@ pub(crate) fn content(len: usize, seed: u64) -> Vec<u8> {
     words.as_flattened()[..len].to_vec()
 }
 
-/// A body in pieces, which may never come to its end.
+/// A body that arrives in chunks, optionally slowly or with a stall.
 pub(crate) struct ChunkedBody {
     bytes: Bytes,
     chunk_len: usize,
-    /// After so many bytes, nothing more comes, ever.
+    /// The body stalls forever after this many bytes.
     stall_after: usize,
-    /// How long each piece takes.
+    /// The delay before each chunk.
     chunk_delay: Duration,
     sent: usize,
 }
@@ -116,7 +116,7 @@ impl Body for ChunkedBody {
     }
 }
 
-/// Twins of one set. Stores come and go on them.
+/// The in-memory drives of one erasure set. Each store created on them simulates a process.
 pub(crate) struct Fixture {
     pub(crate) drives: Vec<MemoryDrive>,
     pub(crate) geometry: Geometry,
@@ -139,14 +139,14 @@ impl Fixture {
         }
     }
 
-    /// A new process with a lease of this epoch on every slot.
+    /// Starts a store that holds every slot at `epoch`.
     pub(crate) fn store(&self, epoch: u64) -> Arc<Store> {
         let store = self.store_without_leases(Arc::new(NoPeers));
         grant(&store, epoch);
         store
     }
 
-    /// A new process that holds nothing yet.
+    /// Starts a store that holds no slot.
     pub(crate) fn store_without_leases(&self, transport: Arc<dyn ForwardTransport>) -> Arc<Store> {
         Arc::new(Store::new(
             deployment(),
@@ -155,7 +155,7 @@ impl Fixture {
         ))
     }
 
-    /// The set, in a pool of that number.
+    /// Returns the configuration of this set as a member of `pool`.
     pub(crate) fn set_config(&self, pool: u16) -> SetConfig {
         let drives = self.drives.iter().cloned();
         SetConfig {
@@ -211,7 +211,7 @@ pub(crate) async fn put(store: &Store, name: &str, bytes: &[u8]) -> PutOutput {
     result.unwrap_or_else(|error| panic!("put {name}: {error}"))
 }
 
-/// Writes if there is nothing.
+/// Writes with `If-None-Match: *`.
 pub(crate) async fn put_if_absent(
     store: &Store,
     name: &str,
@@ -237,7 +237,7 @@ pub(crate) async fn read_range(found: StoredVersion, range: ByteRange) -> Result
     Ok(out)
 }
 
-/// The whole object.
+/// Reads the entire current version.
 pub(crate) async fn get(store: &Store, name: &str) -> Result<Vec<u8>, Error> {
     get_version(store, name, None).await
 }
@@ -285,14 +285,14 @@ pub(crate) fn list_request(
     }
 }
 
-/// All names, in one page.
+/// Lists all keys in one page.
 pub(crate) async fn list_keys(store: &Store) -> Vec<String> {
     let page: ListPage = store.list(&list_request("", None, 10_000)).await.unwrap();
     let names = page.entries.iter().map(|entry| entry.name().to_owned());
     names.collect()
 }
 
-/// Runs a property's case as `start_paused` does for a test.
+/// Runs a test case with a paused clock, like `start_paused`.
 pub(crate) fn in_paused_time(case: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -301,7 +301,7 @@ pub(crate) fn in_paused_time(case: impl Future<Output = ()>) {
     runtime.unwrap().block_on(case);
 }
 
-/// Long enough for every settle and late answer.
+/// Waits long enough for commit watermarks and late responses to arrive.
 pub(crate) async fn quiesce() {
     tokio::time::sleep(Duration::from_secs(2)).await;
 }
@@ -314,7 +314,7 @@ pub(crate) fn slot_of(name: &str) -> Slot {
     placement::locate(deployment(), bucket(), &key(name)).slot
 }
 
-/// The rows of a key on one drive.
+/// Returns the record headers of a key on one drive.
 pub(crate) async fn headers(drive: &MemoryDrive, name: &str) -> Vec<RecordHeader> {
     let request = RecordsRequest {
         raise_fence: None,
@@ -326,7 +326,7 @@ pub(crate) async fn headers(drive: &MemoryDrive, name: &str) -> Vec<RecordHeader
     records.iter().map(|record| record.header).collect()
 }
 
-/// Flips a bit of what a drive holds of a key's bytes. `false` if it holds none.
+/// Flips a bit in a drive's shard of a version. Returns `false` if the drive has none.
 pub(crate) fn flip_bit(
     drive: &MemoryDrive,
     name: &str,
@@ -345,7 +345,7 @@ pub(crate) async fn record_id(
     (header.created_seq, header.seq, header.data_id)
 }
 
-/// Takes a drive offline that is none of these.
+/// Takes a drive offline that is not in `excluded`, and returns it.
 pub(crate) fn fail_other_drive<'r>(
     fixture: &'r Fixture,
     excluded: &[&MemoryDrive],

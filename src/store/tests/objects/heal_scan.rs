@@ -1,4 +1,4 @@
-//! Recount and scrub: everything whole again, and "healed" only when it is.
+//! Heal scans and scrubs repair all damage, and report the store as healed only when it is.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) async fn run_scan(store: &Store, depth: HealDepth) -> ScanStats {
     scan.stats()
 }
 
-/// Every key of one size each, with versions, a marker and a deleted key.
+/// Writes one key per size, a key with versions and a delete marker, and a deleted key.
 async fn fill(store: &Store) {
     for size in SIZES {
         put(store, &format!("{size}"), &content(size, 1)).await;
@@ -38,7 +38,7 @@ async fn fill(store: &Store) {
     delete(store, "gone").await.unwrap();
 }
 
-/// A full store whose second drive was replaced, and joins.
+/// Returns a filled store whose second drive was replaced and is rebuilding.
 async fn filled_with_rebuilding_drive(fixture: &Fixture) -> Arc<Store> {
     let store = fixture.store(1);
     fill(&store).await;
@@ -69,10 +69,10 @@ async fn returning_drive_is_repaired_and_second_scan_reports_healed() {
         fixture.drives[returning].inject_fault(Fault::Offline);
         fill(&store).await;
         let partial = run_scan(&store, HealDepth::Records).await;
-        assert_eq!(partial.examined, 0, "nothing that could be done");
+        assert_eq!(partial.examined, 0, "nothing can be repaired");
         assert!(
             !partial.complete && !partial.is_healed(),
-            "away is not healed"
+            "a drive is offline"
         );
         fixture.drives[returning].clear_fault(Fault::Offline);
         let first = run_scan(&store, HealDepth::Records).await;
@@ -80,7 +80,7 @@ async fn returning_drive_is_repaired_and_second_scan_reports_healed() {
         let second = run_scan(&store, HealDepth::Records).await;
         assert!(second.is_healed(), "{second:?}");
         quiesce().await;
-        // Its shards are as good as any: those of two others are not needed.
+        // The repaired drive's shards are usable: two other drives can go offline.
         let others = fixture.drives.iter().enumerate();
         let others = others
             .filter(|(drive_index, _)| *drive_index != returning)
@@ -90,7 +90,8 @@ async fn returning_drive_is_repaired_and_second_scan_reports_healed() {
     }
 }
 
-/// Its row is the same on all drives. Who lacked a part was known to the process that is gone.
+/// The record is identical on all drives, and only the previous process knew that a part is
+/// missing.
 #[tokio::test(start_paused = true)]
 async fn scan_finds_missing_parts_despite_consistent_records() {
     let fixture = Fixture::new(2, 2);
@@ -135,8 +136,7 @@ pub(crate) async fn verified_drives(store: &Store) -> Vec<usize> {
         .collect()
 }
 
-/// A read quorum is enough to rebuild from; fewer votes are not. Fails if the walk does not count
-/// who was heard, or counts those that join.
+/// Offline and rebuilding drives do not count toward that quorum.
 #[tokio::test(start_paused = true)]
 async fn rebuild_needs_exactly_a_read_quorum() {
     let fixture = Fixture::new(2, 2);
@@ -152,9 +152,9 @@ async fn rebuild_needs_exactly_a_read_quorum() {
     check(&store).await;
 }
 
-/// Way 7. A drive acknowledges a commit, loses everything, and is rebuilt from two that the commit
-/// has not reached yet. Without a new membership index the old acknowledgement and a late one make
-/// W, and the write is gone.
+/// Counterexample 7: a drive acknowledges a commit, is wiped, and is rebuilt from two drives that
+/// the commit has not reached. Without a new membership index, the old acknowledgement and a late
+/// one add up to W, and the write is lost.
 #[tokio::test(start_paused = true)]
 async fn acknowledgement_from_before_admission_does_not_count() {
     for admitted in [false, true] {
@@ -183,8 +183,8 @@ async fn acknowledgement_from_before_admission_does_not_count() {
     }
 }
 
-/// Fails if only the drives that are not heard count as lacking: the new one and the one that missed the write would
-/// be a read quorum that knows of no such key.
+/// Otherwise the new drive and the one that missed the write would form a read quorum without the
+/// key.
 #[tokio::test(start_paused = true)]
 async fn unavailable_object_blocks_rebuild() {
     for size in [3_000, 300_000] {
@@ -203,7 +203,7 @@ async fn unavailable_object_blocks_rebuild() {
     }
 }
 
-/// Fails if a drive that cannot read its index counts for the read quorum: nobody would show the key.
+/// Otherwise the rebuild would miss the key.
 #[tokio::test(start_paused = true)]
 async fn drive_with_corrupt_index_does_not_count_for_rebuild() {
     let fixture = Fixture::new(2, 2);
@@ -224,7 +224,8 @@ async fn drive_with_corrupt_index_does_not_count_for_rebuild() {
     assert!(verified_drives(&store).await.is_empty());
 }
 
-/// Fails if bad shards are forgotten over the drive that is away: all rows agree when it is back.
+/// The bad shards must stay tracked, because all records are consistent when the offline drive
+/// returns.
 #[tokio::test(start_paused = true)]
 async fn next_scan_repairs_what_scrub_could_not() {
     let fixture = Fixture::new(2, 2);
@@ -237,13 +238,13 @@ async fn next_scan_repairs_what_scrub_could_not() {
     assert_eq!(run_scan(&store, HealDepth::Shards).await.repaired, 0);
     fixture.drives[3].clear_fault(Fault::Offline);
     assert_eq!(run_scan(&store, HealDepth::Records).await.repaired, 2);
-    // Its shards are read no more.
+    // Once repaired, the key's shards are no longer verified by heal scans.
     assert!(fixture.drives[0].corrupt_shard(data, 40));
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
 }
 
-/// Fails if a drive gets the row of an object whose part cannot be brought yet: it would vote, and
-/// the next recount would find all rows alike and call the object healed.
+/// A drive that received the record without the part would count toward quorum, and the next scan
+/// would see consistent records.
 #[tokio::test(start_paused = true)]
 async fn unavailable_part_blocks_rebuild() {
     let fixture = Fixture::new(2, 2);
@@ -254,7 +255,7 @@ async fn unavailable_part_blocks_rebuild() {
     fixture.drives[2].clear_fault(Fault::Offline);
     complete(&store, "k", id, selected).await.unwrap();
     quiesce().await;
-    // What was noted for heal is lost with the process.
+    // The heal queue is lost with the process.
     let store = fixture.store(2);
     fixture.drives[1].wipe();
     fixture.drives[1].inject_fault(Fault::Rebuilding);
@@ -373,7 +374,7 @@ async fn record_on_single_drive_is_discarded_and_never_visible() {
     }
 }
 
-/// What is below the floor counts as settled, so nothing from there may come any more.
+/// Records below the commit floor count as committed, so no more may arrive.
 #[tokio::test(start_paused = true)]
 async fn scan_fences_earlier_leaseholders_on_all_drives() {
     let fixture = Fixture::new(2, 2);
@@ -403,14 +404,14 @@ async fn tombstone_collection_needs_later_epoch_and_all_drives() {
     assert_eq!(
         run_scan(&store, HealDepth::Records).await.collected,
         0,
-        "one is away"
+        "a drive is offline"
     );
     fixture.drives[0].clear_fault(Fault::Offline);
     fixture.drives[0].inject_fault(Fault::Rebuilding);
     assert_eq!(
         run_scan(&store, HealDepth::Records).await.collected,
         0,
-        "one joins"
+        "a drive is rebuilding"
     );
     fixture.drives[0].clear_fault(Fault::Rebuilding);
     assert_eq!(headers(&fixture.drives[3], "gone").await.len(), 1);
@@ -446,8 +447,8 @@ async fn corrupt_records_are_found_and_rewritten() {
     }
 }
 
-/// Fails if one damaged row of a history makes a drive speechless about all of it: then the newest
-/// is written again for ever, and what it replaced stays.
+/// One corrupt record must not hide a drive's whole history. Otherwise the newest record would be
+/// rewritten forever, and the superseded one would stay.
 #[tokio::test(start_paused = true)]
 async fn corrupt_history_is_rewritten_and_superseded_records_are_discarded() {
     let fixture = Fixture::new(2, 2);
@@ -460,7 +461,7 @@ async fn corrupt_history_is_rewritten_and_superseded_records_are_discarded() {
     drive.inject_fault(Fault::Rebuilding);
     for name in ["k", "gone"] {
         let stored = headers(drive, name).await;
-        assert_eq!(stored.len(), 2, "not settled yet");
+        assert_eq!(stored.len(), 2, "not marked committed yet");
         for header in stored {
             assert!(drive.corrupt_log_record(&record_key(name), header.created_seq, header.seq));
         }
@@ -501,7 +502,7 @@ async fn scrub_repairs_every_flipped_bit() {
         assert_eq!(
             run_scan(&store, HealDepth::Records).await.repaired,
             0,
-            "not looked at"
+            "shards are not read"
         );
         let scrub = run_scan(&store, HealDepth::Shards).await;
         assert_eq!((scrub.repaired, scrub.unhealed), (flips, 0), "{scrub:?}");
@@ -515,7 +516,11 @@ async fn scrub_repairs_every_flipped_bit() {
             }
             fixture.drives[offline].clear_fault(Fault::Offline);
         }
-        assert_eq!(store.counters().bad_shards(), 0, "no client met any");
+        assert_eq!(
+            store.counters().bad_shards(),
+            0,
+            "no read found a bad shard"
+        );
     }
 }
 
@@ -549,7 +554,7 @@ async fn lost_versions_are_reported_and_retained() {
     let lost = run_scan(&store, HealDepth::Shards).await;
     assert_eq!((lost.lost, lost.unhealed, lost.repaired), (2, 2, 0));
     assert!(!lost.is_healed());
-    // One flip back, and both are there again: nothing was thrown away.
+    // Restoring one shard makes both objects readable, so heal discarded nothing.
     for size in [100, 300 << 10] {
         let name = format!("{size}");
         let id = {
@@ -575,7 +580,7 @@ async fn scrub_resumes_from_position() {
         let more = scan.step().await;
         seen += scan.stats().keys;
         steps += 1;
-        assert!(!scan.stats().is_healed(), "a part is not the whole");
+        assert!(!scan.stats().is_healed(), "a partial scan proves nothing");
         if !more {
             break;
         }
@@ -585,7 +590,6 @@ async fn scrub_resumes_from_position() {
     assert!(steps > 5);
 }
 
-/// Fails if a slot is called whole that nobody counted since its holder changed.
 #[tokio::test(start_paused = true)]
 async fn granted_slot_is_degraded_until_scanned() {
     let fixture = Fixture::new(2, 2);
@@ -600,8 +604,8 @@ async fn granted_slot_is_degraded_until_scanned() {
     put(&fixture.store(3), "key", b"newer").await;
     let rejected = try_put(&store, "key", &put_params(5), b"older").await;
     assert!(rejected.is_err());
-    assert!(store.is_degraded(), "nobody knows how the slot fares");
-    assert!(!store.take_heal_scan_due(), "a recount would pass it by");
+    assert!(store.is_degraded(), "the lost slot is unverified");
+    assert!(!store.take_heal_scan_due(), "a heal scan would skip it");
 }
 
 #[tokio::test(start_paused = true)]
@@ -619,7 +623,7 @@ async fn heal_queue_repairs_immediately_or_defers_to_scan() {
     store.wait_for_heal_work().await;
     assert_eq!(store.heal_next().await.unwrap().unwrap().repaired, 2);
     assert!(!store.take_heal_scan_due());
-    // A drive that is away: nothing to be done before it is back, and then all of it.
+    // With a drive offline, queued keys are deferred to a heal scan.
     fixture.drives[0].inject_fault(Fault::Offline);
     for number in 0..20 {
         put(&store, &format!("{number}"), b"x").await;

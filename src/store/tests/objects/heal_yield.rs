@@ -1,4 +1,4 @@
-//! Heal beside clients that want the same key, and heal that only looks.
+//! Heal with concurrent clients on the same key, and dry runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ async fn store_with_bad_shard(fixture: &Fixture) -> Arc<Store> {
     store
 }
 
-/// Fails if heal keeps the key while it writes, or if what it writes late brings anything back.
+/// Heal must release the lock while it writes, and its late write must not resurrect the object.
 #[test]
 fn client_overtakes_heal_on_slow_drive() {
     in_paused_time(async {

@@ -1,5 +1,5 @@
-//! A new grant to the same process, between what a holder found and what it orders. Another holder
-//! had the slot in between, and what it did must stand.
+//! A process receives a new grant between its fenced read and its commit. The changes of the
+//! intermediate leaseholder must survive.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -27,20 +27,20 @@ use crate::uploads::{abort, complete, create, now, part, parts, try_part, upload
 
 type Hook = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// After which answer it happens.
+/// The kind of drive response that triggers the hook.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum After {
     Read,
     Scan,
 }
 
-/// What happens once, before an answer arrives that was given before it.
+/// A hook that runs once, after a drive has produced a response and before that is delivered.
 type HookSlot = Arc<Mutex<Option<(After, Hook)>>>;
 
 pub(crate) struct HookedDrive {
     drive: MemoryDrive,
     hook: HookSlot,
-    /// How late scans reach it.
+    /// The delay before a scan reaches the drive.
     scan_delay: Option<Duration>,
 }
 
@@ -153,7 +153,8 @@ impl Case {
         }
     }
 
-    /// The other process does something under its lease, then the first one is granted another.
+    /// Installs a hook in which the other process runs `action`, and the first one then gets a new
+    /// grant.
     fn interleave<F>(&self, after: After, action: impl FnOnce(Arc<Store>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -166,7 +167,8 @@ impl Case {
         *self.hook.lock() = Some((after, Box::pin(event)));
     }
 
-    /// What is there is settled, so that a read quorum alone decides.
+    /// Interleaves an overwrite. Waits for commit marks first, so that a read quorum alone decides
+    /// the key.
     async fn interleave_overwrite(&self) {
         quiesce().await;
         self.interleave(After::Read, |other| async move {
@@ -176,7 +178,7 @@ impl Case {
 
     async fn assert_other_write_wins<T: std::fmt::Debug>(&self, result: Result<T, Error>) {
         assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
-        assert!(self.hook.lock().is_none(), "it happened");
+        assert!(self.hook.lock().is_none(), "the hook did not run");
         quiesce().await;
         assert_eq!(get(&self.store, "k").await.unwrap(), b"other");
     }
@@ -188,7 +190,7 @@ async fn conditional_put_fails_when_lease_changes_after_read() {
     case.interleave_overwrite().await;
     let result = put_if_absent(&case.store, "k", b"mine").await;
     case.assert_other_write_wins(result).await;
-    // Now it decides and orders by the same lease.
+    // This time the read and the commit use the same lease.
     let mut put = put_params(3);
     put.preconditions = Preconditions::IfMatch(EtagPattern::Any);
     try_put(&case.store, "k", &put, b"new").await.unwrap();
@@ -237,7 +239,7 @@ async fn put_part_fails_when_lease_changes_after_read() {
     assert_eq!(parts(&case.store, "k", id).await, Ok(vec![]));
 }
 
-/// The parts were looked at, and then the other one gave the upload up.
+/// The other process aborts the upload after its parts were scanned.
 #[tokio::test(start_paused = true)]
 async fn completion_fails_when_lease_changes_after_read() {
     let case = Case::new();
@@ -250,7 +252,7 @@ async fn completion_fails_when_lease_changes_after_read() {
         quiesce().await;
     });
     let result = complete(&case.store, "k", id, selected).await;
-    // Some drives are looked at after it was given up: that its parts are gone is true as well.
+    // Some drives are scanned after the abort, so a missing part is also a correct result.
     let gone = |error| match error {
         Error::InvalidPart(1) => Error::Unavailable(store::Cause::LeaseholderUnreachable),
         error => error,
@@ -260,9 +262,8 @@ async fn completion_fails_when_lease_changes_after_read() {
     assert_eq!(gone.err(), Some(Error::NoSuchUpload));
 }
 
-/// What a drive said before it was rebuilt is no vote, though it votes by the time that is heard.
-/// Fails if only the standing at that time counts: with the one drive that lacks the object there is
-/// then a quorum that denies it.
+/// If only the drive's status on arrival counted, it would form a quorum with the one drive that
+/// lacks the object, and the read would return 404.
 #[tokio::test(start_paused = true)]
 async fn response_from_rebuilding_drive_does_not_count_after_rebuild_ends() {
     let (fixture, hook) = (Fixture::new(2, 2), HookSlot::default());
@@ -307,6 +308,6 @@ async fn response_from_rebuilding_drive_does_not_count_after_rebuild_ends() {
     };
     *hook.lock() = Some((After::Read, Box::pin(rebuilt)));
     let read = get(&reader, "k").await;
-    assert!(hook.lock().is_none(), "it happened");
+    assert!(hook.lock().is_none(), "the hook did not run");
     assert!(matches!(read, Err(Error::Unavailable(_))), "{read:?}");
 }

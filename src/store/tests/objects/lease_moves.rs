@@ -1,6 +1,7 @@
-//! A slot that moves between three nodes while clients write and read a key of it through all of
-//! them. The drives are real ones, messages to them are late or lost, errands are refused or lose their
-//! answer, and nodes hear late of who holds the slot: otherwise as in `contest`.
+//! A lease moves between three nodes while clients use one key through all of them.
+//!
+//! The setup is that of `races`. In addition, forwarded requests are rejected or lose their
+//! response, and nodes learn of grants late.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +17,15 @@ use crate::fixture::slot_of;
 use crate::network::{Network, RequestOutcome};
 use crate::races::{ClientTimeouts, DamagePolicy, Harness, KeyHistory, report, rounds, run_round};
 
-/// Rounds without a switch.
+/// The number of rounds without a mutant.
 const DEFAULT_ROUNDS: u64 = 60;
-/// More rounds than any switch needs until it is caught.
+/// Every mutant must be caught within this many rounds.
 const MAX_MUTANT_ROUNDS: u64 = 300;
 const NODES: usize = 3;
 const CLIENTS: usize = 6;
-/// So often the slot moves.
+/// How many times the lease moves per round.
 const MOVES: u64 = 4;
-/// So often a read is tried at the end.
+/// How often the final read is attempted.
 const MAX_READ_ATTEMPTS: usize = 100;
 const TIMEOUTS: ClientTimeouts = ClientTimeouts {
     writes: Duration::from_millis(400),
@@ -39,8 +40,8 @@ fn random_node(rng: &mut u64) -> usize {
     usize::try_from(next_random(rng)).unwrap() % NODES
 }
 
-/// Gives the slot to one node after the other. Each of them hears of it in its own time, and holds or
-/// finds the slot meanwhile where it was before.
+/// Grants the slot to a series of random nodes. Each node learns of a grant after its own delay,
+/// and acts on stale state until then.
 async fn move_lease(network: Arc<Network>, slot: Slot, first: u64, mut rng: u64) {
     for epoch in first..first + MOVES {
         sleep(random_delay(&mut rng, 12_000)).await;
@@ -97,7 +98,7 @@ impl Cluster {
     }
 }
 
-/// The slot moves, and its holder does not hear of it: it writes when the next one has written.
+/// The old leaseholder does not learn that the lease has moved, and writes after the new one.
 async fn stale_leaseholder_round(
     harness: &Harness,
     number: u64,
@@ -164,7 +165,7 @@ async fn round(harness: &Harness, number: u64, mutant: Option<Mutant>) -> Result
         while !history.read(store).await? {
             tries += 1;
             if tries == MAX_READ_ATTEMPTS {
-                return Err("no read is answered".to_owned());
+                return Err("key stays unavailable".to_owned());
             }
             sleep(TIMEOUTS.writes).await;
         }
@@ -181,8 +182,7 @@ fn history_is_linearizable_while_lease_moves() {
     }
 }
 
-/// Fails if a holder that does not hear of its end is told that its write is there, or if that would not be
-/// noticed.
+/// Also checks that the test detects the lost write if fences are disabled.
 #[test]
 fn fences_reject_writes_from_stale_leaseholder() {
     let harness = Harness::new("unheard", 2, 2);

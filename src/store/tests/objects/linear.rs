@@ -1,38 +1,39 @@
-//! Whether what the clients of one key were told can be explained by some order of what they did. The small
-//! worlds of `upkeep` are judged by it, too.
+//! A linearizability checker for the history of one key. The simulation in `maintenance` uses it
+//! too.
 
 use std::collections::HashSet;
 
-/// What a client did to a key, and what it was told. Values are the numbers of writes.
+/// A client operation and its result. Each write has a unique value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum ClientOp {
-    /// A put, which was done.
+    /// A successful put.
     Put(u64),
-    /// A put if nothing is there, which was done.
+    /// A successful put with `If-None-Match: *`.
     PutIfAbsent(u64),
-    /// A put if nothing is there that found something.
+    /// A put with `If-None-Match: *` that found an object.
     PutIfAbsentFailed,
-    /// A put in place of that value, which was done.
+    /// A successful compare-and-swap from the first value to the second.
     Swap(u64, u64),
-    /// A put in place of that value that found another one.
+    /// A compare-and-swap that expected this value and found another.
     SwapFailed(u64),
     /// A deletion.
     Delete,
-    /// A read of that value, or of nothing. A put in place of something that found nothing is one, too.
+    /// A read and its result. A compare-and-swap that found no object counts as `Get(None)`.
     Get(Option<u64>),
 }
 
-/// One operation on a line of time.
+/// An operation with its logical start and end times.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Event {
     pub(crate) op: ClientOp,
     pub(crate) started: u64,
-    /// `None`: the client was not told; it happens at some time after its begin, or never.
+    /// `None` if the outcome is unknown: the operation takes effect at any time after its start, or
+    /// never.
     pub(crate) ended: Option<u64>,
 }
 
 impl ClientOp {
-    /// What the key holds afterwards, if it can happen now.
+    /// Returns the key's next value, or `None` if the operation is impossible on `value`.
     fn apply(self, value: Option<u64>) -> Option<Option<u64>> {
         match self {
             Self::Put(new) => Some(Some(new)),
@@ -46,17 +47,17 @@ impl ClientOp {
     }
 }
 
-/// The most operations on one key that can be judged.
+/// The longest history that can be checked.
 pub(crate) const MAX_EVENTS: usize = 128;
-/// A search never takes as many steps.
+/// The search panics after visiting this many states.
 const MAX_STATES: usize = 4_000_000;
 
-/// What the told operations of a history need of the others: these happen, if at all, only where
-/// something shows that they did. Else a few of them would make a search endless.
+/// Prunes the search: an operation with an unknown outcome is applied only where a client could
+/// have observed it. Otherwise a few of them would make the search intractable.
 struct Observations {
-    /// Values that somebody saw.
+    /// Values that a client observed.
     seen: HashSet<u64>,
-    /// Values that somebody found replaced.
+    /// Values that a client found to be replaced.
     replaced: HashSet<u64>,
 }
 
@@ -66,7 +67,8 @@ impl Observations {
             seen: HashSet::new(),
             replaced: HashSet::new(),
         };
-        // Backwards, since a replacement that was not told may have been seen.
+        // Iterate backwards: a swap with an unknown outcome observed its old value only if its new
+        // value was seen later.
         for event in events.iter().rev() {
             match event.op {
                 ClientOp::Get(Some(value)) => drop(observations.seen.insert(value)),
@@ -82,8 +84,8 @@ impl Observations {
         observations
     }
 
-    /// Whether it may show that this happened to a key with that value, and in place of which others:
-    /// of several the first will do.
+    /// Returns whether applying `op` to `value` could be observed, and its equivalence class.
+    /// Trying the first operation of a class is enough.
     fn relevance(&self, op: ClientOp, value: Option<u64>) -> (bool, Option<ClientOp>) {
         let replaced = value.is_none_or(|value| self.replaced.contains(&value));
         match op {
@@ -99,7 +101,7 @@ impl Observations {
     }
 }
 
-/// Looks for an order.
+/// Searches depth-first for a linearization of `events`.
 pub(crate) fn is_linearizable(events: &[Event]) -> bool {
     assert!(events.len() <= MAX_EVENTS, "{} events", events.len());
     let mut events = events.to_vec();
@@ -132,17 +134,14 @@ pub(crate) fn is_linearizable(events: &[Event]) -> bool {
             }
             next.push((ended.unwrap_or(u64::MAX), done | 1 << index, after));
         }
-        // What is looked at first comes last: what was told, and ended early.
+        // Push the operation that completed earliest last, so that it is tried first.
         next.sort_unstable_by(|left, right| right.cmp(left));
         for (_, done, value) in next {
             if seen.insert((done, value)) {
                 stack.push((done, value));
             }
         }
-        assert!(
-            seen.len() < MAX_STATES,
-            "a history that takes too long to judge"
-        );
+        assert!(seen.len() < MAX_STATES, "history is too complex to check");
     }
     false
 }
@@ -172,13 +171,13 @@ fn rejects_lost_updates_two_winners_and_stale_reads() {
     ]));
     assert!(
         !is_linearizable(&[put, late, read(Some(2), 3), read(Some(1), 4)]),
-        "it flips"
+        "stale read"
     );
     let indeterminate = event(ClientOp::PutIfAbsent(3), 1, None);
     let replaced = event(ClientOp::SwapFailed(1), 3, Some(4));
     assert!(
         is_linearizable(&[put, indeterminate, late, replaced]),
-        "by what nobody told"
+        "explained by a write with unknown outcome"
     );
     let swap = |old, new, time| event(ClientOp::Swap(old, new), time, Some(time));
     assert!(is_linearizable(&[
@@ -188,6 +187,6 @@ fn rejects_lost_updates_two_winners_and_stale_reads() {
     ]));
     assert!(
         !is_linearizable(&[put, swap(1, 2, 3), swap(1, 3, 4)]),
-        "both replaced the same"
+        "two swaps from the same value"
     );
 }

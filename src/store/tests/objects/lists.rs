@@ -1,4 +1,4 @@
-//! Lists against a model that is a sorted map.
+//! Checks object listings against a sorted map.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::fixture::{Fixture, delete, in_paused_time, list_request, put};
 
 type Model = BTreeMap<String, u64>;
 
-/// What S3 would answer: names and common prefixes after the marker, and whether there is more.
+/// Returns the entries and the truncation flag that S3 would return.
 fn expected(model: &Model, request: &ListRequest) -> (Vec<(String, Option<u64>)>, bool) {
     let after = request.after.as_deref().unwrap_or("");
     let mut entries: Vec<(String, Option<u64>)> = Vec::new();
@@ -45,7 +45,7 @@ async fn check(store: &Store, model: &Model, request: &ListRequest) {
     assert_eq!(got, expected(model, request), "{request:?}");
 }
 
-/// Goes through all pages, each after the last name of the one before.
+/// Checks every page, using the last name of each as the next marker.
 async fn check_pages(store: &Store, model: &Model, mut request: ListRequest) {
     loop {
         check(store, model, &request).await;
@@ -61,7 +61,7 @@ async fn check_pages(store: &Store, model: &Model, mut request: ListRequest) {
 enum Step {
     Put(String, usize),
     Delete(String),
-    /// One drive fails and the one that was away comes back.
+    /// This drive goes offline, and the previous one returns.
     Offline(usize),
     Quiesce,
 }
@@ -165,14 +165,14 @@ async fn listing_fails_without_read_quorum() {
     assert_eq!(
         crate::fixture::list_keys(&store).await,
         ["k"],
-        "R = 2 answer"
+        "R = 2 drives respond"
     );
     fixture.drives[2].inject_fault(Fault::ReadError);
     let failed = store.list(&list_request("", None, 9)).await;
     assert!(matches!(failed, Err(store::Error::Unavailable(_))));
 }
 
-/// Fails if a list takes the pages of an empty drive for those of the one with which it began.
+/// Pages from the empty replacement must not count as those of the original drive.
 #[tokio::test(start_paused = true)]
 async fn drive_replaced_during_listing_hides_no_key() {
     let fixture = Fixture::new(1, 2);

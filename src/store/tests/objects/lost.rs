@@ -1,4 +1,4 @@
-//! More drives are replaced than a version bears.
+//! More drives are replaced than a version's parity covers.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(crate) fn replace(drives: &[MemoryDrive]) {
     }
 }
 
-/// A recount by a process that remembers nothing, and how many drives it would let vote.
+/// Runs a heal scan on a new process. Also returns the number of verified drives.
 pub(crate) async fn scan_after_restart(
     fixture: &Fixture,
     epoch: u64,
@@ -29,7 +29,8 @@ pub(crate) async fn scan_after_restart(
     (store, stats, verified)
 }
 
-/// Gives drives the newest row of the key that others have, with their frames, under a later order that is not settled.
+/// Copies the key's newest record and inline frames from `from` to `to`, under a later sequence
+/// number that is not marked committed.
 async fn inject_interrupted_write(from: &[MemoryDrive], to: &[MemoryDrive]) {
     let (slot, epoch) = (slot_of("k"), Epoch::new(0, 1));
     for (from, to) in from.iter().zip(to) {

@@ -1,7 +1,7 @@
-//! The real store on drives in memory: what clients see, with drives away, damaged and crashed,
-//! and with two holders at once.
+//! Integration tests of the store, mostly on in-memory drives: client-visible behaviour with
+//! offline, corrupt and crashed drives, and with competing leaseholders.
 
-#![expect(clippy::unwrap_used, reason = "a test may fail")]
+#![expect(clippy::unwrap_used, reason = "tests may panic")]
 
 mod basic;
 mod damage;

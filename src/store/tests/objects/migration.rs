@@ -1,4 +1,4 @@
-//! Keys whose slot moves from one pool to another, while clients go on.
+//! Keys whose slot migrates between pools during client activity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ struct TwoPools {
     new: Fixture,
 }
 
-/// What is stored: of each key the versions, the newest first.
+/// The expected versions of each key, newest first.
 type Model = BTreeMap<&'static str, Vec<(VersionId, Vec<u8>)>>;
 
 fn all_slots_in(pool: u16, migrating_from: Option<u16>) -> Vec<SlotPool> {
@@ -57,7 +57,7 @@ impl TwoPools {
         store
     }
 
-    /// Versions of all kinds, in the old pool alone.
+    /// Writes versions of all kinds to the old pool.
     async fn fill(&self) -> Model {
         let store = self.store(1, &[]);
         let mut model = Model::new();
@@ -82,7 +82,7 @@ impl TwoPools {
         model
     }
 
-    /// Whether a pool has nothing alive of a key, as all of its drives say.
+    /// Returns whether no drive of a pool has a live version of the key.
     async fn is_absent(fixture: &Fixture, name: &str) -> bool {
         for drive in &fixture.drives {
             let heads = headers(drive, name).await;
@@ -105,7 +105,7 @@ fn versioned(size: usize) -> PutParams {
     }
 }
 
-/// Writes a version, every other one of them into files.
+/// Writes a version: inline for even seeds, with shard files for odd ones.
 async fn write(store: &Store, model: &mut Model, name: &'static str, seed: u64) {
     let bytes = content(
         if seed.is_multiple_of(2) {
@@ -181,7 +181,7 @@ async fn migration_is_transparent_to_clients() {
     let mut model = pools.fill().await;
     let store = pools.store(2, &all_slots_in(1, Some(0)));
     check(&store, &model, "before").await;
-    // What is there is changed there; what is new begins in the new home.
+    // Existing keys are changed in the source pool, and new keys go to the target pool.
     write(&store, &mut model, "versions", 9).await;
     write(&store, &mut model, "fresh", 1).await;
     assert!(TwoPools::is_absent(&pools.new, "versions").await);
@@ -218,7 +218,7 @@ async fn migration_is_transparent_to_clients() {
     }
 }
 
-/// Fails if the version lists the files that its part had before it was coded anew.
+/// The version must reference the part's files from after the re-encoding.
 #[tokio::test]
 async fn migration_survives_target_drive_failure_while_copying_parts() {
     let pools = TwoPools::new();
@@ -264,7 +264,7 @@ async fn open_upload_keeps_key_in_source_pool() {
     put(&store, "a", &content(200 << 10, 3)).await;
     assert!(
         TwoPools::is_absent(&pools.new, "a").await,
-        "all of a key is in one pool"
+        "a key must stay in one pool"
     );
     let second = part(&store, "a", done, 2, b"end").await;
     complete(&store, "a", done, vec![first, second])
@@ -278,7 +278,7 @@ async fn open_upload_keeps_key_in_source_pool() {
     assert!(TwoPools::is_absent(&pools.old, "a").await);
 }
 
-/// How many uploads a list shows.
+/// Returns the number of listed uploads.
 async fn open_uploads(store: &Store) -> usize {
     let request = UploadsRequest {
         bucket: bucket(),
@@ -290,11 +290,12 @@ async fn open_uploads(store: &Store) -> usize {
     store.list_uploads(&request).await.unwrap().entries.len()
 }
 
-/// Fails if any open upload in the old home draws its key back there.
+/// An older upload that appears in the source pool must not make that the key's owner again.
 #[tokio::test(start_paused = true)]
 async fn interrupted_upload_creation_does_not_hide_later_upload() {
     let (pools, bytes) = (TwoPools::new(), content(200 << 10, 1));
-    // It reaches two drives of four: enough to be finished, and not those that a scan asks first.
+    // The record reaches two of four drives: enough to be completed, but not those that a scan
+    // reads first.
     let (before, _) = crashing_store(&pools.old, 1, 0, &[2, 3]);
     let created = tokio::time::timeout(Duration::from_secs(30), create(&before, "k")).await;
     assert!(!matches!(created, Ok(Ok(_))));
@@ -303,12 +304,12 @@ async fn interrupted_upload_creation_does_not_hide_later_upload() {
     let id = create(&store, "k").await.unwrap();
     assert_eq!(open_uploads(&store).await, 1);
     pools.old.drives[0].inject_fault(Fault::Offline);
-    assert_eq!(open_uploads(&store).await, 2, "the first one shows");
+    assert_eq!(open_uploads(&store).await, 2, "the first upload appears");
     pools.old.drives[0].clear_fault(Fault::Offline);
     let only = part(&store, "k", id, 1, &bytes).await;
     complete(&store, "k", id, vec![only]).await.unwrap();
     assert!(get(&store, "k").await == Ok(bytes));
-    // Nor does it draw the bytes of a write away from the object.
+    // Nor does it redirect the shards of a later write to the source pool.
     let bytes = content(200 << 10, 2);
     put(&store, "k", &bytes).await;
     migrate_all(&store, "k").await;
@@ -316,7 +317,8 @@ async fn interrupted_upload_creation_does_not_hide_later_upload() {
     assert!(get(&store, "k").await == Ok(bytes));
 }
 
-/// Fails if a move ends that saw no object, and a page later no open upload.
+/// The scan sees no object and, a page later, no open upload. That must not finish the slot's
+/// migration.
 #[tokio::test(start_paused = true)]
 async fn upload_completed_behind_migration_scan_is_moved() {
     let pools = TwoPools::new();
@@ -350,7 +352,7 @@ async fn upload_completed_behind_migration_scan_is_moved() {
     assert_eq!(get(&store, "a").await, Ok(b"bytes".to_vec()));
 }
 
-/// Fails if a drive that sees again behind its damage is taken to have shown all.
+/// A drive that resumes after a corrupt range does not count as fully scanned.
 #[tokio::test(start_paused = true)]
 async fn migration_does_not_finish_after_scan_with_gaps() {
     let pools = TwoPools::new();
@@ -460,7 +462,8 @@ async fn interrupted_copy_stays_hidden_after_migration_is_reversed() {
         .for_each(|drive| drive.clear_fault(Fault::Offline));
     let store = pools.store(4, &reversed);
     let acknowledged = if written.is_ok() { "second" } else { "first" };
-    // Before a mover clears up, and so that any two of the drives that are left show the copy.
+    // Read before a migration pass cleans up. Any two of the remaining drives include one with the
+    // copy.
     let without = fail_other_drive(&pools.old, &offline);
     assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
     without.clear_fault(Fault::Offline);
@@ -496,7 +499,7 @@ async fn interrupted_put_does_not_separate_key_from_its_upload() {
     let (before, _) = crashing_store(&pools.old, 1, 0, &[2, 3]);
     let _ = tokio::time::timeout(wait, create(&before, "k")).await;
     drop(before);
-    // The begin stays hidden, and the put reaches two drives of the new home.
+    // The upload stays hidden, and the put reaches two drives of the target pool.
     let write_budget = Arc::new(AtomicUsize::new(2));
     let sets = [(&pools.old, 0), (&pools.new, 1)];
     let sets = sets.map(|(fixture, pool)| crashing_set(fixture, pool, &write_budget, &[]));
@@ -518,7 +521,7 @@ async fn interrupted_put_does_not_separate_key_from_its_upload() {
     complete(&store, "k", id, vec![only]).await.unwrap();
 }
 
-/// Has a mover of epoch 2 die over the one key, after so many commits on single drives.
+/// Migrates the only key in epoch 2, and crashes after `commits` single-drive commits.
 async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usize) {
     let write_budget = Arc::new(AtomicUsize::new(commits));
     let sets = [(&pools.old, 0), (&pools.new, 1)];
@@ -529,7 +532,7 @@ async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usiz
     assert_eq!(mover.run_migration_pass(&|| true).await.remaining, 1);
 }
 
-/// The drives that have a row of this kind of the key `k`.
+/// Returns the drives that have a record of this kind for the key `k`.
 async fn drives_with(fixture: &Fixture, kind: RecordKind) -> Vec<&MemoryDrive> {
     let mut matching = Vec::new();
     for drive in &fixture.drives {
@@ -548,13 +551,13 @@ enum AfterCrash {
     Write,
     /// Every key is deleted, or loses its oldest version.
     Delete,
-    /// The keys are wanted where they were.
+    /// The migration is reversed.
     Reverse,
 }
 
 #[tokio::test(start_paused = true)]
 async fn crash_at_any_point_of_migration_loses_and_resurrects_nothing() {
-    // A read quorum need not meet the drives that get something late.
+    // A read quorum may miss the drives that receive a late commit.
     let late: [(&[usize], &[usize]); 2] = [(&[], &[]), (&[3], &[2])];
     for action in [
         AfterCrash::Nothing,
@@ -574,7 +577,7 @@ async fn crash_at_any_point_of_migration_loses_and_resurrects_nothing() {
     }
 }
 
-/// Says whether the process lived to the end of the move.
+/// Returns whether the migration finished before the crash.
 async fn run_interrupted_migration(
     writes: usize,
     late_old: &[usize],
@@ -598,7 +601,7 @@ async fn run_interrupted_migration(
     drop(store);
     pools.old.crash();
     pools.new.crash();
-    // The drives that got something late are not met by the next process at first.
+    // The next process initially cannot reach the drives that received a late commit.
     let offline: Vec<_> = late_new
         .iter()
         .map(|drive_index| &pools.new.drives[*drive_index])
@@ -646,7 +649,8 @@ async fn run_interrupted_migration(
     survived
 }
 
-/// Fails if both sets give a key the same order: a later bar that names the one would vouch for the other.
+/// If both sets used the same sequence number, a later barrier that names one record would prove
+/// the other committed.
 #[tokio::test(start_paused = true)]
 async fn version_in_target_is_sequenced_after_barrier_in_source() {
     let pools = TwoPools::new();

@@ -1,4 +1,4 @@
-//! What is lost while the rows of all drives agree.
+//! Shards that are missing or corrupt although the records of all drives are consistent.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use store::{HealDepth, Store};
 use crate::fixture::{Fixture, content, delete, flip_bit, get, put, quiesce, record_id};
 use crate::heal_scan::run_scan;
 
-/// More objects in files than a sample takes.
+/// Returns a store with more shard files than a heal scan samples.
 async fn with_many_files(fixture: &Fixture) -> Arc<Store> {
     let store = fixture.store(1);
     for number in 0..300 {
@@ -24,7 +24,7 @@ async fn remove_shard_files(store: &Store, drives: &[MemoryDrive], number: usize
     assert!(drives.iter().all(|drive| drive.remove_shard(data)));
 }
 
-/// The 129th is not in the sample, and is passed by before any is found missing.
+/// The 129th object is not sampled, and the scan passes it before it finds any file missing.
 #[tokio::test(start_paused = true)]
 async fn one_missing_file_triggers_full_file_check() {
     let fixture = Fixture::new(2, 2);
@@ -88,7 +88,7 @@ async fn lost_object_stays_reported_without_full_file_check() {
     assert!(later.lost == 1 && later.examined < 250, "{later:?}");
 }
 
-/// Fails if a hint dies with its process, or if the list of one drive is believed.
+/// The unhealed list must survive the restart, although one drive has a stale copy.
 #[tokio::test(start_paused = true)]
 async fn bad_shard_found_by_read_is_healed_after_restart() {
     let fixture = Fixture::new(2, 2);
@@ -107,7 +107,10 @@ async fn bad_shard_found_by_read_is_healed_after_restart() {
     store.save_unhealed(&mut Vec::new()).await;
     fixture.drives[0].clear_fault(Fault::Offline);
     drop(store);
-    assert!(flip_bit(&fixture.drives[1], "k", version, 40), "and back");
+    assert!(
+        flip_bit(&fixture.drives[1], "k", version, 40),
+        "restore one shard"
+    );
     let store = fixture.store(2);
     store.load_unhealed().await;
     assert_eq!(run_scan(&store, HealDepth::Records).await.repaired, 2);

@@ -1,5 +1,5 @@
-//! The roads between several stores: ledgers that say who holds which slot, some of them late, and
-//! messages that may be refused or lose their answer.
+//! A simulated network between stores. Each node has its own, possibly stale, view of the leases,
+//! and requests can be rejected or lose their response.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -10,24 +10,24 @@ use parking_lot::Mutex;
 use store::{ForwardError, ForwardFuture, ForwardTransport, Store};
 use types::{Epoch, Slot};
 
-/// What becomes of an errand.
+/// What happens to a forwarded request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestOutcome {
     Delivered,
-    /// It is done, and nobody hears of it.
+    /// The request is executed, but its response is lost.
     ResponseLost,
     Rejected,
 }
 
 type OutcomeFn = Box<dyn FnMut() -> RequestOutcome + Send>;
 
-/// What all nodes share.
+/// The state that all nodes share.
 pub(crate) struct Network {
     stores: Mutex<Vec<Weak<Store>>>,
-    /// Who holds a slot since when, as a node read it in the ledger.
+    /// Each node's view of the leases: `(node, slot)` maps to `(epoch, leaseholder)`.
     leases: Mutex<HashMap<(usize, Slot), (u64, usize)>>,
     outcomes: Mutex<OutcomeFn>,
-    /// A seat that was taken, of which nobody was told yet.
+    /// A drive admission that stores learn of only when they catch up.
     pending_admission: Mutex<Option<Epoch>>,
 }
 
@@ -41,13 +41,13 @@ impl Network {
         })
     }
 
-    /// The way from a node.
+    /// Returns the transport of a node.
     pub(crate) fn transport(self: &Arc<Self>, node: usize) -> Arc<dyn ForwardTransport> {
         let network = Arc::clone(self);
         Arc::new(NodeTransport { network, node })
     }
 
-    /// The nodes, in order.
+    /// Registers the stores, by node index.
     pub(crate) fn connect(&self, stores: &[Arc<Store>]) {
         *self.stores.lock() = stores.iter().map(Arc::downgrade).collect();
     }
@@ -60,14 +60,14 @@ impl Network {
         *self.pending_admission.lock() = Some(membership);
     }
 
-    /// A node's ledger gives a slot to a holder. Its store was not told yet.
+    /// Updates a node's view of a lease without notifying its store.
     pub(crate) fn set_route(&self, node: usize, slot: Slot, leaseholder: usize, epoch: u64) {
         let mut leases = self.leases.lock();
         let known = leases.entry((node, slot)).or_default();
         *known = (epoch, leaseholder).max(*known);
     }
 
-    /// A node hears who holds a slot since then.
+    /// Updates a node's view of a lease and notifies its store.
     pub(crate) fn apply_grant(&self, node: usize, slot: Slot, leaseholder: usize, epoch: u64) {
         self.set_route(node, slot, leaseholder, epoch);
         let Some(store) = self.store(node) else {
@@ -83,7 +83,7 @@ impl Network {
         self.stores.lock().get(node)?.upgrade()
     }
 
-    /// Brings an errand to a node. What is done there is done whoever waits for it.
+    /// Delivers a request to a node, where it runs even if the sender stops waiting.
     fn deliver(&self, node: usize, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
         let (store, outcome) = (self.store(node), (self.outcomes.lock())());
         Box::pin(async move {
@@ -98,7 +98,7 @@ impl Network {
             let response = response
                 .ok()
                 .filter(|_| outcome == RequestOutcome::Delivered);
-            response.ok_or_else(|| ForwardError::OutcomeUnknown("unheard".into()))
+            response.ok_or_else(|| ForwardError::OutcomeUnknown("response lost".into()))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Three processes on the same drives, each with a third of the slots: to clients they are one.
+//! Three processes share the same drives and hold a third of the slots each. Clients see one store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ use crate::network::{Network, RequestOutcome};
 use crate::uploads::{abort, complete, create, part, parts, try_part, upload};
 
 const NODES: usize = 3;
-/// Names in slots of every node.
+/// Keys that cover the slots of every node.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 struct Nodes {
@@ -55,12 +55,12 @@ impl Nodes {
         nodes
     }
 
-    /// Gives a slot to a node, and everybody hears of it at once.
+    /// Grants a slot to a node and notifies all nodes immediately.
     fn grant(&self, slot: Slot, leaseholder: usize, epoch: u64) {
         (0..NODES).for_each(|node| self.network.apply_grant(node, slot, leaseholder, epoch));
     }
 
-    /// The holder of a key, and another node.
+    /// Returns the leaseholder of a key, and another node.
     fn leaseholder_and_other(&self, name: &str) -> (&Arc<Store>, &Arc<Store>) {
         let leaseholder = slot_of(name).index() % NODES;
         (
@@ -70,7 +70,7 @@ impl Nodes {
     }
 }
 
-/// Each node does something, and the next one sees it.
+/// Pairs each node with the next one, cyclically.
 fn pairs(stores: &[Arc<Store>]) -> impl Iterator<Item = (&Store, &Store)> {
     let next = stores.iter().cycle().skip(1);
     stores.iter().zip(next).map(|(one, next)| (&**one, &**next))
@@ -194,7 +194,8 @@ async fn exactly_one_conditional_write_wins_across_nodes() {
                 .map(|writer| {
                     let store = Arc::clone(&nodes.stores[usize::from(writer) % NODES]);
                     let len = if writer % 2 == 0 { 100 } else { 200 << 10 };
-                    // The same bytes again would have the tag that the others expect.
+                    // Vary the length, because identical content would have the ETag that the other
+                    // writers expect.
                     let bytes = vec![writer; len + round];
                     let put = PutParams {
                         preconditions: preconditions.clone(),
@@ -219,7 +220,7 @@ async fn exactly_one_conditional_write_wins_across_nodes() {
     }
 }
 
-/// Rule 9. Fails if what may have been done is done again: it could replace what came in between.
+/// Rule 9: repeating a request that may have been executed could overwrite a newer write.
 #[tokio::test(start_paused = true)]
 async fn forwarded_request_is_retried_only_if_not_executed() {
     let nodes = Nodes::new(2, 2);
@@ -262,9 +263,13 @@ async fn forwarded_request_is_retried_only_if_not_executed() {
     assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
     assert!(
         (5..6).contains(&started.elapsed().as_secs()),
-        "it does not wait for ever"
+        "retries must time out"
     );
-    assert_eq!(get(other, "a").await.unwrap(), b"2", "reads need no holder");
+    assert_eq!(
+        get(other, "a").await.unwrap(),
+        b"2",
+        "reads need no leaseholder"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -274,7 +279,7 @@ async fn requests_are_rerouted_when_lease_is_lost_or_gained() {
     let owner = slot.index() % NODES;
     let (leaseholder, next) = (&nodes.stores[owner], (owner + 1) % NODES);
     put(leaseholder, "a", b"1").await;
-    // Its drives know of the new holder before it does itself.
+    // The drives learn of the new leaseholder before the old one does.
     (0..NODES).for_each(|node| nodes.network.set_route(node, slot, next, 2));
     nodes.network.apply_grant(next, slot, next, 2);
     put_if_absent(&nodes.stores[next], "a", b"2")
@@ -285,11 +290,11 @@ async fn requests_are_rerouted_when_lease_is_lost_or_gained() {
         put_if_absent(leaseholder, "a", b"3").await,
         Err(Error::PreconditionFailed)
     );
-    assert!(!leaseholder.holds_lease(slot), "deposed");
-    // The same grant again is none: its orders were issued.
+    assert!(!leaseholder.holds_lease(slot), "the lease must be lost");
+    // Replaying the same grant has no effect, because its sequence numbers are used.
     nodes.network.apply_grant(owner, slot, owner, 1);
     assert!(!leaseholder.holds_lease(slot));
-    // Back again: the ledger knows it, and the process a second later.
+    // The lease returns: first in the cluster state, and a second later in the store.
     (0..NODES).for_each(|node| nodes.network.set_route(node, slot, owner, 3));
     nodes.network.apply_grant(next, slot, owner, 3);
     let task = (Arc::clone(leaseholder), Arc::clone(&nodes.stores[next]));
@@ -305,7 +310,7 @@ async fn requests_are_rerouted_when_lease_is_lost_or_gained() {
     assert_eq!(seq.epoch, Epoch::new(0, 3));
 }
 
-/// A row that is on too few drives to be committed, and on one that a reader meets.
+/// The newest record is on too few drives to be committed, but readers see it.
 #[tokio::test(start_paused = true)]
 async fn inconclusive_read_is_forwarded_to_leaseholder() {
     for name in NAMES {
@@ -322,7 +327,7 @@ async fn inconclusive_read_is_forwarded_to_leaseholder() {
         let writing =
             tokio::spawn(async move { try_put(&store, name, &put_params(3), b"new").await });
         sleep(Duration::from_secs(1)).await;
-        // Another one has the slot by now, and the rest of that write never arrives.
+        // The lease moves, so the rest of that write is never stored.
         nodes.grant(slot, (owner + 1) % NODES, 2);
         for reader in &nodes.stores {
             assert_eq!(get(reader, name).await.unwrap(), b"old");
@@ -364,7 +369,7 @@ async fn leaseholder_heals_corruption_found_by_other_node() {
             (0, 1)
         );
         let before = leaseholder.counters().repaired();
-        // Not reached, it is not forgotten.
+        // The key stays queued if the leaseholder is unreachable.
         nodes.network.set_outcomes(|| RequestOutcome::Rejected);
         assert!(other.heal_next().await.unwrap().is_err());
         nodes.network.set_outcomes(|| RequestOutcome::Delivered);
@@ -375,7 +380,7 @@ async fn leaseholder_heals_corruption_found_by_other_node() {
     }
 }
 
-/// Fails if what a holder knew to be lost is whole to the next one, whose recount reads no shard.
+/// The next leaseholder's heal scan reads no shards, and would consider the key healthy.
 #[tokio::test(start_paused = true)]
 async fn lost_version_is_reported_to_next_leaseholder() {
     let nodes = Nodes::new(2, 2);
@@ -389,7 +394,7 @@ async fn lost_version_is_reported_to_next_leaseholder() {
     assert_eq!(
         run_scan(other, HealDepth::Records).await.lost,
         0,
-        "it was not told"
+        "not reported yet"
     );
     leaseholder.queue_remote_unhealed();
     nodes.network.set_outcomes(|| RequestOutcome::Rejected);
@@ -398,10 +403,10 @@ async fn lost_version_is_reported_to_next_leaseholder() {
     assert_eq!(leaseholder.heal_next().await.unwrap().unwrap().lost, 1);
     assert_eq!(run_scan(other, HealDepth::Records).await.lost, 1);
     leaseholder.queue_remote_unhealed();
-    assert_eq!(leaseholder.heal_queue_len(), 0, "it is told once");
+    assert_eq!(leaseholder.heal_queue_len(), 0, "reported only once");
 }
 
-/// Fails if a bad shard is forgotten because its drive was away when heal came.
+/// The drive is offline during the first heal attempt.
 #[tokio::test(start_paused = true)]
 async fn bad_shard_is_healed_after_its_drive_returns() {
     for via_leaseholder in [true, false] {
@@ -419,7 +424,7 @@ async fn bad_shard_is_healed_after_its_drive_returns() {
             if reader.heal_queue_len() > 0 {
                 break drive;
             }
-            assert!(flip_bit(drive, "a", id, 50), "and back: it is not read");
+            assert!(flip_bit(drive, "a", id, 50), "restore the unread shard");
         };
         bad.inject_fault(Fault::Offline);
         assert_eq!(reader.heal_next().await.unwrap().unwrap().repaired, 0);
@@ -431,7 +436,7 @@ async fn bad_shard_is_healed_after_its_drive_returns() {
     }
 }
 
-/// Fails if a drive may vote before the holders of all slots have looked at it.
+/// A drive must not count toward quorum before the leaseholders of all slots have verified it.
 #[tokio::test(start_paused = true)]
 async fn rebuild_requires_heal_scans_of_all_nodes() {
     let nodes = Nodes::new(2, 2);
@@ -448,9 +453,12 @@ async fn rebuild_requires_heal_scans_of_all_nodes() {
         assert!(stats.complete && stats.unhealed == 0, "{stats:?}");
         keys += stats.keys;
         repaired += stats.repaired;
-        assert!(verified_drives(store).await.is_empty(), "it saw a third");
+        assert!(
+            verified_drives(store).await.is_empty(),
+            "one node covers a third"
+        );
     }
-    assert_eq!((keys, repaired), (8, 8), "each by its holder");
+    assert_eq!((keys, repaired), (8, 8), "each key is healed once");
     let drive_indices = async |store: &Store| {
         let verified = store.verified_drives().await;
         let drive_indices: Vec<usize> = verified.iter().map(|drive| drive.drive_index).collect();
@@ -466,9 +474,9 @@ async fn rebuild_requires_heal_scans_of_all_nodes() {
     assert_eq!(
         drive_indices(&nodes.stores[0]).await,
         [0, 2, 3],
-        "it lost all that again"
+        "drive 1 was wiped again"
     );
-    // Another drive sits there: nothing that was found is true of it.
+    // A new admission invalidates the earlier results.
     nodes
         .stores
         .iter()
@@ -477,7 +485,6 @@ async fn rebuild_requires_heal_scans_of_all_nodes() {
     assert!(drive_indices(&nodes.stores[1]).await.is_empty());
 }
 
-/// Fails if a lease is given up because a drive heard of an admission before its holder did.
 #[tokio::test(start_paused = true)]
 async fn lease_survives_when_drive_learns_of_admission_first() {
     let nodes = Nodes::new(2, 2);
@@ -512,7 +519,7 @@ async fn drain_waits_for_writes_on_all_nodes() {
     let started = Instant::now();
     assert_eq!(nodes.stores[0].drain(bucket()).await, Ok(()));
     assert_eq!(started.elapsed().as_secs(), 4);
-    assert!(writing.await.unwrap(), "it was cut off");
+    assert!(writing.await.unwrap(), "the write must time out");
     nodes.network.set_outcomes(|| RequestOutcome::ResponseLost);
     let unconfirmed = nodes.stores[0].drain(bucket()).await;
     assert!(
@@ -520,7 +527,7 @@ async fn drain_waits_for_writes_on_all_nodes() {
         "{unconfirmed:?}"
     );
     nodes.network.set_outcomes(|| RequestOutcome::Delivered);
-    // Nobody has this slot: its last holder may still write.
+    // No node holds this slot, so its previous leaseholder may still commit.
     nodes.network.apply_grant(0, Slot::new(0), 1, 2);
     assert!(nodes.stores[0].drain(bucket()).await.is_err());
     nodes.network.apply_grant(1, Slot::new(0), 1, 2);

@@ -1,4 +1,4 @@
-//! Several pools, each with its own geometry and number of sets: to clients they are one store.
+//! Several pools with different geometries and numbers of sets, which clients see as one store.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl Pools {
         Self([Fixture::new(2, 2), Fixture::new(2, 1), Fixture::new(2, 1)])
     }
 
-    /// A new process that holds nothing yet.
+    /// Starts a store that holds no slot.
     fn store_without_leases(&self, transport: Arc<dyn store::ForwardTransport>) -> Arc<Store> {
         let [one, two, three] = &self.0;
         let sets = vec![one.set_config(0), two.set_config(1), three.set_config(1)];
@@ -55,7 +55,7 @@ impl Pools {
         store
     }
 
-    /// The set that holds a key, and that no other does.
+    /// Returns the set that has a key, and asserts that no other set does.
     async fn set_of(&self, name: &str) -> usize {
         let mut found = Vec::new();
         for (number, set) in self.0.iter().enumerate() {
@@ -114,7 +114,7 @@ async fn keys_are_stored_in_their_slots_pool() {
     assert!(list_keys(&store).await.is_empty());
 }
 
-/// Fails if it lists what it has: a bucket would seem empty.
+/// A partial listing could make a bucket look empty.
 #[tokio::test(start_paused = true)]
 async fn listing_fails_on_node_that_lacks_pool_in_use() {
     let pools = Pools::new();
@@ -208,7 +208,7 @@ async fn every_pool_is_healed_and_scrubbed_and_its_drives_replaced() {
         let set = &pools.0[pools.set_of(name).await];
         damaged += u64::from(flip_bit(&set.drives[1], name, id, 50));
     }
-    assert_eq!(damaged, 30, "all but those without bytes");
+    assert_eq!(damaged, 30, "all non-empty objects");
     assert_eq!(run_scan(&store, HealDepth::Shards).await.repaired, damaged);
     for set in &pools.0 {
         set.drives[2].wipe();
@@ -228,7 +228,6 @@ async fn every_pool_is_healed_and_scrubbed_and_its_drives_replaced() {
     assert!(run_scan(&store, HealDepth::Shards).await.is_healed());
 }
 
-/// Fails if one pool needs another one for anything.
 #[tokio::test(start_paused = true)]
 async fn offline_pool_does_not_affect_keys_in_other_pools() {
     let pools = Pools::new();
@@ -262,7 +261,7 @@ async fn offline_pool_does_not_affect_keys_in_other_pools() {
     let list = store.list(&list_request("", None, 10)).await;
     assert!(
         matches!(list, Err(Error::Unavailable(_))),
-        "less than the truth"
+        "a partial listing must fail"
     );
 }
 
@@ -292,7 +291,7 @@ async fn all_nodes_resolve_key_to_same_pool() {
     }
 }
 
-/// Fails if bytes are looked for on drives of a pool that never got them.
+/// Shard files that were staged in the wrong pool cannot be committed.
 #[tokio::test(start_paused = true)]
 async fn leaseholder_accepts_only_inline_writes_staged_for_wrong_pool() {
     let (pools, network) = (Pools::new(), Network::new());
@@ -319,7 +318,7 @@ async fn leaseholder_accepts_only_inline_writes_staged_for_wrong_pool() {
     assert!(get(&stores[0], &name).await == Ok(large));
 }
 
-/// Fails if a pool that has not begun, or was emptied and is gone, holds up the others.
+/// Covers pending and decommissioned pools.
 #[tokio::test(start_paused = true)]
 async fn unused_offline_pool_blocks_nothing() {
     let pools = Pools::new();
@@ -337,7 +336,7 @@ async fn unused_offline_pool_blocks_nothing() {
     assert!(!run_scan(&store, HealDepth::Records).await.complete);
 }
 
-/// Fails if a set is told by its place among those that a process knows.
+/// Messages must identify sets by their global ID and not by a local index.
 #[tokio::test(start_paused = true)]
 async fn nodes_with_different_pools_agree_on_set_ids() {
     let (pools, network) = (Pools::new(), Network::new());

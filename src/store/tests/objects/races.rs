@@ -1,14 +1,15 @@
-//! Two holders at once over four real drives, and every way to lose as a switch that is caught.
+//! Races two leaseholders on real drives, and checks that protocol mutants are caught.
 //!
-//! Each round, two processes hold the same slot under different epochs and serve clients of one
-//! key, over messages that are late, lost, or kept from a drive. Then one may die, and a third
-//! reads: with all drives, and with each one away. What every client was told must be
-//! linearizable, which says that an acknowledged write is there, that `If-None-Match` has one
-//! winner, and that nothing flips. Ways 2, 9, 11 and 12 are decisions of `quorum` or of a router,
-//! which its own model leaves out; for 5, 6 and 7 a drive is replaced meanwhile: see `replaced`.
+//! In each round, two processes hold the same slot under different epochs and serve clients of one
+//! key, with delayed messages and partitions. Either may then crash, and a third process reads with
+//! all drives online and with each one offline. The clients' history must be linearizable:
+//! acknowledged writes persist, `If-None-Match` has one winner, and reads never go back.
 //!
-//! A round's number is its seed, as far as threads and disks let it repeat itself. More rounds, or
-//! others, with `SARSEN_CONTEST_ROUNDS` and `SARSEN_CONTEST_FROM`.
+//! Counterexamples 2, 9, 11 and 12 concern `quorum` or routing, and are mutants of that crate's
+//! model. `drive_replacement` covers 5, 6 and 7.
+//!
+//! The round number is the seed, although threads and disks add nondeterminism.
+//! `SARSEN_CONTEST_ROUNDS` and `SARSEN_CONTEST_FROM` select other rounds.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -32,19 +33,18 @@ use crate::fixture::{
 use crate::linear::{ClientOp, Event, is_linearizable};
 use crate::schedule::{Schedule, Sender};
 
-/// Rounds without a switch.
+/// The number of rounds without a mutant.
 const DEFAULT_ROUNDS: u64 = 40;
-/// More rounds than any switch needs until it is caught.
+/// Every mutant must be caught within this many rounds.
 const MAX_MUTANT_ROUNDS: u64 = 600;
-/// So often a read is tried with all drives there.
+/// How often the final read is attempted with all drives online.
 const MAX_READ_ATTEMPTS: usize = 100;
-/// How long clients wait.
 const TIMEOUTS: ClientTimeouts = ClientTimeouts {
     writes: Duration::from_millis(150),
     reads: Duration::from_millis(600),
 };
 
-/// Real drives in a directory of their own.
+/// Real drives in a temporary directory.
 pub(crate) struct Harness {
     dir: PathBuf,
     pub(crate) drives: Vec<Arc<DriveBay>>,
@@ -54,12 +54,12 @@ pub(crate) struct Harness {
 impl Drop for Harness {
     fn drop(&mut self) {
         self.drives.clear();
-        // The system's temporary directory is nobody's loss.
+        // A leftover temporary directory is harmless.
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// What the ledger says when a holder comes.
+/// The cluster state with which a leaseholder starts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grant {
     pub(crate) epoch: u64,
@@ -78,7 +78,7 @@ impl Harness {
         };
         let open =
             |drive_index| harness.format_drive(drive_index, drive_index + 1, RebuildState::InSync);
-        // Side by side: a drive syncs its many directories.
+        // Format in parallel, because each drive syncs many directories.
         harness.drives = std::thread::scope(|scope| {
             let opening =
                 (0..data + parity).map(|drive_index| scope.spawn(move || open(drive_index)));
@@ -89,7 +89,7 @@ impl Harness {
         harness
     }
 
-    /// A drive of that number and standing that was never written to.
+    /// Formats and opens an empty drive with the initial state `fresh`.
     pub(crate) fn format_drive(
         &self,
         drive_index: u8,
@@ -116,7 +116,7 @@ impl Harness {
         self.start_leaseholder(grant, mutant, seed, None)
     }
 
-    /// A process that holds all slots.
+    /// Starts a process that holds all slots.
     pub(crate) fn start_leaseholder(
         &self,
         Grant { epoch, membership }: Grant,
@@ -130,7 +130,7 @@ impl Harness {
         leaseholder
     }
 
-    /// A process that holds nothing yet.
+    /// Starts a process that holds no slot.
     pub(crate) fn start_process(
         &self,
         membership: u64,
@@ -176,7 +176,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// What it sent and did not arrive yet never will.
+    /// Drops all of the process's messages in flight.
     pub(crate) fn crash(&self) {
         self.dead.store(true, Ordering::SeqCst);
     }
@@ -191,21 +191,21 @@ impl Process {
 /// How long clients wait.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClientTimeouts {
-    /// For a write. What its client then does not know may still happen.
+    /// A write that times out may still take effect.
     pub(crate) writes: Duration,
     pub(crate) reads: Duration,
 }
 
-/// Whether a write may be told of damage.
+/// Whether a write may fail with [`Error::Damaged`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DamagePolicy {
     Never,
-    /// A drive goes: what was found on it and is to be finished may then have too few shards. It was
-    /// never committed; the next touch finds it void.
+    /// When a drive is removed, an interrupted write that is being completed may have too few
+    /// shards. It never committed, so the next recovery read finds it void.
     Transient,
 }
 
-/// One key in one round: the line of time of what its clients do.
+/// The client operations on one key in one round.
 pub(crate) struct KeyHistory {
     pub(crate) key: String,
     timeouts: ClientTimeouts,
@@ -215,18 +215,19 @@ pub(crate) struct KeyHistory {
     events: Mutex<Vec<Event>>,
 }
 
-/// The bytes of a value: one in four has files of its own, the others ride in the log.
+/// Returns the object content for a value. One in four needs shard files, and the others are
+/// inline.
 fn encode_value(value: u64) -> Vec<u8> {
     let repeated = if value.is_multiple_of(4) { 20_000 } else { 8 };
     value.to_le_bytes().repeat(repeated)
 }
 
 fn decode_value(bytes: &[u8]) -> Result<u64, String> {
-    let first = bytes.first_chunk().ok_or("an object of no bytes")?;
+    let first = bytes.first_chunk().ok_or("object is too short")?;
     let value = u64::from_le_bytes(*first);
     match encode_value(value) == bytes {
         true => Ok(value),
-        false => Err(format!("{value} is not whole")),
+        false => Err(format!("content of value {value} is corrupt")),
     }
 }
 
@@ -242,7 +243,7 @@ impl KeyHistory {
         }
     }
 
-    /// What was there before.
+    /// Writes and records the initial value.
     pub(crate) async fn write_initial(&self, store: &Store) {
         let started = self.now();
         put(store, &self.key, &encode_value(0)).await;
@@ -250,12 +251,12 @@ impl KeyHistory {
         self.events.lock().push(Event { op, started, ended });
     }
 
-    /// Whether some order explains what was told.
+    /// Fails if the recorded history is not linearizable.
     pub(crate) fn check_linearizable(&self) -> Result<(), String> {
         let events = self.events.lock();
         match is_linearizable(&events) {
             true => Ok(()),
-            false => Err(format!("no order explains what was told: {events:#?}")),
+            false => Err(format!("history is not linearizable: {events:#?}")),
         }
     }
 
@@ -263,7 +264,7 @@ impl KeyHistory {
         self.clock.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// Does one operation and writes down what was told.
+    /// Runs one operation and records its result.
     pub(crate) async fn run_op(&self, store: &Store, choice: u64) -> Result<(), String> {
         let value = self.values.fetch_add(1, Ordering::SeqCst);
         let (bytes, started) = (encode_value(value), self.now());
@@ -308,7 +309,7 @@ impl KeyHistory {
         }
     }
 
-    /// Reads; `false` if nobody would say.
+    /// Reads the key and records the result. Returns `false` if the key was unavailable.
     pub(crate) async fn read(&self, store: &Store) -> Result<bool, String> {
         let started = self.now();
         let seen = match timeout(self.timeouts.reads, get_with_retry(store, &self.key)).await {
@@ -323,11 +324,10 @@ impl KeyHistory {
     }
 }
 
-/// How often a version is looked for whose bytes go between its being found and read.
+/// How often a version is looked up if its data disappears before it is read.
 const MAX_LOOKUPS: usize = 4;
 
-/// Reads as the door does: a version that was replaced after it was found has lost its bytes and not
-/// damaged them.
+/// Reads like the S3 handler, which retries because a concurrently replaced version looks damaged.
 async fn get_with_retry(store: &Store, key: &str) -> Result<Vec<u8>, Error> {
     let mut before = None;
     for _ in 1..MAX_LOOKUPS {
@@ -339,7 +339,7 @@ async fn get_with_retry(store: &Store, key: &str) -> Result<Vec<u8>, Error> {
         match read.await {
             Ok((seq, Err(Error::Damaged))) if before != Some(seq) => before = Some(seq),
             Ok((_, bytes)) => return bytes,
-            // Its row went, before it could be read.
+            // The record was removed before it could be read.
             Err(Error::Damaged) => {}
             Err(error) => return Err(error),
         }
@@ -347,7 +347,7 @@ async fn get_with_retry(store: &Store, key: &str) -> Result<Vec<u8>, Error> {
     get(store, key).await
 }
 
-/// One contest over one key. Says what went wrong.
+/// Runs one race on one key. The error describes the violation.
 async fn round(harness: &Harness, number: u64, mutant: Option<Mutant>) -> Result<(), String> {
     let mut rng = (number + 1).wrapping_mul(0x2545_f491_4f6c_dd1d) | 1;
     let history = Arc::new(KeyHistory::new(
@@ -389,7 +389,7 @@ async fn round(harness: &Harness, number: u64, mutant: Option<Mutant>) -> Result
     history.check_linearizable()
 }
 
-/// Waits until the clients of two holders are done. Then these may die.
+/// Waits for all clients, then randomly crashes the leaseholders.
 pub(crate) async fn join_clients(
     mut clients: JoinSet<Result<(), String>>,
     older: &Process,
@@ -408,8 +408,8 @@ pub(crate) async fn join_clients(
     Ok(())
 }
 
-/// A third holder reads: first with one drive away or with all, then with each one away, then
-/// with all, when it must be told.
+/// Reads through a third leaseholder: with one or no drive offline, then with each drive offline in
+/// turn, and finally with all drives, which must succeed.
 async fn run_final_reads(
     harness: &Harness,
     history: &KeyHistory,
@@ -430,17 +430,17 @@ async fn run_final_reads(
             last.set_partitioned(drive_index, false);
         }
     }
-    // What could not be finished with a drive away is sent to it again in a while.
+    // A commit that stalled while a drive was offline is retried after a delay.
     for _ in 0..MAX_READ_ATTEMPTS {
         if history.read(&last.store).await? {
             return Ok(());
         }
         sleep(TIMEOUTS.writes).await;
     }
-    Err("no read with all drives is answered".to_owned())
+    Err("key stays unavailable with all drives online".to_owned())
 }
 
-/// Rounds on the same drives until something is wrong.
+/// Runs rounds on the same drives and returns the first violation.
 fn find_violation(
     data: u8,
     parity: u8,
@@ -451,8 +451,8 @@ fn find_violation(
     rounds.find_map(|number| run_round(number, round(&harness, number, mutant)))
 }
 
-/// Plays a round, and says what went wrong in it. What is left under way at its end is dropped with its
-/// runtime.
+/// Runs a round on its own runtime and returns its violation, if any. Unfinished tasks are dropped
+/// with the runtime.
 pub(crate) fn run_round(
     number: u64,
     round: impl Future<Output = Result<(), String>>,
@@ -467,10 +467,7 @@ pub(crate) fn run_round(
     violation.map(|message| (number, message))
 }
 
-#[expect(
-    clippy::print_stdout,
-    reason = "how fast it is caught is part of the result"
-)]
+#[expect(clippy::print_stdout, reason = "reports how many rounds were needed")]
 pub(crate) fn report(mutant: Mutant, found: Option<(u64, String)>) {
     let (number, message) = found.unwrap_or_else(|| panic!("{mutant:?} was not caught"));
     let message = message.lines().next().unwrap_or_default();
@@ -484,14 +481,14 @@ fn assert_caught(data: u8, parity: u8, mutant: Mutant) {
     );
 }
 
-/// The rounds to be played without a switch: these, or those that the environment asks for.
+/// Returns the rounds to run without a mutant, which the environment can override.
 pub(crate) fn rounds(default: u64) -> Range<u64> {
     let from_env = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let from = from_env("SARSEN_CONTEST_FROM").unwrap_or(0);
     from..from + from_env("SARSEN_CONTEST_ROUNDS").unwrap_or(default)
 }
 
-/// Two holders on real drives are one to their clients.
+/// Asserts that no round without a mutant has a violation.
 fn assert_linearizable(data: u8, parity: u8) {
     if let Some((number, message)) = find_violation(data, parity, None, rounds(DEFAULT_ROUNDS)) {
         panic!("round {number}: {message}");

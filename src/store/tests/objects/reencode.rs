@@ -1,4 +1,4 @@
-//! Versions for whose code too few drives are left, though enough shards are.
+//! Versions that are still readable, but have too few drives left to commit in their geometry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::fixture::{
 
 const SIZES: [usize; 3] = [3, 100_000, 3 << 20];
 
-/// Fails if what was acknowledged just before a drive and its holder went waits for the drive.
+/// A drive and the leaseholder fail just after the acknowledgement.
 #[tokio::test(start_paused = true)]
 async fn unmarked_version_is_reencoded_and_read_with_drive_offline() {
     for size in SIZES {
@@ -35,7 +35,7 @@ async fn unmarked_version_is_reencoded_and_read_with_drive_offline() {
     }
 }
 
-/// Fails if a download ends with the shards that it began with, or goes on with those of another object.
+/// The download must switch to the new shards, but never to those of an overwrite.
 #[tokio::test(start_paused = true)]
 async fn download_continues_after_version_is_reencoded() {
     for overwritten in [false, true] {
@@ -63,8 +63,7 @@ async fn download_continues_after_version_is_reencoded() {
     }
 }
 
-/// Fails if a write waits for the return of a drive that went while it was on its way. In real time: bytes
-/// are hashed by threads that no paused clock waits for.
+/// Runs in real time, because a paused clock does not wait for hashing threads.
 #[tokio::test]
 async fn write_succeeds_when_drive_fails_during_commit() {
     for size in SIZES {
@@ -77,7 +76,7 @@ async fn write_succeeds_when_drive_fails_during_commit() {
                 async move { try_put(&store, "k", &put_params(size), &content(size, 2)).await },
             )
         };
-        // The others have it.
+        // Wait until the other drives have the record.
         while headers(&fixture.drives[0], "k").await.is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -94,7 +93,6 @@ async fn write_succeeds_when_drive_fails_during_commit() {
     }
 }
 
-/// Fails if a commit keeps its key for ever when too few of its shard files are left to end it.
 #[tokio::test]
 async fn commit_releases_key_when_staged_files_are_lost() {
     let (fixture, bytes) = (Fixture::new(3, 1), content(3 << 20, 2));
@@ -107,7 +105,7 @@ async fn commit_releases_key_when_staged_files_are_lost() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         for drive in restarted {
-            // All that it has is what it staged.
+            // The drive contains only the staged file.
             drive.wipe();
             drive.clear_fault(Fault::LateCommits);
         }
@@ -120,7 +118,7 @@ async fn commit_releases_key_when_staged_files_are_lost() {
     put(&store, "k", b"after").await;
 }
 
-/// Fails if a commit outlives its lease because it asks none but drives that are away.
+/// The commit retries only offline drives, so no drive can report the newer fence.
 #[tokio::test(start_paused = true)]
 async fn commit_without_quorum_ends_when_lease_changes() {
     let fixture = Fixture::new(2, 2);
@@ -138,7 +136,7 @@ async fn commit_without_quorum_ends_when_lease_changes() {
     };
     let (written, ()) = tokio::join!(try_put(&store, "k", &request, b"abc"), fail_drives);
     assert!(
-        format!("{written:?}").contains("another holder"),
+        format!("{written:?}").contains("moved to another node"),
         "{written:?}"
     );
 }

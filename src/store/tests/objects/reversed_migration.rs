@@ -1,4 +1,4 @@
-//! Lists while a slot has turned back, and its earlier mover has not heard of that.
+//! Listings after a migration was reversed without the previous leaseholder's knowledge.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,8 @@ fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, migrating_from: Opti
     store
 }
 
-/// The key leaves the first pool after the second was scanned, and before the first is. Fails if its tombstone there is
-/// taken for the last word, or is collected.
+/// The key leaves the first pool after the second was scanned, and before the first is. Its
+/// tombstone there must be neither treated as final nor collected.
 #[tokio::test(start_paused = true)]
 async fn listing_includes_key_moved_by_stale_leaseholder() {
     let (first, second) = (Fixture::new(2, 2), Fixture::new(2, 2));
@@ -46,7 +46,7 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
         ..first.set_config(0)
     };
     let lister = start_store(vec![slow, second.set_config(1)], 3, 0, Some(1));
-    // As the end of a bucket asks.
+    // The request that bucket deletion uses.
     let request = VersionsRequest {
         keys: list_request("", None, 1),
         after_version: None,

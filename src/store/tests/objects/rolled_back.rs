@@ -1,5 +1,5 @@
-//! A drive that lost its newest writes, as one does that is restored from a copy: it joins, and holds
-//! again what was taken away since.
+//! A drive loses its newest writes, as when it is restored from a backup. It starts rebuilding with
+//! records that were deleted since.
 
 use drive::Fault;
 use store::{Error, HealDepth, PutParams, Store, Versioning};
@@ -10,7 +10,7 @@ use crate::fixture::{
 use crate::heal_scan::{run_scan, verified_drives};
 use crate::uploads::{complete, create, part};
 
-/// Deletes a version for good, and gives a drive back what it had before.
+/// Deletes a version, collects its tombstone and rolls one drive back to before the deletion.
 async fn delete_and_roll_back(fixture: &Fixture, store: &Store, delete: impl AsyncFnOnce()) {
     quiesce().await;
     fixture.drives[2].inject_fault(Fault::IgnoreSync);
@@ -28,12 +28,12 @@ async fn delete_and_roll_back(fixture: &Fixture, store: &Store, delete: impl Asy
     fixture.drives[2].clear_fault(Fault::IgnoreSync);
 }
 
-/// The drive votes once nothing is left of it.
+/// Rebuilds the drive, which must not finish until the stale records are discarded.
 async fn rebuild(fixture: &Fixture, store: &Store) {
     fixture.drives[2].inject_fault(Fault::DiscardError);
     assert!(
         !verified_drives(store).await.contains(&2),
-        "nothing is taken away"
+        "stale records remain"
     );
     fixture.drives[2].clear_fault(Fault::DiscardError);
     run_scan(store, HealDepth::Records).await;
@@ -56,7 +56,7 @@ async fn rolled_back_drive_does_not_resurrect_object() {
         assert_eq!(
             get(&store, "k").await,
             Err(Error::NoSuchKey),
-            "{data}+{parity}: joining"
+            "{data}+{parity}: rebuilding"
         );
         rebuild(&fixture, &store).await;
         assert_eq!(
@@ -80,12 +80,12 @@ async fn rolled_back_drive_does_not_resurrect_multipart_object() {
             .unwrap();
     };
     delete_and_roll_back(&fixture, &store, delete).await;
-    assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey), "joining");
+    assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey), "rebuilding");
     rebuild(&fixture, &store).await;
     assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey), "voting");
 }
 
-/// The version after it names it as the one before.
+/// The next version names the deleted one as its predecessor.
 #[tokio::test(start_paused = true)]
 async fn rolled_back_drive_does_not_resurrect_older_version() {
     let fixture = Fixture::new(2, 2);
@@ -103,7 +103,7 @@ async fn rolled_back_drive_does_not_resurrect_older_version() {
     delete_and_roll_back(&fixture, &store, delete).await;
     assert!(
         get_version(&store, "k", Some(deleted)).await == Err(Error::NoSuchVersion),
-        "joining"
+        "rebuilding"
     );
     rebuild(&fixture, &store).await;
     assert!(

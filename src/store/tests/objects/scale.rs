@@ -1,4 +1,4 @@
-//! What must not cost more, or be overlooked, because there is much of it.
+//! Cost and correctness with many keys, versions or tombstones.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! The course of a contest in which a drive is replaced: how far that is, and which commits wait
-//! for it. Chance alone would seldom bring a message between a drive and its successor; so each
-//! holder has a plan for each key.
+//! Schedules the delivery of commits around a drive replacement.
+//!
+//! Random delays would rarely keep a message in flight across the replacement, so each leaseholder
+//! has a delivery plan for each key.
 
 use std::time::Duration;
 
@@ -10,20 +11,20 @@ use tokio::time::{sleep, timeout};
 
 use crate::drive_link::next_random;
 
-/// How far it is.
+/// The progress of a drive replacement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// Nobody competes yet.
+    /// No client has started.
     Setup,
-    /// The drive is there, or just gone.
+    /// The old drive is attached, or was just removed.
     Racing,
-    /// Its successor has its seat.
+    /// The replacement is attached.
     Attached,
-    /// The successor votes, or its rebuild is left to the last holder.
+    /// The replacement is rebuilt, or its rebuild is left to the last leaseholder.
     Finished,
 }
 
-/// Who sends a commit.
+/// The leaseholder that sends a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
     Older,
@@ -31,41 +32,41 @@ pub(crate) enum Sender {
     Last,
 }
 
-/// What a commit waits for.
+/// When a commit is delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
     Immediate,
     AfterAttach,
-    /// A while longer, so that it comes after what waited for that.
+    /// Later than `AfterAttach`.
     LateAfterAttach,
     AfterFinish,
-    /// It never comes, which its sender is told when the successor is there.
+    /// Never. The sender gets an error once the replacement is attached.
     Lost,
 }
 
-/// When the newer holder takes over.
+/// When the newer leaseholder takes over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TakeOver {
-    /// While the drive is still there.
+    /// While the old drive is still attached.
     Before,
-    /// When its successor votes.
+    /// After the replacement is rebuilt.
     After,
 }
 
-/// No commit waits longer: the rebuild may itself wait for one.
+/// Limits every delay, because the rebuild may itself be waiting for the commit.
 const MAX_DELAY: Duration = Duration::from_millis(500);
-/// The while longer.
+/// The additional delay of [`Delivery::LateAfterAttach`].
 const EXTRA_DELAY: Duration = Duration::from_millis(6);
 
-/// What one key's clients and messages do.
+/// The workload and delivery plan of one key.
 pub(crate) struct KeyPlan {
-    /// Whether there is something at the beginning.
+    /// Whether the key exists initially.
     pub(crate) stored: bool,
-    /// Whether the first thing that every client does is to write if there is nothing.
+    /// Whether every client starts with an `If-None-Match: *` write.
     pub(crate) contended: bool,
-    /// Whether a holder has one client, which does one thing: what is lost is not written over.
+    /// Whether each leaseholder runs only one operation, so that no overwrite hides a lost write.
     pub(crate) single_op: bool,
-    /// By place.
+    /// Indexed by drive.
     older: Vec<Delivery>,
     newer: Vec<Delivery>,
 }
@@ -73,7 +74,7 @@ pub(crate) struct KeyPlan {
 /// The plan of one round.
 pub(crate) struct Schedule {
     phase: watch::Sender<Phase>,
-    /// The place of the drive that goes.
+    /// The index of the drive that is replaced.
     pub(crate) replaced_drive: u8,
     pub(crate) take_over: TakeOver,
     /// By key: the first key's name is `0`.
@@ -82,7 +83,8 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub(crate) fn new(rng: &mut u64, drives: u8, keys: u64) -> Self {
-        // The places that a holder asks first are the ones whose loss tells most.
+        // Prefer the drives that a leaseholder queries first, whose loss is most likely to expose a
+        // bug.
         let candidates = match next_random(rng) % 4 {
             0 => drives,
             _ => 2,
@@ -105,7 +107,7 @@ impl Schedule {
         self.phase.send_replace(phase);
     }
 
-    /// What a commit that is sent now has to wait for.
+    /// Returns the delivery of a commit that is sent now.
     pub(crate) fn delivery(
         &self,
         sender: Sender,
@@ -124,7 +126,7 @@ impl Schedule {
         }
     }
 
-    /// Waits; `false` if the commit is lost.
+    /// Waits until the commit is due. Returns `false` if it is lost.
     pub(crate) async fn wait_for_delivery(&self, delivery: Delivery) -> bool {
         let until = match delivery {
             Delivery::Immediate => return true,
@@ -133,7 +135,7 @@ impl Schedule {
         };
         let mut phase = self.phase.subscribe();
         let reached = timeout(MAX_DELAY, phase.wait_for(|phase| *phase >= until));
-        // Held too long, it is let go.
+        // On timeout, continue anyway.
         let _ = reached.await.is_ok();
         if delivery == Delivery::LateAfterAttach {
             sleep(EXTRA_DELAY).await;
@@ -153,7 +155,7 @@ fn random_plan(rng: &mut u64, take_over: TakeOver, replaced_drive: u8, drives: u
     ];
     let mut draw = |usual: [Delivery; 2]| -> Vec<Delivery> {
         let kind = next_random(rng) % 4;
-        // Not what goes to the drive that goes: one of those after it.
+        // Lose the messages to one of the other drives. Drawing the replaced drive loses none.
         let lost = match next_random(rng) % 4 {
             0 => replaced_drive,
             after => (replaced_drive + u8::try_from(after).unwrap()) % drives,
@@ -168,14 +170,14 @@ fn random_plan(rng: &mut u64, take_over: TakeOver, replaced_drive: u8, drives: u
         (0..drives).map(&mut delivery).collect()
     };
     let (older, newer) = match take_over {
-        // What the older holder sends comes between the drive and its successor, and what the newer
-        // one decided before that comes after it.
+        // The older leaseholder's commits arrive just after the replacement. Those of the newer one
+        // were decided before that, but arrive later.
         TakeOver::Before => (
             draw([Delivery::AfterAttach, Delivery::AfterAttach]),
             draw([Delivery::LateAfterAttach, Delivery::LateAfterAttach]),
         ),
-        // Only the drive that goes has what the older holder sends, until its successor votes. What
-        // was there before would keep the rebuild waiting for that.
+        // Until the rebuild ends, only the replaced drive receives the older leaseholder's commits.
+        // For an existing key, the rebuild would have to wait for them.
         TakeOver::After if !stored => (
             draw([Delivery::Immediate, Delivery::AfterFinish]),
             draw([Delivery::Immediate, Delivery::Immediate]),

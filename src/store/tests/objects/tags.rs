@@ -1,4 +1,4 @@
-//! Changes of tags: a new order of the same version and the same bytes.
+//! Tag updates, which commit the same version and data under a new sequence number.
 
 use drive::Fault;
 use store::{Error, HealDepth, PutParams, Store, Versioning};
@@ -73,7 +73,7 @@ async fn drive_that_missed_tag_update_is_healed_and_keeps_its_shard() {
             tag(&store, None, "new").await.unwrap();
             quiesce().await;
             fixture.drives[offline].clear_fault(Fault::Offline);
-            // Whoever reads, the drive that is behind shows nobody the old tags.
+            // The stale drive never causes a read to return the old tags.
             assert_eq!(
                 tags(&fixture.store(2)).await,
                 pairs("new"),
@@ -90,7 +90,7 @@ async fn drive_that_missed_tag_update_is_healed_and_keeps_its_shard() {
             for drive in &fixture.drives {
                 assert_eq!(newest(&headers(drive, "k").await), header);
             }
-            // The shard of the drive that was away counts: two others go.
+            // Take two other drives offline, so that the healed drive's shard is needed.
             for other in (0..4).filter(|drive_index| *drive_index != offline).take(2) {
                 fixture.drives[other].inject_fault(Fault::Offline);
             }
@@ -104,8 +104,8 @@ async fn drive_that_missed_tag_update_is_healed_and_keeps_its_shard() {
     }
 }
 
-/// Written without one drive, and changed without another: the first one gets its shard before
-/// the change is ordered, since a commit that has begun must be able to end.
+/// One drive misses the write, and another the update. The first gets its shard before the update
+/// is sequenced, because a started commit must be able to finish.
 #[tokio::test(start_paused = true)]
 async fn tag_update_rebuilds_shard_needed_for_quorum() {
     for size in SIZES {

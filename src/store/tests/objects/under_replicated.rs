@@ -1,4 +1,4 @@
-//! Versions that were acknowledged without all of their shards, and drives that are to go for a while.
+//! Tracking of versions that were acknowledged without all their shards, for safe node stops.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::uploads::{complete, create, part};
 
 const SIZE: usize = 300 << 10;
 
-/// Writes while the last drive of 4+2 keeps all waiting: it is left out.
+/// Runs `write` while the last drive of a 4+2 set stalls, so that it gets no shard.
 async fn with_last_drive_stalled<T>(fixture: &Fixture, write: impl Future<Output = T>) -> T {
     fixture.drives[5].inject_fault(Fault::Stall);
     let written = write.await;
@@ -23,7 +23,7 @@ fn depends_on(store: &Store, drive_indices: &[usize]) -> bool {
     store.depends_on_drives(|_, drive_index| drive_indices.contains(&drive_index))
 }
 
-/// Whether it can be read while the first two drives are away.
+/// Returns whether `k` is readable while the first two drives are offline.
 async fn survives_two_offline(fixture: &Fixture, store: &Store) -> bool {
     let two = &fixture.drives[..2];
     two.iter()
@@ -57,7 +57,10 @@ async fn version_is_ignored_while_drive_is_offline_and_healed_on_return() {
     with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
     fixture.drives[5].inject_fault(Fault::Offline);
     assert!(!store.has_under_replicated(), "heal can do nothing");
-    assert!(store.heal_next().await.is_none(), "its hint is given up");
+    assert!(
+        store.heal_next().await.is_none(),
+        "the queue entry is dropped"
+    );
     fixture.drives[5].clear_fault(Fault::Offline);
     assert!(depends_on(&store, &[0, 1]));
     store.wait_for_heal_work().await;
@@ -96,7 +99,10 @@ async fn version_healed_by_scan_is_no_longer_tracked() {
     let store = fixture.store(1);
     with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
     fixture.drives[5].inject_fault(Fault::Offline);
-    assert!(store.heal_next().await.is_none(), "its hint is given up");
+    assert!(
+        store.heal_next().await.is_none(),
+        "the queue entry is dropped"
+    );
     fixture.drives[5].clear_fault(Fault::Offline);
     let mut scan = store.heal_scan(HealDepth::Records, None);
     while scan.step().await {}

@@ -1,4 +1,4 @@
-//! The process ends at every step of an upload's end, on any number of drives.
+//! Crashes the process after every single-drive write of a completion or abort.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,11 +18,11 @@ use crate::fixture::{
 use crate::heal_scan::run_scan;
 use crate::uploads::{abort, complete, create, etag, files, now, part, parts, try_part, upload};
 
-/// A drive that answers until so many writes were made on all drives together.
+/// A drive that fails all requests once the write budget, which all drives share, is used up.
 struct CrashingDrive {
     drive: MemoryDrive,
     write_budget: Arc<AtomicUsize>,
-    /// Commits that reach it after that: they were sent already.
+    /// The number of commits that still arrive after the crash, because they were in flight.
     late_commits: AtomicUsize,
 }
 
@@ -34,7 +34,7 @@ impl CrashingDrive {
     }
 }
 
-/// Takes one away, if there is one.
+/// Decrements `counter` and returns `true`, unless it is zero.
 fn try_decrement(counter: &AtomicUsize) -> bool {
     let decrement = |counter: usize| counter.checked_sub(1);
     counter
@@ -44,7 +44,7 @@ fn try_decrement(counter: &AtomicUsize) -> bool {
 
 macro_rules! fused {
     ($self:ident, $call:expr) => {
-        $self.burnt().unwrap_or_else(|| $call)
+        $self.crash_reply().unwrap_or_else(|| $call)
     };
 }
 
@@ -95,7 +95,8 @@ impl Drive for CrashingDrive {
     }
 }
 
-/// A process that ends after so many writes. One more commit reaches each of these drives.
+/// Returns a store that crashes after `writes` drive writes, and its remaining budget. One more
+/// commit reaches each drive in `late`.
 pub(crate) fn crashing_store(
     fixture: &Fixture,
     epoch: u64,
@@ -109,7 +110,7 @@ pub(crate) fn crashing_store(
     (store, write_budget)
 }
 
-/// A set of such a process, in a pool of that number.
+/// Returns a set of crashing drives as a member of `pool`.
 pub(crate) fn crashing_set(
     fixture: &Fixture,
     pool: u16,
@@ -148,7 +149,7 @@ struct Case {
 }
 
 impl Case {
-    /// Three parts, of which the second is not named in the end, over an older object.
+    /// Uploads three parts to an existing key. The completion will omit the second.
     async fn new() -> Self {
         let fixture = Fixture::new(2, 2);
         let store = fixture.store(1);
@@ -169,7 +170,7 @@ impl Case {
         }
     }
 
-    /// A client that asks again, as the door does for it.
+    /// Retries the completion as the S3 handler does.
     async fn retry(&self, store: &Store) -> Result<(), Error> {
         for _ in 0..2 {
             match upload(store, "k", self.id).await {
@@ -191,7 +192,8 @@ impl Case {
         Err(Error::NoSuchUpload)
     }
 
-    /// Everything is whole, and only what is needed is left.
+    /// Checks that the store heals, the object has an `allowed` value, and no unreferenced file
+    /// remains.
     async fn check(&self, store: &Store, allowed: &[&[u8]], label: &str) {
         quiesce().await;
         for _ in 0..3 {
@@ -223,7 +225,7 @@ async fn interrupted_completion_is_atomic_and_retryable() {
         AfterCrash::Abort,
         AfterCrash::DeleteAndRetry,
     ];
-    // A read quorum need not meet the last drive.
+    // A read quorum may miss the last drive.
     let cases = all.map(|action| [(action, [].as_slice()), (action, &[3])]);
     for (action, late) in cases.into_iter().flatten() {
         let mut writes = 0;
@@ -249,7 +251,7 @@ async fn interrupted_completion_is_atomic_and_retryable() {
             let (old, new) = (b"old".as_slice(), case.content.as_slice());
             let mut allowed = vec![new];
             match action {
-                // What was cut off may yet become visible, once.
+                // The interrupted completion may still take effect.
                 AfterCrash::Nothing if before == old => allowed.push(old),
                 AfterCrash::Nothing => {}
                 AfterCrash::Retry => assert_eq!(case.retry(&store).await, Ok(()), "{label}"),
@@ -282,7 +284,7 @@ async fn interrupted_completion_is_atomic_and_retryable() {
     }
 }
 
-/// Fails if a part is replaced while a drive that is not heard may have a row that lists its files.
+/// A part must not be replaced while an offline drive may have a record that references its files.
 #[tokio::test(start_paused = true)]
 async fn interrupted_completion_never_references_replaced_part() {
     for writes in 0..8 {
@@ -299,7 +301,7 @@ async fn interrupted_completion_never_references_replaced_part() {
         let completion_started = headers(offline, "k").await.len() > 1;
         assert!(
             again.is_err() || !completion_started,
-            "{writes}: a drive is not heard"
+            "{writes}: part was replaced with a drive offline"
         );
         if matches!(again, Err(Error::Unavailable(_))) {
             again = try_part(&store, "k", case.id, 1, b"anew").await;
@@ -312,7 +314,7 @@ async fn interrupted_completion_never_references_replaced_part() {
     }
 }
 
-/// Fails if a row is finished without a look for the files that it lists.
+/// Recovery must check the files that a record references.
 #[tokio::test(start_paused = true)]
 async fn completion_with_missing_files_is_never_recovered() {
     let mut was_exercised = false;
@@ -323,7 +325,8 @@ async fn completion_with_missing_files_is_never_recovered() {
         let _ = tokio::time::timeout(std::time::Duration::from_secs(30), result).await;
         drop(store);
         case.fixture.crash();
-        // A part that is coded anew loses its files unheard by the last drive. Here a blank one answers for that.
+        // Re-encoding a part can remove its files without consulting the last drive. Substituting
+        // an empty drive simulates that.
         let mut others = Fixture::new(2, 2);
         others.drives[..3].clone_from_slice(&case.fixture.drives[..3]);
         let store = others.store(3);
@@ -339,7 +342,7 @@ async fn completion_with_missing_files_is_never_recovered() {
     }
     assert!(
         was_exercised,
-        "no row was left that lists files which are gone"
+        "no case left a record that references missing files"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Lists of uploads, and uploads that nobody ends.
+//! Listing and expiry of multipart uploads.
 
 use drive::Fault;
 use store::{Error, HealDepth, ListedUpload, Store, UploadsPage, UploadsRequest};
@@ -99,7 +99,7 @@ async fn uploads_are_listed_by_key_then_creation_order() {
     assert_eq!(
         list_keys(&store).await,
         ["done", "object"],
-        "lists of objects show none"
+        "object listings omit uploads"
     );
 }
 
@@ -181,7 +181,7 @@ async fn parts_on_offline_drive_are_removed_after_it_returns() {
     assert_eq!(fixture.drives[2].files(), fixture.drives[1].files());
 }
 
-/// Fails if the damage keeps them until a scrub meets it: a recount looks at heads alone.
+/// A heal scan compares only headers, so the parts could otherwise remain until a scrub.
 #[tokio::test(start_paused = true)]
 async fn orphan_parts_are_removed_despite_corrupt_object_record() {
     let fixture = Fixture::new(2, 2);

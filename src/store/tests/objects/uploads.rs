@@ -1,4 +1,4 @@
-//! Multipart uploads: parts, their order, their end, and what is left of them.
+//! Multipart uploads: parts, completion, abort and cleanup.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ pub(crate) async fn part(
     result.unwrap_or_else(|error| panic!("part {number} of {name}: {error}"))
 }
 
-/// A part in files of its own, of bytes by its number.
+/// Uploads a 300 KiB part whose content is seeded by its number.
 async fn large_part(store: &Store, name: &str, upload: SequenceNumber, number: u16) -> Part {
     let bytes = content(300 << 10, u64::from(number));
     part(store, name, upload, number, &bytes).await
@@ -89,7 +89,7 @@ pub(crate) async fn upload(
     store.find_upload(bucket(), &key(name), upload).await
 }
 
-/// An entity tag as a client would make it; the store keeps whatever it is given.
+/// Computes the multipart ETag. The store accepts any value.
 pub(crate) fn etag(parts: &[Part]) -> Etag {
     let sums: Vec<[u8; 16]> = parts.iter().map(|part| part.extent.md5).collect();
     Etag::Multipart(
@@ -152,7 +152,7 @@ async fn parts_in_any_order_become_one_object() {
             part(&store, "k", id, number, &bytes).await;
             sent.push((number, bytes));
         }
-        assert_eq!(list_keys(&store).await, [""; 0], "no list shows it");
+        assert_eq!(list_keys(&store).await, [""; 0], "an upload is not listed");
         assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
         sent.sort_unstable();
         let found = parts(&store, "k", id).await.unwrap();
@@ -195,7 +195,11 @@ async fn parts_in_any_order_become_one_object() {
             assert_eq!(gone, Some(Error::NoSuchUpload));
         }
         quiesce().await;
-        assert_eq!(parts(&store, "k", id).await.unwrap(), [], "no row is left");
+        assert_eq!(
+            parts(&store, "k", id).await.unwrap(),
+            [],
+            "no record is left"
+        );
         assert_eq!(fixture.drives[0].files(), files(&found));
         delete(&store, "k").await.unwrap();
         quiesce().await;
@@ -216,7 +220,11 @@ async fn latest_part_wins_and_unlisted_parts_are_removed() {
     let stale = parts(&store, "k", id).await.unwrap();
     part(&store, "k", id, 1, &content(200 << 10, 9)).await;
     let rejected = complete(&store, "k", id, stale.clone()).await;
-    assert_eq!(rejected, Err(Error::InvalidPart(1)), "another one by now");
+    assert_eq!(
+        rejected,
+        Err(Error::InvalidPart(1)),
+        "the part was replaced"
+    );
     let mut selected = parts(&store, "k", id).await.unwrap();
     assert_ne!(selected[0], stale[0]);
     let other = selected.pop().unwrap();
@@ -300,7 +308,7 @@ async fn retried_completion_returns_same_result() {
     };
     assert_eq!(again(etag(&found)).await, Ok(written));
     let other = again(Etag::Multipart([0; 16], 1)).await;
-    assert_eq!(other, Err(Error::NoSuchUpload), "of other parts");
+    assert_eq!(other, Err(Error::NoSuchUpload), "the ETag differs");
     put(&store, "k", b"replaced").await;
     assert_eq!(again(etag(&found)).await, Err(Error::NoSuchUpload));
 }
@@ -314,7 +322,7 @@ async fn exactly_one_concurrent_completion_wins() {
         part(&store, "k", id, 1, &content(200 << 10, seed)).await;
         uploads.push((id, parts(&store, "k", id).await.unwrap()));
     }
-    // The same one twice, and different ones, on condition that there is none.
+    // Complete one upload twice and the others once, all with `If-None-Match: *`.
     uploads.push(uploads[0].clone());
     let racing = uploads.iter().map(|(id, parts)| {
         let (store, id) = (store.clone(), *id);
@@ -373,7 +381,7 @@ async fn parts_that_missed_different_drives_are_read_and_healed() {
             .for_each(|drive_index| fixture.drives[*drive_index].inject_fault(Fault::Offline));
         assert!(
             get(&store, "k").await.unwrap() == expected,
-            "{offline:?} away"
+            "{offline:?} offline"
         );
         fixture
             .drives
@@ -470,8 +478,8 @@ async fn wiped_drive_is_rebuilt_with_parts_and_objects() {
     assert!(get(&store, "open").await.unwrap() == expected);
 }
 
-/// An older holder's completion and a newer one's abort, message by message: never both, and what
-/// is shown can be read.
+/// An older leaseholder's completion races a newer one's abort. At most one succeeds, and the
+/// visible object is readable.
 #[tokio::test(start_paused = true)]
 async fn late_completion_never_exposes_aborted_upload() {
     for stalled in 0..16usize {

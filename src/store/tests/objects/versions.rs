@@ -1,4 +1,4 @@
-//! Histories and lists of versions against a model, with drives that come and go.
+//! Checks version histories and listings against a model, while drives fail and return.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::fixture::{
     put_params, quiesce, try_put,
 };
 
-/// A version as the model knows it.
+/// A version in the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ModelVersion {
     version: VersionId,
@@ -24,10 +24,10 @@ struct ModelVersion {
 /// Keys with their versions, newest first.
 type Model = BTreeMap<String, Vec<ModelVersion>>;
 
-/// A version or delete marker, whether it is the latest; or a common prefix.
+/// A key with a version and its is-latest flag, or a common prefix.
 type Entry = (String, Option<(ModelVersion, bool)>);
 
-/// What S3 would answer.
+/// Returns the entries and the truncation flag that S3 would return.
 fn expected(model: &Model, request: &VersionsRequest) -> (Vec<Entry>, bool) {
     let keys = &request.keys;
     let after = keys.after.as_deref().unwrap_or("");
@@ -84,7 +84,7 @@ async fn list_page(store: &Store, request: &VersionsRequest) -> (Vec<Entry>, boo
     (page.entries.iter().map(entry).collect(), page.truncated)
 }
 
-/// Goes through all pages, each after the last entry of the one before.
+/// Checks every page, using the last entry of each as the next marker.
 async fn check_pages(store: &Store, model: &Model, mut request: VersionsRequest) {
     loop {
         let got = list_page(store, &request).await;
@@ -104,7 +104,7 @@ enum Step {
     /// One of the key's versions.
     DeleteVersion(String, sample::Index),
     Switch(Versioning),
-    /// One drive fails and the one that was away comes back.
+    /// This drive goes offline, and the previous one returns.
     Offline(usize),
     /// Another process takes over.
     Restart,
@@ -192,7 +192,7 @@ impl Bucket {
         assert_eq!(result.marker, deleted.size.is_none());
     }
 
-    /// Every version by its id, and the current one without.
+    /// Reads every version by its ID, and the current version of every key.
     async fn check_reads(&self, store: &Store) {
         for (name, versions) in &self.model {
             for known in versions {
@@ -314,7 +314,7 @@ async fn stale_drive_hides_no_version_or_deletion() {
             expected_ids,
             "{stale}"
         );
-        // Also for a process that knows nothing of what is settled.
+        // The same holds for a process without local commit watermarks.
         let other = fixture.store(2);
         assert_eq!(
             version_ids(list_page(&other, &list_all_request()).await),
@@ -336,15 +336,15 @@ async fn version_listing_fails_without_read_quorum() {
     assert_eq!(
         list_page(&store, &list_all_request()).await.0.len(),
         1,
-        "R = 2 answer"
+        "R = 2 drives respond"
     );
     fixture.drives[2].inject_fault(Fault::ReadError);
     let failed = store.list_versions(&list_all_request()).await;
     assert!(matches!(failed, Err(Error::Unavailable(_))));
 }
 
-/// A put reaches one drive alone, its holder dies, and the next one proves it void: it is never
-/// shown between the others, whoever lists, not even when its drive comes back.
+/// A put reaches one drive, its leaseholder crashes, and the next one proves it void. It must not
+/// be listed even after that drive returns.
 #[tokio::test(start_paused = true)]
 async fn void_version_does_not_reappear_between_others() {
     for size in [3, 200 << 10] {
@@ -425,8 +425,8 @@ async fn fenced_leaseholder_adds_no_version() {
     );
 }
 
-/// Found by the model above: a version in doubt is looked at with its whole history, and must not
-/// be taken for the newest of it.
+/// Regression test: recovering an undecided version reads the whole history, and must not return
+/// the newest version instead.
 #[tokio::test(start_paused = true)]
 async fn read_and_delete_of_undecided_version_affect_only_that_version() {
     let fixture = Fixture::new(2, 2);
@@ -436,7 +436,7 @@ async fn read_and_delete_of_undecided_version_affect_only_that_version() {
     let second = try_put(&store, "k", &versioned(6), b"second")
         .await
         .unwrap();
-    // Two of the three drives that answer have it, nobody knows it settled, and W is 3.
+    // Two of the three online drives have it, none has marked it committed, and W is 3.
     fixture.drives[2].clear_fault(Fault::Offline);
     fixture.drives[0].inject_fault(Fault::Offline);
     let store = fixture.store(2);
