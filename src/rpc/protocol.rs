@@ -48,7 +48,7 @@ mod tests {
         };
         assert_eq!((check_range(4, 5), check_range(5, 6)), (Ok(()), Ok(())));
         assert!(check_range(4, 4).is_err());
-        let error = "incompatible protocols: server supports 4 to 4, caller 5 to 6";
+        let error = "incompatible protocols: server supports 5 to 5, caller 6 to 7";
         assert_eq!(check_range(6, 7), Err(error.to_owned()));
     }
 }

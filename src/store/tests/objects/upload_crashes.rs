@@ -296,7 +296,7 @@ async fn interrupted_completion_never_references_replaced_part() {
         case.fixture.crash();
         let (store, offline) = (case.fixture.store(3), &case.fixture.drives[3]);
         offline.inject_fault(Fault::Offline);
-        let mut again = try_part(&store, "k", case.id, 1, b"anew").await;
+        let mut again = try_part(&store, "k", case.id, 1, b"redo").await;
         offline.clear_fault(Fault::Offline);
         let completion_started = headers(offline, "k").await.len() > 1;
         assert!(
@@ -304,7 +304,7 @@ async fn interrupted_completion_never_references_replaced_part() {
             "{writes}: part was replaced with a drive offline"
         );
         if matches!(again, Err(Error::Unavailable(_))) {
-            again = try_part(&store, "k", case.id, 1, b"anew").await;
+            again = try_part(&store, "k", case.id, 1, b"redo").await;
         }
         quiesce().await;
         put(&store, "another", b"batch").await;
@@ -330,7 +330,7 @@ async fn completion_with_missing_files_is_never_recovered() {
         let mut others = Fixture::new(2, 2);
         others.drives[..3].clone_from_slice(&case.fixture.drives[..3]);
         let store = others.store(3);
-        let again = try_part(&store, "k", case.id, 1, b"anew").await;
+        let again = try_part(&store, "k", case.id, 1, b"redo").await;
         quiesce().await;
         put(&store, "another", b"batch").await;
         quiesce().await;
