@@ -202,7 +202,7 @@ pub enum Command {
         /// The change.
         command: Box<Command>,
     },
-    /// A change with the limits that apply to it. [`Ledger::propose`](crate::Ledger::propose) wraps
+    /// A change with the limits that apply to it. [`crate::ClusterState::propose`] wraps
     /// every command in this; a log entry without it gets the small limits of earlier builds.
     Limited {
         /// The caller.

@@ -63,7 +63,7 @@ fn filter(text: &str) -> Result<Targets, Error> {
     let targets: Targets = text
         .parse()
         .map_err(|reason: ParseError| invalid(reason.to_string()))?;
-    // openraft logs errors for routine events such as shutdown. `Ledger` logs the fatal ones.
+    // openraft logs errors for routine events such as shutdown. `ClusterState` logs the fatal ones.
     let targets = match targets.iter().any(|(target, _)| target == "openraft") {
         true => targets,
         false => targets.with_target("openraft", LevelFilter::OFF),
