@@ -1,4 +1,4 @@
-# Sarsen as an image that takes the place of MinIO's:
+# A drop-in replacement for MinIO's container image:
 #
 #     docker build -t sarsen .
 #     docker run -p 9000:9000 -v data:/data sarsen
@@ -10,7 +10,7 @@ ARG BUILDER=rust:1.95-slim-bookworm
 FROM ${BUILDER} AS builder
 WORKDIR /source
 COPY . .
-# scripts/lab sends a binary that is built already, and no source. jemalloc is built by make, which Rust's images lack.
+# scripts/lab supplies a prebuilt binary instead of the source. Building jemalloc requires make.
 RUN test -x sarsen || { apt-get update -q && apt-get install -q -y --no-install-recommends make \
     && cargo build --release --locked -p server && mv target/release/sarsen . && rm -r target; }
 
@@ -20,10 +20,10 @@ RUN apt-get update -q \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=builder /source/sarsen /usr/bin/
 COPY docker/docker-entrypoint.sh docker/sarsen-health /usr/bin/
-# Any user may run it: volumes at /data and /state take files from everybody, and certificates may lie in root's home.
+# Support any user ID: /data and /state are world-writable, and certificates in /root are reachable.
 RUN ln -s sarsen /usr/bin/minio && ln -s sarsen /usr/bin/mc && minio --version && mc --version \
     && mkdir -m 1777 /data /state && chmod 711 /root
-# As in MinIO's image, secrets of these names count if they are in /run/secrets, and `mc` has a home whoever runs it.
+# As in MinIO's image: read these files from /run/secrets, and give `mc` a writable config directory.
 ENV MINIO_ROOT_USER_FILE=access_key MINIO_ROOT_PASSWORD_FILE=secret_key MINIO_KMS_SECRET_KEY_FILE=kms_master_key \
     MINIO_CONFIG_ENV_FILE=config.env MC_CONFIG_DIR=/tmp/.mc
 VOLUME /data

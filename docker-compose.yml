@@ -1,23 +1,23 @@
-# A cluster to try things on: four nodes with four volumes each, behind a load balancer.
+# A test cluster: four nodes with four volumes each, behind a load balancer.
 #
 #     docker-compose up --detach
 #     docker-compose exec balancer cat /lab/password
 #
 # It serves https://localhost:9000 for the user `admin` and that password, with a certificate that
 # is in /lab/certs/public.crt of the same container. LAB_ADDRESS=0.0.0.0:9000 opens it to others.
-# scripts/lab starts the same without pulling images, and kills nodes and cuts them off.
+# scripts/lab starts it without pulling images, and can kill and partition nodes.
 # See docs/getting-started/test-cluster.md.
 
 x-node: &node
   image: sarsen
   build: .
-  # The same for each: a node finds out which one it is.
+  # All nodes use the same command; each identifies itself by its address.
   command: server https://node{1...4}:9000/data{1...4}
   environment:
     MINIO_ROOT_USER: ${MINIO_ROOT_USER:-admin}
     MINIO_ROOT_PASSWORD_FILE: /lab/password
     MINIO_CERTS_DIR: /lab/certs
-    # The cluster secret, which opens the drives and so is not kept on them.
+    # Holds the cluster secret, which decrypts the drives and must be stored apart from them.
     SARSEN_STATE_DIR: /state
   depends_on:
     prepare:
@@ -50,7 +50,7 @@ services:
       prepare:
         condition: service_completed_successfully
 
-  # Makes the password and the certificate, and ends.
+  # Generates the password and the certificate, then exits.
   prepare:
     image: sarsen-lab
     build: docker/lab

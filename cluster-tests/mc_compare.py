@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
-"""Runs the lists in `fixtures/mc/` with MinIO's mc against a MinIO, and with our client against the same and against Sarsen; fails where they differ.
+"""Compares mc against MinIO with our client against MinIO and Sarsen, using the commands in
+`fixtures/mc/`.
 
-`mc_compare.py PATH-OF-MC PATH-OF-MINIO [--keep]`. Both are used as programs. `--keep` writes what mc printed to where `test_mc_output.py` reads it.
+    mc_compare.py PATH-OF-MC PATH-OF-MINIO [--keep]
+
+Both are only run as binaries. `--keep` saves mc's output for `test_mc_output.py`.
 """
 
 import json
@@ -10,17 +13,17 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from harness import BINARY, PASSWORD, START_SECONDS, USER, Server, soon
-from harness.mc_output import OLDER, PRINTED, differences, for_any_server, is_accepted, play, printed
+from harness import BINARY, PASSWORD, START_SECONDS, USER, Server, wait_until
+from harness.mc_output import OLDER, PRINTED, differences, for_any_server, is_accepted, recorded_output, run_commands
 
 
 class Minio(Server):
-    def __init__(self, program, **how):
-        super().__init__(**how)
+    def __init__(self, program, **kwargs):
+        super().__init__(**kwargs)
         self.program = program
 
     def start(self):
-        # MINIO_CI_CD takes drives on the root file system.
+        # MINIO_CI_CD allows drives on the root file system.
         variables = {
             "HOME": str(self.home),
             "MINIO_ROOT_USER": USER,
@@ -32,11 +35,14 @@ class Minio(Server):
         }
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                [self.program, "server", "--address", self.address, *self.named], stdout=log, stderr=log, env=variables
+                [self.program, "server", "--address", self.address, *self.drive_args],
+                stdout=log,
+                stderr=log,
+                env=variables,
             )
-        soon(
+        wait_until(
             "MinIO is ready",
-            lambda: self.is_ready() and self.signed("GET", "/minio/admin/v3/list-users")[0] == 200,
+            lambda: self.is_ready() and self.signed_request("GET", "/minio/admin/v3/list-users")[0] == 200,
             START_SECONDS,
         )
         return self
@@ -45,20 +51,20 @@ class Minio(Server):
 def main(mc, minio, keep=None):
     minio = partial(Minio, minio)
     with ThreadPoolExecutor() as threads:
-        theirs, abroad, at_home = threads.map(play, [mc, BINARY, BINARY], [minio, minio, Server])
+        reference, on_minio, on_sarsen = threads.map(run_commands, [mc, BINARY, BINARY], [minio, minio, Server])
     if keep == "--keep":
-        PRINTED.write_text("".join(f"{json.dumps(one, ensure_ascii=False)}\n" for one in for_any_server(theirs)))
-    for one, here, kept in zip(theirs, for_any_server(theirs), printed()):
+        PRINTED.write_text("".join(f"{json.dumps(one, ensure_ascii=False)}\n" for one in for_any_server(reference)))
+    for one, portable, recorded in zip(reference, for_any_server(reference), recorded_output()):
         if one["failure"]:
-            print(f"not compared, as these releases cannot: {one['command']}")
-        elif is_accepted(OLDER, one["command"], "") and here != kept:
+            print(f"skipped, unsupported by these releases: {one['command']}")
+        elif is_accepted(OLDER, one["command"], "") and portable != recorded:
             one["records"] = None
-    wrong = [
-        *(f"MinIO: {line}" for line in differences(abroad, theirs)),
-        *(f"Sarsen: {line}" for line in differences(at_home, for_any_server(theirs))),
+    mismatches = [
+        *(f"MinIO: {line}" for line in differences(on_minio, reference)),
+        *(f"Sarsen: {line}" for line in differences(on_sarsen, for_any_server(reference))),
     ]
-    print(*wrong, f"{len(theirs)} commands, {len(wrong)} differences", sep="\n")
-    sys.exit(bool(wrong))
+    print(*mismatches, f"{len(reference)} commands, {len(mismatches)} differences", sep="\n")
+    sys.exit(bool(mismatches))
 
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
 #!/bin/sh
-# Starts the server in all the ways in which people start MinIO's image: `server /data`, flags
-# alone, `minio server /data`, or a command of their own such as `sh -c 'minio server /data'`.
+# Accepts the same commands as MinIO's image: `server /data`, only flags, `minio server /data`,
+# or any other command, such as `sh -c 'minio server /data'`.
 set -eu
 
 case ${1:-server} in
     server | ledger | pool | certs | -*) set -- sarsen "$@" ;;
 esac
 
-# Whoever runs it as another user has another home, but often mounts the certificates as before.
+# Non-root users have a different home, but often mount certificates under /root.
 mounted=$(echo ~root)/.minio/certs
 if [ -z "${SARSEN_CERTS_DIR:-${MINIO_CERTS_DIR:-}}" ] && [ -d "$mounted" ] &&
     [ ! -d "${HOME:-}/.sarsen/certs" ] && [ ! -d "${HOME:-}/.minio/certs" ]; then

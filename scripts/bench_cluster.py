@@ -1,7 +1,8 @@
-"""Four nodes of four drives against one process with the same sixteen, and against SeaweedFS with two copies.
+"""Compares four nodes of four drives with one process of sixteen drives, and with SeaweedFS with
+two copies.
 
-Everything runs on one machine and one disk, so that a cluster pays for its nodes' talk and gains nothing by them:
-what is measured is the price of being several. Requests go through all nodes in turn.
+Everything runs on one machine and one disk, so this measures only the overhead of clustering.
+Requests are spread over all nodes.
 """
 
 import argparse
@@ -26,22 +27,22 @@ ROWS = [
     ("put", 64 * MIB, 4),
     ("get", 64 * MIB, 4),
 ]
-# Objects of each size that are there to be read.
+# The number of objects to read, by size.
 DATASET = {4 * KIB: 4000, MIB: 96, 64 * MIB: 4}
 NODES = 4
-# What a row must reach: a multiple of what one process does.
-AGAINST_ONE = {("put", 4 * KIB, 64): 0.4}
-# Seconds of CPU for a GiB of large objects beside the way between nodes: client, HTTP, coding, hashes and disk, and for a PUT one
-# stream of MD5 on each node. Then how many GiB take that way at 12+4, and what `frames` calls it. And the ceiling in MiB/s of two cores with
-# neither MD5 nor TLS between nodes. None of this is measured in the run.
+# Targets, as multiples of the single-process result.
+SINGLE_PROCESS_TARGETS = {("put", 4 * KIB, 64): 0.4}
+# Constants that are not measured here: CPU seconds per GiB excluding node traffic (client, HTTP,
+# erasure coding, hashes, disk, and MD5 for PUT); GiB sent between nodes per GiB at 12+4; the RPC's
+# name in `frames`; and the two-core ceiling in MiB/s without MD5 or node TLS.
 CEILINGS = {"put": (0.90 + 1.63, 1.0, "Stage", 827), "get": (0.64, 0.75, "Read", 1432)}
 
 
 class Group:
-    """Processes that are one server: `commands` by port, `doors` the ports where S3 is served."""
+    """The processes of one deployment. `ports` are its S3 ports."""
 
-    def __init__(self, bench, name, home, commands, doors):
-        self.bench, self.name, self.home, self.doors = bench, name, home, doors
+    def __init__(self, bench, name, home, commands, ports):
+        self.bench, self.name, self.home, self.ports = bench, name, home, ports
         home.mkdir(parents=True)
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("SARSEN_", "MINIO_"))}
         environment |= {
@@ -58,8 +59,8 @@ class Group:
             return subprocess.Popen(self.commands[number], env=self.environment, cwd=self.home, stdout=log, stderr=log)
 
     def __enter__(self):
-        for door in self.doors:
-            self.until_it_serves(door)
+        for port in self.ports:
+            self.wait_ready(port)
         return self
 
     def __exit__(self, *_):
@@ -68,20 +69,20 @@ class Group:
         for process in self.processes:
             process.wait()
 
-    def where(self, *doors):
-        addresses = ",".join(f"127.0.0.1:{door}" for door in doors or self.doors)
+    def connection_args(self, *ports):
+        addresses = ",".join(f"127.0.0.1:{port}" for port in ports or self.ports)
         return ["--address", addresses, "--access", self.bench.USER, "--secret", self.bench.PASSWORD]
 
-    def until_it_serves(self, door):
-        command, began = [self.bench.LOAD, "bucket", *self.where(door)], time.monotonic()
+    def wait_ready(self, port):
+        command, started = [self.bench.LOAD, "bucket", *self.connection_args(port)], time.monotonic()
         while subprocess.run(command, stderr=subprocess.DEVNULL, check=False).returncode:
-            if time.monotonic() - began > 60:
+            if time.monotonic() - started > 60:
                 raise SystemExit(f"{self.name} did not start; see {self.home}")
             time.sleep(0.2)
 
     def metric(self, name):
-        """What the first node says."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.doors[0], timeout=10)
+        """Returns a metric from the first node."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.ports[0], timeout=10)
         connection.request("GET", "/minio/v2/metrics/cluster")
         return float(re.search(rf"^{name}{{.*}} (.*)$", connection.getresponse().read().decode(), re.M)[1])
 
@@ -103,28 +104,28 @@ class Group:
 
         return sum(map(resident, self.processes))
 
-    def run(self, op, size, clients, *more):
+    def run(self, op, size, clients, *extra_args):
         before = self.cpu()
-        report = self.bench.load("run", op, *self.where(), "--size", size, "--clients", clients, *more)
+        report = self.bench.load("run", op, *self.connection_args(), "--size", size, "--clients", clients, *extra_args)
         report["server_cpu_us"] = (self.cpu() - before) * 1e6 / max(report["ops"], 1)
         return report
 
 
-def one(bench, home):
+def single_process(bench, home):
     command = [bench.SARSEN, "server", "--address", "127.0.0.1:18500", str(home / "d{1...16}")]
     return Group(bench, "one process", home, [command], [18500])
 
 
-def several(bench, home, nodes=NODES, drives=4, port=18510):
-    """A cluster. Sets take neighbours in the list, so that each has drives of every node."""
+def multi_node(bench, home, nodes=NODES, drives=4, port=18510):
+    """Starts a cluster. The URLs are interleaved so that every erasure set spans all nodes."""
     ports = range(port, port + nodes)
-    urls = [f"http://127.0.0.1:{at}{home}/n{at}/d{drive}" for drive in range(drives) for at in ports]
-    commands = [[bench.SARSEN, "server", "--address", f"127.0.0.1:{at}", *urls] for at in ports]
+    urls = [f"http://127.0.0.1:{index}{home}/n{index}/d{drive}" for drive in range(drives) for index in ports]
+    commands = [[bench.SARSEN, "server", "--address", f"127.0.0.1:{index}", *urls] for index in ports]
     return Group(bench, f"{nodes} nodes", home, commands, list(ports))
 
 
 def weed(bench, home):
-    """One server and another place for volumes: replication 001 keeps two copies, on two of them."""
+    """Starts SeaweedFS with two volume servers and replication 001 (two copies)."""
     server = bench.Server("weed", home / "one", 18553)
     server.home.mkdir(parents=True)
     other = [
@@ -149,7 +150,7 @@ def measure(options, groups, results):
     for number in range(options.rounds):
         for row in ROWS[-2:] if options.large else ROWS:
             op, size, clients = row
-            more = (
+            extra_args = (
                 ["--prefix", f"r{number}-{size}-"]
                 if op == "put"
                 else ["--prefix", f"set-{size}-", "--keys", DATASET[size]]
@@ -157,17 +158,17 @@ def measure(options, groups, results):
             amount = ["--ops", 8 if op == "put" else 24] if size == 64 * MIB else ["--seconds", options.seconds]
             for group in groups:
                 os.sync()
-                report = group.run(op, size, clients, *more, *amount)
+                report = group.run(op, size, clients, *extra_args, *amount)
                 results.setdefault(row, {}).setdefault(group.name, []).append(report)
-                options.bench.say(
+                options.bench.progress(
                     f"{number + 1}: {group.name:<12} {op} {options.bench.SIZES[size]} {clients}: "
                     f"{options.bench.figure(row, report):.0f}"
                 )
         groups.reverse()
 
 
-def grow(options):
-    """What a node costs as there are more of them, sixteen drives in all: at rest, and for small objects."""
+def measure_scaling(options):
+    """Measures idle and small-object cost by node count, with sixteen drives in total."""
     bench = options.bench
     lines = [
         "",
@@ -176,7 +177,7 @@ def grow(options):
     ]
     for nodes in (1, 2, 4, 8):
         home = options.dir / f"grow{nodes}"
-        with one(bench, home) if nodes == 1 else several(bench, home, nodes, 16 // nodes) as group:
+        with single_process(bench, home) if nodes == 1 else multi_node(bench, home, nodes, 16 // nodes) as group:
             time.sleep(3)
             before, seconds = group.cpu(), 5
             time.sleep(seconds)
@@ -191,18 +192,18 @@ def grow(options):
 
 
 class Client:
-    """A connection to one node, for writes whose time matters more than their number."""
+    """A connection to one node for latency measurements."""
 
-    def __init__(self, bench, door):
-        self.bench, self.host = bench, f"127.0.0.1:{door}"
+    def __init__(self, bench, port):
+        self.bench, self.host = bench, f"127.0.0.1:{port}"
         self.connection = http.client.HTTPConnection(self.host, timeout=60)
 
     def put(self, key):
-        """Writes 4 KiB and says how many ms that took."""
+        """Writes 4 KiB and returns the latency in ms."""
         return self.send(f"/bench/{key}", "", bytes(4 * KIB), 200, "UNSIGNED-PAYLOAD")
 
     def send(self, path, query, body, status, content=None):
-        """Likewise any PUT, which must be answered with this status. The query is sorted."""
+        """Sends a PUT, requires `status` and returns the latency in ms. `query` must be sorted."""
         content, when = content or hashlib.sha256(body).hexdigest(), time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         headers = {"host": self.host, "x-amz-content-sha256": content, "x-amz-date": when}
         names = ";".join(headers)
@@ -217,45 +218,50 @@ class Client:
         headers["authorization"] = (
             f"AWS4-HMAC-SHA256 Credential={self.bench.USER}/{scope}, SignedHeaders={names}, Signature={signature}"
         )
-        began = time.monotonic()
+        started = time.monotonic()
         self.connection.request("PUT", f"{path}?{query}".rstrip("?"), body, headers)
-        answer = self.connection.getresponse()
-        self.response = answer.read()
-        if answer.status != status:
-            raise SystemExit(f"PUT of {path} at {self.host}: {answer.status} {self.response}")
-        return (time.monotonic() - began) * 1000
+        response = self.connection.getresponse()
+        self.response = response.read()
+        if response.status != status:
+            raise SystemExit(f"PUT of {path} at {self.host}: {response.status} {self.response}")
+        return (time.monotonic() - started) * 1000
 
 
-def holders(options, group, keys=32, rounds=12):
-    """What a commit takes longer whose slot another node holds. Each key is written through every node; one half
-    of the writes shows by which node that is fastest, and so who holds the key, and the other half is what counts."""
-    clients = [Client(options.bench, door) for door in group.doors]
-    near, far = [], []
+def measure_forwarding(options, group, keys=32, rounds=12):
+    """Measures the added latency of forwarding a commit to the leaseholder.
+
+    Each key is written through every node. Half of the writes identify the leaseholder as the
+    fastest node; the rest are the measurement.
+    """
+    clients = [Client(options.bench, port) for port in group.ports]
+    local, remote = [], []
     for key in range(keys):
         times = [([], []) for _ in clients]
         for number in range(rounds):
             for client, halves in zip(clients, times):
                 halves[number % 2].append(client.put(f"holder-{key}"))
-        holder = min(range(len(times)), key=lambda at: statistics.median(times[at][0]))
-        for at, (_, counted) in enumerate(times):
-            (near if at == holder else far).append(statistics.median(counted))
-    near, far = statistics.median(near), statistics.median(far)
+        leaseholder = min(range(len(times)), key=lambda index: statistics.median(times[index][0]))
+        for index, (_, counted) in enumerate(times):
+            (local if index == leaseholder else remote).append(statistics.median(counted))
+    local, remote = statistics.median(local), statistics.median(remote)
     return [
         "",
-        f"PUT 4 KiB, 1 client: {near:.2f} ms through the node that holds the key's slot, {far:.2f} ms through "
-        f"another: **{far - near:+.2f} ms** for a remote holder.",
+        f"PUT 4 KiB, 1 client: {local:.2f} ms through the leaseholder, {remote:.2f} ms through another node: **{remote - local:+.2f} ms** for forwarding.",
     ]
 
 
-def rebuild(options, group, large=192):
-    """How fast a replaced drive gets its shards back. Each byte is made of one of every data shard, and all
-    drives are on one disk: the limit is what that writes, shared by all that is read and written."""
+def measure_rebuild(options, group, large=192):
+    """Measures the rebuild rate of a replaced drive.
+
+    Each rebuilt byte needs one byte of every data shard, so the limit is the shared disk's rate
+    divided by all reads and writes.
+    """
     bench, data_shards = options.bench, NODES * 4 - 4
     group.run("put", 64 * MIB, 4, "--prefix", "heal-", "--ops", large)
     drive = next(
-        pathlib.Path(word.partition(f":{group.doors[0]}")[2])
+        pathlib.Path(word.partition(f":{group.ports[0]}")[2])
         for word in group.commands[0][4:]
-        if f":{group.doors[0]}/" in word
+        if f":{group.ports[0]}/" in word
     )
 
     def size():
@@ -270,26 +276,26 @@ def rebuild(options, group, large=192):
     limit = bench.disk(options) / (data_shards + 1)
     before = group.cpu(1)
     group.processes[0] = group.start(0)
-    group.until_it_serves(group.doors[0])
-    began, early = time.monotonic(), size()
+    group.wait_ready(group.ports[0])
+    started, early = time.monotonic(), size()
 
-    def seconds_until(is_so):
-        while not is_so():
-            if time.monotonic() - began > 600:
-                raise SystemExit(f"{drive} is not whole after 10 minutes")
+    def seconds_until(condition):
+        while not condition():
+            if time.monotonic() - started > 600:
+                raise SystemExit(f"{drive} was not rebuilt in 10 minutes")
             time.sleep(0.1)
-        return time.monotonic() - began
+        return time.monotonic() - started
 
     seconds = seconds_until(lambda: size() >= lost * 0.999)
     cores = (group.cpu() - before) / seconds
-    votes = seconds_until(lambda: not group.metric("sarsen_drives_joining"))
+    quorum_seconds = seconds_until(lambda: not group.metric("sarsen_drives_joining"))
     speed = (lost - early) / seconds
     return [
         "",
         f"A replaced drive had its {lost:.0f} MiB back after {seconds:.1f} s: {speed:.0f} MiB/s, "
         f"**{speed / limit:.2f}** of what the disk allows ({limit:.0f} MiB/s; target ≥ 0.5, "
-        f"{bench.verdict(speed / limit, 0.5, True)}), with {cores:.1f} cores. It voted after {votes:.1f} s, "
-        f"which makes {speed / limit * seconds / votes:.2f}.",
+        f"{bench.verdict(speed / limit, 0.5, True)}), with {cores:.1f} cores. It voted after {quorum_seconds:.1f} s, "
+        f"which makes {speed / limit * seconds / quorum_seconds:.2f}.",
     ]
 
 
@@ -306,7 +312,7 @@ def table(bench, results, names):
 
         field = "mib_per_s" if size == 64 * MIB else "ops_per_s"
         figures = {name: median(name, field) for name in names}
-        ratio, target = figures[names[1]] / figures[names[0]], AGAINST_ONE.get(row)
+        ratio, target = figures[names[1]] / figures[names[0]], SINGLE_PROCESS_TARGETS.get(row)
         errors = sum(report["errors"] for reports in by_name.values() for report in reports)
         word = (bench.verdict(ratio, target, True) if target else "") + (f" {errors} errors" if errors else "")
         of_weed = f"{figures[names[1]] / figures[names[2]]:.2f}" if len(names) > 2 else ""
@@ -319,7 +325,7 @@ def table(bench, results, names):
     return lines
 
 
-def main(bench, words):
+def main(bench, args):
     parser = argparse.ArgumentParser(prog="bench cluster", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=2, help="of each measurement of small objects")
@@ -327,25 +333,29 @@ def main(bench, words):
     parser.add_argument(
         "--only",
         choices=["rows", "alone", "growth", "frames"],
-        help="the rows of requests; remote holders and a replaced drive; what nodes cost as there are "
-        "more of them; or shard bytes between two nodes",
+        help="request matrix; forwarding and rebuild; cost by node count; or shard transfer between two nodes",
     )
     parser.add_argument(
         "--dir",
         type=pathlib.Path,
         default=bench.TARGET / "bench-cluster",
-        help="where the data goes; its disk is what is measured",
+        help="data directory on the disk to measure",
     )
-    parser.add_argument("--no-build", action="store_true", help="take the binaries as they are")
+    parser.add_argument("--no-build", action="store_true", help="use the existing binaries")
     parser.add_argument("--shards", help="the program of `cargo bench -p peer --bench shards`, if it is built already")
-    parser.add_argument("--large", action="store_true", help="of the rows, those of 64 MiB alone")
-    options = parser.parse_args(words)
+    parser.add_argument("--large", action="store_true", help="only the 64 MiB rows")
+    options = parser.parse_args(args)
     options.bench, options.no_sarsen, options.quick, options.frames = bench, False, False, None
     if not options.no_build:
         bench.build(options)
     shutil.rmtree(options.dir, ignore_errors=True)
     try:
-        for name, part in {"rows": compare, "alone": alone, "growth": grow, "frames": frames}.items():
+        for name, part in {
+            "rows": compare,
+            "alone": measure_cluster_only,
+            "growth": measure_scaling,
+            "frames": frames,
+        }.items():
             if options.only in (None, name):
                 print("\n".join(part(options)), flush=True)
     finally:
@@ -353,7 +363,7 @@ def main(bench, words):
 
 
 def frames(options):
-    """What shard bytes cost between two nodes, beside HTTP/1.1 and tonic over the same TLS."""
+    """Compares the CPU cost of shard transfer with HTTP/1.1 and tonic over the same TLS."""
     if not options.frames:
         command = (
             [options.shards] if options.shards else ["cargo", "bench", "-q", "-p", "peer", "--bench", "shards", "--"]
@@ -371,14 +381,14 @@ def frames(options):
 
 
 def ceilings(options, results, name):
-    """Large objects against what the cores could do if shards cost what they do in a bare stream of tonic."""
+    """Compares large-object throughput with the CPU ceiling of a bare tonic stream."""
     lines = [
         "",
         "| 64 MiB | MiB/s | ceiling with tonic over TLS, or the disk's | share | target | | share of the ceiling without TLS and MD5 |",
         "|---|---:|---:|---:|---|---|---:|",
     ]
-    for op, (rest, hops, way, bare) in CEILINGS.items():
-        hop = int(re.search(rf"{way} \| \d+ \| tonic \| (\d+)", frames(options)[1])[1]) / 1000
+    for op, (rest, hops, rpc, bare) in CEILINGS.items():
+        hop = int(re.search(rf"{rpc} \| \d+ \| tonic \| (\d+)", frames(options)[1])[1]) / 1000
         ceiling = os.cpu_count() * 1024 / (rest + hops * hop)
         if op == "put":
             ceiling = min(ceiling, options.bench.disk(options) * 12 / 16)
@@ -391,17 +401,17 @@ def ceilings(options, results, name):
 
 
 def compare(options):
-    """All rows, on all of them in turn."""
+    """Runs the request matrix against each deployment."""
     bench, results = options.bench, {}
-    with contextlib.ExitStack() as undo:
-        kinds = [one, several] + ([] if options.no_weed else [weed])
-        groups = [undo.enter_context(kind(bench, options.dir / kind.__name__)) for kind in kinds]
+    with contextlib.ExitStack() as cleanup:
+        kinds = [single_process, multi_node] + ([] if options.no_weed else [weed])
+        groups = [cleanup.enter_context(kind(bench, options.dir / kind.__name__)) for kind in kinds]
         names = [group.name for group in groups]
         measure(options, groups, results)
     return table(bench, results, names) + ceilings(options, results, names[1])
 
 
-def alone(options):
-    """What is measured of a cluster that has the machine to itself."""
-    with several(options.bench, options.dir / "alone") as group:
-        return holders(options, group) + rebuild(options, group)
+def measure_cluster_only(options):
+    """Runs the measurements for which the cluster needs the whole machine."""
+    with multi_node(options.bench, options.dir / "alone") as group:
+        return measure_forwarding(options, group) + measure_rebuild(options, group)

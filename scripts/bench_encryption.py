@@ -1,4 +1,4 @@
-"""What encryption costs: a server with SSE-S3 against one without, in turn, over HTTP and over TLS; and the cipher alone."""
+"""Measures the cost of SSE-S3 over HTTP and TLS, and the cipher's raw speed."""
 
 import argparse
 import os
@@ -8,9 +8,9 @@ import statistics
 import subprocess
 
 KIB, MIB = 1 << 10, 1 << 20
-# Size, clients, and the share of the plain rate that is wanted.
+# Size, clients, and the target fraction of the unencrypted rate.
 CASES = [(4 * KIB, 64, 0.9), (64 * MIB, 1, 0.85), (64 * MIB, 4, 0.85)]
-# Rounds of small objects differ by more than what is looked for, long ones as much as short ones: so there are many times as many, of half a second.
+# Small-object noise exceeds the effect at any round length, so run many short rounds.
 SMALL_ROUNDS, SMALL_AMOUNT = 12, ["--seconds", 0.5]
 NAMES = {"plain": "off", "sealed": "on"}
 
@@ -21,14 +21,14 @@ def measure(bench, options, servers, results):
         for server in servers.values():
             server.run("put", size, clients, "set-", "--ops", keys)
             server.run("get", size, clients, "set-", "--keys", keys, "--ops", 4 * keys)
-        for op, prefix, more in (("get", "set-", ["--keys", keys]), ("put", "new-", [])):
+        for op, prefix, extra_args in (("get", "set-", ["--keys", keys]), ("put", "new-", [])):
             times, amount = (
                 (1, bench.amount(options, op, size, clients)) if size > MIB else (SMALL_ROUNDS, SMALL_AMOUNT)
             )
             for number in range(options.rounds * times):
                 for name in sorted(servers, reverse=number % 2):
                     os.sync()
-                    report = servers[name].run(op, size, clients, prefix, *more, *amount)
+                    report = servers[name].run(op, size, clients, prefix, *extra_args, *amount)
                     results.add((op, size, clients), name, report)
 
 
@@ -36,28 +36,30 @@ def table(bench, results, tls):
     for size, clients, target in CASES:
         for op in ("put", "get"):
             row, field = (op, size, clients), "mib_per_s" if size > MIB else "ops_per_s"
-            plain, sealed = (results.median(row, name, field) for name in NAMES)
-            # Disk and machine change their pace within a run: each round is held against its neighbour in time.
+            plain, encrypted = (results.median(row, name, field) for name in NAMES)
+            # Machine speed drifts during a run, so compare adjacent rounds.
             pairs = zip(*(results.rows[row][name] for name in NAMES))
             ratios = [one[field] / other[field] for other, one in pairs]
             low, ratio, high = statistics.quantiles(ratios, method="inclusive")
             # The standard error of a median, were the ratios normal and independent.
             error = 0.93 * (high - low) / len(ratios) ** 0.5
             cpu = " / ".join(bench.number(results.median(row, name, "server_cpu_us")) for name in NAMES)
-            word = "errors" if any(results.errors(row, name) for name in NAMES) else bench.verdict(ratio, target, True)
+            outcome = (
+                "errors" if any(results.errors(row, name) for name in NAMES) else bench.verdict(ratio, target, True)
+            )
             print(
-                f"| {op.upper()} | {bench.SIZES[size]} | {clients} | {'on' if tls else 'off'} | {bench.number(plain)} | {bench.number(sealed)} | "
-                f"{ratio:.3f} ± {error:.3f} | {low:.2f} to {high:.2f} | ≥ {target} | {word} | {cpu} |",
+                f"| {op.upper()} | {bench.SIZES[size]} | {clients} | {'on' if tls else 'off'} | {bench.number(plain)} | {bench.number(encrypted)} | "
+                f"{ratio:.3f} ± {error:.3f} | {low:.2f} to {high:.2f} | ≥ {target} | {outcome} | {cpu} |",
                 flush=True,
             )
 
 
 def main(bench, arguments):
     parser = argparse.ArgumentParser(prog="bench encryption", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=15, help="two at least")
+    parser.add_argument("--rounds", type=int, default=15, help="at least 2")
     parser.add_argument("--quick", action="store_true", help="shorter rounds of large objects")
-    parser.add_argument("--no-build", action="store_true", help="take the binaries as they are")
-    parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench", help="below which the data goes")
+    parser.add_argument("--no-build", action="store_true", help="use the existing binaries")
+    parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench", help="data directory")
     parser.set_defaults(no_sarsen=False, no_weed=True)
     options = parser.parse_args(arguments)
     if not options.no_build:
@@ -75,7 +77,7 @@ def main(bench, arguments):
         try:
             for server in servers.values():
                 server.start()
-                bench.load("bucket", *server.where())
+                bench.load("bucket", *server.connection_args())
             measure(bench, options, servers, results)
         finally:
             for server in servers.values():

@@ -20,7 +20,7 @@ import time
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
-from bench_cluster import Client, several
+from bench_cluster import Client, multi_node
 
 NODES, PORT = 3, 18620
 # Each node runs four admin requests at once, and each import makes one change at a time.
@@ -81,7 +81,7 @@ CHANGES = {
 
 def time_changes(options, group, prefix):
     """Returns the milliseconds that each change took, by kind. Requests go through all nodes in turn."""
-    clients = [Client(options.bench, door) for door in group.doors]
+    clients = [Client(options.bench, port) for port in group.ports]
     times = {kind: [] for kind in CHANGES}
     for number in range(options.changes):
         for kind, change in CHANGES.items():
@@ -95,16 +95,16 @@ def populate(options, group):
     done, times = threading.Event(), []
 
     def run_imports(worker):
-        client = Client(options.bench, group.doors[worker % NODES])
+        client = Client(options.bench, group.ports[worker % NODES])
         client.connection.timeout = IMPORT_SECONDS
         for names in batches[worker::IMPORTERS]:
             for send in (import_users, import_keys, import_buckets):
                 send(client, names)
             if names[0] % 10_000 == 0:
-                options.bench.say(f"imported about {names[-1] + 1:,}")
+                options.bench.progress(f"imported about {names[-1] + 1:,}")
 
     def probe():
-        client = Client(options.bench, group.doors[0])
+        client = Client(options.bench, group.ports[0])
         while not times or not done.wait(0.1):
             times.append(CHANGES["set a bucket policy"](client, "before0"))
 
@@ -123,17 +123,17 @@ def rejoin_empty(group):
     buckets = group.metric("minio_cluster_bucket_total")
     group.processes[0].kill()
     group.processes[0].wait()
-    for drive in (group.home / f"n{group.doors[0]}").iterdir():
+    for drive in (group.home / f"n{group.ports[0]}").iterdir():
         shutil.rmtree(drive)
         drive.mkdir()
-    began = time.monotonic()
+    started = time.monotonic()
     group.processes[0] = group.start(0)
-    while time.monotonic() - began < JOIN_SECONDS and group.processes[0].poll() is None:
-        connection = http.client.HTTPConnection("127.0.0.1", group.doors[0], timeout=10)
+    while time.monotonic() - started < JOIN_SECONDS and group.processes[0].poll() is None:
+        connection = http.client.HTTPConnection("127.0.0.1", group.ports[0], timeout=10)
         with contextlib.suppress(OSError), contextlib.closing(connection):
             connection.request("GET", "/minio/health/ready")
             if connection.getresponse().status == 200 and group.metric("minio_cluster_bucket_total") == buckets:
-                return time.monotonic() - began
+                return time.monotonic() - started
         time.sleep(0.2)
     raise SystemExit(f"the empty node did not join; see {group.home}")
 
@@ -144,11 +144,11 @@ def peak_mib(process):
 
 def measure(options):
     """Prints the table. Returns whether all targets were met."""
-    with several(options.bench, options.dir / "filled", NODES, options.drives, PORT) as group:
+    with multi_node(options.bench, options.dir / "filled", NODES, options.drives, PORT) as group:
         before = time_changes(options, group, "before")
-        began = time.monotonic()
+        started = time.monotonic()
         loaded = populate(options, group)
-        rate = 4 * options.size / (time.monotonic() - began)
+        rate = 4 * options.size / (time.monotonic() - started)
         os.sync()
         filled = time_changes(options, group, "filled")
         rows = [
@@ -159,7 +159,7 @@ def measure(options):
             ("an empty node joins", f"{rejoin_empty(group):,.1f} s"),
         ]
         time_changes(argparse.Namespace(bench=options.bench, changes=NODES), group, "joined")
-    with several(options.bench, options.dir / "empty", NODES, options.drives, PORT + NODES) as group:
+    with multi_node(options.bench, options.dir / "empty", NODES, options.drives, PORT + NODES) as group:
         after = time_changes(options, group, "after")
     print(f"| {options.size:,} users, access keys and buckets with 1 KB policies | measured | target | |")
     print("|---|---:|---:|---|")
@@ -170,18 +170,18 @@ def measure(options):
         verdict = "met" if ratios[-1] <= RATIO_MAX else "MISSED"
         figure = f"{large:.1f} / {empty:.1f} ms = {ratios[-1]:.2f}"
         print(f"| {kind}, filled / empty | {figure} | ≤ {RATIO_MAX} | {verdict} |")
-    for what, figure in rows:
-        print(f"| {what} | {figure} | | |")
+    for label, figure in rows:
+        print(f"| {label} | {figure} | | |")
     return max(ratios) <= RATIO_MAX
 
 
-def main(bench, words):
+def main(bench, args):
     parser = argparse.ArgumentParser(prog="bench state", description=__doc__)
     parser.add_argument("--size", type=int, default=100_000, help="users, and as many access keys and buckets")
     parser.add_argument("--changes", type=int, default=150, help="timed changes of each kind")
     parser.add_argument("--drives", type=int, default=2, help="of each node")
     parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench-state", help="where the data goes")
-    options = parser.parse_args(words)
+    options = parser.parse_args(args)
     options.bench, options.no_sarsen, options.no_weed = bench, False, True
     if binary := os.environ.get("SARSEN_BINARY"):
         bench.SARSEN = pathlib.Path(binary).resolve()

@@ -47,7 +47,7 @@ def pack(directory, file):
 
 def dictionary(seeds, output):
     """Writes the short string literals of the sources that the seeds name in a `# Keywords:` line."""
-    words = {" "}  # libFuzzer rejects an empty dictionary.
+    args = {" "}  # libFuzzer rejects an empty dictionary.
     for patterns in re.findall(r"^# Keywords: (.*)", seeds.read_text(), re.MULTILINE):
         for pattern in patterns.split():
             sources = list(Path("src").glob(pattern))
@@ -55,8 +55,8 @@ def dictionary(seeds, output):
                 sys.exit(f"Error: {seeds}: no file matches src/{pattern}")
             for source in sources:
                 code = source.read_text().partition("\nmod tests {")[0]
-                words.update(re.findall(r'"([\w:/$.-]{2,60})"', code, re.ASCII))
-    output.write_text("".join(f'"{word}"\n' for word in sorted(words)))
+                args.update(re.findall(r'"([\w:/$.-]{2,60})"', code, re.ASCII))
+    output.write_text("".join(f'"{word}"\n' for word in sorted(args)))
 
 
 if __name__ == "__main__":

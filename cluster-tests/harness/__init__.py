@@ -1,14 +1,14 @@
 """Support code for the end-to-end tests. The most common names are re-exported here."""
 
-from harness.assertions import equal, refused, short, soon
-from harness.files import body, crc32, of_files, read_tree, same_tree, shard_files, tree
+from harness.assertions import assert_equal, assert_error, short_repr, wait_until
+from harness.files import assert_same_tree, body, crc32, map_files, read_tree, shard_files, write_tree
 from harness.ports import free_port, free_ports
 from harness.server import Server
 from harness.settings import (
     BINARY,
     FIXTURES,
     KIB,
-    LEVEL,
+    LOG_ENV,
     MIB,
     NO_RETRIES,
     PASSWORD,
@@ -27,7 +27,7 @@ __all__ = [
     "BINARY",
     "FIXTURES",
     "KIB",
-    "LEVEL",
+    "LOG_ENV",
     "MIB",
     "NO_RETRIES",
     "PASSWORD",
@@ -36,25 +36,25 @@ __all__ = [
     "SECRET",
     "SECRET_NAME",
     "START_SECONDS",
-    "Server",
     "TARGET",
     "TOOLS",
     "USER",
+    "Server",
+    "assert_equal",
+    "assert_error",
+    "assert_same_tree",
     "body",
     "crc32",
-    "equal",
     "free_port",
     "free_ports",
     "mac",
-    "of_files",
+    "map_files",
     "read_tree",
-    "refused",
-    "same_tree",
     "sha256",
     "shard_files",
-    "short",
+    "short_repr",
     "sign",
     "signing_key",
-    "soon",
-    "tree",
+    "wait_until",
+    "write_tree",
 ]

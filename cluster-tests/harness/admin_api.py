@@ -4,17 +4,17 @@ import io
 import json
 import zipfile
 
-from harness import equal
+from harness import assert_equal
 
 
-def call(server, method, path, payload=b"", query="", code=200, **how):
-    """A request of the admin API, as minio-py has none for it: the answer's document."""
-    status, headers, text = server.signed(method, f"/minio/admin/v3/{path}", payload, query=query, **how)
-    equal(status, code, f"{method} {path}?{query}: {text[:300]}")
+def admin_request(server, method, path, payload=b"", query="", code=200, **kwargs):
+    """Sends a raw admin API request, checks its status and returns the decoded body."""
+    status, headers, text = server.signed_request(method, f"/minio/admin/v3/{path}", payload, query=query, **kwargs)
+    assert_equal(status, code, f"{method} {path}?{query}: {text[:300]}")
     return json.loads(text) if text and headers["content-type"] == "application/json" else text
 
 
-def archive(documents):
+def build_zip(documents):
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w", zipfile.ZIP_DEFLATED) as packed:
         for name, document in documents.items():

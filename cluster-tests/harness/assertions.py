@@ -5,30 +5,30 @@ import time
 from botocore.exceptions import ClientError
 
 
-def equal(got, want, what=""):
+def assert_equal(got, want, label=""):
     if got != want:
-        raise AssertionError(f"{what}: got {short(got)}, want {short(want)}")
+        raise AssertionError(f"{label}: got {short_repr(got)}, want {short_repr(want)}")
 
 
-def short(value):
+def short_repr(value):
     text = repr(value)
     return text if len(text) < 400 else f"{text[:400]}… ({len(text)} characters)"
 
 
-def refused(code, call, *arguments, **named):
-    """Runs a boto3 call that must fail with exactly this code; returns the answer."""
+def assert_error(code, call, *arguments, **kwargs):
+    """Asserts that a boto3 call fails with the error `code`, and returns the response."""
     try:
-        call(*arguments, **named)
+        call(*arguments, **kwargs)
     except ClientError as error:
-        equal(error.response["Error"]["Code"], code, f"{call.__name__} {named}")
+        assert_equal(error.response["Error"]["Code"], code, f"{call.__name__} {kwargs}")
         return error.response
-    raise AssertionError(f"{call.__name__} {short(named)}: accepted, want {code}")
+    raise AssertionError(f"{call.__name__} {short_repr(kwargs)}: accepted, want {code}")
 
 
-def soon(what, holds, seconds=20):
-    """Waits until something holds."""
+def wait_until(label, condition, seconds=20):
+    """Polls `condition` until it is true. Fails after `seconds`."""
     deadline = time.monotonic() + seconds
-    while not holds():
+    while not condition():
         if time.monotonic() > deadline:
-            raise AssertionError(f"not within {seconds} s: {what}")
+            raise AssertionError(f"timed out after {seconds} s waiting for: {label}")
         time.sleep(0.1)

@@ -1,4 +1,4 @@
-"""An authority of a check's own, and the certificates that it makes."""
+"""A test CA and the certificates that it issues."""
 
 import subprocess
 
@@ -7,16 +7,16 @@ def openssl(home, command):
     subprocess.run(["openssl", *command.split()], cwd=home, check=True, capture_output=True)
 
 
-def certify(home):
-    """Makes ca.crt, own.crt and own.key in a directory that is not there yet: own is for this machine."""
+def create_ca(home):
+    """Creates the directory `home` with ca.crt, and with own.crt and own.key for 127.0.0.1."""
     home.mkdir()
     openssl(home, "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=authority -keyout ca.key -out ca.crt")
-    vouch(home, "own", "subjectAltName=IP:127.0.0.1")
+    issue_certificate(home, "own", "subjectAltName=IP:127.0.0.1")
     return home / "ca.crt"
 
 
-def vouch(home, name, purpose="extendedKeyUsage=clientAuth"):
-    """Makes a certificate of this common name, and its key."""
+def issue_certificate(home, name, purpose="extendedKeyUsage=clientAuth"):
+    """Issues a certificate and key for the common name `name`."""
     (home / "purpose").write_text(purpose)
     openssl(home, f"req -newkey rsa:2048 -nodes -subj /CN={name} -keyout {name}.key -out {name}.csr")
     openssl(

@@ -6,11 +6,11 @@ import os
 import subprocess
 import time
 
-from harness import BINARY, PASSWORD, USER, equal
+from harness import BINARY, PASSWORD, USER, assert_equal
 
 
 class Client:
-    """`mc`, which is a link to the binary, with a home of its own."""
+    """Runs the binary through a symlink named `mc`, with a private home directory."""
 
     def __init__(self, server, name="mc"):
         self.server, self.home = server, server.home / f"client-{time.monotonic_ns()}"
@@ -19,61 +19,61 @@ class Client:
         self.program.symlink_to(BINARY)
         self.variables = {"PATH": os.environ["PATH"], "HOME": str(self.home), "LANG": "C.UTF-8"}
 
-    def begin(self, *words, **how):
+    def spawn(self, *args, **kwargs):
         return subprocess.Popen(
-            [self.program, *map(str, words)],
+            [self.program, *map(str, args)],
             env=self.variables,
             cwd=self.home,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            **how,
+            **kwargs,
         )
 
-    def ended(self, *words, given=b"", seconds=120):
-        """Exit code, output and complaints."""
-        process = self.begin(*words)
+    def run(self, *args, stdin=b"", seconds=120):
+        """Runs a command and returns its exit code, stdout and stderr."""
+        process = self.spawn(*args)
         try:
-            output, complaints = process.communicate(given, seconds)
+            output, stderr = process.communicate(stdin, seconds)
         finally:
             process.kill()
-        return process.returncode, output, complaints.decode()
+        return process.returncode, output, stderr.decode()
 
-    def raw(self, *words, given=b""):
-        code, output, complaints = self.ended(*words, given=given)
-        equal((code, complaints), (0, ""), f"mc {' '.join(map(str, words))}")
+    def raw(self, *args, stdin=b""):
+        code, output, stderr = self.run(*args, stdin=stdin)
+        assert_equal((code, stderr), (0, ""), f"mc {' '.join(map(str, args))}")
         return output
 
-    def __call__(self, *words, given=b""):
-        return self.raw(*words, given=given).decode().strip()
+    def __call__(self, *args, stdin=b""):
+        return self.raw(*args, stdin=stdin).decode().strip()
 
-    def records(self, *words):
-        return [json.loads(line) for line in self(*words, "--json").splitlines()]
+    def records(self, *args):
+        return [json.loads(line) for line in self(*args, "--json").splitlines()]
 
-    def refused(self, told, *words, given=b""):
-        code, output, complaints = self.ended(*words, given=given)
-        equal(
-            (code != 0, told in complaints),
+    def assert_fails(self, message, *args, stdin=b""):
+        code, output, stderr = self.run(*args, stdin=stdin)
+        assert_equal(
+            (code != 0, message in stderr),
             (True, True),
-            f"mc {' '.join(map(str, words))}: {code}, {output}, {complaints}",
+            f"mc {' '.join(map(str, args))}: {code}, {output}, {stderr}",
         )
 
 
-class RoamingClient(Client):
-    """One that gives each command to the next node of a cluster."""
+class RoundRobinClient(Client):
+    """Sends each command to the next node of a cluster."""
 
     def __init__(self, front, name):
         super().__init__(front, name)
         self.nodes = itertools.cycle(front.nodes)
 
-    def begin(self, *words, **how):
+    def spawn(self, *args, **kwargs):
         self.variables["MC_HOST_mycluster1"] = f"http://{USER}:{PASSWORD}@{next(self.nodes).address}"
-        return super().begin(*words, **how)
+        return super().spawn(*args, **kwargs)
 
 
 def client(server, name="mc"):
     if hasattr(server, "nodes"):
-        return RoamingClient(server, name)
+        return RoundRobinClient(server, name)
     mc = Client(server, name)
     mc("alias", "set", "mycluster1", server.endpoint, USER, PASSWORD)
     return mc
@@ -82,7 +82,7 @@ def client(server, name="mc"):
 ALIAS, USER_SECRET = "mycluster1", "a-long-secret"
 
 
-def place(server):
-    """A client, a new bucket, and what the client calls it."""
+def client_and_bucket(server):
+    """Returns a client, a new bucket and the bucket's `alias/name` path."""
     bucket = server.bucket()
     return client(server), bucket, f"{ALIAS}/{bucket}"

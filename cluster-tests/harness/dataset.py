@@ -2,13 +2,13 @@
 
 from botocore.exceptions import ClientError
 
-from harness import KIB, MIB, body, equal, sha256
+from harness import KIB, MIB, assert_equal, body, sha256
 
 SIZES = [0, 1, 4 * KIB, 100 * KIB, 128 * KIB + 1, MIB, 2 * MIB + 333]
 
 
 def fill(server, count=60):
-    """Stores objects of all sizes, some overwritten, some deleted; returns what must be read."""
+    """Writes, overwrites and deletes objects of various sizes. Returns the bucket and the expected digests."""
     s3, want = server.client(), {}
     bucket = server.bucket(s3)
     for number in range(count):
@@ -23,15 +23,15 @@ def fill(server, count=60):
     return bucket, want
 
 
-def verify(server, bucket, want, what, **options):
-    """Every object, every absence and the list."""
+def verify(server, bucket, want, label, **options):
+    """Verifies every object, every deleted key and the listing."""
     s3 = server.client(**options)
     for key, digest in want.items():
         try:
             got = sha256(s3.get_object(Bucket=bucket, Key=key)["Body"].read())
         except ClientError as error:
-            equal(error.response["Error"]["Code"], "NoSuchKey", f"{what}: {key}")
+            assert_equal(error.response["Error"]["Code"], "NoSuchKey", f"{label}: {key}")
             got = None
-        equal(got, digest, f"{what}: {key}")
+        assert_equal(got, digest, f"{label}: {key}")
     listed = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
-    equal(listed, sorted(key for key, digest in want.items() if digest), f"{what}: list")
+    assert_equal(listed, sorted(key for key, digest in want.items() if digest), f"{label}: list")

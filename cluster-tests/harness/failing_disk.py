@@ -1,15 +1,15 @@
-"""A disk that fails on demand: a file system that holds one file, `disk`, to be put behind a loop device.
+"""A FUSE file system with one file, `disk`, that backs a loop device and fails on demand.
 
     failing_disk.py MOUNTPOINT IMAGE FAULT
 
-IMAGE is where the bytes are. FAULT is a file that says what is wrong now, read with every request:
+IMAGE stores the data. FAULT is a control file that is read on every request:
 
-    slow SECONDS      each read, write and sync takes that much longer
-    reads FROM TO     reads of these bytes fail, FROM and TO counted from the disk's front
-    writes FROM TO    writes of them fail
+    slow SECONDS      delay each read, write and sync
+    reads FROM TO     fail reads of this byte range
+    writes FROM TO    fail writes of this byte range
 
-and anything else for a disk in order. A disk that hangs is a process that is stopped (SIGSTOP). It speaks
-the kernel's protocol (linux/fuse.h, version 7.31) itself, and so needs root and nothing else.
+Any other content means no fault. Send SIGSTOP to make the disk hang. The program implements the
+kernel protocol (linux/fuse.h, version 7.31) itself, so it only requires root.
 """
 
 import ctypes
@@ -28,7 +28,7 @@ BIG_WRITES, MAX_PAGES = 1 << 5, 1 << 22
 DIRECT_IO = 1
 WRITE_MAX = 1 << 20
 THREADS = 16
-LIFE = struct.pack("<QII", 3600, 0, 0)
+ATTR_TIMEOUT = struct.pack("<QII", 3600, 0, 0)
 
 
 class Disk:
@@ -46,19 +46,19 @@ class Disk:
                 return
             _, op, unique, node = struct.unpack_from("<IIQQ", request)
             try:
-                answer = self.answer(op, node, request[40:])
+                response = self.respond(op, node, request[40:])
             except OSError as error:
-                answer = -error.errno
-            if answer is None:
+                response = -error.errno
+            if response is None:
                 continue
-            code, data = (answer, b"") if isinstance(answer, int) else (0, answer)
+            code, data = (response, b"") if isinstance(response, int) else (0, response)
             try:
                 os.write(self.device, struct.pack("<IiQ", 16 + len(data), code, unique) + data)
             except FileNotFoundError:
-                pass  # Whoever asked was interrupted.
+                pass  # The caller was interrupted.
 
-    def answer(self, op, node, rest):
-        """What a request gets: bytes, a negative error number, or nothing."""
+    def respond(self, op, node, rest):
+        """Returns the reply: bytes, a negative errno, or None for no reply."""
         if op in (READ, WRITE):
             _, offset, size = struct.unpack_from("<QQI", rest)
             self.fail("reads" if op == READ else "writes", offset, size)
@@ -69,16 +69,27 @@ class Disk:
             self.fail("syncs", 0, 0)
             return b""
         if op == INIT:
-            _, _, ahead = struct.unpack_from("<III", rest)
+            _, _, read_ahead = struct.unpack_from("<III", rest)
             return struct.pack(
-                "<IIIIHHIIHHI28x", 7, 31, ahead, BIG_WRITES | MAX_PAGES, 64, 48, WRITE_MAX, 1, WRITE_MAX >> 12, 0, 0
+                "<IIIIHHIIHHI28x",
+                7,
+                31,
+                read_ahead,
+                BIG_WRITES | MAX_PAGES,
+                64,
+                48,
+                WRITE_MAX,
+                1,
+                WRITE_MAX >> 12,
+                0,
+                0,
             )
         if op == LOOKUP:
             if rest.rstrip(b"\0") != b"disk":
                 return -errno.ENOENT
             return struct.pack("<QQQQII", DISK, 0, 3600, 3600, 0, 0) + self.attributes(DISK)
         if op in (GETATTR, SETATTR):
-            return LIFE + self.attributes(node)
+            return ATTR_TIMEOUT + self.attributes(node)
         if op in (OPEN, OPENDIR):
             return struct.pack("<QII", 0, DIRECT_IO if op == OPEN else 0, 0)
         if op in (RELEASE, RELEASEDIR, FLUSH):
@@ -89,12 +100,12 @@ class Disk:
             return None
         return -errno.ENOSYS
 
-    def fail(self, what, offset, size):
+    def fail(self, operation, offset, size):
         kind, *numbers = os.pread(self.fault, 100, 0).decode().split() or [""]
         if kind == "slow":
             time.sleep(float(numbers[0]))
-        elif kind == what and offset < int(numbers[1]) and offset + size > int(numbers[0]):
-            raise OSError(errno.EIO, "as told")
+        elif kind == operation and offset < int(numbers[1]) and offset + size > int(numbers[0]):
+            raise OSError(errno.EIO, "injected fault")
 
     def attributes(self, node):
         mode, size = (0o100600, self.size) if node == DISK else (0o40700, 0)

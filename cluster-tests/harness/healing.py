@@ -5,40 +5,40 @@ import shutil
 import subprocess
 import sys
 
-from harness import ROOT, soon
+from harness import ROOT, wait_until
 
 HEAL_SECONDS = 120
-PUBLIC = {"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}
+PUBLIC_METRICS = {"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}
 
 
-def healed(server):
-    """Waits until no drive joins and a recount found everything whole."""
-    soon(
+def wait_healed(server):
+    """Waits until no drive is rebuilding and a heal scan has found no damage."""
+    wait_until(
         "healed",
         lambda: server.metric("sarsen_drives_joining") == 0 and server.metric("sarsen_healed") == 1,
         HEAL_SECONDS,
     )
 
 
-def census(server, drives=None, code=0):
-    """The second opinion, which shares no code with the server. Returns its lines."""
-    done = subprocess.run(
+def run_census(server, drives=None, code=0):
+    """Runs the drive checker, which shares no code with the server. Returns its output lines."""
+    result = subprocess.run(
         [sys.executable, ROOT / "scripts/census", *(drives or server.drives)],
         env={**os.environ, **server.variables},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
     )
-    if done.returncode != code:
-        raise AssertionError(f"census: exit {done.returncode}\n{done.stdout[-3000:]}")
-    return done.stdout.splitlines()
+    if result.returncode != code:
+        raise AssertionError(f"census: exit {result.returncode}\n{result.stdout[-3000:]}")
+    return result.stdout.splitlines()
 
 
-def empty(drive):
-    """What a person does who changes a disk: an empty directory in the same place."""
+def wipe_drive(drive):
+    """Simulates a drive replacement by emptying the directory."""
     shutil.rmtree(drive)
     drive.mkdir()
 
 
-def flipped(data, at):
-    return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+def flip_bit(data, offset):
+    return data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :]

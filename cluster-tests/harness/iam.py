@@ -10,49 +10,49 @@ from minio.error import MinioAdminException
 from minio.minioadmin import MinioAdmin
 from urllib3 import HTTPResponse, PoolManager, Retry
 
-from harness import PASSWORD, SECRET, USER, equal
+from harness import PASSWORD, SECRET, USER, assert_equal
 
 NUMBERS = itertools.count(1)
 
 
-class Roaming(PoolManager):
-    """Keeps no connection, so that each call finds another node."""
+class NoKeepAlivePool(PoolManager):
+    """Closes its connections before each request, so that each reaches a different node."""
 
-    def urlopen(self, method, url, **how):
+    def urlopen(self, method, url, **kwargs):
         self.clear()
-        return super().urlopen(method, url, **how)
+        return super().urlopen(method, url, **kwargs)
 
 
 def admin(server, user=USER, secret=PASSWORD):
-    lines = (
-        Roaming(timeout=300, retries=Retry(5, backoff_factor=0.2, status_forcelist=[503]))
+    http_client = (
+        NoKeepAlivePool(timeout=300, retries=Retry(5, backoff_factor=0.2, status_forcelist=[503]))
         if hasattr(server, "nodes")
         else None
     )
     return MinioAdmin(
-        endpoint=server.address, credentials=StaticProvider(user, secret), secure=False, http_client=lines
+        endpoint=server.address, credentials=StaticProvider(user, secret), secure=False, http_client=http_client
     )
 
 
-def sealed(server, path, query):
-    """The encrypted answer to a GET of root's for which minio-py has no call."""
-    status, _, text = server.signed("GET", f"/minio/admin/v3/{path}", query=query)
-    equal(status, 200, text)
+def admin_get_encrypted(server, path, query):
+    """Sends a raw admin GET as root and decrypts the response."""
+    status, _, text = server.signed_request("GET", f"/minio/admin/v3/{path}", query=query)
+    assert_equal(status, 200, text)
     return json.loads(decrypt(HTTPResponse(io.BytesIO(text), preload_content=False), PASSWORD))
 
 
-def declined(code, call, *arguments, **named):
-    """Runs a call of an admin client that must fail with exactly this code."""
+def assert_admin_error(code, call, *arguments, **kwargs):
+    """Asserts that an admin client call fails with the error `code`."""
     try:
-        call(*arguments, **named)
+        call(*arguments, **kwargs)
     except MinioAdminException as error:
-        equal(json.loads(error._body)["Code"], code, f"{call.__name__} {arguments} {named}")
+        assert_equal(json.loads(error._body)["Code"], code, f"{call.__name__} {arguments} {kwargs}")
         return
-    raise AssertionError(f"{call.__name__} {arguments} {named}: accepted, want {code}")
+    raise AssertionError(f"{call.__name__} {arguments} {kwargs}: accepted, want {code}")
 
 
 def new_user(server, *policies, secret=SECRET):
-    """A user with these policies, and a client of S3 that signs as they do."""
+    """Creates a user with these policies. Returns the name and an S3 client."""
     name, root = f"user-{next(NUMBERS)}", admin(server)
     root.user_add(name, secret)
     if policies:
@@ -64,8 +64,8 @@ def policy(*statements):
     return {"Version": "2012-10-17", "Statement": list(statements)}
 
 
-def statement(effect, actions, *resources, **more):
-    return {"Effect": effect, "Action": actions, "Resource": [f"arn:aws:s3:::{name}" for name in resources], **more}
+def statement(effect, actions, *resources, **kwargs):
+    return {"Effect": effect, "Action": actions, "Resource": [f"arn:aws:s3:::{name}" for name in resources], **kwargs}
 
 
 def new_policy(server, *statements):
@@ -74,7 +74,7 @@ def new_policy(server, *statements):
     return name
 
 
-def key_of(owner, **about):
-    """A key that somebody makes for a program: name and secret."""
-    made = json.loads(owner.add_service_account(**about))["credentials"]
-    return made["accessKey"], made["secretKey"]
+def new_service_account(owner, **kwargs):
+    """Creates a service account. Returns its access key and secret key."""
+    credentials = json.loads(owner.add_service_account(**kwargs))["credentials"]
+    return credentials["accessKey"], credentials["secretKey"]

@@ -16,25 +16,25 @@ from Crypto.PublicKey import RSA
 from Crypto.Signature import pkcs1_15
 
 from harness import Server, free_port
-from harness.certificates import certify
-from harness.sts import ROLE, service
+from harness.certificates import create_ca
+from harness.sts import ROLE, sts_client
 
 
-def trust(server, authority, name):
+def trust_ca(server, ca_file, name):
     for node in getattr(server, "nodes", [server]):
-        authorities = node.home / ".sarsen/certs/CAs"
-        authorities.mkdir(parents=True, exist_ok=True)
-        shutil.copy(authority, authorities / f"{name}.crt")
+        ca_dir = node.home / ".sarsen/certs/CAs"
+        ca_dir.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ca_file, ca_dir / f"{name}.crt")
 
 
 def encode(data):
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-class Teller(BaseHTTPRequestHandler):
-    """Answers with documents."""
+class JsonHandler(BaseHTTPRequestHandler):
+    """Sends JSON responses."""
 
-    def tell(self, page, status=200):
+    def send_json(self, page, status=200):
         text = json.dumps(page).encode()
         self.send_response(status)
         self.send_header("Content-Length", f"{len(text)}")
@@ -45,7 +45,7 @@ class Teller(BaseHTTPRequestHandler):
         pass
 
 
-class Pages(Teller):
+class OidcHandler(JsonHandler):
     def do_GET(self):
         provider = self.server
         _, _, subject = self.headers.get("Authorization", "").partition("Bearer access of ")
@@ -69,27 +69,27 @@ class Pages(Teller):
                 ]
             },
         }[self.path]
-        self.tell(page)
+        self.send_json(page)
 
 
-class Plugin(Teller):
-    """A service of an operator's own, which knows one token."""
+class Plugin(JsonHandler):
+    """An identity plugin that accepts one token."""
 
     def do_POST(self):
         token = urllib.parse.parse_qs(urllib.parse.urlsplit(self.path).query)["token"]
         if (self.headers["Authorization"], token) == ("Bearer of the server", ["a&b=c"]):
-            self.tell({"user": "alice", "maxValiditySeconds": 1200, "claims": {}})
+            self.send_json({"user": "alice", "maxValiditySeconds": 1200, "claims": {}})
         else:
-            self.tell({"reason": "nobody knows it"}, 403)
+            self.send_json({"reason": "nobody knows it"}, 403)
 
 
 class Provider(ThreadingHTTPServer):
-    """An OpenID provider over TLS, with an authority of its own."""
+    """An OIDC provider that uses TLS with its own CA."""
 
     def __init__(self, home):
-        super().__init__(("127.0.0.1", free_port()), Pages)
+        super().__init__(("127.0.0.1", free_port()), OidcHandler)
         self.issuer, self.keys = f"https://127.0.0.1:{self.server_port}", {"first": RSA.generate(2048)}
-        self.authority = certify(home)
+        self.ca_file = create_ca(home)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(home / "own.crt", home / "own.key")
         self.socket = context.wrap_socket(self.socket, server_side=True)
@@ -109,17 +109,17 @@ class Provider(ThreadingHTTPServer):
 
 
 @contextlib.contextmanager
-def hosts(staff=None, **more):
-    """A server that has guests, and their provider; and perhaps one of the staff."""
+def oidc_server(staff=None, **kwargs):
+    """Yields a server and its OIDC provider. `staff` configures a second provider."""
     server = Server(drives=1)
-    provider, authorities = Provider(server.home / "provider"), server.home / ".sarsen/certs/CAs"
-    authorities.mkdir(parents=True)
-    shutil.copy(provider.authority, authorities)
-    settings = {"CONFIG_URL": f"{provider.issuer}/.well-known/openid-configuration", "CLIENT_ID": "sarsen", **more}
+    provider, ca_dir = Provider(server.home / "provider"), server.home / ".sarsen/certs/CAs"
+    ca_dir.mkdir(parents=True)
+    shutil.copy(provider.ca_file, ca_dir)
+    settings = {"CONFIG_URL": f"{provider.issuer}/.well-known/openid-configuration", "CLIENT_ID": "sarsen", **kwargs}
     server.variables = {f"MINIO_IDENTITY_OPENID_{name}": value for name, value in settings.items()}
     if staff:
         provider.staff = Provider(server.home / "staff")
-        shutil.copy(provider.staff.authority, authorities / "staff.crt")
+        shutil.copy(provider.staff.ca_file, ca_dir / "staff.crt")
         settings = {
             "CONFIG_URL": f"{provider.staff.issuer}/.well-known/openid-configuration",
             "CLIENT_ID": "sarsen",
@@ -134,28 +134,38 @@ def hosts(staff=None, **more):
             one.shutdown()
 
 
-def ask(server, token, role=ROLE["RoleArn"]):
-    return service(server).assume_role_with_web_identity(RoleSessionName="check", RoleArn=role, WebIdentityToken=token)
+def request_web_identity(server, token, role=ROLE["RoleArn"]):
+    return sts_client(server).assume_role_with_web_identity(
+        RoleSessionName="check", RoleArn=role, WebIdentityToken=token
+    )
 
 
-def assume(server, token, **how):
-    made = ask(server, token, **how)["Credentials"]
-    return {"user": made["AccessKeyId"], "secret": made["SecretAccessKey"], "token": made["SessionToken"]}
+def assume(server, token, **kwargs):
+    credentials = request_web_identity(server, token, **kwargs)["Credentials"]
+    return {
+        "user": credentials["AccessKeyId"],
+        "secret": credentials["SecretAccessKey"],
+        "token": credentials["SessionToken"],
+    }
 
 
-def accepted(server, token):
+def try_login(server, token):
     try:
-        return ask(server, token)
+        return request_web_identity(server, token)
     except Exception:
         return None
 
 
-def by(server, way, **form):
-    """Asks for a session without a signature: the status, and the texts of the answer by their names."""
-    form = urllib.parse.urlencode({"Action": f"AssumeRoleWith{way}", "Version": "2011-06-15", **form})
-    status, _, text = server.plain("POST", f"/?{form}")
+def unsigned_sts(server, login_method, **form):
+    """Sends an unsigned STS request. Returns the status and the XML values by element name."""
+    form = urllib.parse.urlencode({"Action": f"AssumeRoleWith{login_method}", "Version": "2011-06-15", **form})
+    status, _, text = server.raw_request("POST", f"/?{form}")
     return status, dict(re.findall(r"<(\w+)>([^<]*)</", text.decode()))
 
 
-def session(made):
-    return {"user": made["AccessKeyId"], "secret": made["SecretAccessKey"], "token": made["SessionToken"]}
+def to_session(credentials):
+    return {
+        "user": credentials["AccessKeyId"],
+        "secret": credentials["SecretAccessKey"],
+        "token": credentials["SessionToken"],
+    }

@@ -7,16 +7,16 @@ import signal
 import subprocess
 import sys
 
-from harness import KIB, MIB, NO_RETRIES, Server, equal
-from harness.healing import PUBLIC
+from harness import KIB, MIB, NO_RETRIES, Server, assert_equal
+from harness.healing import PUBLIC_METRICS
 from harness.mounts import run, store
-from harness.scrub import used
+from harness.scrub import used_bytes
 
-ORDER = "in order"
+NO_FAULT = "in order"
 
 
 class FailingDisk:
-    """The disk below a server's first drive, of which `failing_disk.py` tells."""
+    """Runs `failing_disk.py` as the block device of one drive."""
 
     def __init__(self, home, drive):
         self.home, self.drive = home, drive
@@ -27,7 +27,7 @@ class FailingDisk:
         self.mounted.mkdir()
         run(f"truncate -s 320M {self.image}")
         self.fault = open(self.home / "fault", "w")
-        self.set(ORDER)
+        self.set(NO_FAULT)
         command = [
             sys.executable,
             pathlib.Path(__file__).with_name("failing_disk.py"),
@@ -36,15 +36,15 @@ class FailingDisk:
             self.fault.name,
         ]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        equal(self.process.stdout.readline(), "ready\n", "the disk")
+        assert_equal(self.process.stdout.readline(), "ready\n", "the disk")
         self.device = subprocess.check_output(["losetup", "-f", "--show", self.mounted / "disk"], text=True).strip()
         run(f"mkfs.xfs -qf {self.device}")
         self.mount()
         return self
 
     def __exit__(self, *_):
-        self.go_on()
-        self.set(ORDER)
+        self.resume()
+        self.set(NO_FAULT)
         for command in (f"umount -l {self.drive}", f"losetup -d {self.device}", f"umount -l {self.mounted}"):
             subprocess.run(["bash", "-c", command], stderr=subprocess.DEVNULL)
         self.process.kill()
@@ -55,51 +55,51 @@ class FailingDisk:
         run(f"mount {self.device} {self.drive}")
 
     def remount(self):
-        """Nothing stays in memory of what the disk holds."""
+        """Remounts the file system, which drops its cached pages."""
         run(f"umount {self.drive}")
         self.mount()
 
     def set(self, fault):
-        # In place: the disk has the file open.
+        # Write in place, because the disk process keeps the file open.
         self.fault.seek(0)
         self.fault.write(fault.ljust(80))
         self.fault.flush()
 
     def fail_writes(self, path):
-        """Whatever is written to a file of one extent fails."""
-        at = self.where(path)
-        self.set(f"writes {at} {at + 64 * MIB}")
+        """Fails all writes to a single-extent file."""
+        offset = self.disk_offset(path)
+        self.set(f"writes {offset} {offset + 64 * MIB}")
 
     def hang(self):
         self.process.send_signal(signal.SIGSTOP)
 
-    def go_on(self):
+    def resume(self):
         self.process.send_signal(signal.SIGCONT)
 
-    def where(self, path):
-        """Where on the disk a file of one extent lies, from its first byte on."""
+    def disk_offset(self, path):
+        """Returns the disk offset of a single-extent file."""
         listed = subprocess.check_output(["xfs_io", "-r", "-c", "bmap", path], text=True)
         extents = [line for line in listed.splitlines()[1:] if "hole" not in line]
-        equal(len(extents) >= 1, True, f"extents of {path}: {listed}")
+        assert_equal(len(extents) >= 1, True, f"extents of {path}: {listed}")
         return 512 * int(re.search(r": (\d+)\.\.", extents[0])[1])
 
 
-class Victim(Server):
+class FailingDiskServer(Server):
     """A server whose first drive is on a disk that fails on demand."""
 
     disk = None
 
     def kill(self):
-        # A process ends when its last read does.
+        # A process cannot exit while one of its reads hangs.
         if self.disk:
-            self.disk.go_on()
+            self.disk.resume()
         super().kill()
 
 
 @contextlib.contextmanager
-def on_failing_disk(variables=PUBLIC):
-    """Such a server, its disk, a client, its bucket, and the bytes by key of what is stored there."""
-    server = Victim(variables=variables)
+def on_failing_disk(variables=PUBLIC_METRICS):
+    """Yields a server, its failing disk, a client, a bucket and the stored objects by key."""
+    server = FailingDiskServer(variables=variables)
     with FailingDisk(server.home, server.drives[0]) as server.disk:
         try:
             with server:
@@ -110,12 +110,12 @@ def on_failing_disk(variables=PUBLIC):
             server.kill()
 
 
-def segment(drive):
-    """The segment of a drive's log that is written to."""
+def active_segment(drive):
+    """Returns the log segment that the drive appends to."""
     return max(
-        (path for path in (drive / "index/log").glob("*.log") if used(path) > 4 * KIB), key=lambda path: path.name
+        (path for path in (drive / "index/log").glob("*.log") if used_bytes(path) > 4 * KIB), key=lambda path: path.name
     )
 
 
-def online(server):
+def online_drives(server):
     return server.metric("minio_cluster_drive_online_total")

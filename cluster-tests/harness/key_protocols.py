@@ -1,7 +1,8 @@
-"""Stand-ins for services that cannot run here: Google Secret Manager, Azure Key Vault, KES, and the logins of AWS and Kubernetes.
+"""Fakes of Google Secret Manager, Azure Key Vault, KES, and AWS and Kubernetes authentication.
 
-These are NOT the vendors' programs. We wrote them ourselves, and each method names the part of the API reference that it imitates. So they
-show that Sarsen speaks the protocols as we understand them, and no more. They check signatures, and put one item on each page of a list.
+These are NOT the vendors' programs. Each method cites the API reference that it imitates, so they
+only show that Sarsen matches our reading of the protocols. They verify signatures and return one
+item per list page.
 """
 
 import base64
@@ -50,8 +51,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
             fields=dict(urllib.parse.parse_qsl(body.decode())) if is_form else json.loads(body or "{}"),
         )
         with self.server.lock:
-            status, answer = self.server.forced or self.server.answer(request)
-        data = (answer if isinstance(answer, str) else json.dumps(answer)).encode()
+            status, response = self.server.forced or self.server.respond(request)
+        data = (response if isinstance(response, str) else json.dumps(response)).encode()
         self.send_response(status)
         self.send_header("content-length", len(data))
         self.end_headers()
@@ -63,8 +64,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         pass
 
 
-class StandIn(http.server.ThreadingHTTPServer):
-    """`answer` gives the status and body for a request, unless `forced` holds one for all."""
+class FakeService(http.server.ThreadingHTTPServer):
+    """`respond` returns the status and body for a request, unless `forced` overrides it."""
 
     request_queue_size = 64
 
@@ -87,22 +88,22 @@ class StandIn(http.server.ThreadingHTTPServer):
         try:
             super().finish_request(*connection)
         except OSError:
-            pass  # The client has hung up.
+            pass  # The client disconnected.
 
-    def grant(self, way, life):
+    def grant(self, login_method, ttl):
         """RFC 6749, 5.1."""
         token = secrets.token_hex()
         self.tokens.add(f"Bearer {token}")
-        self.logins[way] += 1
-        return 200, {"access_token": token, "expires_in": life, "token_type": "Bearer"}
+        self.logins[login_method] += 1
+        return 200, {"access_token": token, "expires_in": ttl, "token_type": "Bearer"}
 
     def page(self, start):
-        """The names on one page, and where the next begins."""
+        """Returns one page of names and the start of the next page."""
         names = sorted(name for name in self.keys if name >= start)
         return names[:1], names[1] if names[1:] else None
 
 
-class Google(StandIn):
+class Google(FakeService):
     """cloud.google.com/secret-manager/docs/reference/rest; errors as in google.aip.dev/193."""
 
     SECRETS = "projects/my-project/secrets"
@@ -118,7 +119,7 @@ class Google(StandIn):
             "token_uri": f"{self.url}/token",
         }
 
-    def answer(self, request):
+    def respond(self, request):
         if request.line == "POST /token":
             return self.exchange(**request.fields)
         # "Authenticate workloads using service accounts": Metadata-Flavor.
@@ -128,8 +129,11 @@ class Google(StandIn):
             return self.error(401, "UNAUTHENTICATED")
         # projects.secrets.list: pageToken; secrets[].name, nextPageToken.
         if request.line == f"GET /v1/{self.SECRETS}":
-            names, more = self.page(request.query.get("pageToken", ""))
-            return 200, {"secrets": [{"name": f"{self.SECRETS}/{name}"} for name in names], "nextPageToken": more or ""}
+            names, extra = self.page(request.query.get("pageToken", ""))
+            return 200, {
+                "secrets": [{"name": f"{self.SECRETS}/{name}"} for name in names],
+                "nextPageToken": extra or "",
+            }
         # projects.secrets.create: secretId, replication.
         if request.line == f"POST /v1/{self.SECRETS}" and "automatic" in request.fields["replication"]:
             if (name := request.query["secretId"]) in self.keys:
@@ -168,15 +172,15 @@ class Google(StandIn):
         return code, {"error": {"code": code, "status": status, "message": status}}
 
 
-class Azure(StandIn):
+class Azure(FakeService):
     """learn.microsoft.com/rest/api/keyvault/secrets, version 7.4; errors are its KeyVaultError."""
 
     SECRET = "a secret & more=~"
 
-    def answer(self, request):
+    def respond(self, request):
         # "Microsoft identity platform and the OAuth 2.0 client credentials flow".
         if request.line == "POST /my-tenant/oauth2/v2.0/token":
-            wanted = {
+            expected = {
                 "grant_type": "client_credentials",
                 "client_id": "my-app",
                 "client_secret": self.SECRET,
@@ -184,7 +188,7 @@ class Azure(StandIn):
             }
             return (
                 self.grant("secret", 3599)
-                if request.fields == wanted
+                if request.fields == expected
                 else (401, {"error": "invalid_client", "error_description": "AADSTS7000215"})
             )
         # "How to use managed identities on an Azure VM to acquire an access token": expires_in is a string here.
@@ -200,10 +204,10 @@ class Azure(StandIn):
         assert request.query["api-version"] == "7.4"
         # Get Secrets: value[].id, nextLink.
         if request.line == "GET /secrets":
-            names, more = self.page(request.query.get("$skiptoken", ""))
+            names, extra = self.page(request.query.get("$skiptoken", ""))
             return 200, {
                 "value": [{"id": f"{self.url}/secrets/{name}"} for name in names],
-                "nextLink": more and f"{self.url}/secrets?api-version=7.4&$skiptoken={more}",
+                "nextLink": extra and f"{self.url}/secrets?api-version=7.4&$skiptoken={extra}",
             }
         # Set Secret: value. It adds a version if the secret exists.
         if found := re.fullmatch(r"PUT /secrets/([0-9a-zA-Z-]+)", request.line):
@@ -223,7 +227,7 @@ class Azure(StandIn):
         return 200, {"id": f"{self.url}/secrets/{name}/{version}", "value": versions[version]}
 
 
-class Kes(StandIn):
+class Kes(FakeService):
     """min.io/docs/kes/concepts/server-api. An identity is the SHA-256 of the public key in the client's certificate."""
 
     lists_names = False
@@ -232,7 +236,7 @@ class Kes(StandIn):
         super().__init__("https")
         key = Ed25519PrivateKey.generate()
         self.api_key, self.identities = "kes:v1:" + b64(b"\0" + key.private_bytes_raw()), {self.identity(key)}
-        # KES takes self-signed certificates, which Python's own `ssl` cannot.
+        # KES accepts any self-signed client certificate, which the `ssl` module cannot do.
         self.tls = SSL.Context(SSL.TLS_SERVER_METHOD)
         self.tls.use_certificate_file(str(home / "own.crt"))
         self.tls.use_privatekey_file(str(home / "own.key"))
@@ -253,7 +257,7 @@ class Kes(StandIn):
     def admit(self, path):
         self.identities.add(self.identity(x509.load_pem_x509_certificate(path.read_bytes())))
 
-    def answer(self, request):
+    def respond(self, request):
         if self.identity(request.connection.get_peer_certificate(as_cryptography=True)) not in self.identities:
             return 403, {"message": "not authorized: insufficient permissions"}
         # List Keys: a line of JSON for each, with its name; newer servers have one list of names.
@@ -289,14 +293,14 @@ class Kes(StandIn):
 
 
 class Reader(io.RawIOBase):
-    """A connection of pyOpenSSL as a file."""
+    """Adapts a pyOpenSSL connection to a file."""
 
     def __init__(self, connection):
         self.readinto, self.readable = connection.recv_into, lambda: True
 
 
-class AwsGate(StandIn):
-    """Stands before moto, which lets everybody in: hands out credentials, and checks signatures with botocore."""
+class AwsAuthProxy(FakeService):
+    """A proxy for moto, which does not authenticate. Issues credentials and verifies signatures with botocore."""
 
     ROLES = "GET /latest/meta-data/iam/security-credentials/"
 
@@ -304,7 +308,7 @@ class AwsGate(StandIn):
         super().__init__()
         self.moto, self.credentials = moto, {"static": ("a-static-secret", None)}
 
-    def answer(self, request):
+    def respond(self, request):
         # "Use the Instance Metadata Service", version 2.
         if request.line == "PUT /latest/api/token" and request.headers["x-aws-ec2-metadata-token-ttl-seconds"]:
             return 200, "imds-token"
@@ -324,10 +328,10 @@ class AwsGate(StandIn):
             return status, text
         return self.forward(request) if self.is_signed(request) else (400, {"__type": "UnrecognizedClientException"})
 
-    def issue(self, way):
+    def issue(self, login_method):
         name, secret, token = (secrets.token_hex(10) for _ in range(3))
         self.credentials[name] = secret, token
-        self.logins[way] += 1
+        self.logins[login_method] += 1
         return 200, {"AccessKeyId": name, "SecretAccessKey": secret, "Token": token}
 
     def is_signed(self, request):
@@ -337,24 +341,28 @@ class AwsGate(StandIn):
         ).groups()
         secret, token = self.credentials.get(name, ("", ""))
         service = "kms" if headers["x-amz-target"].startswith("TrentService.") else "secretsmanager"
-        same = AWSRequest(
+        aws_request = AWSRequest(
             "POST", self.url + "/", {header: headers[header] for header in signed.split(";")}, request.body
         )
-        same.context["timestamp"] = headers["x-amz-date"]
+        aws_request.context["timestamp"] = headers["x-amz-date"]
         signer = SigV4Auth(Credentials(name, secret), service, REGION)
-        wanted = signer.signature(signer.string_to_sign(same, signer.canonical_request(same)), same)
+        expected = signer.signature(
+            signer.string_to_sign(aws_request, signer.canonical_request(aws_request)), aws_request
+        )
         return (signature, headers["x-amz-security-token"], headers["x-amz-content-sha256"]) == (
-            wanted,
+            expected,
             token,
             sha256(request.body),
         )
 
-    def forward(self, request, **more):
-        answer = self.moto.http.request("POST", self.moto.url, body=request.body, headers={**request.headers, **more})
-        return answer.status, answer.data.decode()
+    def forward(self, request, **kwargs):
+        response = self.moto.http.request(
+            "POST", self.moto.url, body=request.body, headers={**request.headers, **kwargs}
+        )
+        return response.status, response.data.decode()
 
 
-class Kubernetes(StandIn):
+class Kubernetes(FakeService):
     """The TokenReview of authentication.k8s.io/v1, by which OpenBao checks a pod's token: spec.token; status.user."""
 
     USER = "system:serviceaccount:storage:sarsen"
@@ -367,7 +375,7 @@ class Kubernetes(StandIn):
         }
         self.token = jwt.encode({"alg": "RS256"}, claims, RSAKey.generate_key(2048))
 
-    def answer(self, request):
+    def respond(self, request):
         return 201, {
             "status": {
                 "authenticated": request.fields["spec"]["token"] == self.token,

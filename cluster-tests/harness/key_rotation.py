@@ -3,19 +3,19 @@
 import base64
 import json
 
-from harness import body, equal, soon
+from harness import assert_equal, body, wait_until
 
 
-def ended_job(server, name=None):
-    """The counts of a re-wrap, or of a new one, once it is over."""
-    return counts(last_word(server, name or ask(server, "POST", "admin/v3/kms/rewrap")["id"]))
+def finish_rewrap(server, name=None):
+    """Waits for a rewrap job (default: a new one) and returns its counts."""
+    return job_counts(wait_for_job(server, name or json_request(server, "POST", "admin/v3/kms/rewrap")["id"]))
 
 
 ALIAS = "mycluster1"
 
 
-def static(*versions):
-    """Versions of the key `mine`, the newest first."""
+def static_keys(*versions):
+    """Returns the environment for versions of the static key `mine`, newest first."""
     return {
         "SARSEN_KMS_SECRET_KEY": ",".join(
             f"mine:{base64.b64encode(body(version, 32)).decode()}" for version in versions
@@ -29,40 +29,42 @@ def restart(server, variables):
     server.start()
 
 
-def counts(metric):
+def job_counts(metric):
     return tuple(metric["rotation"][name] for name in ("objects", "objectsFailed", "keysInUse"))
 
 
-def ask(server, method, path, query="", **how):
-    status, _, told = server.signed(method, f"/minio/{path}", query=query, **how)
-    equal(status, 200, told)
-    return json.loads(told or "null")
+def json_request(server, method, path, query="", **kwargs):
+    status, _, result = server.signed_request(method, f"/minio/{path}", query=query, **kwargs)
+    assert_equal(status, 200, result)
+    return json.loads(result or "null")
 
 
-def job(server, name, **how):
-    return ask(server, "GET", "admin/v3/status-job", f"jobId={name}", **how)["LastMetric"]
+def job_status(server, name, **kwargs):
+    return json_request(server, "GET", "admin/v3/status-job", f"jobId={name}", **kwargs)["LastMetric"]
 
 
-def last_word(server, name, seconds=20, **how):
-    """What is told of a job once it is over."""
-    soon("the re-wrap is over", lambda: any(map(job(server, name, **how).get, ("complete", "failed"))), seconds)
-    return job(server, name, **how)
+def wait_for_job(server, name, seconds=20, **kwargs):
+    """Waits until a job completes or fails, and returns its status."""
+    wait_until(
+        "the rewrap job ends", lambda: any(map(job_status(server, name, **kwargs).get, ("complete", "failed"))), seconds
+    )
+    return job_status(server, name, **kwargs)
 
 
-def keyrotate(bucket, key, context="", **wanted):
-    """The definition of a job with this filter. JSON is YAML."""
+def keyrotate(bucket, key, context="", **filters):
+    """Returns a keyrotate job definition as JSON, which is valid YAML."""
     encryption = {"type": "sse-kms", "key": key, "context": context}
     return json.dumps(
-        {"keyrotate": {"apiVersion": "v1", "bucket": bucket, "encryption": encryption, "flags": {"filter": wanted}}}
+        {"keyrotate": {"apiVersion": "v1", "bucket": bucket, "encryption": encryption, "flags": {"filter": filters}}}
     ).encode()
 
 
-def start_batch(server, *what, **wanted):
-    return ask(server, "POST", "admin/v3/start-job", payload=keyrotate(*what, **wanted))["id"]
+def start_batch(server, *args, **filters):
+    return json_request(server, "POST", "admin/v3/start-job", payload=keyrotate(*args, **filters))["id"]
 
 
-def batch(server, *what, **wanted):
-    """How many objects such a job re-wraps."""
-    name = start_batch(server, *what, **wanted)
-    soon(f"the job with {wanted} is complete", lambda: job(server, name)["complete"])
-    return counts(job(server, name))[0]
+def run_batch(server, *args, **filters):
+    """Runs a keyrotate job and returns the number of rewrapped objects."""
+    name = start_batch(server, *args, **filters)
+    wait_until(f"the job with {filters} is complete", lambda: job_status(server, name)["complete"])
+    return job_counts(job_status(server, name))[0]

@@ -6,11 +6,11 @@ import subprocess
 import boto3
 import urllib3
 
-from harness import REGION, TOOLS, free_ports, soon
+from harness import REGION, TOOLS, free_ports, wait_until
 
 
-class Program:
-    """A server process, with its files in a directory that `authority.certify` has made."""
+class ServerProcess:
+    """A server process whose files are in a directory created by `create_ca`."""
 
     def __init__(self, home, scheme):
         # OpenBao may also listen on the next port, for cluster traffic.
@@ -38,7 +38,7 @@ class Program:
                 [TOOLS / name, *arguments], stdout=log, stderr=log, env={"HOME": str(self.home)}
             )
 
-    def answers(self, path):
+    def responds(self, path):
         assert self.process.poll() is None, self.log.read_text()[-2000:]
         try:
             return self.http.request("GET", self.url + path).status == 200
@@ -51,10 +51,10 @@ class Program:
             self.process.wait()
 
 
-class Bao(Program):
+class Bao(ServerProcess):
     """OpenBao with TLS and storage on disk. Calling it sends a request as its root."""
 
-    # The one that docs/security/key-servers.md gives.
+    # The policy from docs/security/key-servers.md.
     POLICY = """
         path "transit/datakey/plaintext/*" { capabilities = ["update"] }
         path "transit/decrypt/*"           { capabilities = ["update"] }
@@ -70,9 +70,9 @@ class Bao(Program):
         self.namespace, self.headers = namespace, {}
 
     def __call__(self, method, path, **fields):
-        answer = self.http.request(method, f"{self.url}/v1/{path}", json=fields or None, headers=self.headers)
-        assert answer.status < 300, f"{method} {path}: {answer.status} {answer.data}"
-        return answer.json() if answer.data else None
+        response = self.http.request(method, f"{self.url}/v1/{path}", json=fields or None, headers=self.headers)
+        assert response.status < 300, f"{method} {path}: {response.status} {response.data}"
+        return response.json() if response.data else None
 
     def start(self):
         listener = {
@@ -85,11 +85,11 @@ class Bao(Program):
             json.dumps({"storage": {"pebbledb": {"path": f"{self.home}/bao"}}, "listener": {"tcp": listener}})
         )
         self.run("bao", "server", f"-config={config}")
-        soon("OpenBao listens", lambda: self.answers("/v1/sys/seal-status"), 90)
+        wait_until("OpenBao listens", lambda: self.responds("/v1/sys/seal-status"), 90)
 
     def prepare(self):
-        made = self("PUT", "sys/init", secret_shares=1, secret_threshold=1)
-        self.share, self.headers["X-Vault-Token"] = made["keys"][0], made["root_token"]
+        created = self("PUT", "sys/init", secret_shares=1, secret_threshold=1)
+        self.share, self.headers["X-Vault-Token"] = created["keys"][0], created["root_token"]
         self.unseal()
         if self.namespace:
             self("POST", f"sys/namespaces/{self.namespace}")
@@ -97,37 +97,37 @@ class Bao(Program):
         self("POST", "sys/mounts/transit", type="transit")
         self("POST", "sys/mounts/secret", type="kv", options={"version": "2"})
         self("PUT", "sys/policies/acl/sarsen", policy=self.POLICY)
-        soon(
+        wait_until(
             "the key-value engine is ready",
             lambda: self.http.request("GET", f"{self.url}/v1/secret/config", headers=self.headers).status == 200,
         )
 
     def unseal(self):
         self("PUT", "sys/unseal", key=self.share)
-        soon("OpenBao is active", lambda: self.answers("/v1/sys/health"), 60)
+        wait_until("OpenBao is active", lambda: self.responds("/v1/sys/health"), 60)
 
     def token(self, period="1h"):
         return self("POST", "auth/token/create", policies=["sarsen"], period=period)["auth"]["client_token"]
 
-    def app_role(self, life="1h"):
+    def app_role(self, ttl="1h"):
         self("POST", "sys/auth/approle", type="approle")
-        self("POST", "auth/approle/role/sarsen", token_policies=["sarsen"], token_ttl=life)
+        self("POST", "auth/approle/role/sarsen", token_policies=["sarsen"], token_ttl=ttl)
         return {
             "ROLE_ID": self("GET", "auth/approle/role/sarsen/role-id")["data"]["role_id"],
             "SECRET_ID": self("POST", "auth/approle/role/sarsen/secret-id")["data"]["secret_id"],
         }
 
 
-class Moto(Program):
+class Moto(ServerProcess):
     def __init__(self, home):
         super().__init__(home, "http")
 
     def start(self):
         self.run("moto_server", "--host", "127.0.0.1", "--port", str(self.port))
-        soon("moto listens", lambda: self.answers("/moto-api/"), 90)
+        wait_until("moto listens", lambda: self.responds("/moto-api/"), 90)
 
     def prepare(self):
-        """moto loads each service at its first request, which takes longer than a key server may."""
+        """Warms up moto, whose first request to each service exceeds the key server timeout."""
         session = boto3.Session("admin", "admin", region_name=REGION)
         self.kms, self.secrets, sts = (
             session.client(name, endpoint_url=self.url) for name in ("kms", "secretsmanager", "sts")

@@ -1,18 +1,18 @@
-"""A real directory: OpenLDAP's slapd, with a configuration and a port of its own."""
+"""Runs OpenLDAP's slapd with a private configuration and ports."""
 
 import re
 import shutil
 import subprocess
 import urllib.parse
 
-from harness import equal, free_port, soon
-from harness.certificates import certify
+from harness import assert_equal, free_port, wait_until
+from harness.certificates import create_ca
 
 BASE = "dc=example,dc=org"
 READER, ADMIN, PASSWORD = f"cn=reader,{BASE}", f"cn=admin,{BASE}", "a-secret-of-a-directory"
 SCHEMAS = "/etc/ldap/schema"
-# People may sign in and see nothing; whoever looks them up does not see their passwords.
-RULES = """include {schemas}/core.schema
+# Users can only bind. The lookup account can read everything except passwords.
+SLAPD_CONFIG = """include {schemas}/core.schema
 include {schemas}/cosine.schema
 include {schemas}/inetorgperson.schema
 modulepath /usr/lib/ldap
@@ -41,17 +41,17 @@ def group(name, *members):
     return f"dn: cn={name},ou=Groups,{BASE}\nobjectClass: groupOfNames\ncn: {name}\n{members}\n"
 
 
-class Directory:
+class LdapServer:
     """Ann and Bob are staff; two people are called Eve; Carl is in no group."""
 
     def __init__(self, home):
         home.mkdir()
         (home / "data").mkdir()
-        self.home, self.authority = home, certify(home / "tls")
-        self.port, self.safe_port = free_port(), free_port()
-        self.rules = home / "slapd.conf"
-        self.rules.write_text(
-            RULES.format(schemas=SCHEMAS, home=home, base=BASE, admin=ADMIN, password=PASSWORD, reader=READER)
+        self.home, self.ca_file = home, create_ca(home / "tls")
+        self.port, self.tls_port = free_port(), free_port()
+        self.config = home / "slapd.conf"
+        self.config.write_text(
+            SLAPD_CONFIG.format(schemas=SCHEMAS, home=home, base=BASE, admin=ADMIN, password=PASSWORD, reader=READER)
         )
         folders = "".join(
             f"dn: ou={name},{BASE}\nobjectClass: organizationalUnit\nou: {name}\n\n" for name in ("People", "Groups")
@@ -64,12 +64,12 @@ class Directory:
             + person("eve2", "eve")
             + group("Staff", "ann", "bob")
         )
-        self.run("slapadd", "-f", self.rules, entries=entries)
+        self.run("slapadd", "-f", self.config, entries=entries)
         self.process = None
 
     def run(self, program, *arguments, entries=""):
         path = shutil.which(program) or f"/usr/sbin/{program}"
-        done = subprocess.run(
+        result = subprocess.run(
             [path, *map(str, arguments)],
             input=entries,
             stdout=subprocess.PIPE,
@@ -77,13 +77,13 @@ class Directory:
             text=True,
             timeout=60,
         )
-        equal(done.returncode, 0, f"{program}: {done.stdout[-1000:]}")
+        assert_equal(result.returncode, 0, f"{program}: {result.stdout[-1000:]}")
 
     def __enter__(self):
         slapd = shutil.which("slapd") or "/usr/sbin/slapd"
-        places = f"ldap://127.0.0.1:{self.port} ldaps://127.0.0.1:{self.safe_port}"
-        self.process = subprocess.Popen([slapd, "-d", "0", "-f", self.rules, "-h", places])
-        soon("the directory answers", lambda: self.process.poll() is None and (self.home / "pid").exists())
+        urls = f"ldap://127.0.0.1:{self.port} ldaps://127.0.0.1:{self.tls_port}"
+        self.process = subprocess.Popen([slapd, "-d", "0", "-f", self.config, "-h", urls])
+        wait_until("slapd is running", lambda: self.process.poll() is None and (self.home / "pid").exists())
         return self
 
     def __exit__(self, *_):
@@ -94,13 +94,13 @@ class Directory:
         self.process.wait(30)
 
     def change(self, program, entries):
-        """`ldapadd`, `ldapmodify` or `ldapdelete`, by whoever may."""
+        """Runs `ldapadd`, `ldapmodify` or `ldapdelete` as the LDAP administrator."""
         self.run(program, "-x", "-H", f"ldap://127.0.0.1:{self.port}", "-D", ADMIN, "-w", PASSWORD, entries=entries)
 
-    def settings(self, **more):
-        """What a server must be told, over TLS unless `more` says otherwise."""
+    def settings(self, **kwargs):
+        """Returns the server's environment for this LDAP server. TLS is on by default."""
         settings = {
-            "SERVER_ADDR": f"127.0.0.1:{self.safe_port}",
+            "SERVER_ADDR": f"127.0.0.1:{self.tls_port}",
             "LOOKUP_BIND_DN": READER,
             "LOOKUP_BIND_PASSWORD": PASSWORD,
             "CHECK_INTERVAL": "1s",
@@ -108,7 +108,7 @@ class Directory:
             "USER_DN_SEARCH_FILTER": "(uid=%s)",
             "GROUP_SEARCH_BASE_DN": f"ou=groups,{BASE}",
             "GROUP_SEARCH_FILTER": "(&(objectclass=groupOfNames)(member=%d))",
-            **more,
+            **kwargs,
         }
         return {f"SARSEN_IDENTITY_LDAP_{name}": value for name, value in settings.items()}
 
@@ -116,8 +116,8 @@ class Directory:
 ANN, BOB, STAFF = f"uid=ann,ou=people,{BASE}", f"uid=bob,ou=people,{BASE}", f"cn=staff,ou=groups,{BASE}"
 
 
-def ask(server, name, password=None, **wish):
-    """Signs in: the code of the refusal, or a session as clients take it."""
+def ldap_login(server, name, password=None, **kwargs):
+    """Returns temporary credentials, or the error code."""
     password = f"secret of {name.lower()}" if password is None else password
     form = urllib.parse.urlencode(
         {
@@ -125,10 +125,10 @@ def ask(server, name, password=None, **wish):
             "Version": "2011-06-15",
             "LDAPUsername": name,
             "LDAPPassword": password,
-            **wish,
+            **kwargs,
         }
     )
-    status, _, text = server.plain("POST", "/", form, {"content-type": "application/x-www-form-urlencoded"})
+    status, _, text = server.raw_request("POST", "/", form, {"content-type": "application/x-www-form-urlencoded"})
     found = {name: value for name, value in re.findall(r"<(\w+)>([^<]*)</", text.decode())}
     if status != 200:
         return found["Code"]

@@ -7,11 +7,11 @@ import os
 import re
 import subprocess
 
-from harness import MIB, USER, body, equal, tree
+from harness import MIB, USER, assert_equal, body, write_tree
 from harness.iam import policy, statement
 from harness.mc_replay import RECORDINGS, secret_of
 
-LISTS = ["commands.txt", "more-commands.txt"]
+COMMAND_FILES = ["commands.txt", "more-commands.txt"]
 PRINTED = RECORDINGS / "printed.jsonl"
 FILES = {
     "hello.txt": "hello\n",
@@ -19,19 +19,25 @@ FILES = {
     "policy.json": json.dumps(policy(statement("Allow", ["s3:*"], "photos/*"))),
 }
 MASTER_KEY = {"MINIO_KMS_SECRET_KEY": f"master:{'A' * 43}="}
-# Texts that no two runs share.
-OF_ONE_RUN = {
+# Values that differ between runs.
+VOLATILE = {
     "TIME": r"\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)|\w{3}, \d\d \w{3} \d{4} [\d:]+ GMT",
     "ID": r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}",
 }
 
-# What may differ, by expressions for the command and the field. Of VALUE the type is compared still, and SERVER is compared on a MinIO.
-# OLDER is compared with releases that print the same as those that are kept.
+# Accepted differences, as patterns for the command and the field. VALUE still compares the type.
+# SERVER is compared only against MinIO. OLDER is compared only for releases that match the
+# recording.
 VALUE, FIELD, SERVER, OLDER = "value", "field", "server", "older"
 ACCEPTED = [
-    (VALUE, "", r"\.(\w*[dD]uration|timeTaken|timeToFirstByte|speed|totalCount|share|bearerToken)$", "of the moment"),
+    (
+        VALUE,
+        "",
+        r"\.(\w*[dD]uration|timeTaken|timeToFirstByte|speed|totalCount|share|bearerToken)$",
+        "varies between runs",
+    ),
     (VALUE, "^(cp|mv|mirror)", "totalSize", "counted while copies are under way"),
-    (VALUE, "^ping", "time|min|max|sum|avg", "of the moment"),
+    (VALUE, "^ping", "time|min|max|sum|avg", "varies between runs"),
     (VALUE, "trace", "rx|size", "mc signs in chunks, which take more bytes"),
     (
         VALUE,
@@ -43,15 +49,15 @@ ACCEPTED = [
         VALUE,
         "^(mb|find|version (enable|suspend))",
         r"region|type|etag|versioning\.status",
-        "mc leaves empty what we know",
+        "mc leaves these empty",
     ),
     (VALUE, "^stat", r"Policy\.policy", "a document as a text, whose fields have no order"),
-    (VALUE, "^!", r"[mM]essage|\.type", "our words say what to do, and we call no error fatal"),
+    (VALUE, "^!", r"[mM]essage|\.type", "our messages include the remedy, and no error has the type fatal"),
     (FIELD, "^!", r"cause\.error($|\.(?!Code))", "the inner parts of mc's errors, which differ from one to the next"),
     (FIELD, "^ping", r"endpoint\.(?!Host|Scheme)|dns", "the inner parts of a URL in Go; names are not timed"),
     (FIELD, "^stat", "Replication|ilm|notification|Usage", "features that Sarsen lacks; usage is counted now and then"),
     (FIELD, "import", "skipped|removed|cors", "mc drops and adds empty parts of the server's report"),
-    (FIELD, "^admin service", "state", "of mc's display"),
+    (FIELD, "^admin service", "state", "internal to mc's display"),
     (FIELD, "^anonymous get", "Action", "mc adds GetBucketLocation for the whole bucket to the permission of a folder"),
     (
         FIELD,
@@ -59,12 +65,12 @@ ACCEPTED = [
         r"(servers|disks|pools)\b.|count|usage|^\[\]\.(name|help|metrics)",
         "measured by the server",
     ),
-    (FIELD, "^! cp hello.txt|--dev", "", "mc tells a copy before it fails; --dev is about MinIO's support"),
+    (FIELD, "^! cp hello.txt|--dev", "", "mc reports a copy before it fails; --dev concerns MinIO's support service"),
     (
         SERVER,
         "^admin (info|heal|config|prometheus metrics)|^idp",
         r"^(?!\.status)",
-        "what a server has of settings, drives and metrics",
+        "settings, drives and metrics are server-specific",
     ),
     (
         SERVER,
@@ -83,16 +89,16 @@ def commands(name):
     return re.findall("^[^#\n].*", (RECORDINGS / name).read_text(), re.M)
 
 
-def printed():
+def recorded_output():
     return [json.loads(line) for line in PRINTED.read_text().splitlines()]
 
 
 def shell(program, home, address, flags=""):
-    """A function that runs a line of a list in `home`, where `mc` is this program, and its aliases lead to this address."""
+    """Returns a function that runs a command line in `home`, with `program` as `mc` and aliases for `address`."""
     for name, text in FILES.items():
         (home / name).write_text(text)
     (home / "big.bin").write_bytes(body(1, 70 * MIB + 3))
-    tree(home / "tree", 9, 1)
+    write_tree(home / "tree", 9, 1)
     (home / "mc").symlink_to(os.path.abspath(program))
     aliases = {
         f"MC_HOST_{alias}": f"http://{user}:{secret_of(user)}@{address}"
@@ -124,12 +130,13 @@ def leaves(value, path=""):
 
 def is_accepted(kind, command, path):
     return any(
-        kind == how and re.search(words, command) and re.search(field, path) for how, words, field, _ in ACCEPTED
+        kind == rule_kind and re.search(pattern, command) and re.search(field, path)
+        for rule_kind, pattern, field, _ in ACCEPTED
     )
 
 
 def records(command, text):
-    """The documents in an output, each as the values of its fields. What is no JSON is one field."""
+    """Parses output into flattened JSON documents. Other text becomes a single field."""
     documents, rest = [], text.strip()
     with contextlib.suppress(ValueError):
         while "{" in rest:
@@ -144,7 +151,7 @@ def records(command, text):
             if not is_accepted(FIELD, command, path):
                 fields[path].add(json.dumps(value, ensure_ascii=False).replace('"', "'"))
         found.append({path: " ".join(sorted(values)) for path, values in fields.items()})
-    # Copies end in any order. Versions of one key keep theirs.
+    # Copies finish in any order. The sort is stable, so versions of a key keep theirs.
     return sorted(
         filter(None, found),
         key=lambda fields: [
@@ -154,30 +161,32 @@ def records(command, text):
     )
 
 
-def play(program, new_server):
-    """Runs each list against a new server: for each command, whether it did as the list says, and what it printed."""
-    played = []
-    for name in LISTS:
+def run_commands(program, new_server):
+    """Runs each command file against a new server. Returns each command's unexpected exit status,
+    if any, and output.
+    """
+    results = []
+    for name in COMMAND_FILES:
         with new_server(variables=MASTER_KEY) as server:
             run = shell(program, server.home, server.address, "--json")
             for command in commands(name):
-                done = run(command)
-                text = done.stdout.replace(str(server.home), "HOME").replace(server.address, "HOST")
-                for mark, pattern in OF_ONE_RUN.items():
+                result = run(command)
+                text = result.stdout.replace(str(server.home), "HOME").replace(server.address, "HOST")
+                for mark, pattern in VOLATILE.items():
                     text = re.sub(pattern, mark, text)
                 failure = (
                     None
-                    if bool(done.returncode) == command.startswith("!")
-                    else f"exit {done.returncode}: {(text + done.stderr)[-300:].strip()}"
+                    if bool(result.returncode) == command.startswith("!")
+                    else f"exit {result.returncode}: {(text + result.stderr)[-300:].strip()}"
                 )
-                played.append({"command": command, "failure": failure, "records": records(command, text)})
-    return played
+                results.append({"command": command, "failure": failure, "records": records(command, text)})
+    return results
 
 
-def for_any_server(played):
-    """Without what only a MinIO can say. Of what it could not do, nothing is known but that it is to succeed."""
+def for_any_server(results):
+    """Removes MinIO-specific fields. A command that failed on MinIO is only expected to succeed."""
 
-    def kept(command, failure, records):
+    def comparable(command, failure, records):
         if failure or records is None or is_accepted(SERVER, command, ""):
             return None
         return [
@@ -185,14 +194,14 @@ def for_any_server(played):
             for fields in records
         ]
 
-    return [{"command": one["command"], "failure": None, "records": kept(**one)} for one in played]
+    return [{"command": item["command"], "failure": None, "records": comparable(**item)} for item in results]
 
 
 def differences(ours, theirs):
-    """What we lack of that which mc did. We may print more fields, and succeed where it did not."""
-    equal(
-        [one["command"] for one in ours],
-        [one["command"] for one in theirs],
+    """Yields the differences from mc. Extra fields, and success where mc failed, are allowed."""
+    assert_equal(
+        [item["command"] for item in ours],
+        [item["command"] for item in theirs],
         "commands; `mc_compare.py --keep` records new ones",
     )
     for got, want in zip(ours, theirs):
@@ -206,10 +215,10 @@ def differences(ours, theirs):
         elif len(got["records"]) != len(want["records"]):
             yield f"{command}: {len(got['records'])} records, want {len(want['records'])}: {str(want['records'])[:600]}"
         else:
-            wrong = {
+            mismatches = {
                 path: f"{path} is {ours.get(path, 'missing')[:80]}, want {value[:80]}"
                 for ours, theirs in zip(got["records"], want["records"])
                 for path, value in theirs.items()
                 if ours.get(path) != value
             }
-            yield from [f"{command}: {'; '.join(wrong.values())}"] * bool(wrong)
+            yield from [f"{command}: {'; '.join(mismatches.values())}"] * bool(mismatches)

@@ -9,10 +9,10 @@ import urllib.parse
 from minio.crypto import decrypt
 from urllib3 import HTTPResponse
 
-from harness import FIXTURES, PASSWORD, REGION, USER, equal, mac, sha256, sign, signing_key
+from harness import FIXTURES, PASSWORD, REGION, USER, assert_equal, mac, sha256, sign, signing_key
 
 RECORDINGS = FIXTURES / "mc"
-# Answers whose fields depend on the deployment and on the moment.
+# Responses whose fields vary with the deployment and over time.
 VARYING = re.compile(r"/v3/(info|healthinfo|datausageinfo|background-heal/status|export-[\w-]+)(\?|$)")
 
 
@@ -20,23 +20,23 @@ def secret_of(user):
     return PASSWORD if user == USER else f"secret-of-{user}"
 
 
-def fields(target, answer, user):
-    """The paths of all values in an answer of the admin API."""
+def fields(target, response, user):
+    """Returns the paths of all values in an admin API response."""
 
     def paths(value, path):
         if isinstance(value, dict):
             return {found for name, inner in value.items() for found in paths(inner, f"{path}.{name}")}
         return {found for inner in value for found in paths(inner, path)} if isinstance(value, list) else {path}
 
-    if not answer or not target.startswith("/minio/admin/") or VARYING.search(target):
+    if not response or not target.startswith("/minio/admin/") or VARYING.search(target):
         return set()
-    if answer[32:33] in (b"\0", b"\1", b"\2"):
-        answer = decrypt(HTTPResponse(io.BytesIO(answer), preload_content=False), secret_of(user))
-    return paths(json.loads(answer), "") if answer.startswith((b"{", b"[")) else set()
+    if response[32:33] in (b"\0", b"\1", b"\2"):
+        response = decrypt(HTTPResponse(io.BytesIO(response), preload_content=False), secret_of(user))
+    return paths(json.loads(response), "") if response.startswith((b"{", b"[")) else set()
 
 
 def sign_chunks(payload, headers, secret):
-    """The same chunks, with signatures that follow from that of these headers."""
+    """Re-signs the chunks, starting from the signature in `headers`."""
     stamp, signature, signed = headers["x-amz-date"], headers["authorization"][-64:], b""
     while payload:
         head, _, payload = payload.partition(b"\r\n")
@@ -54,11 +54,11 @@ def sign_chunks(payload, headers, secret):
     return signed
 
 
-def replay(recording, doors):
-    """Sends each request through the next one of `doors`."""
+def replay(recording, nodes):
+    """Sends the recorded requests to `nodes` in round-robin order."""
     for number, record in enumerate(map(json.loads, recording.read_text().splitlines())):
-        door, user, target, payload = (
-            doors[number % len(doors)],
+        node, user, target, payload = (
+            nodes[number % len(nodes)],
             record["user"],
             record["target"],
             base64.b64decode(record["body"]),
@@ -66,7 +66,7 @@ def replay(recording, doors):
         (path, _, query), content = target.partition("?"), record["headers"].get("x-amz-content-sha256", "")
         headers = sign(
             record["method"],
-            door.address,
+            node.address,
             urllib.parse.unquote(path),
             query,
             record["headers"],
@@ -77,8 +77,8 @@ def replay(recording, doors):
         )
         if content.startswith("STREAMING-AWS4"):
             payload = sign_chunks(payload, headers, secret_of(user))
-        status, _, answer = door.plain(record["method"], target, payload, headers)
-        what = f"{recording.name}: mc {record['command']}: {record['method']} {target}"
-        equal(status, record["status"], f"{what}: {answer[:200]}")
+        status, _, response = node.raw_request(record["method"], target, payload, headers)
+        label = f"{recording.name}: mc {record['command']}: {record['method']} {target}"
+        assert_equal(status, record["status"], f"{label}: {response[:200]}")
         if record["fields"]:
-            equal(set(record["fields"]) - fields(target, answer, user), set(), f"{what}: fields that are gone")
+            assert_equal(set(record["fields"]) - fields(target, response, user), set(), f"{label}: missing fields")

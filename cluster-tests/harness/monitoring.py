@@ -5,11 +5,11 @@ import json
 import threading
 
 
-class Follower:
-    """A command of the client that goes on and on; its lines."""
+class StreamingCommand:
+    """Runs a streaming client command and collects its output lines."""
 
-    def __init__(self, mc, *words):
-        self.process = mc.begin(*words)
+    def __init__(self, mc, *args):
+        self.process = mc.spawn(*args)
         self.lines = []
         threading.Thread(target=self.follow, daemon=True).start()
 
@@ -25,14 +25,14 @@ class Follower:
         self.process.wait()
 
 
-class Keeper(http.server.BaseHTTPRequestHandler):
-    """Takes records, once it is told to; no more than two at a time."""
+class WebhookHandler(http.server.BaseHTTPRequestHandler):
+    """Accepts at most two audit records per request, and only while `accepting` is set."""
 
     def do_POST(self):
         lines = self.rfile.read(int(self.headers["content-length"])).splitlines()
         self.server.gate.wait(60)
         self.server.batches.add(len(lines))
-        status = 503 if not self.server.takes else 413 if len(lines) > 2 else 200
+        status = 503 if not self.server.accepting else 413 if len(lines) > 2 else 200
         if status == 200:
             self.server.records.extend([(self.headers["authorization"], json.loads(line)) for line in lines])
         self.send_response(status)
@@ -43,15 +43,15 @@ class Keeper(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def new_keeper():
-    """Somebody who keeps records, but none yet; and where."""
-    keeper = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Keeper)
-    keeper.takes, keeper.records, keeper.batches, keeper.gate = False, [], set(), threading.Event()
-    keeper.gate.set()
-    threading.Thread(target=keeper.serve_forever, daemon=True).start()
-    return keeper, f"http://127.0.0.1:{keeper.server_port}/audit"
+def start_webhook():
+    """Starts a webhook that initially rejects records. Returns it and its URL."""
+    webhook = http.server.ThreadingHTTPServer(("127.0.0.1", 0), WebhookHandler)
+    webhook.accepting, webhook.records, webhook.batches, webhook.gate = False, [], set(), threading.Event()
+    webhook.gate.set()
+    threading.Thread(target=webhook.serve_forever, daemon=True).start()
+    return webhook, f"http://127.0.0.1:{webhook.server_port}/audit"
 
 
-def shelved(*directories):
-    """How many records wait there, by the names of their files."""
+def queued_records(*directories):
+    """Counts the records in disk queues from their file names."""
     return sum(int(file.stem.partition("-")[2]) for directory in directories for file in directory.rglob("*.sealed"))

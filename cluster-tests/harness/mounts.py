@@ -5,13 +5,13 @@ import subprocess
 
 from botocore.exceptions import ClientError
 
-from harness import KIB, Server, body, equal
+from harness import KIB, Server, assert_equal, body
 
 
 def run(command):
-    done = subprocess.run(["bash", "-ec", command], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    if done.returncode:
-        raise AssertionError(f"{command}: exit {done.returncode}\n{done.stdout}")
+    result = subprocess.run(["bash", "-ec", command], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    if result.returncode:
+        raise AssertionError(f"{command}: exit {result.returncode}\n{result.stdout}")
 
 
 def mount(drive, image=None, options="loop"):
@@ -28,8 +28,8 @@ def read_only(directory):
 
 
 @contextlib.contextmanager
-def disks(mounted, size="320M", make="mkfs.xfs -qf"):
-    """A server whose first drives are file systems of their own; it is not started yet."""
+def server_with_disks(mounted, size="320M", make="mkfs.xfs -qf"):
+    """Yields an unstarted server whose first `mounted` drives are separate file systems."""
     server = Server()
     try:
         for drive in server.drives[:mounted]:
@@ -42,9 +42,9 @@ def disks(mounted, size="320M", make="mkfs.xfs -qf"):
         server.kill()
 
 
-def status_of(call, **named):
+def status_of(call, **kwargs):
     try:
-        return call(**named)["ResponseMetadata"]["HTTPStatusCode"]
+        return call(**kwargs)["ResponseMetadata"]["HTTPStatusCode"]
     except ClientError as error:
         return error.response["ResponseMetadata"]["HTTPStatusCode"]
 
@@ -54,17 +54,17 @@ def logged(server, text):
 
 
 def shut_down(drive):
-    """From here on, every write, sync and read of the file system is an I/O error; what was not synced is gone."""
+    """Shuts the file system down: all I/O fails, and unsynced data is lost."""
     run(f"xfs_io -x -c shutdown {drive}")
 
 
-def readable(s3, bucket, keys, what):
+def assert_readable(s3, bucket, keys, label):
     for key, data in keys.items():
-        equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"{what}: {key}")
+        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"{label}: {key}")
 
 
 def store(s3, bucket, prefix, count=6):
-    """Small and large objects; their bytes by key."""
+    """Writes small and large objects. Returns their contents by key."""
     keys = {
         f"{prefix}/{number}": body(f"{prefix}{number}", 300 * KIB if number % 2 else 5000) for number in range(count)
     }

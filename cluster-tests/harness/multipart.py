@@ -7,23 +7,25 @@ from harness import MIB
 PART = 5 * MIB
 
 
-def begin(s3, bucket, key, **named):
-    return s3.create_multipart_upload(Bucket=bucket, Key=key, **named)["UploadId"]
+def create_upload(s3, bucket, key, **kwargs):
+    return s3.create_multipart_upload(Bucket=bucket, Key=key, **kwargs)["UploadId"]
 
 
-def send(s3, bucket, key, upload, parts, **named):
-    """Uploads `parts` (number -> bytes); returns what completes them."""
-    done = []
+def upload_parts(s3, bucket, key, upload, parts, **kwargs):
+    """Uploads `parts` (number -> bytes). Returns the part list for CompleteMultipartUpload."""
+    uploaded = []
     for number, data in sorted(parts.items()):
-        answer = s3.upload_part(Bucket=bucket, Key=key, UploadId=upload, PartNumber=number, Body=data, **named)
-        sums = {name: value for name, value in answer.items() if name.startswith("Checksum") and name != "ChecksumType"}
-        done.append({"PartNumber": number, "ETag": answer["ETag"], **sums})
-    return done
+        response = s3.upload_part(Bucket=bucket, Key=key, UploadId=upload, PartNumber=number, Body=data, **kwargs)
+        checksums = {
+            name: value for name, value in response.items() if name.startswith("Checksum") and name != "ChecksumType"
+        }
+        uploaded.append({"PartNumber": number, "ETag": response["ETag"], **checksums})
+    return uploaded
 
 
-def finish(s3, bucket, key, upload, done, **named):
+def complete_upload(s3, bucket, key, upload, uploaded, **kwargs):
     return s3.complete_multipart_upload(
-        Bucket=bucket, Key=key, UploadId=upload, MultipartUpload={"Parts": done}, **named
+        Bucket=bucket, Key=key, UploadId=upload, MultipartUpload={"Parts": uploaded}, **kwargs
     )
 
 

@@ -9,9 +9,9 @@ import urllib.parse
 from harness import sign
 
 
-def head(server, method, path, headers=None, payload=b"", query="", **how):
-    """The head of a signed request, without what ends it."""
-    signed = sign(method, server.address, path, query, headers or {}, payload, **how)
+def request_head(server, method, path, headers=None, payload=b"", query="", **kwargs):
+    """Returns the request line and signed headers, without the final blank line."""
+    signed = sign(method, server.address, path, query, headers or {}, payload, **kwargs)
     target = urllib.parse.quote(path) + (f"?{query}" if query else "")
     return (
         f"{method} {target} HTTP/1.1\r\n" + "".join(f"{name}: {value}\r\n" for name, value in signed.items())
@@ -19,19 +19,19 @@ def head(server, method, path, headers=None, payload=b"", query="", **how):
 
 
 @contextlib.contextmanager
-def wire(server):
+def raw_connection(server):
     with socket.create_connection(("127.0.0.1", server.port), timeout=20) as connection:
         yield connection
 
 
-class Answer:
-    """One answer, read from a connection that may have more."""
+class Response:
+    """One response, read from a connection that stays open."""
 
     def __init__(self, connection, method="GET"):
-        answer = http.client.HTTPResponse(connection, method=method)
-        answer.begin()
-        self.status, self.headers = answer.status, {name.lower(): value for name, value in answer.getheaders()}
-        self.body = answer.read()
+        response = http.client.HTTPResponse(connection, method=method)
+        response.begin()
+        self.status, self.headers = response.status, {name.lower(): value for name, value in response.getheaders()}
+        self.body = response.read()
 
     @property
     def code(self):

@@ -5,39 +5,41 @@ import threading
 
 from minio.crypto import encrypt
 
-from harness import PASSWORD, SECRET, USER, equal
-from harness.iam import admin, key_of, new_user
+from harness import PASSWORD, SECRET, USER, assert_equal
+from harness.iam import admin, new_service_account, new_user
 from harness.sts import assume
 
 ROOT = (USER, PASSWORD)
 
 
 def rotate(server, old, new, signed_by=None):
-    """Has root be `new`, asked by whoever knows `old`; returns the status and the code."""
+    """Rotates the root credential from `old` to `new`. Returns the status and error code."""
     name, secret = signed_by or old
     payload = encrypt(json.dumps({"accessKey": new[0], "secretKey": new[1]}).encode(), secret)
-    status, _, text = server.signed("PUT", "/minio/admin/v3/rotate-root", payload, user=name, secret=secret)
+    status, _, text = server.signed_request("PUT", "/minio/admin/v3/rotate-root", payload, user=name, secret=secret)
     return status, json.loads(text)["Code"] if text else ""
 
 
-def works(server, root):
-    """Whether this is the root credential; else it must be none at all."""
+def is_valid_root(server, root):
+    """Returns whether the credential is accepted. Any failure must be an authentication error."""
     client = server.client(user=root[0], secret=root[1])
     try:
         client.list_buckets()
         return True
     except client.exceptions.ClientError as error:
-        equal(error.response["Error"]["Code"] in ("InvalidAccessKeyId", "SignatureDoesNotMatch"), True, f"{error}")
+        assert_equal(
+            error.response["Error"]["Code"] in ("InvalidAccessKeyId", "SignatureDoesNotMatch"), True, f"{error}"
+        )
         return False
 
 
-class Crowd:
-    """Those whom another root must not disturb: a user, a program of root's, and the user's session. They never stop."""
+class BackgroundClients:
+    """Continuous requests by a user, a root service account and an STS session, which root rotation must not affect."""
 
     def __init__(self, server, root=ROOT):
         name, _ = new_user(server, "readwrite")
-        key, secret = key_of(admin(server, *root))
-        self.known = [
+        key, secret = new_service_account(admin(server, *root))
+        self.credentials = [
             {"user": name, "secret": SECRET},
             {"user": key, "secret": secret},
             assume(server, name, SECRET),
@@ -45,7 +47,7 @@ class Crowd:
         self.failed, self.served, self.stopped = [], 0, threading.Event()
         self.threads = []
 
-    def ask(self, clients):
+    def run_clients(self, clients):
         while not self.stopped.is_set():
             for client in clients:
                 try:
@@ -57,9 +59,9 @@ class Crowd:
     def __enter__(self):
         return self
 
-    def through(self, server):
-        clients = [server.client(**who, retries={"max_attempts": 0}) for who in self.known]
-        self.threads.append(threading.Thread(target=self.ask, args=[clients]))
+    def start_on(self, server):
+        clients = [server.client(**identity, retries={"max_attempts": 0}) for identity in self.credentials]
+        self.threads.append(threading.Thread(target=self.run_clients, args=[clients]))
         self.threads[-1].start()
         return self
 
@@ -68,4 +70,4 @@ class Crowd:
         for thread in self.threads:
             thread.join()
         if not error[0]:
-            equal((self.failed[:3], self.served > 0), ([], True), "requests of everybody but root")
+            assert_equal((self.failed[:3], self.served > 0), ([], True), "non-root requests")

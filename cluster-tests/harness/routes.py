@@ -2,8 +2,8 @@
 
 from harness import ROOT
 
-# Operations of S3 by their names, on a bucket `B` that has an object `k`: method, path, query, and the actions of which one
-# is needed. What is needed besides comes after a plus.
+# S3 operations on bucket `B` with object `k`: name, method, path, query and actions. Any one action
+# is sufficient; those prefixed with + are required in addition.
 S3 = [
     ("ListBuckets", "GET", "/", "", "ListAllMyBuckets ListBucket GetBucketLocation"),
     ("CreateBucket", "PUT", "/B", "", "CreateBucket"),
@@ -62,8 +62,8 @@ S3 = [
     ("AbortMultipartUpload", "DELETE", "/B/up", "uploadId=none", "AbortMultipartUpload"),
 ]
 
-# Routes of the admin API: method, path, query, and the actions likewise. `own` is for everybody whom nothing denies it, and
-# `root` for nobody else. What would do harm is asked for in a way that fails once it was allowed.
+# Admin routes: method, path, query and actions as above. `own` is allowed unless denied, and `root`
+# is for root only. Destructive requests have arguments that fail after authorization.
 ADMIN = [
     ("PUT", "add-user", "accessKey=somebody", "CreateUser"),
     ("DELETE", "remove-user", "accessKey=nobody", "DeleteUser"),

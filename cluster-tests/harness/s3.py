@@ -6,13 +6,13 @@ from datetime import UTC, datetime
 
 import botocore.session
 
-from harness import equal
+from harness import assert_equal
 
 PAST = datetime(2001, 1, 1, tzinfo=UTC)
 FUTURE = datetime(2035, 1, 1, tzinfo=UTC)
 
 
-SUMS = {
+CHECKSUMS = {
     "crc32": lambda data: zlib.crc32(data).to_bytes(4, "big"),
     "crc32c": lambda data: crc(data, 0x82F63B78, 32),
     "crc64nvme": lambda data: crc(data, 0x9A6C9329AC4BC9B5, 64),
@@ -22,7 +22,7 @@ SUMS = {
 
 
 def crc(data, polynomial, bits):
-    """A reflected CRC, bit by bit, apart from any library."""
+    """Computes a reflected CRC bit by bit, independently of any library."""
     ones = (1 << bits) - 1
     value = ones
     for byte in data:
@@ -32,27 +32,27 @@ def crc(data, polynomial, bits):
     return (value ^ ones).to_bytes(bits // 8, "big")
 
 
-def tags(s3, bucket, key, **named):
-    return {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(Bucket=bucket, Key=key, **named)["TagSet"]}
+def get_tags(s3, bucket, key, **kwargs):
+    return {tag["Key"]: tag["Value"] for tag in s3.get_object_tagging(Bucket=bucket, Key=key, **kwargs)["TagSet"]}
 
 
-def versioned(server, s3, status="Enabled"):
+def versioned_bucket(server, s3, status="Enabled"):
     bucket = server.bucket(s3)
-    switch(s3, bucket, status)
+    set_versioning(s3, bucket, status)
     return bucket
 
 
-def switch(s3, bucket, status):
+def set_versioning(s3, bucket, status):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": status})
-    equal(s3.get_bucket_versioning(Bucket=bucket)["Status"], status, "Status")
+    assert_equal(s3.get_bucket_versioning(Bucket=bucket)["Status"], status, "Status")
 
 
-def put(s3, bucket, key, data, **named):
+def put(s3, bucket, key, data, **kwargs):
     """Writes and returns the version id."""
-    return s3.put_object(Bucket=bucket, Key=key, Body=data, **named).get("VersionId")
+    return s3.put_object(Bucket=bucket, Key=key, Body=data, **kwargs).get("VersionId")
 
 
-def names(s3, bucket):
+def list_keys(s3, bucket):
     return [item["Key"] for item in s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
 
 

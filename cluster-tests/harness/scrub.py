@@ -3,15 +3,18 @@
 import errno
 import os
 
-from harness import soon
-from harness.healing import HEAL_SECONDS, PUBLIC, healed
+from harness import wait_until
+from harness.healing import HEAL_SECONDS, PUBLIC_METRICS, wait_healed
 
-SCRUBBED = {**PUBLIC, "SARSEN_HEAL_BITROTSCAN": "on"}
+SCRUB_ENV = {**PUBLIC_METRICS, "SARSEN_HEAL_BITROTSCAN": "on"}
 
 
-def used(path):
-    """How many bytes of a file come before the zeros at its end; most of a log's segment is a hole that takes long to read.
-    None of one that the server, which runs, replaced meanwhile or has only just made."""
+def used_bytes(path):
+    """Returns a file's length without trailing zeros, or 0 if the server has just removed or
+    created it.
+
+    Skips the hole at the end of a log segment, which is slow to read.
+    """
     try:
         with open(path, "rb") as file:
             end = os.lseek(file.fileno(), 0, os.SEEK_HOLE)
@@ -23,8 +26,8 @@ def used(path):
         return 0
 
 
-def scrubbed(server):
-    """Waits until what the drives hold was read twice from now on: once to be repaired."""
+def wait_scrubbed(server):
+    """Waits for two full scrub passes: one to repair and one to verify."""
     before = server.metric("sarsen_scrubs_total")
-    soon("scrubbed", lambda: server.metric("sarsen_scrubs_total") >= before + 3, HEAL_SECONDS)
-    healed(server)
+    wait_until("scrubbed", lambda: server.metric("sarsen_scrubs_total") >= before + 3, HEAL_SECONDS)
+    wait_healed(server)

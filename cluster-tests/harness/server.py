@@ -13,23 +13,23 @@ import urllib.parse
 import boto3
 from botocore.config import Config
 
-from harness.assertions import equal
+from harness.assertions import assert_equal
 from harness.ports import free_port
-from harness.settings import BINARY, LEVEL, PASSWORD, REGION, SECRET, SECRET_NAME, START_SECONDS, TOOLS, USER
+from harness.settings import BINARY, LOG_ENV, PASSWORD, REGION, SECRET, SECRET_NAME, START_SECONDS, TOOLS, USER
 from harness.signing import sign
 
 
 class Server:
-    """A server process with its drives below one temporary home: four, or some for each of several pools."""
+    """A server process with drives in a temporary directory. `pools` gives the drive count of each pool."""
 
     def __init__(self, drives=4, flags=(), variables=None, pools=(), files=None):
         drives = 0 if pools else drives
         self.flags, self.variables = flags, variables or {}
-        # How many files it may have open.
+        # The open file limit.
         self.limits = ["prlimit", f"--nofile={files}"] if files else []
         self.home = pathlib.Path(tempfile.mkdtemp(prefix="sarsen-clients-"))
         self.drives = [self.home / f"drive{number}" for number in range(1, drives + 1)]
-        self.named = list(self.drives)
+        self.drive_args = list(self.drives)
         for drive in self.drives:
             drive.mkdir()
         for count in pools:
@@ -70,13 +70,13 @@ class Server:
             )
 
     def add_pool(self, count):
-        """Names a pool of new directories, for the next start; returns them."""
-        pool = self.home / f"pool{len(self.named) + 1}"
+        """Adds a pool for the next start, and returns its drives."""
+        pool = self.home / f"pool{len(self.drive_args) + 1}"
         drives = [pool / f"drive{number}" for number in range(1, count + 1)]
         for drive in drives:
             drive.mkdir(parents=True)
         self.drives += drives
-        self.named.append(f"{pool}/drive{{1...{count}}}")
+        self.drive_args.append(f"{pool}/drive{{1...{count}}}")
         return drives
 
     @property
@@ -91,23 +91,23 @@ class Server:
         inherited = {
             name: value for name, value in os.environ.items() if not name.startswith(("SARSEN_", "MINIO_", "AWS_"))
         }
-        # SARSEN_DEV takes drives in memory too, where the temporary directory lies there.
+        # SARSEN_DEV allows drives on tmpfs, which the temporary directory may be.
         environment = {
             **inherited,
             "HOME": str(self.home),
             "SARSEN_DEV": "on",
-            **LEVEL,
+            **LOG_ENV,
             "SARSEN_ROOT_USER": USER,
             "SARSEN_ROOT_PASSWORD": PASSWORD,
             **self.variables,
         }
-        command = [*self.limits, BINARY, "server", "--address", self.address, *self.flags, *self.named]
+        command = [*self.limits, BINARY, "server", "--address", self.address, *self.flags, *self.drive_args]
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         deadline = time.monotonic() + START_SECONDS
         while not self.is_ready():
             if self.process.poll() is not None:
-                raise AssertionError(f"the server left: {self.log.read_text()[-2000:]}")
+                raise AssertionError(f"the server exited: {self.log.read_text()[-2000:]}")
             if time.monotonic() > deadline:
                 raise AssertionError(f"not ready in {START_SECONDS} s: {self.log.read_text()[-2000:]}")
             time.sleep(0.02)
@@ -115,7 +115,7 @@ class Server:
 
     def is_ready(self):
         try:
-            return self.plain("GET", "/minio/health/ready")[0] == 200
+            return self.raw_request("GET", "/minio/health/ready")[0] == 200
         except OSError:
             return False
 
@@ -126,20 +126,20 @@ class Server:
 
     def stop(self):
         self.process.send_signal(signal.SIGTERM)
-        equal(self.process.wait(30), 0, "exit code after SIGTERM")
+        assert_equal(self.process.wait(30), 0, "exit code after SIGTERM")
 
     def metric(self, name):
-        """The value of a metric; the server was started with public ones."""
+        """Returns a cluster metric. Requires public metrics."""
         return self.sample("cluster", name + "{")
 
     def drive_metric(self, name, drive):
-        """The value of a metric of one drive, likewise."""
+        """Returns a metric of one drive. Requires public metrics."""
         return self.sample("node", f'{name}{{drive="{drive}",')
 
     def sample(self, page, start):
-        page = self.plain("GET", f"/minio/v2/metrics/{page}")[2].decode()
+        page = self.raw_request("GET", f"/minio/v2/metrics/{page}")[2].decode()
         values = [line.rpartition(" ")[2] for line in page.splitlines() if line.startswith(start)]
-        equal(len(values), 1, f"samples of {start}")
+        assert_equal(len(values), 1, f"samples of {start}")
         return float(values[0])
 
     def client(self, secret=PASSWORD, user=USER, token=None, **options):
@@ -162,27 +162,27 @@ class Server:
         )
 
     def bucket(self, client=None):
-        """A new empty bucket."""
+        """Creates a bucket and returns its name."""
         self.buckets += 1
         name = f"bucket-{self.buckets}"
         (client or self.client()).create_bucket(Bucket=name)
         return name
 
-    def plain(self, method, target, payload=None, headers=None):
-        """One request as it is: status, headers, body."""
+    def raw_request(self, method, target, payload=None, headers=None):
+        """Sends a request without signing it. Returns the status, headers and body."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
         try:
             connection.request(method, target, payload, headers or {})
-            answer = connection.getresponse()
-            return answer.status, dict(answer.getheaders()), answer.read()
+            response = connection.getresponse()
+            return response.status, dict(response.getheaders()), response.read()
         finally:
             connection.close()
 
-    def signed(self, method, path, payload=b"", headers=None, query="", **how):
-        """One request with a signature of our own making; `how` goes to `sign`."""
-        signed = sign(method, self.address, path, query, headers or {}, payload, **how)
+    def signed_request(self, method, path, payload=b"", headers=None, query="", **kwargs):
+        """Sends a signed request. Extra keyword arguments are passed to `sign`."""
+        signed = sign(method, self.address, path, query, headers or {}, payload, **kwargs)
         target = urllib.parse.quote(path) + (f"?{query}" if query else "")
-        return self.plain(method, target, payload, signed)
+        return self.raw_request(method, target, payload, signed)
 
     def tool(self, *command, **environment):
         """Runs awscli, s5cmd or rclone against this server; returns what it printed."""
@@ -212,7 +212,7 @@ class Server:
             **environment,
         }
         name, *arguments = map(str, command)
-        done = subprocess.run(
+        result = subprocess.run(
             [TOOLS / name, *arguments],
             env=variables,
             timeout=600,
@@ -220,6 +220,6 @@ class Server:
             stderr=subprocess.STDOUT,
             text=True,
         )
-        if done.returncode:
-            raise AssertionError(f"{' '.join(map(str, command))}: exit {done.returncode}\n{done.stdout[-2000:]}")
-        return done.stdout
+        if result.returncode:
+            raise AssertionError(f"{' '.join(map(str, command))}: exit {result.returncode}\n{result.stdout[-2000:]}")
+        return result.stdout

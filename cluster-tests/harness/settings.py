@@ -12,10 +12,10 @@ BINARY = pathlib.Path(os.environ.pop("SARSEN_BINARY", None) or TARGET / "debug/s
 FIXTURES = ROOT / "cluster-tests/fixtures"
 TOOLS = pathlib.Path(sys.executable).parent
 USER, PASSWORD, REGION = "client-suite", "client-suite-secret", "us-east-1"
-# That of users, and the variables that hold others: none may be in any log.
+# The secret key of test users, and the names of variables that hold secrets. No secret may be logged.
 SECRET, SECRET_NAME = "a-secret-of-a-user", re.compile("(SECRET|SECRET_KEY|SECRET_ID|PASSWORD|PASSWD|TOKEN)$")
-# With LOG_LEVEL=trace all servers say all that they can.
-LEVEL = {"SARSEN_LOG": os.environ["LOG_LEVEL"]} if "LOG_LEVEL" in os.environ else {}
+# LOG_LEVEL sets the log level of all servers.
+LOG_ENV = {"SARSEN_LOG": os.environ["LOG_LEVEL"]} if "LOG_LEVEL" in os.environ else {}
 KIB, MIB = 1 << 10, 1 << 20
 START_SECONDS = 30
 NO_RETRIES = {"retries": {"max_attempts": 0}}

@@ -24,9 +24,9 @@ def signing_key(day, secret=PASSWORD):
 
 
 def sign(method, host, path, query, headers, payload, secret=PASSWORD, user=USER, content=None, age=timedelta()):
-    """Headers of a request signed by version 4, written apart from any SDK.
+    """Returns the headers of a SigV4 request.
 
-    `content` is what x-amz-content-sha256 says, `age` how long ago the request was signed.
+    `content` overrides x-amz-content-sha256, and `age` backdates the signature.
     """
     stamp = (datetime.now(UTC) - age).strftime("%Y%m%dT%H%M%SZ")
     content = content or sha256(payload)

@@ -7,11 +7,11 @@ from minio.minioadmin import MinioAdmin
 
 from harness import PASSWORD, REGION, USER
 
-# What boto3 wants to be told, and nobody here looks at.
+# boto3 requires these parameters; the server ignores them.
 ROLE = {"RoleArn": "arn:aws:iam::123456789012:role/any", "RoleSessionName": "check"}
 
 
-def service(server, user=USER, secret=PASSWORD, token=None):
+def sts_client(server, user=USER, secret=PASSWORD, token=None):
     return boto3.client(
         "sts",
         endpoint_url=server.endpoint,
@@ -23,19 +23,23 @@ def service(server, user=USER, secret=PASSWORD, token=None):
     )
 
 
-def assume(server, user=USER, secret=PASSWORD, **wish):
-    """A session as S3's and the admin API's clients take it: name, secret and token."""
-    made = service(server, user, secret).assume_role(**ROLE, **wish)["Credentials"]
-    return {"user": made["AccessKeyId"], "secret": made["SecretAccessKey"], "token": made["SessionToken"]}
+def assume(server, user=USER, secret=PASSWORD, **kwargs):
+    """Calls AssumeRole. Returns the credentials as keyword arguments for a client."""
+    credentials = sts_client(server, user, secret).assume_role(**ROLE, **kwargs)["Credentials"]
+    return {
+        "user": credentials["AccessKeyId"],
+        "secret": credentials["SecretAccessKey"],
+        "token": credentials["SessionToken"],
+    }
 
 
-def administrator(server, session):
+def session_admin(server, session):
     credentials = StaticProvider(session["user"], session["secret"], session["token"])
     return MinioAdmin(endpoint=server.address, credentials=credentials, secure=False)
 
 
-def end_sessions(server, whose, **how):
-    status, _, text = server.signed(
-        "POST", "/minio/admin/v3/revoke-tokens/builtin", query=f"fullRevoke=true&user={whose}", **how
+def revoke_user_sessions(server, parent, **kwargs):
+    status, _, text = server.signed_request(
+        "POST", "/minio/admin/v3/revoke-tokens/builtin", query=f"fullRevoke=true&user={parent}", **kwargs
     )
     return status, text

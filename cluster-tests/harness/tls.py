@@ -12,8 +12,8 @@ from harness import Server
 EXPIRY = "sarsen_certificate_expiry_timestamp_seconds{"
 
 
-def verified(server, name, **trusted):
-    """The certificate that the server shows for a name, if OpenSSL accepts it."""
+def verified_certificate(server, name, **trusted):
+    """Returns the certificate that the server presents for `name`, verified by OpenSSL."""
     context = ssl.create_default_context(**trusted)
     with (
         socket.create_connection(("127.0.0.1", server.port), 30) as plain,
@@ -26,8 +26,8 @@ def expiry(certificate):
     return ssl.cert_time_to_seconds(certificate["notAfter"])
 
 
-def certify(directory, name):
-    """Makes a certificate in the way of MinIO's layout, and puts it in place. Returns its fingerprint."""
+def install_certificate(directory, name):
+    """Installs a self-signed certificate in MinIO's layout. Returns its fingerprint."""
     directory.mkdir(exist_ok=True)
     new = [directory / f"new-{file}" for file in ("private.key", "public.crt")]
     subprocess.run(
@@ -62,19 +62,19 @@ def certify(directory, name):
 
 class TlsServer(Server):
     def connect(self):
-        """A connection of its own, with whatever certificate."""
+        """Returns a new connection that does not verify the certificate."""
         context = ssl.create_default_context()
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=30, context=context)
 
-    def plain(self, method, target, payload=None, headers=None):
+    def raw_request(self, method, target, payload=None, headers=None):
         connection = self.connect()
         try:
-            return ask(connection, method, target, payload, headers or {})
+            return send_request(connection, method, target, payload, headers or {})
         finally:
             connection.close()
 
-    def shown(self):
+    def served_fingerprint(self):
         """The fingerprint of the certificate that a new connection gets."""
         connection = self.connect()
         connection.connect()
@@ -88,7 +88,7 @@ def fingerprint(connection):
     return hashlib.sha256(connection.sock.getpeercert(binary_form=True)).hexdigest()
 
 
-def ask(connection, method, target, payload=None, headers=None):
+def send_request(connection, method, target, payload=None, headers=None):
     connection.request(method, target, payload, headers or {})
-    answer = connection.getresponse()
-    return answer.status, dict(answer.getheaders()), answer.read()
+    response = connection.getresponse()
+    return response.status, dict(response.getheaders()), response.read()

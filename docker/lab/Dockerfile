@@ -1,5 +1,5 @@
-# What the lab needs beside its nodes: a load balancer, and the tools that make certificates and
-# cut off nodes. BASE is a Debian, as for Sarsen's own image.
+# The lab's load balancer, with tools to create certificates and partition nodes.
+# BASE is a Debian image, as for the main image.
 ARG BASE=debian:12-slim
 FROM ${BASE}
 RUN apt-get update -q \

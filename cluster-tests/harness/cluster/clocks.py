@@ -1,4 +1,4 @@
-"""Wall clocks that a check sets, one for each node."""
+"""Adjustable wall clocks, one per node."""
 
 import subprocess
 
@@ -8,7 +8,7 @@ HOUR = 3600
 
 
 class Clock:
-    """That of a node which did not start yet."""
+    """A node's wall clock. Must be created before the node starts."""
 
     def __init__(self, node):
         library, self.file = node.home / "clock.so", node.home / "clock"
@@ -17,7 +17,7 @@ class Clock:
         node.variables |= {"LD_PRELOAD": str(library), "CLOCK_OFF_BY": str(self.file)}
 
     def set(self, seconds):
-        """By how many it is off from now on."""
-        # In place: the node has the file mapped.
+        """Sets the offset from the real time."""
+        # Write in place, because the node has the file memory-mapped.
         with open(self.file, "r+b") as file:
             file.write(seconds.to_bytes(8, "little", signed=True))

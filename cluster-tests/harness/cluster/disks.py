@@ -1,46 +1,45 @@
-"""Disks that hang in every call: each drive lies behind a process, which is stopped. Needs FUSE and fuse-overlayfs, which
-does all that a drive asks of its file system."""
+"""Disks that can hang in every system call. Each is a fuse-overlayfs process that a test pauses. Requires FUSE."""
 
 import contextlib
 import os
 import signal
 import subprocess
 
-from harness import soon
+from harness import wait_until
 
 
 class Disk:
-    """What is below one drive."""
+    """The file system of one drive."""
 
     def __init__(self, drive):
-        self.drive, below = drive, [drive.with_suffix(f".{name}") for name in ("lower", "upper", "work")]
-        for directory in below:
+        self.drive, layers = drive, [drive.with_suffix(f".{name}") for name in ("lower", "upper", "work")]
+        for directory in layers:
             directory.mkdir()
         self.process = subprocess.Popen(
-            ["fuse-overlayfs", "-f", "-o", "lowerdir={},upperdir={},workdir={}".format(*below), drive],
+            ["fuse-overlayfs", "-f", "-o", "lowerdir={},upperdir={},workdir={}".format(*layers), drive],
             stderr=subprocess.DEVNULL,
         )
 
     def hang(self):
         self.process.send_signal(signal.SIGSTOP)
 
-    def go_on(self):
+    def resume(self):
         self.process.send_signal(signal.SIGCONT)
 
-    def end(self):
-        self.go_on()
+    def close(self):
+        self.resume()
         subprocess.run(["umount", "-l", self.drive], check=True)
         self.process.wait()
 
 
 @contextlib.contextmanager
-def that_hang(node):
-    """Puts all drives of a node that did not start yet on such disks."""
-    with contextlib.ExitStack() as undo:
+def pausable_disks(node):
+    """Mounts each drive of `node` on a `Disk`. Call it before the node starts."""
+    with contextlib.ExitStack() as cleanup:
         for drive in node.drives:
             node.disks.append(Disk(drive))
-            undo.callback(node.disks[-1].end)
-        undo.callback(node.kill)
+            cleanup.callback(node.disks[-1].close)
+        cleanup.callback(node.kill)
         for disk in node.disks:
-            soon(f"{disk.drive} is mounted", lambda: os.path.ismount(disk.drive))
+            wait_until(f"{disk.drive} is mounted", lambda: os.path.ismount(disk.drive))
         yield node.disks

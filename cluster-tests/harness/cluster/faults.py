@@ -1,4 +1,4 @@
-"""What goes wrong while clients work. Each of these makes faults of one kind for some seconds, and ends them all."""
+"""Fault injectors. Each causes one kind of fault for `seconds` while clients are running."""
 
 import itertools
 import time
@@ -6,100 +6,101 @@ import time
 from harness.cluster.clocks import HOUR
 
 
-def until(seconds):
-    """Counts rounds as long as there is time."""
+def rounds_for(seconds):
+    """Yields round numbers until `seconds` have passed."""
     deadline = time.monotonic() + seconds
     return itertools.takewhile(lambda _: time.monotonic() < deadline, itertools.count())
 
 
-def in_turn(dice, things):
-    """Again and again, in some order: a short run misses none."""
-    return itertools.cycle(dice.sample(things, len(things)))
+def shuffled_cycle(rng, items):
+    """Cycles through `items` in a random order, so that even a short run covers them all."""
+    return itertools.cycle(rng.sample(items, len(items)))
 
 
-def kills(lab, dice, seconds):
-    """kill -9 of one node, again and again; sometimes before the last one has caught up. Each second one leads the ledger."""
-    for round_number in until(seconds):
-        node = dice.choice(lab.nodes) if round_number % 2 else lab.leader()
+def kills(lab, rng, seconds):
+    """Kills one node at a time, sometimes before the previous one has caught up. Every other victim
+    is the Raft leader.
+    """
+    for round_number in rounds_for(seconds):
+        node = rng.choice(lab.nodes) if round_number % 2 else lab.leader()
         node.kill()
-        time.sleep(dice.uniform(0, 4))
+        time.sleep(rng.uniform(0, 4))
         node.start()
-        time.sleep(dice.uniform(0, 2))
+        time.sleep(rng.uniform(0, 2))
 
 
-def blackouts(lab, dice, seconds):
-    """All processes at once; they come back in any order."""
-    for _ in until(seconds):
-        time.sleep(dice.uniform(1, 4))
+def blackouts(lab, rng, seconds):
+    """Kills all nodes at once and restarts them in a random order."""
+    for _ in rounds_for(seconds):
+        time.sleep(rng.uniform(1, 4))
         lab.kill()
-        lab.start(*dice.sample(lab.nodes, len(lab.nodes)))
+        lab.start(*rng.sample(lab.nodes, len(lab.nodes)))
 
 
-def replacements(lab, dice, seconds):
-    """One node after another dies and comes back with empty drives; none before all is whole again."""
-    lab.healed()
-    for _, node in zip(until(seconds), in_turn(dice, lab.nodes)):
-        time.sleep(dice.uniform(1, 3))
-        lab.spare(node)
+def replacements(lab, rng, seconds):
+    """Kills and wipes one node at a time, waiting for healing in between."""
+    lab.wait_healed()
+    for _, node in zip(rounds_for(seconds), shuffled_cycle(rng, lab.nodes)):
+        time.sleep(rng.uniform(1, 3))
+        lab.wait_safe_to_stop(node)
         node.kill()
         node.wipe()
-        time.sleep(dice.uniform(0, 4))
+        time.sleep(rng.uniform(0, 4))
         node.start()
-        print(f"       {node} was whole {lab.healed():.1f} s after it was ready", flush=True)
+        print(f"       {node} healed {lab.wait_healed():.1f} s after it was ready", flush=True)
 
 
-def pauses(lab, dice, seconds):
-    """A process stands still, others take its work over, and it goes on as if nothing had been. Each second one leads the
-    ledger."""
-    for round_number in until(seconds):
-        node = dice.choice(lab.nodes) if round_number % 2 else lab.leader()
+def pauses(lab, rng, seconds):
+    """Pauses a node so that its leases move, then resumes it. Every other victim is the Raft leader."""
+    for round_number in rounds_for(seconds):
+        node = rng.choice(lab.nodes) if round_number % 2 else lab.leader()
         node.pause()
-        time.sleep(10 if round_number == 0 else dice.uniform(0.5, 6))
+        time.sleep(10 if round_number == 0 else rng.uniform(0.5, 6))
         node.resume()
-        time.sleep(dice.uniform(0.5, 2))
+        time.sleep(rng.uniform(0.5, 2))
 
 
-def partitions(lab, dice, seconds):
-    """One node alone, two halves, two that hear nobody but each other."""
-    for _, size in zip(until(seconds), in_turn(dice, [1, 1, len(lab.nodes) // 2])):
-        nodes = dice.sample(lab.nodes, len(lab.nodes))
-        lab.network.part(nodes[:size], nodes[size:])
-        time.sleep(dice.uniform(1, 6))
+def partitions(lab, rng, seconds):
+    """Isolates one node, or splits the cluster in half."""
+    for _, size in zip(rounds_for(seconds), shuffled_cycle(rng, [1, 1, len(lab.nodes) // 2])):
+        nodes = rng.sample(lab.nodes, len(lab.nodes))
+        lab.network.partition(nodes[:size], nodes[size:])
+        time.sleep(rng.uniform(1, 6))
         lab.network.heal()
-        time.sleep(dice.uniform(0.5, 3))
+        time.sleep(rng.uniform(0.5, 3))
 
 
-def broken_links(lab, dice, seconds):
-    """Links that are cut, that carry one way only, or that come and go, while others hold."""
-    for _, fault in zip(until(seconds), in_turn(dice, ["cut", "mute", "flap"])):
-        one, other = dice.sample(lab.nodes, 2)
+def broken_links(lab, rng, seconds):
+    """Cuts a single link: in both directions, in one, or intermittently."""
+    for _, fault in zip(rounds_for(seconds), shuffled_cycle(rng, ["cut", "mute", "flap"])):
+        one, other = rng.sample(lab.nodes, 2)
         for _ in range(6 if fault == "flap" else 1):
-            (lab.network.mute if fault == "mute" else lab.network.cut)(one, other)
-            time.sleep(dice.uniform(0.2, 1) if fault == "flap" else dice.uniform(2, 5))
+            (lab.network.drop_one_way if fault == "mute" else lab.network.cut)(one, other)
+            time.sleep(rng.uniform(0.2, 1) if fault == "flap" else rng.uniform(2, 5))
             lab.network.heal()
-            time.sleep(dice.uniform(0.1, 0.5))
+            time.sleep(rng.uniform(0.1, 0.5))
 
 
-def clock_jumps(lab, dice, seconds):
-    """One wall clock after another goes forward or back, by minutes, hours or years; some nodes start with a wrong one."""
-    for _ in until(seconds):
-        node = dice.choice(lab.nodes)
-        node.clock.set(dice.choice([1, -1]) * dice.choice([0, 0, HOUR // 6, HOUR // 6, 3 * HOUR, 9000 * HOUR]))
-        if dice.random() < 0.2:
+def clock_jumps(lab, rng, seconds):
+    """Moves wall clocks by minutes, hours or a year, and restarts some nodes with a wrong clock."""
+    for _ in rounds_for(seconds):
+        node = rng.choice(lab.nodes)
+        node.clock.set(rng.choice([1, -1]) * rng.choice([0, 0, HOUR // 6, HOUR // 6, 3 * HOUR, 9000 * HOUR]))
+        if rng.random() < 0.2:
             node.kill()
             node.start()
-        time.sleep(dice.uniform(0.2, 2))
+        time.sleep(rng.uniform(0.2, 2))
 
 
-def any_of_them(lab, dice, seconds):
-    """All kinds in turn."""
-    for _ in until(seconds):
-        dice.choice([kills, blackouts, pauses, partitions, broken_links])(lab, dice, dice.uniform(1, 6))
+def mixed_faults(lab, rng, seconds):
+    """Injects a random sequence of process and network faults."""
+    for _ in rounds_for(seconds):
+        rng.choice([kills, blackouts, pauses, partitions, broken_links])(lab, rng, rng.uniform(1, 6))
 
 
-def restarts(lab, dice):
-    """A rolling restart as a person does it: the next node once the last one is there and this one may go."""
-    for node in dice.sample(lab.nodes, len(lab.nodes)):
-        lab.spare(node)
+def rolling_restart(lab, rng):
+    """Restarts each node as soon as its maintenance probe allows it."""
+    for node in rng.sample(lab.nodes, len(lab.nodes)):
+        lab.wait_safe_to_stop(node)
         node.stop()
         node.start()

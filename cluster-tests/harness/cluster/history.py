@@ -1,8 +1,8 @@
-"""What clients saw of one key, and whether a store that does one thing at a time could have shown it.
+"""A linearizability checker for the request history of each key.
 
-The search goes through the moments at which requests ended, and keeps every state in which the key may be then. A write
-whose end nobody saw may happen at any time after it began, or never. It is only looked at where its effect is read: before
-another write it leaves no trace.
+The search visits requests in order of completion and tracks every possible state of the key. An
+indeterminate write (one without a response) may take effect at any time after it started, or never.
+It is considered only where its effect is observed.
 """
 
 import math
@@ -14,18 +14,22 @@ STATES_MAX = 200_000
 
 @dataclass(frozen=True, eq=False)
 class Event:
-    """One request. `kind` is put, create (a put if nothing is there), refused (a create that found something), delete or
-    read; `value` the digest of what was written or read, None for nothing. Values are unique among writes."""
+    """One request.
+
+    `kind` is put, create (put if absent), refused (a create that found an object), delete or read.
+    `value` is the digest that was written or read, or None if absent. Each write has a unique
+    value.
+    """
 
     key: str
     kind: str
-    began: float
-    ended: float
+    started: float
+    finished: float
     value: str | None = None
-    by: str = ""
+    origin: str = ""
 
-    def fits(self, value):
-        """Whether it could have been answered so where `value` was there."""
+    def is_possible(self, value):
+        """Returns whether this outcome is possible when the key holds `value`."""
         return {"read": value == self.value, "create": value is None, "refused": value is not None}.get(self.kind, True)
 
     def after(self, value):
@@ -34,32 +38,32 @@ class Event:
 
 @dataclass(frozen=True)
 class State:
-    """What is there, which open requests have been done, and which writes of unknown end were used."""
+    """The key's value, the pending requests already applied, and the indeterminate writes consumed."""
 
     value: str | None = None
     done: frozenset = frozenset()
     used: frozenset = frozenset()
 
 
-def first_fault(events):
-    """The first request of one key that no order of all of them explains, or None."""
-    moments = [(event.began, 0, event) for event in events]
-    moments += [(event.ended, 1, event) for event in events if event.ended < FOREVER]
+def first_violation(events):
+    """Returns the first request on one key that cannot be linearized, or None."""
+    moments = [(event.started, 0, event) for event in events]
+    moments += [(event.finished, 1, event) for event in events if event.finished < FOREVER]
     read = {event.value for event in events if event.kind == "read"}
-    states, pending, loose = {State()}, [], []
-    for _, ends, event in sorted(moments, key=lambda moment: moment[:2]):
-        if not ends:
-            (pending if event.ended < FOREVER else loose).append(event)
+    states, pending, indeterminate = {State()}, [], []
+    for _, is_end, event in sorted(moments, key=lambda moment: moment[:2]):
+        if not is_end:
+            (pending if event.finished < FOREVER else indeterminate).append(event)
             continue
-        states = end(event, states, pending, loose, read)
+        states = states_after(event, states, pending, indeterminate, read)
         pending.remove(event)
         if not states:
             return event
     return None
 
 
-def end(event, states, pending, loose, read):
-    """Every state in which the key may be once `event` has been done, after whatever else is open."""
+def states_after(event, states, pending, indeterminate, read):
+    """Returns every possible state after applying `event`, preceded by any other pending requests."""
     found, seen, stack = set(), set(states), list(states)
     while stack:
         state = stack.pop()
@@ -68,63 +72,71 @@ def end(event, states, pending, loose, read):
             continue
         for other in pending:
             if other not in state.done:
-                fresh = set(steps(state, other, loose, read)) - seen
+                fresh = set(successors(state, other, indeterminate, read)) - seen
                 seen |= fresh
                 stack += fresh
         if len(seen) > STATES_MAX:
             raise AssertionError(f"{event.key}: more than {STATES_MAX} states, use more keys or fewer clients")
-    return fewest(found)
+    return prune_dominated(found)
 
 
-def steps(state, event, loose, read):
-    """The states after `event`, if it is the next to be done; unknown writes come before it only if it needs them."""
+def successors(state, event, indeterminate, read):
+    """Yields the states after applying `event` next. Indeterminate writes precede it only if it needs them."""
     done = state.done | {event}
-    if event.fits(state.value):
+    if event.is_possible(state.value):
         yield State(event.after(state.value), done, state.used)
         return
-    free = [other for other in loose if other not in state.used]
-    emptied = next((other for other in free if other.kind == "delete"), None)
-    if event.fits(None) and emptied:
-        yield State(event.after(None), done, state.used | {emptied})
+    free = [other for other in indeterminate if other not in state.used]
+    delete = next((other for other in free if other.kind == "delete"), None)
+    if event.is_possible(None) and delete:
+        yield State(event.after(None), done, state.used | {delete})
     unread = False
     for write in free:
-        if write.kind == "delete" or not event.fits(write.value) or (unread and write.value not in read):
+        if write.kind == "delete" or not event.is_possible(write.value) or (unread and write.value not in read):
             continue
-        # Those that nobody read are all alike.
+        # Writes that were never read are interchangeable.
         unread |= write.value not in read
-        if write.fits(state.value):
+        if write.is_possible(state.value):
             yield State(event.after(write.value), done, state.used | {write})
-        elif emptied:
-            yield State(event.after(write.value), done, state.used | {write, emptied})
+        elif delete:
+            yield State(event.after(write.value), done, state.used | {write, delete})
 
 
-def fewest(states):
-    """Without those that used up more unknown writes than another one that is else the same."""
-    alike = {}
+def prune_dominated(states):
+    """Drops states that consumed more indeterminate writes than an otherwise equal state."""
+    groups = {}
     for state in states:
-        alike.setdefault((state.value, state.done), []).append(state)
-    return {state for group in alike.values() for state in group if not any(other.used < state.used for other in group)}
+        groups.setdefault((state.value, state.done), []).append(state)
+    return {
+        state for group in groups.values() for state in group if not any(other.used < state.used for other in group)
+    }
 
 
-def story(events, fault, count=16):
-    """The fault and what went before and beside it, for a person."""
-    beside = sorted((event for event in events if event.began <= fault.ended), key=lambda event: event.began)
-    writes = [event for event in beside if event.kind != "read" and event.value == fault.value and fault.value]
-    start = min(event.began for event in events)
-    lines = [f"{fault.key}: no order of these requests explains the one marked"]
-    for event in sorted({*writes, *beside[-count:], fault}, key=lambda event: event.began):
+def format_violation(events, violation, count=16):
+    """Formats a violation with the preceding and concurrent requests."""
+    earlier = sorted(
+        (event for event in events if event.started <= violation.finished), key=lambda event: event.started
+    )
+    writes = [event for event in earlier if event.kind != "read" and event.value == violation.value and violation.value]
+    start = min(event.started for event in events)
+    lines = [f"{violation.key}: the marked request cannot be linearized"]
+    for event in sorted({*writes, *earlier[-count:], violation}, key=lambda event: event.started):
         lines.append(
-            f"{'->' if event is fault else '  '} {event.began - start:8.3f} to {event.ended - start:8.3f}  {event.kind:7} "
-            f"{(event.value or 'nothing')[:8]:8} {event.by}"
+            f"{'->' if event is violation else '  '} {event.started - start:8.3f} to {event.finished - start:8.3f}  {event.kind:7} "
+            f"{(event.value or 'nothing')[:8]:8} {event.origin}"
         )
     return "\n".join(lines)
 
 
-def explain(events):
-    """Fails with a story for each key whose requests cannot have been done one at a time."""
+def assert_linearizable(events):
+    """Fails with a report for each key whose history is not linearizable."""
     keys = {}
     for event in events:
         keys.setdefault(event.key, []).append(event)
-    stories = [story(mine, fault) for mine in keys.values() if (fault := first_fault(mine))]
-    if stories:
-        raise AssertionError("\n".join([f"{len(stories)} of {len(keys)} keys", *stories]))
+    reports = [
+        format_violation(key_events, violation)
+        for key_events in keys.values()
+        if (violation := first_violation(key_events))
+    ]
+    if reports:
+        raise AssertionError("\n".join([f"{len(reports)} of {len(keys)} keys", *reports]))

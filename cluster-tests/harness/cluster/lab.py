@@ -1,4 +1,4 @@
-"""A cluster of real processes on this machine: nodes that start, die, hang, lose their drives or each other."""
+"""A local cluster of real processes that can be killed, paused, wiped and partitioned."""
 
 import contextlib
 import functools
@@ -13,77 +13,80 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import BINARY, LEVEL, PASSWORD, USER, Server, free_ports, soon
+from harness import BINARY, LOG_ENV, PASSWORD, USER, Server, free_ports, wait_until
 from harness.cluster.clocks import Clock
 from harness.cluster.network import Network
-from harness.healing import PUBLIC, empty, healed
+from harness.healing import PUBLIC_METRICS, wait_healed, wipe_drive
 from harness.mounts import mount, run, shut_down
 
 # A fixed port is safe for nodes that have their own network namespace.
 NAMESPACE_PORT = 9100
 READY_SECONDS = 60
 
-# Names that lead to several addresses, as a round-robin name does. A connection takes the first that accepts.
-NAMES = {}
-# Where each of them led last, which is not where it leads next.
-LAST = {}
+# Emulates round-robin DNS. A connection uses the first address that accepts it.
+ROUND_ROBIN_HOSTS = {}
+# The previous first address of each host name. The next lookup returns a different one first.
+LAST_RESOLVED = {}
 resolve = socket.getaddrinfo
 
 
-def resolve_labs(host, *arguments, **named):
-    if host not in NAMES:
-        return resolve(host, *arguments, **named)
-    addresses = list(NAMES[host])
+def resolve_labs(host, *arguments, **kwargs):
+    if host not in ROUND_ROBIN_HOSTS:
+        return resolve(host, *arguments, **kwargs)
+    addresses = list(ROUND_ROBIN_HOSTS[host])
     random.shuffle(addresses)
-    if addresses[0] == LAST.get(host):
+    if addresses[0] == LAST_RESOLVED.get(host):
         addresses.reverse()
-    LAST[host] = addresses[0]
+    LAST_RESOLVED[host] = addresses[0]
     return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address) for address in addresses]
 
 
 socket.getaddrinfo = resolve_labs
 
 
-def seeing(own, at):
-    """What starts a command that sees its own directory at that path, as on a machine of its own. It lets go of the disks of
-    other checks: they would stay mounted for as long as it runs, in whatever state they are."""
+def bind_mount_prefix(source, target):
+    """Returns a command prefix that mounts `source` at `target` in a private mount namespace.
+
+    It unmounts the disks of other tests there, which would otherwise stay mounted until the command
+    exits.
+    """
     script = """findmnt -rno SOURCE,TARGET | sed -n "s|^/dev/loop[0-9]* \\($0/.*\\)|\\1|p" | xargs -r umount -l
         mount --rbind "$1" "$2" && shift 2 && exec "$@" """
-    return ("unshare", "--mount", "sh", "-c", script, tempfile.gettempdir(), own, at)
+    return ("unshare", "--mount", "sh", "-c", script, tempfile.gettempdir(), source, target)
 
 
-class Door(Server):
-    """A place where clients are served, at an address of its own."""
+class Endpoint(Server):
+    """An address that serves clients."""
 
-    answer_seconds = 10
+    timeout_seconds = 10
 
     def __init__(self, host, port, drives=0):
-        super().__init__(drives, variables=dict(PUBLIC))
+        super().__init__(drives, variables=dict(PUBLIC_METRICS))
         self.host, self.port = host, port
 
     @property
     def address(self):
         return f"{self.host}:{self.port}"
 
-    def plain(self, method, target, payload=None, headers=None):
+    def raw_request(self, method, target, payload=None, headers=None):
         with contextlib.closing(
-            http.client.HTTPConnection(self.host, self.port, timeout=self.answer_seconds)
+            http.client.HTTPConnection(self.host, self.port, timeout=self.timeout_seconds)
         ) as connection:
             connection.request(method, target, payload, headers or {})
-            answer = connection.getresponse()
-            return answer.status, dict(answer.getheaders()), answer.read()
+            response = connection.getresponse()
+            return response.status, dict(response.getheaders()), response.read()
 
 
-class Node(Door):
-    """One process and its drives. `arguments` are the drives of all nodes, `within` enters its network."""
+class Node(Endpoint):
+    """One server process. `arguments` lists the drives of all nodes; `command_prefix` enters its namespaces."""
 
-    def __init__(self, number, host, port, drives, within=()):
+    def __init__(self, number, host, port, drives, command_prefix=()):
         super().__init__(host, port, drives)
-        self.number, self.within, self.arguments = number, within, []
+        self.number, self.command_prefix, self.arguments = number, command_prefix, []
         self.root = {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
-        # Those of its drives that a check can have hang, and its wall clock if that can be set.
+        # Set by tests that inject disk hangs or clock offsets.
         self.disks, self.clock = [], None
-        # Each node names the buckets that a check makes there, and no two the same.
+        # Keeps generated bucket names unique across nodes.
         self.buckets = 1000 * number
 
     def __str__(self):
@@ -97,10 +100,17 @@ class Node(Door):
         return [f"{self.endpoint}{drive}" for drive in self.drives]
 
     def spawn(self):
-        """Starts the process, and does not wait for it."""
+        """Starts the process without waiting for readiness."""
         inherited = {name: os.environ[name] for name in ("PATH", "LANG", "RUST_BACKTRACE") if name in os.environ}
-        environment = {**inherited, "HOME": str(self.home), "SARSEN_DEV": "on", **LEVEL, **self.root, **self.variables}
-        command = [*self.within, BINARY, "server", "--address", self.address, *self.flags, *self.arguments]
+        environment = {
+            **inherited,
+            "HOME": str(self.home),
+            "SARSEN_DEV": "on",
+            **LOG_ENV,
+            **self.root,
+            **self.variables,
+        }
+        command = [*self.command_prefix, BINARY, "server", "--address", self.address, *self.flags, *self.arguments]
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
@@ -109,23 +119,23 @@ class Node(Door):
         return self.wait()
 
     def wait(self):
-        """Until this node says that it would serve the next request."""
+        """Waits until the readiness probe succeeds."""
 
         def ready():
             if self.process.poll() is not None:
-                raise AssertionError(f"{self} left: {self.log.read_text()[-2000:]}")
+                raise AssertionError(f"{self} exited: {self.log.read_text()[-2000:]}")
             return self.is_ready()
 
-        soon(f"{self} is ready", ready, READY_SECONDS)
+        wait_until(f"{self} is ready", ready, READY_SECONDS)
         return self
 
     def is_alive(self):
         return self.process is not None and self.process.poll() is None
 
     def kill(self):
-        # A process ends when its last call to a disk does.
+        # A process cannot exit while one of its disk calls hangs.
         for disk in self.disks:
-            disk.go_on()
+            disk.resume()
         super().kill()
 
     def pause(self):
@@ -135,27 +145,27 @@ class Node(Door):
         self.process.send_signal(signal.SIGCONT)
 
     def wipe(self):
-        """New disks in the place of all its drives."""
+        """Replaces all drives with empty ones."""
         for drive in self.drives:
             if os.path.ismount(drive):
-                # Another file: the loop device may hold on to the old one for a while.
+                # Use a new image file, because the loop device may keep the old one open for a while.
                 run(f"umount {drive}; rm {drive}.img")
                 new_disk(drive)
             else:
-                empty(drive)
+                wipe_drive(drive)
 
 
-class Front(Door):
-    """All nodes behind one name: each request goes through another node, whichever accepts it."""
+class ClusterEndpoint(Endpoint):
+    """A round-robin host name for all nodes. Each request goes to a different node."""
 
     def __init__(self, lab):
-        super().__init__(f"lab{len(NAMES)}.test", lab.nodes[0].port)
+        super().__init__(f"lab{len(ROUND_ROBIN_HOSTS)}.test", lab.nodes[0].port)
         self.lab, self.nodes = lab, lab.nodes
         self.drives = [drive for node in self.nodes for drive in node.drives]
-        NAMES[self.host] = [(node.host, node.port) for node in self.nodes]
+        ROUND_ROBIN_HOSTS[self.host] = [(node.host, node.port) for node in self.nodes]
 
-    def lasting_client(self, **options):
-        """A client that keeps its connections, as most do: each to the node that accepted it."""
+    def keep_alive_client(self, **options):
+        """Returns a client that reuses its connections, as most clients do."""
         return super().client(**options)
 
     def client(self, *arguments, **options):
@@ -178,29 +188,32 @@ class Front(Door):
 
 
 class Lab:
-    """`nodes` nodes with `drives` drives each, not started yet. On a network of namespaces they can be cut off from each
-    other, and on disks, which are XFS images, lose their power. Both need root. `clocks` can be set."""
+    """A cluster of `nodes` nodes with `drives` drives each, not yet started.
+
+    `network` allows partitions and `disks` (XFS images) allows power cuts; both require root.
+    `clocks` allows clock offsets.
+    """
 
     def __init__(self, nodes=4, drives=4, network=False, disks=False, clocks=False):
-        with contextlib.ExitStack() as undo:
-            self.network = undo.enter_context(Network(nodes)) if network else None
-            places = self.network.places(NAMESPACE_PORT) if network else loopback(nodes)
+        with contextlib.ExitStack() as cleanup:
+            self.network = cleanup.enter_context(Network(nodes)) if network else None
+            addresses = self.network.addresses(NAMESPACE_PORT) if network else loopback(nodes)
             self.nodes = []
-            for number, (host, port, within) in enumerate(places, 1):
-                self.nodes.append(Node(number, host, port, drives, within))
-                undo.push(self.nodes[-1].__exit__)
+            for number, (host, port, command_prefix) in enumerate(addresses, 1):
+                self.nodes.append(Node(number, host, port, drives, command_prefix))
+                cleanup.push(self.nodes[-1].__exit__)
                 self.nodes[-1].clock = Clock(self.nodes[-1]) if clocks else None
-            self.front = Front(self)
-            undo.callback(shutil.rmtree, self.front.home, ignore_errors=True)
+            self.front = ClusterEndpoint(self)
+            cleanup.callback(shutil.rmtree, self.front.home, ignore_errors=True)
             for drive in self.front.drives if disks else []:
-                undo.callback(subprocess.run, ["umount", "-l", drive], stderr=subprocess.DEVNULL)
+                cleanup.callback(subprocess.run, ["umount", "-l", drive], stderr=subprocess.DEVNULL)
                 new_disk(drive)
-            self.arguments = self.name_drives()
+            self.arguments = self.drive_urls()
             for node in self.nodes:
-                # One node alone has directories, as it always had.
+                # A single node takes paths instead of URLs.
                 node.arguments = self.arguments if nodes > 1 else node.drives
                 node.log.touch()
-            self.undo = undo.pop_all()
+            self.cleanup = cleanup.pop_all()
 
     def __enter__(self):
         return self
@@ -208,14 +221,14 @@ class Lab:
     def __exit__(self, *error):
         for node in self.nodes:
             node.kill()
-        return self.undo.__exit__(*error)
+        return self.cleanup.__exit__(*error)
 
-    def name_drives(self):
-        """The URLs of all. First the first drives of each node, so that every set has drives of every node."""
+    def drive_urls(self):
+        """Returns all drive URLs, interleaved so that every erasure set spans all nodes."""
         return [url for urls in zip(*(node.urls() for node in self.nodes)) for url in urls]
 
     def start(self, *nodes):
-        """Starts these nodes or all, at once, and waits until each is ready."""
+        """Starts the given nodes (default: all) concurrently and waits until they are ready."""
         nodes = nodes or self.nodes
         for node in nodes:
             node.spawn()
@@ -227,25 +240,25 @@ class Lab:
         return [node for node in self.nodes if node not in nodes]
 
     def leader(self):
-        """The one that granted slots last: the ledger's leader does."""
+        """Returns the Raft leader, identified as the node that granted leases most recently."""
 
-        def granted(node):
+        def last_grant(node):
             return max((line for line in node.log.read_text().splitlines() if "slots were granted" in line), default="")
 
-        return max(self.nodes, key=granted)
+        return max(self.nodes, key=last_grant)
 
     def alive(self):
         return [node for node in self.nodes if node.is_alive()]
 
     def kill(self):
-        """kill -9 of all at once."""
+        """Sends SIGKILL to all nodes at once."""
         for node in self.alive():
             node.process.kill()
         for node in self.nodes:
             node.kill()
 
     def cut_power(self):
-        """All disks first, so that no page is written that was not synced; then the processes."""
+        """Shuts down the disks before killing the processes, so that unsynced pages are lost."""
         with ThreadPoolExecutor(len(self.front.drives)) as pool:
             list(pool.map(shut_down, self.front.drives))
         self.kill()
@@ -253,8 +266,8 @@ class Lab:
             run(f"umount {drive}")
             mount(drive)
 
-    def mend(self):
-        """Ends every fault: links, clocks, paused processes, dead ones."""
+    def clear_faults(self):
+        """Restores links and clocks, resumes paused nodes and restarts dead ones."""
         for node in self.nodes:
             if node.clock:
                 node.clock.set(0)
@@ -267,20 +280,20 @@ class Lab:
         for node in self.nodes:
             node.wait()
 
-    def spare(self, node):
-        """Waits until all can be written without this node."""
-        soon(
-            f"{node} can be spared",
-            lambda: node.plain("GET", "/minio/health/cluster?maintenance=true")[0] == 200,
+    def wait_safe_to_stop(self, node):
+        """Waits until the cluster would keep write quorum without `node`."""
+        wait_until(
+            f"{node} is safe to stop",
+            lambda: node.raw_request("GET", "/minio/health/cluster?maintenance=true")[0] == 200,
             READY_SECONDS,
         )
 
-    def healed(self):
-        """Waits until every node has counted its part and found it whole."""
-        began = time.monotonic()
+    def wait_healed(self):
+        """Waits until every node reports healing as complete. Returns the seconds waited."""
+        started = time.monotonic()
         for node in self.nodes:
-            healed(node)
-        return time.monotonic() - began
+            wait_healed(node)
+        return time.monotonic() - started
 
 
 def new_disk(drive):
@@ -289,5 +302,5 @@ def new_disk(drive):
 
 
 def loopback(nodes):
-    """Addresses of this host with ports that follow each other."""
+    """Returns loopback addresses with consecutive ports."""
     return [("127.0.0.1", port, ()) for port in free_ports(nodes)]

@@ -1,4 +1,4 @@
-"""Clients that write, read and list a few keys through all nodes, and note what they saw."""
+"""A workload that writes, reads and lists a few keys through all nodes and records the history."""
 
 import hashlib
 import random
@@ -17,39 +17,46 @@ from botocore.exceptions import (
 )
 
 from harness import KIB, MIB, NO_RETRIES
-from harness.cluster.history import FOREVER, Event, explain
+from harness.cluster.history import FOREVER, Event, assert_linearizable
 
 KEYS, THREADS = 12, 8
 SIZES = [64] * 12 + [5 * KIB] * 4 + [150 * KIB] * 3 + [MIB + 1]
 PAUSE_SECONDS = 0.01
-# What is asked, and how often.
-KINDS = {"put": 30, "create": 12, "delete": 12, "read": 30, "head": 10, "list": 4, "page": 2}
+# The relative frequency of each kind of request.
+REQUEST_WEIGHTS = {"put": 30, "create": 12, "delete": 12, "read": 30, "head": 10, "list": 4, "page": 2}
 PAGE_KEYS = 5
-IMPATIENT = {**NO_RETRIES, "connect_timeout": 1, "read_timeout": 8, "max_pool_connections": 2 * THREADS}
-SETTLE_SECONDS = 30
+SHORT_TIMEOUTS = {**NO_RETRIES, "connect_timeout": 1, "read_timeout": 8, "max_pool_connections": 2 * THREADS}
+RECOVERY_SECONDS = 30
 
 
 class Load:
-    """`with Load(...)` runs the clients; `finish` reads everything once more and judges all of it.
+    """Runs clients inside a `with` block. `finish` reads all keys again and checks the history.
 
-    A request is tried once and its outcome is one of three: what was answered; surely not done, and then not noted; or
-    unknown, and then a write may still happen. `clients` are the S3 clients to go through, by name; `refusals` the codes
-    with which a request may be refused; `rereads` how often a read begins again whose body breaks off."""
+    A request succeeds, definitely fails (not recorded), or is indeterminate (a write may still take
+    effect). `clients` maps names to S3 clients, `allowed_errors` lists acceptable error codes, and
+    `rereads` is the number of retries for a truncated body.
+    """
 
-    def __init__(self, clients, bucket, seed, refusals=(), rereads=0):
-        self.clients, self.bucket, self.seed, self.refusals, self.rereads = clients, bucket, seed, refusals, rereads
-        self.events, self.counts, self.surprises, self.failures = [], Counter(), [], []
+    def __init__(self, clients, bucket, seed, allowed_errors=(), rereads=0):
+        self.clients, self.bucket, self.seed, self.allowed_errors, self.rereads = (
+            clients,
+            bucket,
+            seed,
+            allowed_errors,
+            rereads,
+        )
+        self.events, self.counts, self.unexpected, self.failures = [], Counter(), [], []
         self.acknowledged = [time.monotonic()]
         self.stop, self.threads, self.unread = threading.Event(), [], set()
 
     def __enter__(self):
-        """Again and again: what was seen before still counts."""
+        """Starts the clients. The history accumulates over repeated uses."""
         self.stop.clear()
-        # Each thread keeps to one node: when that one hangs, the others work on.
+        # Each thread uses one node, so a hung node does not block the others.
         names = list(self.clients)
         self.threads = [
             threading.Thread(
-                target=self.work, args=(names[number % len(names)], f"{len(self.events)}/{number}"), daemon=True
+                target=self.run_client, args=(names[number % len(names)], f"{len(self.events)}/{number}"), daemon=True
             )
             for number in range(THREADS)
         ]
@@ -62,64 +69,73 @@ class Load:
         for thread in self.threads:
             thread.join()
 
-    def work(self, name, number):
-        dice, keys = random.Random(f"{self.seed}/{number}"), [f"key-{key:02}" for key in range(KEYS)]
-        while not self.stop.wait(PAUSE_SECONDS * 2 * dice.random()):
-            key = dice.choice(keys)
-            kind = "read" if key in self.unread else dice.choices(list(KINDS), KINDS.values())[0]
-            # Every body is another one, so that a digest names its write.
-            body = dice.randbytes(dice.choice(SIZES)) if kind in ("put", "create") else None
+    def run_client(self, name, number):
+        rng, keys = random.Random(f"{self.seed}/{number}"), [f"key-{key:02}" for key in range(KEYS)]
+        while not self.stop.wait(PAUSE_SECONDS * 2 * rng.random()):
+            key = rng.choice(keys)
+            kind = "read" if key in self.unread else rng.choices(list(REQUEST_WEIGHTS), REQUEST_WEIGHTS.values())[0]
+            # Bodies are unique, so a digest identifies its write.
+            body = rng.randbytes(rng.choice(SIZES)) if kind in ("put", "create") else None
             if kind == "page":
-                self.walk(name)
+                self.list_pages(name)
             else:
                 self.request(name, kind, key, body)
 
     def read_first(self, names):
-        """Reads every key through these clients. One that all refuse is not written until it was read: that would hide a loss."""
+        """Reads every key through these clients. An unreadable key is not written until a read
+        succeeds, since that would hide a loss.
+        """
         keys = [f"key-{key:02}" for key in range(KEYS)]
         self.unread = set(keys)
         for name in names:
             for key in keys:
                 self.request(name, "read", key)
 
-    def walk(self, name):
-        """A list by pages, until the last one or one that fails."""
-        place = {"after": "", "token": {}}
-        while place and self.request(name, "page", place):
+    def list_pages(self, name):
+        """Lists page by page until the end or the first failure."""
+        cursor = {"after": "", "token": {}}
+        while cursor and self.request(name, "page", cursor):
             pass
 
     def request(self, name, kind, key, body=None):
-        """One request; returns whether it was answered."""
-        began, value = time.monotonic(), hashlib.md5(body).hexdigest() if body else None
+        """Sends and records one request. Returns whether it succeeded."""
+        started, value = time.monotonic(), hashlib.md5(body).hexdigest() if body else None
         try:
             seen, retries = getattr(self, kind)(self.clients[name], key, body)
         except (BotoCoreError, ClientError) as error:
-            self.failed(error, kind)
-            undone = isinstance(error, (EndpointConnectionError, ConnectTimeoutError)) or told(error) in self.refusals
-            if kind in ("put", "create", "delete") and not undone:
-                self.events.append(Event(key, kind, began, FOREVER, value, f"{name}: {told(error)}"))
+            self.record_failure(error, kind)
+            not_applied = (
+                isinstance(error, (EndpointConnectionError, ConnectTimeoutError))
+                or error_code(error) in self.allowed_errors
+            )
+            if kind in ("put", "create", "delete") and not not_applied:
+                self.events.append(Event(key, kind, started, FOREVER, value, f"{name}: {error_code(error)}"))
             return False
-        ended = time.monotonic()
+        finished = time.monotonic()
         self.counts.update({kind: 1, "retries": retries})
         if kind == "read":
             self.unread.discard(key)
         if kind in ("put", "create", "delete"):
-            self.acknowledged.append(ended)
-            # What was tried more than once may happen more than once.
-            self.events += [Event(key, kind, began, FOREVER, value, f"{name}: tried before") for _ in range(retries)]
-        self.events += [Event(key, what, began, ended, value, f"{name}: {kind}") for key, what, value in seen]
+            self.acknowledged.append(finished)
+            # A retried write may take effect more than once.
+            self.events += [
+                Event(key, kind, started, FOREVER, value, f"{name}: earlier attempt") for _ in range(retries)
+            ]
+        self.events += [
+            Event(key, event_kind, started, finished, value, f"{name}: {kind}") for key, event_kind, value in seen
+        ]
         return True
 
     def put(self, s3, key, body):
-        answer = s3.put_object(Bucket=self.bucket, Key=key, Body=body)
-        return [(key, "put", etag(answer))], retries(answer)
+        response = s3.put_object(Bucket=self.bucket, Key=key, Body=body)
+        return [(key, "put", etag(response))], retries(response)
 
     def create(self, s3, key, body):
         try:
-            answer = s3.put_object(Bucket=self.bucket, Key=key, Body=body, IfNoneMatch="*")
-            return [(key, "create", etag(answer))], retries(answer)
+            response = s3.put_object(Bucket=self.bucket, Key=key, Body=body, IfNoneMatch="*")
+            return [(key, "create", etag(response))], retries(response)
         except ClientError as error:
-            if told(error) != "PreconditionFailed":
+            if error_code(error) != "PreconditionFailed":
                 raise
             return [(key, "refused", None)], retries(error.response)
 
@@ -127,98 +143,100 @@ class Load:
         return [(key, "delete", None)], retries(s3.delete_object(Bucket=self.bucket, Key=key))
 
     def read(self, s3, key, _):
-        for again in range(self.rereads + 1):
+        for attempt in range(self.rereads + 1):
             try:
-                answer = s3.get_object(Bucket=self.bucket, Key=key)
-                return [(key, "read", hashlib.md5(answer["Body"].read()).hexdigest())], again + retries(answer)
+                response = s3.get_object(Bucket=self.bucket, Key=key)
+                return [(key, "read", hashlib.md5(response["Body"].read()).hexdigest())], attempt + retries(response)
             except ClientError as error:
-                return absent(error, key)
+                return not_found_result(error, key)
             except (IncompleteReadError, ResponseStreamingError):
-                if again == self.rereads:
+                if attempt == self.rereads:
                     raise
 
     def head(self, s3, key, _):
         try:
-            answer = s3.head_object(Bucket=self.bucket, Key=key)
+            response = s3.head_object(Bucket=self.bucket, Key=key)
         except ClientError as error:
-            return absent(error, key)
-        return [(key, "read", etag(answer))], retries(answer)
+            return not_found_result(error, key)
+        return [(key, "read", etag(response))], retries(response)
 
     def list(self, s3, *_):
-        """A list reads every key, those too that it leaves out."""
-        answer = s3.list_objects_v2(Bucket=self.bucket)
-        there = {item["Key"]: etag(item) for item in answer.get("Contents", [])}
-        keys = {f"key-{key:02}" for key in range(KEYS)} | set(there)
-        return [(key, "read", there.get(key)) for key in keys], retries(answer)
+        """Records a listing as a read of every key, including absent ones."""
+        response = s3.list_objects_v2(Bucket=self.bucket)
+        listed = {item["Key"]: etag(item) for item in response.get("Contents", [])}
+        keys = {f"key-{key:02}" for key in range(KEYS)} | set(listed)
+        return [(key, "read", listed.get(key)) for key in keys], retries(response)
 
-    def page(self, s3, place, _):
-        """A page reads the keys behind the one before it, up to its own last one. It moves `place` on; the last empties it."""
-        answer = s3.list_objects_v2(Bucket=self.bucket, MaxKeys=PAGE_KEYS, **place["token"])
-        there, after = {item["Key"]: etag(item) for item in answer.get("Contents", [])}, place["after"]
-        if len(there) > PAGE_KEYS or any(key <= after for key in there):
-            self.surprises.append(f"page: {sorted(there)} after {after!r}")
-        keys = {key for number in range(KEYS) if (key := f"key-{number:02}") > after} | set(there)
-        if answer["IsTruncated"]:
-            place.update(after=max(there, default=after), token={"ContinuationToken": answer["NextContinuationToken"]})
-            keys = {key for key in keys if key <= place["after"]}
+    def page(self, s3, cursor, _):
+        """Records a page as a read of the keys in its range. Advances `cursor`, and clears it after the last page."""
+        response = s3.list_objects_v2(Bucket=self.bucket, MaxKeys=PAGE_KEYS, **cursor["token"])
+        listed, after = {item["Key"]: etag(item) for item in response.get("Contents", [])}, cursor["after"]
+        if len(listed) > PAGE_KEYS or any(key <= after for key in listed):
+            self.unexpected.append(f"page: {sorted(listed)} after {after!r}")
+        keys = {key for number in range(KEYS) if (key := f"key-{number:02}") > after} | set(listed)
+        if response["IsTruncated"]:
+            cursor.update(
+                after=max(listed, default=after), token={"ContinuationToken": response["NextContinuationToken"]}
+            )
+            keys = {key for key in keys if key <= cursor["after"]}
         else:
-            place.clear()
-        return [(key, "read", there.get(key)) for key in keys], retries(answer)
+            cursor.clear()
+        return [(key, "read", listed.get(key)) for key in keys], retries(response)
 
-    def failed(self, error, kind):
+    def record_failure(self, error, kind):
         status = error.response["ResponseMetadata"]["HTTPStatusCode"] if isinstance(error, ClientError) else None
-        self.counts[f"failed: {told(error)}"] += 1
+        self.counts[f"failed: {error_code(error)}"] += 1
         self.failures.append(f"{datetime.now(UTC):%H:%M:%S.%f} {kind}: {error}")
-        if status not in (None, 503) and told(error) not in self.refusals:
-            self.surprises.append(f"{kind}: {error}")
+        if status not in (None, 503) and error_code(error) not in self.allowed_errors:
+            self.unexpected.append(f"{kind}: {error}")
 
     def finish(self):
-        """After the faults: every key and the list through every client, then the verdict. Returns a line of counts."""
-        deadline = time.monotonic() + SETTLE_SECONDS
+        """Reads and lists all keys through every client, checks the history and returns a summary."""
+        deadline = time.monotonic() + RECOVERY_SECONDS
         for name in self.clients:
             for kind, key in [("list", None), *(("read", f"key-{key:02}") for key in range(KEYS))]:
                 while not self.request(name, kind, key):
                     if time.monotonic() > deadline:
                         raise AssertionError(
-                            f"{SETTLE_SECONDS} s after the last fault, {kind} {key} through {name} still fails: {self}"
+                            f"{RECOVERY_SECONDS} s after the last fault, {kind} {key} through {name} still fails: {self}"
                         )
                     time.sleep(0.2)
-        explain(self.events)
-        if self.surprises:
-            raise AssertionError(f"{len(self.surprises)} answers that no fault explains: {self.surprises[:3]}")
+        assert_linearizable(self.events)
+        if self.unexpected:
+            raise AssertionError(f"{len(self.unexpected)} unexpected responses: {self.unexpected[:3]}")
         return str(self)
 
     def requests(self):
-        """How many were answered."""
-        return sum(self.counts[kind] for kind in KINDS)
+        """Returns the number of successful requests."""
+        return sum(self.counts[kind] for kind in REQUEST_WEIGHTS)
 
     def writes(self):
-        """How many were acknowledged."""
+        """Returns the number of acknowledged writes."""
         return len(self.acknowledged) - 1
 
     def longest_pause(self):
-        """The longest time in which no write was acknowledged."""
+        """Returns the longest interval between acknowledged writes."""
         return max((later - earlier for earlier, later in zip(self.acknowledged, self.acknowledged[1:])), default=0)
 
     def __str__(self):
         counts = ", ".join(f"{count} {name}" for name, count in sorted(self.counts.items()) if count)
-        return f"{counts}; {self.longest_pause():.1f} s at most without a write"
+        return f"{counts}; longest write stall {self.longest_pause():.1f} s"
 
 
-def etag(answer):
-    return answer["ETag"].strip('"')
+def etag(response):
+    return response["ETag"].strip('"')
 
 
-def retries(answer):
-    return answer["ResponseMetadata"].get("RetryAttempts", 0)
+def retries(response):
+    return response["ResponseMetadata"].get("RetryAttempts", 0)
 
 
-def told(error):
-    """What a client is told, in a word."""
+def error_code(error):
+    """Returns the S3 error code or the exception's name."""
     return error.response["Error"]["Code"] if isinstance(error, ClientError) else type(error).__name__
 
 
-def absent(error, key):
-    if told(error) not in ("NoSuchKey", "404"):
+def not_found_result(error, key):
+    if error_code(error) not in ("NoSuchKey", "404"):
         raise error
     return [(key, "read", None)], retries(error.response)

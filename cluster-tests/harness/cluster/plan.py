@@ -8,7 +8,7 @@ from harness.cluster.lab import Lab
 
 @dataclass(frozen=True)
 class Plan:
-    """How large the clusters are, and how long and how often they are tried."""
+    """The parameters of cluster tests."""
 
     nodes: int
     drives: int
@@ -16,8 +16,8 @@ class Plan:
     rounds: int
     seed: str
 
-    def dice(self, what):
-        return random.Random(f"{self.seed}/{what}")
+    def rng(self, label):
+        return random.Random(f"{self.seed}/{label}")
 
     def lab(self, **options):
         return Lab(self.nodes, self.drives, **options)

@@ -1,28 +1,28 @@
 """Verifies which root credentials the nodes accept."""
 
-from harness import equal, soon
-from harness.root_credentials import works
+from harness import assert_equal, wait_until
+from harness.root_credentials import is_valid_root
 
 
-def counts(lab, root, *dead):
+def assert_root_credential(lab, root, *revoked):
     for node in lab.alive():
-        equal(
-            (works(node, root), *(works(node, old) for old in dead)),
-            (True, *(False for _ in dead)),
+        assert_equal(
+            (is_valid_root(node, root), *(is_valid_root(node, old) for old in revoked)),
+            (True, *(False for _ in revoked)),
             f"root through {node}",
         )
 
 
-def which_counts(lab, node, old, new):
-    """After a change that may have been made: one of both counts on all nodes, and is returned."""
-    # A later change is on all nodes only with all that came before it.
-    soon(
-        "a bucket is made",
+def effective_root(lab, node, old, new):
+    """Returns the credential in effect after an indeterminate rotation, and asserts that all nodes agree."""
+    # A barrier: a node that has applied a later change has applied all earlier ones.
+    wait_until(
+        "a bucket is created",
         lambda: any(
-            node.signed("PUT", f"/after-{new[1]}", user=user, secret=secret)[0] in (200, 409)
+            node.signed_request("PUT", f"/after-{new[1]}", user=user, secret=secret)[0] in (200, 409)
             for user, secret in (old, new)
         ),
     )
-    root, dead = (new, old) if works(node, new) else (old, new)
-    counts(lab, root, dead)
+    root, revoked = (new, old) if is_valid_root(node, new) else (old, new)
+    assert_root_credential(lab, root, revoked)
     return root

@@ -4,11 +4,11 @@ import os
 import re
 import subprocess
 
-from harness import BINARY, equal
+from harness import BINARY, assert_equal
 
 
-def ledger(node, command, *arguments, **variables):
-    """Runs `sarsen ledger` as on that node: what it printed, or the one line with which it refused."""
+def run_state_command(node, command, *arguments, **variables):
+    """Runs `sarsen ledger` in the node's environment. Returns stdout, or the one-line error."""
     environment = {
         "PATH": os.environ["PATH"],
         "HOME": str(node.home),
@@ -19,21 +19,23 @@ def ledger(node, command, *arguments, **variables):
     }
     if command != "backup":
         arguments = [*arguments, "--address", node.address, *node.flags, *node.arguments]
-    done = subprocess.run(
-        [*node.within, BINARY, "ledger", command, *arguments],
+    result = subprocess.run(
+        [*node.command_prefix, BINARY, "ledger", command, *arguments],
         env=environment,
         capture_output=True,
         text=True,
         timeout=120,
     )
-    if done.returncode == 0:
-        equal(done.stderr, "", f"errors of {command}")
-        return done.stdout
-    equal((done.returncode, done.stdout, done.stderr.count("\n")), (1, "", 1), f"a refusal is one line: {done.stderr}")
-    return done.stderr
+    if result.returncode == 0:
+        assert_equal(result.stderr, "", f"errors of {command}")
+        return result.stdout
+    assert_equal(
+        (result.returncode, result.stdout, result.stderr.count("\n")), (1, "", 1), f"one-line error: {result.stderr}"
+    )
+    return result.stderr
 
 
-def refuses(pattern, *command, **variables):
-    line = ledger(*command, **variables)
-    equal(bool(re.fullmatch(f"sarsen: .*{pattern}.*\n", line)), True, f"{line!r} says {pattern!r}")
+def assert_state_command_fails(pattern, *command, **variables):
+    line = run_state_command(*command, **variables)
+    assert_equal(bool(re.fullmatch(f"sarsen: .*{pattern}.*\n", line)), True, f"{line!r} matches {pattern!r}")
     print(f"       {line.strip()}", flush=True)

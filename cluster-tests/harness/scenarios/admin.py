@@ -7,68 +7,72 @@ import zipfile
 
 from minio.crypto import decrypt
 
-from harness import KIB, MIB, SECRET, USER, equal, refused, soon
+from harness import KIB, MIB, SECRET, USER, assert_equal, assert_error, wait_until
 from harness.cli import client
-from harness.iam import admin, declined, new_policy, new_user, statement
-from harness.identity_providers import Provider, accepted, assume, trust
-from harness.ldap import ANN, PASSWORD, Directory, ask
-from harness.monitoring import Follower
+from harness.iam import admin, assert_admin_error, new_policy, new_user, statement
+from harness.identity_providers import Provider, assume, trust_ca, try_login
+from harness.ldap import ANN, PASSWORD, LdapServer, ldap_login
+from harness.monitoring import StreamingCommand
 
 
-def the_library_of_minio_changes_settings(server):
+def minio_py_sets_resets_and_restores_config(server):
     root = admin(server)
     root.config_set("scanner", {"speed": "slow"})
-    equal(root.config_get("scanner"), "scanner speed=slow\n", "the setting")
+    assert_equal(root.config_get("scanner"), "scanner speed=slow\n", "the setting")
     restore = json.loads(root.config_history())[-1]["restoreId"]
     root.config_reset("scanner")
-    equal(root.config_get("scanner"), "scanner speed=default\n", "the setting that was reset")
+    assert_equal(root.config_get("scanner"), "scanner speed=default\n", "the setting that was reset")
     root.config_restore(restore)
-    equal(root.config_get("scanner"), "scanner speed=slow\n", "the setting that was restored")
+    assert_equal(root.config_get("scanner"), "scanner speed=slow\n", "the setting that was restored")
     root.config_reset("scanner")
-    equal("identity_openid" in root.config_get(), True, "what there is")
-    declined("XMinioConfigError", root.config_reset, "etcd")
-    declined("XMinioConfigError", root.config_set, "scanner", {"speed": "ludicrous"})
-    declined("XMinioAdminInvalidArgument", root.config_restore, "1")
+    assert_equal("identity_openid" in root.config_get(), True, "subsystems")
+    assert_admin_error("XMinioConfigError", root.config_reset, "etcd")
+    assert_admin_error("XMinioConfigError", root.config_set, "scanner", {"speed": "ludicrous"})
+    assert_admin_error("XMinioAdminInvalidArgument", root.config_restore, "1")
     name, _ = new_user(server, "readwrite")
-    declined("AccessDenied", admin(server, name, SECRET).config_set, "api", {"requests_max": "1"})
+    assert_admin_error("AccessDenied", admin(server, name, SECRET).config_set, "api", {"requests_max": "1"})
 
 
-def manage_providers(server):
-    provider, mc, words = Provider(server.home / "provider"), client(server), ("idp", "openid")
-    place = f"config_url={provider.issuer}/.well-known/openid-configuration"
-    trust(server, provider.authority, "provider")
-    equal(accepted(server, provider.token()), None, "a guest whom nobody knows")
-    mc.refused("identity_openid config_url: set, but no identity_openid client_id", *words, "add", "mycluster1", place)
-    mc.refused("identity_openid needs config_url", *words, "add", "mycluster1", "client_id=sarsen")
-    mc.refused("unknown key secret", *words, "add", "mycluster1", place, "client_id=sarsen", "secret=hush")
-    # As manuals of MinIO have it.
+def manage_oidc_providers(server):
+    provider, mc, args = Provider(server.home / "provider"), client(server), ("idp", "openid")
+    config_url = f"config_url={provider.issuer}/.well-known/openid-configuration"
+    trust_ca(server, provider.ca_file, "provider")
+    assert_equal(try_login(server, provider.token()), None, "login without a provider")
+    mc.assert_fails(
+        "identity_openid config_url: set, but no identity_openid client_id", *args, "add", "mycluster1", config_url
+    )
+    mc.assert_fails("identity_openid needs config_url", *args, "add", "mycluster1", "client_id=sarsen")
+    mc.assert_fails("unknown key secret", *args, "add", "mycluster1", config_url, "client_id=sarsen", "secret=hush")
+    # The syntax from MinIO's manual.
     mc(
-        *words,
+        *args,
         "add",
         "mycluster1",
         "client_id=sarsen",
-        place,
+        config_url,
         "display_name=All of us",
         "client_secret=hush",
         "scopes=openid,groups",
     )
     ann = server.client(**assume(server, provider.token()))
     ann.create_bucket(Bucket="made-by-a-guest")
-    mc.refused("XMinioAdminConfigIDPCfgNameAlreadyExists", *words, "add", "mycluster1", "client_id=another")
-    info = mc(*words, "info", "mycluster1")
-    equal(("All of us" in info, "hush" in info), (True, False), "what is told of it")
-    equal(mc.records(*words, "list", "mycluster1"), [[{"type": "openid", "name": "_", "enabled": True}]], "the list")
-    mc("admin", *words, "disable", "mycluster1")
-    equal(accepted(server, provider.token()), None, "a guest of one that is off")
-    refused("InvalidAccessKeyId", ann.list_buckets)
-    mc(*words, "enable", "mycluster1")
+    mc.assert_fails("XMinioAdminConfigIDPCfgNameAlreadyExists", *args, "add", "mycluster1", "client_id=another")
+    info = mc(*args, "info", "mycluster1")
+    assert_equal(("All of us" in info, "hush" in info), (True, False), "provider info")
+    assert_equal(
+        mc.records(*args, "list", "mycluster1"), [[{"type": "openid", "name": "_", "enabled": True}]], "the list"
+    )
+    mc("admin", *args, "disable", "mycluster1")
+    assert_equal(try_login(server, provider.token()), None, "login with a disabled provider")
+    assert_error("InvalidAccessKeyId", ann.list_buckets)
+    mc(*args, "enable", "mycluster1")
     ann.list_buckets()
-    mc(*words, "update", "mycluster1", "role_policy=readonly")
-    refused("AccessDenied", server.client(**assume(server, provider.token())).create_bucket, Bucket="another")
+    mc(*args, "update", "mycluster1", "role_policy=readonly")
+    assert_error("AccessDenied", server.client(**assume(server, provider.token())).create_bucket, Bucket="another")
     staff = Provider(server.home / "staff")
-    trust(server, staff.authority, "staff")
+    trust_ca(server, staff.ca_file, "staff")
     mc(
-        *words,
+        *args,
         "add",
         "mycluster1",
         "staff",
@@ -76,8 +80,8 @@ def manage_providers(server):
         "client_id=sarsen",
         "role_policy=readwrite",
     )
-    equal(
-        [provider["roleARN"] for provider in mc.records(*words, "ls", "mycluster1")[0]],
+    assert_equal(
+        [provider["roleARN"] for provider in mc.records(*args, "ls", "mycluster1")[0]],
         ["arn:minio:iam:::role/", "arn:minio:iam:::role/staff"],
         "their roles",
     )
@@ -86,192 +90,208 @@ def manage_providers(server):
     server.kill()
     server.start()
     server.client(**assume(server, staff.token(sub="bob"))).create_bucket(Bucket="made-after-a-restart")
-    mc(*words, "rm", "mycluster1", "staff")
-    equal(
-        (accepted(server, staff.token()), accepted(server, provider.token()) is None), (None, False), "only one is gone"
+    mc(*args, "rm", "mycluster1", "staff")
+    assert_equal(
+        (try_login(server, staff.token()), try_login(server, provider.token()) is None),
+        (None, False),
+        "only one is gone",
     )
-    refused("InvalidAccessKeyId", server.client(**bob).list_buckets)
+    assert_error("InvalidAccessKeyId", server.client(**bob).list_buckets)
     ann.list_buckets()
     staff.shutdown()
-    mc(*words, "remove", "mycluster1")
-    equal(accepted(server, provider.token()), None, "a guest of one that is gone")
-    mc.refused("XMinioAdminNoSuchConfigTarget", *words, "info", "mycluster1")
+    mc(*args, "remove", "mycluster1")
+    assert_equal(try_login(server, provider.token()), None, "login with a removed provider")
+    mc.assert_fails("XMinioAdminNoSuchConfigTarget", *args, "info", "mycluster1")
     provider.shutdown()
 
 
-def words_for(directory):
+def ldap_args(directory):
     return [
         f"{name.removeprefix('SARSEN_IDENTITY_LDAP_').lower()}={value}" for name, value in directory.settings().items()
     ]
 
 
-def manage_a_directory(server):
-    directory, mc, words = Directory(server.home / "directory"), client(server), ("idp", "ldap")
-    trust(server, directory.authority, "directory")
+def manage_ldap_provider(server):
+    directory, mc, args = LdapServer(server.home / "directory"), client(server), ("idp", "ldap")
+    trust_ca(server, directory.ca_file, "directory")
     with directory:
-        equal(ask(server, "ann"), "NotImplemented", "a user whom nobody knows")
-        mc(*words, "add", "mycluster1", *words_for(directory))
-        mc(*words, "policy", "attach", "mycluster1", "readwrite", "--user", "ann")
-        server.client(**ask(server, "ann")).create_bucket(Bucket="made-by-ann")
-        for told, look in [
-            (False, (*words, "info", "mycluster1")),
+        assert_equal(ldap_login(server, "ann"), "NotImplemented", "login without LDAP")
+        mc(*args, "add", "mycluster1", *ldap_args(directory))
+        mc(*args, "policy", "attach", "mycluster1", "readwrite", "--user", "ann")
+        server.client(**ldap_login(server, "ann")).create_bucket(Bucket="made-by-ann")
+        for result, command in [
+            (False, (*args, "info", "mycluster1")),
             (False, ("admin", "config", "get", "mycluster1", "identity_ldap")),
             (False, ("admin", "config", "history", "mycluster1")),
             (True, ("admin", "config", "export", "mycluster1")),
         ]:
-            equal(PASSWORD in mc(*look), told, f"whether the password is told by {look}")
-        key = mc.records(*words, "accesskey", "create", "mycluster1", "ann", "--secret-key", SECRET)[0]["accessKey"]
-        mc(*words, "disable", "mycluster1")
-        equal(ask(server, "ann"), "NotImplemented", "a user of a directory that is off")
-        equal(server.signed("GET", "/", user=key, secret=SECRET)[0], 403, "her key then")
-        mc(*words, "enable", "mycluster1")
-        equal(server.signed("GET", "/", user=key, secret=SECRET)[0], 200, "her key once it is back")
-        equal([told["enabled"] for told in mc.records(*words, "list", "mycluster1")[0]], [True], "the list")
-        manage_what_ann_has(server, mc)
-        mc(*words, "update", "mycluster1", "user_dn_search_filter=(&(uid=%s)(uid=bob))")
-        equal(ask(server, "ann"), "AccessDenied", "a user whom the filter leaves out")
-        mc(*words, "remove", "mycluster1")
-        equal(ask(server, "ann"), "NotImplemented", "a user of a directory that is gone")
+            assert_equal(PASSWORD in mc(*command), result, f"password in the output of {command}")
+        key = mc.records(*args, "accesskey", "create", "mycluster1", "ann", "--secret-key", SECRET)[0]["accessKey"]
+        mc(*args, "disable", "mycluster1")
+        assert_equal(ldap_login(server, "ann"), "NotImplemented", "login with LDAP disabled")
+        assert_equal(
+            server.signed_request("GET", "/", user=key, secret=SECRET)[0], 403, "service account with LDAP disabled"
+        )
+        mc(*args, "enable", "mycluster1")
+        assert_equal(
+            server.signed_request("GET", "/", user=key, secret=SECRET)[0], 200, "service account with LDAP re-enabled"
+        )
+        assert_equal([result["enabled"] for result in mc.records(*args, "list", "mycluster1")[0]], [True], "the list")
+        manage_ldap_user(server, mc)
+        mc(*args, "update", "mycluster1", "user_dn_search_filter=(&(uid=%s)(uid=bob))")
+        assert_equal(ldap_login(server, "ann"), "AccessDenied", "a user whom the filter leaves out")
+        mc(*args, "remove", "mycluster1")
+        assert_equal(ldap_login(server, "ann"), "NotImplemented", "login with LDAP removed")
 
 
-def manage_what_ann_has(server, mc):
+def manage_ldap_user(server, mc):
     keys, policies = ("idp", "ldap", "accesskey"), ("idp", "ldap", "policy")
     key = mc.records(*keys, "create", "mycluster1", "ann")[0]["accessKey"]
-    equal(key in mc(*keys, "list", "mycluster1", "ann"), True, "her keys")
-    equal(mc.records(*keys, "info", "mycluster1", key)[0]["parentUser"], ANN, "whose it is")
-    for (verb, *more), status in [
+    assert_equal(key in mc(*keys, "list", "mycluster1", "ann"), True, "service accounts")
+    assert_equal(mc.records(*keys, "info", "mycluster1", key)[0]["parentUser"], ANN, "parent user")
+    for (verb, *extra), status in [
         (("edit", "--secret-key", SECRET), 200),
         (("disable",), 403),
         (("enable",), 200),
         (("remove",), 403),
     ]:
-        mc(*keys, verb, "mycluster1", key, *more)
-        equal(server.signed("GET", "/", user=key, secret=SECRET)[0], status, f"her key after {verb}")
-    ann = server.client(**ask(server, "ann"))
-    equal(ANN in mc(*policies, "entities", "mycluster1"), True, "who has policies")
+        mc(*keys, verb, "mycluster1", key, *extra)
+        assert_equal(
+            server.signed_request("GET", "/", user=key, secret=SECRET)[0], status, f"service account after {verb}"
+        )
+    ann = server.client(**ldap_login(server, "ann"))
+    assert_equal(ANN in mc(*policies, "entities", "mycluster1"), True, "policy entities")
     mc(*keys, "sts-revoke", "mycluster1", ANN)
-    refused("InvalidTokenId", ann.list_buckets)
-    ann = server.client(**ask(server, "ann"))
+    assert_error("InvalidTokenId", ann.list_buckets)
+    ann = server.client(**ldap_login(server, "ann"))
     mc(*policies, "attach", "mycluster1", "readonly", "--user", "ann")
     mc(*policies, "detach", "mycluster1", "readwrite", "--user", "ann")
-    refused("AccessDenied", ann.create_bucket, Bucket="not-made-by-ann")
+    assert_error("AccessDenied", ann.create_bucket, Bucket="not-made-by-ann")
 
 
-def an_account_sees_what_is_its_own(server):
-    whole, half, other = (server.bucket() for _ in range(3))
+def account_info_lists_only_accessible_buckets(server):
+    read_write, read_only, other = (server.bucket() for _ in range(3))
     name, _ = new_user(
         server,
         new_policy(
-            server, statement("Allow", ["s3:*"], whole, f"{whole}/*"), statement("Allow", ["s3:GetObject"], f"{half}/*")
+            server,
+            statement("Allow", ["s3:*"], read_write, f"{read_write}/*"),
+            statement("Allow", ["s3:GetObject"], f"{read_only}/*"),
         ),
     )
-    told = json.loads(admin(server, name, SECRET).account_info())
-    equal(told["AccountName"], name, "who asks")
-    equal(
-        {bucket["name"]: bucket["access"] for bucket in told["Buckets"]},
-        {whole: {"read": True, "write": True}, half: {"read": True, "write": False}},
+    result = json.loads(admin(server, name, SECRET).account_info())
+    assert_equal(result["AccountName"], name, "account name")
+    assert_equal(
+        {bucket["name"]: bucket["access"] for bucket in result["Buckets"]},
+        {read_write: {"read": True, "write": True}, read_only: {"read": True, "write": False}},
         "the buckets",
     )
-    equal(len(told["Policy"]["Statement"]), 2, "what policies say")
-    told = json.loads(admin(server).account_info())
-    equal({whole, half, other} <= {bucket["name"] for bucket in told["Buckets"]}, True, "what root sees")
+    assert_equal(len(result["Policy"]["Statement"]), 2, "policy statements")
+    result = json.loads(admin(server).account_info())
+    assert_equal(
+        {read_write, read_only, other} <= {bucket["name"] for bucket in result["Buckets"]},
+        True,
+        "buckets visible to root",
+    )
 
 
-def keys_of_many_are_listed_at_once(server):
-    def listed(who, **query):
+def access_keys_are_listed_in_bulk(server):
+    def listed(caller, **query):
         command = types.SimpleNamespace(value="list-access-keys-bulk")
-        answer = who._url_open(method="GET", command=command, query_params=query, preload_content=False)
-        told = json.loads(decrypt(answer, who._provider.retrieve().secret_key))
-        return {user: [key["accessKey"] for key in keys["serviceAccounts"]] for user, keys in told.items()}
+        response = caller._url_open(method="GET", command=command, query_params=query, preload_content=False)
+        result = json.loads(decrypt(response, caller._provider.retrieve().secret_key))
+        return {user: [key["accessKey"] for key in keys["serviceAccounts"]] for user, keys in result.items()}
 
     (one, _), (other, _) = new_user(server), new_user(server)
     key = json.loads(admin(server, one, SECRET).add_service_account())["credentials"]["accessKey"]
-    equal(listed(admin(server, one, SECRET)), {one: [key]}, "one's own")
-    equal(listed(admin(server), users=[one, other]), {one: [key], other: []}, "those of two")
-    everybody = listed(admin(server), all="true")
-    equal((everybody[one], everybody[other], USER in everybody), ([key], [], True), "those of all")
+    assert_equal(listed(admin(server, one, SECRET)), {one: [key]}, "own keys")
+    assert_equal(listed(admin(server), users=[one, other]), {one: [key], other: []}, "keys of two users")
+    all_keys = listed(admin(server), all="true")
+    assert_equal((all_keys[one], all_keys[other], USER in all_keys), ([key], [], True), "keys of all users")
 
 
-def call(server, method, path, payload=b"", query="", **how):
-    status, _, text = server.signed(method, f"/minio/admin/v3/{path}", payload, query=query, **how)
-    equal(status, 200, f"{path}: {text[:300]}")
+def call(server, method, path, payload=b"", query="", **kwargs):
+    status, _, text = server.signed_request(method, f"/minio/admin/v3/{path}", payload, query=query, **kwargs)
+    assert_equal(status, 200, f"{path}: {text[:300]}")
     return text
 
 
-def old_clients_get_profiles_and_all_measure_their_line(server):
+def legacy_profiling_and_network_diagnostics_respond(server):
     nodes = json.loads(call(server, "POST", "profiling/start", query="profilerType=mem"))
     archive = zipfile.ZipFile(io.BytesIO(call(server, "GET", "profiling/download")))
-    equal(
+    assert_equal(
         {b"VmRSS" in archive.read(f"profile-{node['nodeName']}-mem.txt") for node in nodes},
         {True},
         "the memory of each node",
     )
     call(server, "POST", "speedtest/client/devnull", bytes(20 * MIB), content="UNSIGNED-PAYLOAD")
     links = json.loads(call(server, "GET", "metrics", query="types=256&n=1"))["aggregated"]["rpc"]
-    equal(links["connected"] + links["disconnected"], len(nodes) * (len(nodes) - 1), "links")
+    assert_equal(links["connected"] + links["disconnected"], len(nodes) * (len(nodes) - 1), "links")
 
 
-QUOTA = "XMinioAdminBucketQuotaExceeded"
+QUOTA_EXCEEDED = "XMinioAdminBucketQuotaExceeded"
 
 
 def quota_of(root, bucket):
     return json.loads(root.bucket_quota_get(bucket))["quota"]
 
 
-def quotas_are_set_in_the_words_of_mc(server):
+def quota_commands_accept_mc_syntax(server):
     mc, bucket = client(server), server.bucket()
     path = f"mycluster1/{bucket}"
-    equal(mc("quota", "info", path), f"`{path}` has no quota.", "no quota")
-    equal(mc("quota", "set", path, "--size", "10ki"), f"`{path}` may hold 10KiB.", "a quota")
-    refused(QUOTA, server.client().put_object, Bucket=bucket, Key="k", Body=bytes(11 * KIB))
-    equal(mc("admin", "bucket", "quota", path), f"`{path}` may hold 10KiB.", "in old words")
-    equal(mc.records("quota", "clear", path)[0]["quota"], 0, "a quota that is cleared")
+    assert_equal(mc("quota", "info", path), f"`{path}` has no quota.", "no quota")
+    assert_equal(mc("quota", "set", path, "--size", "10ki"), f"`{path}` may hold 10KiB.", "a quota")
+    assert_error(QUOTA_EXCEEDED, server.client().put_object, Bucket=bucket, Key="k", Body=bytes(11 * KIB))
+    assert_equal(mc("admin", "bucket", "quota", path), f"`{path}` may hold 10KiB.", "legacy syntax")
+    assert_equal(mc.records("quota", "clear", path)[0]["quota"], 0, "a quota that is cleared")
     mc("admin", "bucket", "quota", path, "--hard", "1MB")
     archive = server.home / "buckets.zip"
     mc("admin", "cluster", "bucket", "export", path, archive)
     mc("quota", "clear", path)
     mc("admin", "cluster", "bucket", "import", path, archive)
-    equal(quota_of(admin(server), bucket), 1_000_000, "a quota that was exported and imported")
+    assert_equal(quota_of(admin(server), bucket), 1_000_000, "a quota that was exported and imported")
 
 
-def a_trace_tells_requests_and_no_secrets(server):
+def trace_shows_requests_without_secrets(server):
     mc, s3, bucket = client(server), server.client(), server.bucket()
     name, user = new_user(server, new_policy(server, statement("Allow", ["s3:*"], "*")))
-    with Follower(mc, "admin", "trace", "--json", "--verbose", "--path", f"{bucket}/*", "mycluster1") as trace:
+    with StreamingCommand(mc, "admin", "trace", "--json", "--verbose", "--path", f"{bucket}/*", "mycluster1") as trace:
 
         def traced():
             s3.put_object(Bucket=bucket, Key="begin", Body=b"x")
             return bool(trace.lines)
 
-        soon("a request is traced", traced)
+        wait_until("a request is traced", traced)
         user.put_object(Bucket=bucket, Key="a b", Body=bytes(10))
         link = user.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "a b"}, 60).removeprefix(
             server.endpoint
         )
-        equal(
-            server.plain(
+        assert_equal(
+            server.raw_request(
                 "GET", link, headers={"x-amz-server-side-encryption-customer-key": "canary", "cookie": "canary"}
             )[0]
             < 500,
             True,
             "a link",
         )
-        refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="none")
-        soon("all are traced", lambda: any(b"/none" in line for line in trace.lines))
+        assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="none")
+        wait_until("all are traced", lambda: any(b"/none" in line for line in trace.lines))
         text = b"".join(trace.lines).decode()
     events = [json.loads(line) for line in text.splitlines()]
     put = next(event for event in events if event["path"].endswith("/a%20b") and event["funcname"] == "s3.PutObject")
-    equal(
+    assert_equal(
         (put["custom"]["accessKey"], put["http"]["request"]["method"], put["http"]["response"]["statuscode"]),
         (name, "PUT", 200),
         "a PUT",
     )
-    equal(put["http"]["stats"]["inputbytes"] >= 10 and put["dur"] > 0, True, "its bytes and time")
+    assert_equal(put["http"]["stats"]["inputbytes"] >= 10 and put["dur"] > 0, True, "its bytes and time")
     missed = next(event for event in events if event["path"].endswith("/none"))
-    equal((missed["error"], missed["http"]["response"]["statuscode"]), ("NoSuchKey", 404), "a GET of nothing")
-    for what, secret in {
+    assert_equal(
+        (missed["error"], missed["http"]["response"]["statuscode"]), ("NoSuchKey", 404), "GET of a missing key"
+    )
+    for label, secret in {
         "a header": "canary",
         "a presigned signature": link.rpartition("Signature=")[2].partition("&")[0],
         "an Authorization": "aws4_request",
     }.items():
-        equal(secret in text, False, f"{what} in a trace")
+        assert_equal(secret in text, False, f"{label} in a trace")

@@ -2,178 +2,192 @@
 
 import json
 
-from harness import MIB, SECRET, USER, body, equal, refused
-from harness.iam import NUMBERS, admin, declined, key_of, new_policy, new_user, policy, sealed, statement
-from harness.identity_providers import session as session_of
-from harness.sts import ROLE, assume, end_sessions, service
+from harness import MIB, SECRET, USER, assert_equal, assert_error, body
+from harness.iam import (
+    NUMBERS,
+    admin,
+    admin_get_encrypted,
+    assert_admin_error,
+    new_policy,
+    new_service_account,
+    new_user,
+    policy,
+    statement,
+)
+from harness.identity_providers import to_session as session_of
+from harness.sts import ROLE, assume, revoke_user_sessions, sts_client
 
 
-def a_user_does_what_policies_allow_until_they_do_not(server):
+def user_access_follows_policy_and_status(server):
     root, s3, bucket = admin(server), server.client(), server.bucket()
     s3.put_object(Bucket=bucket, Key="k", Body=b"kept")
     name, user = new_user(server)
     read = {"Bucket": bucket, "Key": "k"}
-    refused("AccessDenied", user.get_object, **read)
-    refused("AccessDenied", user.list_buckets)
-    refused("SignatureDoesNotMatch", server.client(user=name, secret="wrong").get_object, **read)
+    assert_error("AccessDenied", user.get_object, **read)
+    assert_error("AccessDenied", user.list_buckets)
+    assert_error("SignatureDoesNotMatch", server.client(user=name, secret="wrong").get_object, **read)
     root.policy_set("readonly", user=name)
-    equal(user.get_object(**read)["Body"].read(), b"kept", "readonly reads")
-    refused("AccessDenied", user.put_object, **read, Body=b"x")
-    refused("AccessDenied", user.list_objects_v2, Bucket=bucket)
-    # Whoever may not list does not learn what is there.
-    refused("AccessDenied", user.get_object, Bucket=bucket, Key="none")
+    assert_equal(user.get_object(**read)["Body"].read(), b"kept", "readonly reads")
+    assert_error("AccessDenied", user.put_object, **read, Body=b"x")
+    assert_error("AccessDenied", user.list_objects_v2, Bucket=bucket)
+    # Without ListBucket, a missing key must be indistinguishable from a forbidden one.
+    assert_error("AccessDenied", user.get_object, Bucket=bucket, Key="none")
     root.policy_set("readwrite", user=name)
     data = body("user", 6_000_000)
     user.put_object(**read, Body=data)
-    equal(user.get_object(**read)["Body"].read() == data, True, "readwrite writes")
-    equal(bucket in [item["Name"] for item in user.list_buckets()["Buckets"]], True, "readwrite lists buckets")
+    assert_equal(user.get_object(**read)["Body"].read() == data, True, "readwrite writes")
+    assert_equal(bucket in [item["Name"] for item in user.list_buckets()["Buckets"]], True, "readwrite lists buckets")
     link = user.generate_presigned_url("get_object", read, 60).removeprefix(server.endpoint)
-    equal(server.plain("GET", link)[0], 200, "a link of the user's")
+    assert_equal(server.raw_request("GET", link)[0], 200, "presigned URL")
     root.user_disable(name)
-    refused("InvalidAccessKeyId", user.get_object, **read)
-    equal(server.plain("GET", link)[0], 403, "a link of a disabled user's")
-    equal(json.loads(root.user_info(name))["status"], "disabled", "the status")
+    assert_error("InvalidAccessKeyId", user.get_object, **read)
+    assert_equal(server.raw_request("GET", link)[0], 403, "presigned URL of a disabled user")
+    assert_equal(json.loads(root.user_info(name))["status"], "disabled", "the status")
     root.user_enable(name)
     user.head_object(**read)
     root.user_add(name, "another-secret")
-    refused("SignatureDoesNotMatch", user.get_object, **read)
+    assert_error("SignatureDoesNotMatch", user.get_object, **read)
     again = server.client(user=name, secret="another-secret")
     again.head_object(**read)
     info = json.loads(root.user_list())[name]
-    equal(
+    assert_equal(
         (info["policyName"], info["status"], "secretKey" in info),
         ("readwrite", "enabled", False),
         "the user in the list",
     )
     root.user_remove(name)
-    refused("InvalidAccessKeyId", again.get_object, **read)
-    equal(name in json.loads(root.user_list()), False, "a removed user in the list")
+    assert_error("InvalidAccessKeyId", again.get_object, **read)
+    assert_equal(name in json.loads(root.user_list()), False, "a removed user in the list")
 
 
-def the_policies_of_a_manual_do_what_it_says(server):
+def minio_example_policies_work_as_documented(server):
     """The example of MinIO's manual: Operations, Auditing and Admin, with a group that denies."""
     root, finance, audit, other = admin(server), *(server.bucket() for _ in range(3))
     for bucket in (finance, audit, other):
         server.client().put_object(Bucket=bucket, Key="k", Body=b"x")
-    whole = ["s3:*"], finance, f"{finance}/*"
-    look = ["s3:GetObject", "s3:ListBucket", "s3:GetBucketLocation"], audit, f"{audit}/*"
+    full_access = ["s3:*"], finance, f"{finance}/*"
+    read_access = ["s3:GetObject", "s3:ListBucket", "s3:GetBucketLocation"], audit, f"{audit}/*"
     (operations, operator), (auditing, auditor) = new_user(server), new_user(server)
     root.policy_set(
-        new_policy(server, statement("Allow", *whole), statement("Allow", ["s3:PutObject"], f"{audit}/*")),
+        new_policy(server, statement("Allow", *full_access), statement("Allow", ["s3:PutObject"], f"{audit}/*")),
         user=operations,
     )
-    root.policy_set(new_policy(server, statement("Allow", *look)), user=auditing)
+    root.policy_set(new_policy(server, statement("Allow", *read_access)), user=auditing)
     _, manager = new_user(server, new_policy(server, {"Effect": "Allow", "Action": ["admin:*"]}))
 
-    def may(s3, bucket):
+    def allowed_calls(s3, bucket):
         calls = {
             "read": lambda: s3.get_object(Bucket=bucket, Key="k"),
             "write": lambda: s3.put_object(Bucket=bucket, Key="k", Body=b"x"),
             "list": lambda: s3.list_objects_v2(Bucket=bucket),
         }
-        done = set()
+        allowed = set()
         for name, call in calls.items():
             try:
                 call()
-                done.add(name)
+                allowed.add(name)
             except s3.exceptions.ClientError as error:
-                equal(error.response["Error"]["Code"], "AccessDenied", name)
-        return done
+                assert_equal(error.response["Error"]["Code"], "AccessDenied", name)
+        return allowed
 
     everything = {"read", "write", "list"}
-    for who, s3, wanted in [
+    for identity, s3, expected in [
         ("Operations", operator, (everything, {"write"}, set())),
         ("Auditing", auditor, (set(), {"read", "list"}, set())),
         ("Admin", manager, (set(), set(), set())),
     ]:
-        equal(tuple(may(s3, bucket) for bucket in (finance, audit, other)), wanted, who)
-    equal([item["Name"] for item in auditor.list_buckets()["Buckets"]], [audit], "buckets that Auditing sees")
+        assert_equal(tuple(allowed_calls(s3, bucket) for bucket in (finance, audit, other)), expected, identity)
+    assert_equal([item["Name"] for item in auditor.list_buckets()["Buckets"]], [audit], "buckets that Auditing sees")
     group = f"group-{next(NUMBERS)}"
     root.group_add(group, [operations, auditing])
     root.policy_set(new_policy(server, statement("Deny", ["s3:PutObject", "s3:GetObject"], f"{audit}/*")), group=group)
-    equal((may(operator, audit), may(auditor, audit)), (set(), {"list"}), "what a group denies")
+    assert_equal((allowed_calls(operator, audit), allowed_calls(auditor, audit)), (set(), {"list"}), "group Deny")
     root.group_disable(group)
-    equal((may(operator, audit), may(auditor, audit)), (set(), {"list"}), "a disabled group keeps its Deny")
+    assert_equal(
+        (allowed_calls(operator, audit), allowed_calls(auditor, audit)),
+        (set(), {"list"}),
+        "a disabled group keeps its Deny",
+    )
 
 
-def a_bucket_lets_users_in_and_keeps_them_out(server):
+def bucket_policy_allows_and_denies_users(server):
     s3, bucket = server.client(), server.bucket()
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
-    (eve, guest), (_, writer) = new_user(server), new_user(server, "readwrite")
+    (eve, grantee), (_, writer) = new_user(server), new_user(server, "readwrite")
 
-    def says(effect, principal, action):
+    def set_policy(effect, principal, action):
         resources = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
         statements = [{"Effect": effect, "Principal": principal, "Action": action, "Resource": resources}]
         s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": statements}))
 
-    says("Allow", {"AWS": [f"arn:aws:iam::123456789012:user/{eve}"]}, "s3:*")
-    guest.get_object(Bucket=bucket, Key="k")
-    refused("AccessDenied", guest.put_bucket_policy, Bucket=bucket, Policy="{}")
-    says("Deny", "*", "s3:PutObject")
-    refused("AccessDenied", guest.get_object, Bucket=bucket, Key="k")
-    refused("AccessDenied", writer.put_object, Bucket=bucket, Key="k", Body=b"y")
+    set_policy("Allow", {"AWS": [f"arn:aws:iam::123456789012:user/{eve}"]}, "s3:*")
+    grantee.get_object(Bucket=bucket, Key="k")
+    assert_error("AccessDenied", grantee.put_bucket_policy, Bucket=bucket, Policy="{}")
+    set_policy("Deny", "*", "s3:PutObject")
+    assert_error("AccessDenied", grantee.get_object, Bucket=bucket, Key="k")
+    assert_error("AccessDenied", writer.put_object, Bucket=bucket, Key="k", Body=b"y")
     writer.get_object(Bucket=bucket, Key="k")
     s3.put_object(Bucket=bucket, Key="k", Body=b"root is not denied")
 
 
-def policies_in_use_stay_and_new_words_count_at_once(server):
+def attached_policy_can_be_updated_but_not_removed(server):
     root, bucket = admin(server), server.bucket()
     home = new_policy(server, statement("Allow", ["s3:PutObject"], bucket + "/${aws:username}/*"))
     name, user = new_user(server, home)
     user.put_object(Bucket=bucket, Key=f"{name}/k", Body=b"x")
-    refused("AccessDenied", user.put_object, Bucket=bucket, Key="another/k", Body=b"x")
-    declined("XMinioIAMPolicyInUse", root.policy_remove, home)
+    assert_error("AccessDenied", user.put_object, Bucket=bucket, Key="another/k", Body=b"x")
+    assert_admin_error("XMinioIAMPolicyInUse", root.policy_remove, home)
     root.policy_add(home, policy=policy(statement("Allow", ["s3:PutObject"], f"{bucket}/another/*")))
-    refused("AccessDenied", user.put_object, Bucket=bucket, Key=f"{name}/k", Body=b"x")
+    assert_error("AccessDenied", user.put_object, Bucket=bucket, Key=f"{name}/k", Body=b"x")
     user.put_object(Bucket=bucket, Key="another/k", Body=b"x")
-    equal(
+    assert_equal(
         json.loads(root.policy_info(home))["Statement"][0]["Resource"],
         [f"arn:aws:s3:::{bucket}/another/*"],
-        "the new words",
+        "updated policy",
     )
     built_in = {"readonly", "readwrite", "writeonly", "diagnostics", "consoleAdmin"}
-    equal(built_in | {home} <= set(json.loads(root.policy_list())), True, "the list")
-    declined("XMinioAdminPolicyChangeAlreadyApplied", root.attach_policy, [home], user=name)
-    equal(
+    assert_equal(built_in | {home} <= set(json.loads(root.policy_list())), True, "the list")
+    assert_admin_error("XMinioAdminPolicyChangeAlreadyApplied", root.attach_policy, [home], user=name)
+    assert_equal(
         json.loads(root.attach_policy([home, "readonly"], user=name))["policiesAttached"],
         ["readonly"],
-        "what was attached",
+        "attached policies",
     )
     user.get_object(Bucket=bucket, Key="another/k")
-    held = json.loads(root.get_policy_entities([name], [], [home]))
-    equal(held["userMappings"], [{"user": name, "policies": [home, "readonly"]}], "what the user has")
-    equal(held["policyMappings"], [{"policy": home, "users": [name], "groups": []}], "who has the policy")
-    equal(json.loads(root.detach_policy([home], user=name))["policiesDetached"], [home], "what was detached")
-    refused("AccessDenied", user.put_object, Bucket=bucket, Key="another/k", Body=b"x")
+    entities = json.loads(root.get_policy_entities([name], [], [home]))
+    assert_equal(entities["userMappings"], [{"user": name, "policies": [home, "readonly"]}], "user mappings")
+    assert_equal(entities["policyMappings"], [{"policy": home, "users": [name], "groups": []}], "policy mappings")
+    assert_equal(json.loads(root.detach_policy([home], user=name))["policiesDetached"], [home], "detached policies")
+    assert_error("AccessDenied", user.put_object, Bucket=bucket, Key="another/k", Body=b"x")
     root.policy_remove(home)
-    declined("XMinioAdminNoSuchPolicy", root.policy_info, home)
+    assert_admin_error("XMinioAdminNoSuchPolicy", root.policy_info, home)
 
 
-def groups_have_members_and_an_end(server):
+def group_grants_access_until_member_is_removed(server):
     root, group = admin(server), f"group-{next(NUMBERS)}"
     name, user = new_user(server)
-    declined("XMinioAdminNoSuchUser", root.group_add, group, [name, "nobody"])
-    declined("XMinioAdminNoSuchGroup", root.group_info, group)
+    assert_admin_error("XMinioAdminNoSuchUser", root.group_add, group, [name, "nobody"])
+    assert_admin_error("XMinioAdminNoSuchGroup", root.group_info, group)
     root.group_add(group, [name])
-    declined("XMinioAdminNoSuchPolicy", root.attach_policy, ["none"], group=group)
+    assert_admin_error("XMinioAdminNoSuchPolicy", root.attach_policy, ["none"], group=group)
     root.attach_policy(["readwrite"], group=group)
     user.list_buckets()
-    told = json.loads(root.group_info(group))
-    equal(
-        [told[key] for key in ("name", "status", "members", "policy")],
+    result = json.loads(root.group_info(group))
+    assert_equal(
+        [result[key] for key in ("name", "status", "members", "policy")],
         [group, "enabled", [name], "readwrite"],
         "the group",
     )
-    equal(json.loads(root.user_info(name))["memberOf"], [group], "the user's groups")
-    equal(group in json.loads(root.group_list()), True, "the list")
-    declined("XMinioAdminGroupNotEmpty", root.group_remove, group)
+    assert_equal(json.loads(root.user_info(name))["memberOf"], [group], "the user's groups")
+    assert_equal(group in json.loads(root.group_list()), True, "the list")
+    assert_admin_error("XMinioAdminGroupNotEmpty", root.group_remove, group)
     root.group_remove(group, [name])
-    refused("AccessDenied", user.list_buckets)
+    assert_error("AccessDenied", user.list_buckets)
     root.group_remove(group)
-    declined("XMinioAdminNoSuchGroup", root.group_info, group)
+    assert_admin_error("XMinioAdminNoSuchGroup", root.group_info, group)
 
 
-def a_program_does_what_its_owner_may_or_less(server):
+def service_account_is_limited_by_parent_policy(server):
     root, bucket = admin(server), server.bucket()
     server.client().put_object(Bucket=bucket, Key="k", Body=b"kept")
     name, _ = new_user(server, "readwrite")
@@ -186,68 +200,70 @@ def a_program_does_what_its_owner_may_or_less(server):
         ({"policy": {"Version": "1"}}, "XMinioMalformedIAMPolicy"),
         ({"expiration": "2020-01-01T00:00:00Z"}, "XMinioAdminInvalidArgument"),
     ]:
-        declined(code, owner.add_service_account, **wrong)
-    key, secret = key_of(
+        assert_admin_error(code, owner.add_service_account, **wrong)
+    key, secret = new_service_account(
         owner, name="backup", policy=policy(statement("Allow", ["s3:GetObject", "s3:DeleteBucket", "admin:*"], "*"))
     )
-    program = server.client(user=key, secret=secret)
-    equal(program.get_object(Bucket=bucket, Key="k")["Body"].read(), b"kept", "what both may")
-    refused("AccessDenied", program.put_object, Bucket=bucket, Key="k", Body=b"x")
-    # Else it could make itself a key that may more.
+    service_account = server.client(user=key, secret=secret)
+    assert_equal(
+        service_account.get_object(Bucket=bucket, Key="k")["Body"].read(), b"kept", "action allowed by both policies"
+    )
+    assert_error("AccessDenied", service_account.put_object, Bucket=bucket, Key="k", Body=b"x")
+    # Otherwise it could create a service account with more privileges.
     for call in (admin(server, key, secret).add_service_account, admin(server, key, secret).list_service_account):
-        declined("AccessDenied", call, **({"user": ""} if "list" in call.__name__ else {}))
-    declined("AccessDenied", admin(server, key, secret).user_add, name, "taken-over")
+        assert_admin_error("AccessDenied", call, **({"user": ""} if "list" in call.__name__ else {}))
+    assert_admin_error("AccessDenied", admin(server, key, secret).user_add, name, "taken-over")
     owner.update_service_account(
         access_key=key, policy=policy(statement("Allow", ["s3:PutObject"], "*")), secret_key="another-secret"
     )
-    refused("SignatureDoesNotMatch", program.put_object, Bucket=bucket, Key="k", Body=b"x")
-    program = server.client(user=key, secret="another-secret")
-    program.put_object(Bucket=bucket, Key="k", Body=b"x")
-    refused("AccessDenied", program.get_object, Bucket=bucket, Key="k")
-    told = json.loads(owner.get_service_account(key))
-    equal(
-        [told[field] for field in ("parentUser", "accountStatus", "impliedPolicy", "name")],
+    assert_error("SignatureDoesNotMatch", service_account.put_object, Bucket=bucket, Key="k", Body=b"x")
+    service_account = server.client(user=key, secret="another-secret")
+    service_account.put_object(Bucket=bucket, Key="k", Body=b"x")
+    assert_error("AccessDenied", service_account.get_object, Bucket=bucket, Key="k")
+    result = json.loads(owner.get_service_account(key))
+    assert_equal(
+        [result[field] for field in ("parentUser", "accountStatus", "impliedPolicy", "name")],
         [name, "on", False, "backup"],
         "the key",
     )
-    equal(
+    assert_equal(
         [item["accessKey"] for item in json.loads(owner.list_service_account(""))["accounts"]],
         [key],
         "the keys of a user",
     )
     root.policy_set("readonly", user=name)
-    refused("AccessDenied", program.put_object, Bucket=bucket, Key="k", Body=b"x")
+    assert_error("AccessDenied", service_account.put_object, Bucket=bucket, Key="k", Body=b"x")
     root.policy_set("readwrite", user=name)
-    for stop, go in [
+    for disable, enable in [
         (
             lambda: owner.update_service_account(access_key=key, status="off"),
             lambda: owner.update_service_account(access_key=key, status="on"),
         ),
         (lambda: root.user_disable(name), lambda: root.user_enable(name)),
     ]:
-        stop()
-        refused("InvalidAccessKeyId", program.put_object, Bucket=bucket, Key="k", Body=b"x")
-        go()
-        program.put_object(Bucket=bucket, Key="k", Body=b"x")
-    other, other_secret = key_of(owner)
+        disable()
+        assert_error("InvalidAccessKeyId", service_account.put_object, Bucket=bucket, Key="k", Body=b"x")
+        enable()
+        service_account.put_object(Bucket=bucket, Key="k", Body=b"x")
+    other, other_secret = new_service_account(owner)
     owner.delete_service_account(other)
-    refused("InvalidAccessKeyId", server.client(user=other, secret=other_secret).list_buckets)
-    declined("XMinioAdminNoSuchAccessKey", root.get_service_account, other)
+    assert_error("InvalidAccessKeyId", server.client(user=other, secret=other_secret).list_buckets)
+    assert_admin_error("XMinioAdminNoSuchAccessKey", root.get_service_account, other)
     root.user_remove(name)
-    refused("InvalidAccessKeyId", program.put_object, Bucket=bucket, Key="k", Body=b"x")
+    assert_error("InvalidAccessKeyId", service_account.put_object, Bucket=bucket, Key="k", Body=b"x")
 
 
-def of_type(server, name, kind):
-    """boto3 does not know MinIO's parameter."""
-    sts = service(server, name, SECRET)
+def assume_with_revoke_type(server, name, kind):
+    """Adds MinIO's TokenRevokeType parameter, which boto3 does not support."""
+    sts = sts_client(server, name, SECRET)
     sts.meta.events.register(
         "before-call.sts.AssumeRole", lambda params, **_: params["body"].update(TokenRevokeType=kind)
     )
     return session_of(sts.assume_role(**ROLE)["Credentials"])
 
 
-def ask(server, session, method, path, query=""):
-    return server.signed(
+def session_request(server, session, method, path, query=""):
+    return server.signed_request(
         method,
         path,
         query=query,
@@ -258,56 +274,62 @@ def ask(server, session, method, path, query=""):
 
 
 def revoke(server, query, realm="builtin"):
-    return server.signed("POST", f"/minio/admin/v3/revoke-tokens/{realm}", query=query)[0]
+    return server.signed_request("POST", f"/minio/admin/v3/revoke-tokens/{realm}", query=query)[0]
 
 
-def sessions_are_listed_and_end_by_their_type(server):
+def sessions_are_listed_and_revoked_by_type(server):
     name, other = (new_user(server, "readwrite")[0] for _ in range(2))
     web, batch, plain, foreign = (
-        of_type(server, name, "web"),
-        of_type(server, name, "batch"),
+        assume_with_revoke_type(server, name, "web"),
+        assume_with_revoke_type(server, name, "batch"),
         assume(server, name, SECRET),
-        of_type(server, other, "web"),
+        assume_with_revoke_type(server, other, "web"),
     )
 
-    def living(*wanted):
-        listed = sealed(server, "list-access-keys-bulk", f"listType=sts-only&users={name}")[name]["stsKeys"]
-        equal({key["accessKey"] for key in listed}, {one["user"] for one in wanted}, "the list")
-        equal(
-            [one for one in (web, batch, plain, foreign) if ask(server, one, "GET", "/") == 200],
-            [*wanted, foreign],
-            "those that count",
+    def assert_active(*expected):
+        listed = admin_get_encrypted(server, "list-access-keys-bulk", f"listType=sts-only&users={name}")[name][
+            "stsKeys"
+        ]
+        assert_equal({key["accessKey"] for key in listed}, {one["user"] for one in expected}, "the list")
+        assert_equal(
+            [one for one in (web, batch, plain, foreign) if session_request(server, one, "GET", "/") == 200],
+            [*expected, foreign],
+            "valid sessions",
         )
 
-    equal(
+    assert_equal(
         [revoke(server, query) for query in ("", f"user={name}", f"user={name}&tokenRevokeType=web&fullRevoke=true")],
         [400] * 3,
-        "what does not say which",
+        "ambiguous revocations",
     )
-    living(web, batch, plain)
-    info = sealed(server, "temporary-account-info", f"accessKey={web['user']}")
-    equal(
+    assert_active(web, batch, plain)
+    info = admin_get_encrypted(server, "temporary-account-info", f"accessKey={web['user']}")
+    assert_equal(
         (info["parentUser"], json.loads(info["policy"])["Statement"][0]["Action"]),
         (name, ["s3:*"]),
-        "what is known of one",
+        "session info",
     )
-    equal(revoke(server, f"user={name}&tokenRevokeType=web"), 204, "the end of a type")
-    living(batch, plain)
-    equal(ask(server, batch, "POST", "/minio/admin/v3/revoke-tokens/builtin"), 204, "a session signs out")
-    web = of_type(server, name, "web")
-    living(web, plain)
-    equal(revoke(server, f"user={name}&fullRevoke=true"), 204, "the end of all")
-    living()
+    assert_equal(revoke(server, f"user={name}&tokenRevokeType=web"), 204, "revocation by type")
+    assert_active(batch, plain)
+    assert_equal(
+        session_request(server, batch, "POST", "/minio/admin/v3/revoke-tokens/builtin"), 204, "a session signs out"
+    )
+    web = assume_with_revoke_type(server, name, "web")
+    assert_active(web, plain)
+    assert_equal(revoke(server, f"user={name}&fullRevoke=true"), 204, "full revocation")
+    assert_active()
 
 
-def a_session_does_what_its_user_may_and_its_policy_allows(server):
+def session_is_limited_by_user_and_session_policy(server):
     root, s3, bucket, other = admin(server), server.client(), server.bucket(), server.bucket()
     s3.put_object(Bucket=bucket, Key="k", Body=b"kept")
     name, _ = new_user(server, "readwrite")
-    whole = server.client(**assume(server, name, SECRET))
+    full_access = server.client(**assume(server, name, SECRET))
     data = body("session", 6 * MIB)
-    whole.put_object(Bucket=bucket, Key="large", Body=data)
-    equal(whole.get_object(Bucket=bucket, Key="large")["Body"].read() == data, True, "what a session stored")
+    full_access.put_object(Bucket=bucket, Key="large", Body=data)
+    assert_equal(
+        full_access.get_object(Bucket=bucket, Key="large")["Body"].read() == data, True, "object written by a session"
+    )
     narrow = assume(
         server,
         name,
@@ -317,39 +339,41 @@ def a_session_does_what_its_user_may_and_its_policy_allows(server):
         ),
     )
     reader = server.client(**narrow)
-    equal(reader.get_object(Bucket=bucket, Key="k")["Body"].read(), b"kept", "what both may")
-    refused("AccessDenied", reader.put_object, Bucket=bucket, Key="k", Body=b"x")
-    refused("AccessDenied", reader.list_objects_v2, Bucket=other)
+    assert_equal(reader.get_object(Bucket=bucket, Key="k")["Body"].read(), b"kept", "action allowed by both policies")
+    assert_error("AccessDenied", reader.put_object, Bucket=bucket, Key="k", Body=b"x")
+    assert_error("AccessDenied", reader.list_objects_v2, Bucket=other)
     root.policy_set("writeonly", user=name)
-    refused("AccessDenied", reader.get_object, Bucket=bucket, Key="k")
-    refused("AccessDenied", whole.get_object, Bucket=bucket, Key="k")
-    whole.put_object(Bucket=bucket, Key="k", Body=b"kept")
+    assert_error("AccessDenied", reader.get_object, Bucket=bucket, Key="k")
+    assert_error("AccessDenied", full_access.get_object, Bucket=bucket, Key="k")
+    full_access.put_object(Bucket=bucket, Key="k", Body=b"kept")
 
 
-def a_session_ends_with_its_user_and_when_it_is_told_to(server):
+def session_ends_on_user_removal_or_revocation(server):
     root, (name, _) = admin(server), new_user(server, "readwrite")
 
-    def begin():
+    def new_session():
         session = server.client(**assume(server, name, SECRET))
         session.list_buckets()
         return session
 
-    session = begin()
+    session = new_session()
     root.user_disable(name)
-    refused("InvalidAccessKeyId", session.list_buckets)
-    refused("InvalidClientTokenId", service(server, name, SECRET).assume_role, **ROLE)
+    assert_error("InvalidAccessKeyId", session.list_buckets)
+    assert_error("InvalidClientTokenId", sts_client(server, name, SECRET).assume_role, **ROLE)
     root.user_enable(name)
     session.list_buckets()
     victim, _ = new_user(server, "readwrite")
-    equal(end_sessions(server, victim, user=name, secret=SECRET)[0], 403, "the sessions of somebody else")
-    for who in ({"user": name, "secret": SECRET}, {}):
-        session = begin()
-        equal(end_sessions(server, name, **who), (204, b""), "the end")
-        refused("InvalidTokenId", session.list_buckets)
-    session = begin()
+    assert_equal(
+        revoke_user_sessions(server, victim, user=name, secret=SECRET)[0], 403, "revoking another user's sessions"
+    )
+    for identity in ({"user": name, "secret": SECRET}, {}):
+        session = new_session()
+        assert_equal(revoke_user_sessions(server, name, **identity), (204, b""), "revocation")
+        assert_error("InvalidTokenId", session.list_buckets)
+    session = new_session()
     root.user_remove(name)
-    refused("InvalidTokenId", session.list_buckets)
+    assert_error("InvalidTokenId", session.list_buckets)
     root.user_add(name, SECRET)
     root.policy_set("readwrite", user=name)
-    refused("InvalidTokenId", session.list_buckets)
-    begin()
+    assert_error("InvalidTokenId", session.list_buckets)
+    new_session()

@@ -5,35 +5,35 @@ from concurrent.futures import ThreadPoolExecutor
 
 from botocore.exceptions import ClientError
 
-from harness import KIB, equal, refused
+from harness import KIB, assert_equal, assert_error
 
 RACERS, ROUNDS = 16, 20
 
 
-def race(server, call, named):
-    """Starts one call per entry of `named` at once; returns their codes, None for success."""
-    client, gate = server.client(), threading.Barrier(len(named))
+def race(server, call, requests):
+    """Sends `requests` concurrently. Returns their error codes, with None for success."""
+    client, barrier = server.client(), threading.Barrier(len(requests))
 
     def run(arguments):
-        gate.wait()
+        barrier.wait()
         try:
             getattr(client, call)(**arguments)
             return None
         except ClientError as error:
             return error.response["Error"]["Code"]
 
-    with ThreadPoolExecutor(len(named)) as pool:
-        return list(pool.map(run, named))
+    with ThreadPoolExecutor(len(requests)) as pool:
+        return list(pool.map(run, requests))
 
 
-def one_winner(codes, losers):
-    equal(codes.count(None), 1, f"winners of {codes}")
+def assert_one_winner(codes, losers):
+    assert_equal(codes.count(None), 1, f"winners of {codes}")
     if not set(codes) - {None} <= losers:
-        raise AssertionError(f"losers were told {set(codes)}")
+        raise AssertionError(f"unexpected error codes: {set(codes)}")
     return codes.index(None)
 
 
-def one_of_many_creators_wins(server):
+def concurrent_if_none_match_has_one_winner(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     for number in range(ROUNDS):
@@ -42,11 +42,11 @@ def one_of_many_creators_wins(server):
         codes = race(
             server, "put_object", [{"Bucket": bucket, "Key": key, "IfNoneMatch": "*", "Body": data} for data in bodies]
         )
-        winner = one_winner(codes, {"PreconditionFailed", "ConditionalRequestConflict"})
-        equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), bodies[winner], "the winner's body")
+        winner = assert_one_winner(codes, {"PreconditionFailed", "ConditionalRequestConflict"})
+        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), bodies[winner], "the winner's body")
 
 
-def one_of_many_swappers_wins(server):
+def concurrent_if_match_has_one_winner(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     etag = s3.put_object(Bucket=bucket, Key="head", Body=b"start")["ETag"]
@@ -55,12 +55,12 @@ def one_of_many_swappers_wins(server):
         codes = race(
             server, "put_object", [{"Bucket": bucket, "Key": "head", "IfMatch": etag, "Body": data} for data in bodies]
         )
-        winner = one_winner(codes, {"PreconditionFailed", "ConditionalRequestConflict"})
+        winner = assert_one_winner(codes, {"PreconditionFailed", "ConditionalRequestConflict"})
         got = s3.get_object(Bucket=bucket, Key="head")
-        equal(got["Body"].read(), bodies[winner], "the winner's body")
+        assert_equal(got["Body"].read(), bodies[winner], "the winner's body")
         etag = got["ETag"]
-    refused("PreconditionFailed", s3.put_object, Bucket=bucket, Key="head", IfMatch='"0"', Body=b"x")
-    refused("NoSuchKey", s3.put_object, Bucket=bucket, Key="absent", IfMatch=etag, Body=b"x")
-    refused("PreconditionFailed", s3.delete_object, Bucket=bucket, Key="head", IfMatch='"0"')
+    assert_error("PreconditionFailed", s3.put_object, Bucket=bucket, Key="head", IfMatch='"0"', Body=b"x")
+    assert_error("NoSuchKey", s3.put_object, Bucket=bucket, Key="absent", IfMatch=etag, Body=b"x")
+    assert_error("PreconditionFailed", s3.delete_object, Bucket=bucket, Key="head", IfMatch='"0"')
     s3.delete_object(Bucket=bucket, Key="head", IfMatch=etag)
-    refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="head")
+    assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="head")

@@ -1,90 +1,90 @@
-"""Settings that operators change while the server runs: by `mc admin config`, `mc idp` and minio-py, checked by what they do."""
+"""Runtime configuration through `mc admin config`, `mc idp` and minio-py."""
 
 import http.client
 import json
 import time
 
-from harness import MIB, Server, equal, refused, sign, soon
+from harness import MIB, Server, assert_equal, assert_error, sign, wait_until
 from harness.cli import client
-from harness.encryption import files
+from harness.encryption import shard_paths
 from harness.iam import admin
-from harness.identity_providers import trust
-from harness.ldap import Directory, ask
+from harness.identity_providers import trust_ca
+from harness.ldap import LdapServer, ldap_login
 from harness.scenarios import admin as scenarios
-from harness.scenarios.admin import manage_a_directory, manage_providers, words_for
+from harness.scenarios.admin import ldap_args, manage_ldap_provider, manage_oidc_providers
 
 
-def listed(server):
-    """The status of a list of buckets, signed for the region that all checks are in."""
-    return server.signed("GET", "/")[0]
+def list_status(server):
+    """Returns the status of a ListBuckets request signed for the default region."""
+    return server.signed_request("GET", "/")[0]
 
 
-def test_settings_count_at_once_and_are_remembered():
+def test_config_applies_immediately_and_persists():
     with Server(drives=1, variables={"MINIO_API_STALE_UPLOADS_EXPIRY": "9h"}) as server:
         mc = client(server)
-        words = "admin", "config"
-        equal(
+        args = "admin", "config"
+        assert_equal(
             {"api", "heal", "identity_openid", "scanner", "site"}
-            <= {line.split()[0] for line in mc(*words, "get", "mycluster1").splitlines()},
+            <= {line.split()[0] for line in mc(*args, "get", "mycluster1").splitlines()},
             True,
-            "what there is",
+            "subsystems",
         )
-        equal("requests_max" in mc(*words, "set", "mycluster1", "api"), True, "what there is of one")
-        equal(
-            mc(*words, "set", "mycluster1", "site", "region=eu-west-1"),
+        assert_equal("requests_max" in mc(*args, "set", "mycluster1", "api"), True, "keys of a subsystem")
+        assert_equal(
+            mc(*args, "set", "mycluster1", "site", "region=eu-west-1"),
             "Successfully applied new settings.",
-            "the answer",
+            "response",
         )
-        equal(listed(server), 400, "a signature for another region")
+        assert_equal(list_status(server), 400, "a signature for another region")
         mc("ls", "mycluster1")
-        mc(*words, "reset", "mycluster1", "site")
-        equal(listed(server), 200, "a signature for any region")
-        # A variable goes before a setting, and is told.
-        mc(*words, "set", "mycluster1", "api", "stale_uploads_expiry=1h", "requests_max=7")
-        told = mc(*words, "get", "mycluster1", "api")
-        equal(
-            told,
+        mc(*args, "reset", "mycluster1", "site")
+        assert_equal(list_status(server), 200, "a signature for any region")
+        # An environment variable overrides the setting and is shown in the output.
+        mc(*args, "set", "mycluster1", "api", "stale_uploads_expiry=1h", "requests_max=7")
+        result = mc(*args, "get", "mycluster1", "api")
+        assert_equal(
+            result,
             "# MINIO_API_STALE_UPLOADS_EXPIRY=9h\napi requests_max=7 requests_deadline=10s stale_uploads_expiry=1h stale_uploads_cleanup_interval=6h",
             "the settings",
         )
-        for why, *line in [
+        for reason, *line in [
             ("unknown sub-system notify_webhook", "notify_webhook", "endpoint=x"),
             ("unknown key cors", "api", "cors=*"),
             ('api stale_uploads_expiry: "soon" is not a duration', "api", "stale_uploads_expiry=soon"),
             ('api requests_max: "-1" is not a number of requests', "api", "requests_max=-1"),
             ("KEY=VALUE", "api", "requests_max"),
         ]:
-            mc.refused(why, *words, "set", "mycluster1", *line)
-        equal(mc(*words, "get", "mycluster1", "api"), told, "the settings after others were refused")
-        past = mc.records(*words, "history", "mycluster1")[0]["entries"]
-        equal(
-            [revision["targets"] for revision in past],
+            mc.assert_fails(reason, *args, "set", "mycluster1", *line)
+        assert_equal(mc(*args, "get", "mycluster1", "api"), result, "the settings after others were refused")
+        history = mc.records(*args, "history", "mycluster1")[0]["entries"]
+        assert_equal(
+            [revision["targets"] for revision in history],
             ["site region=eu-west-1\n", "", "api requests_max=7 stale_uploads_expiry=1h\n"],
-            "what was set",
+            "config history",
         )
-        exported = mc(*words, "export", "mycluster1")
-        mc.refused("`admin config history` lists them", *words, "restore", "mycluster1", "1")
-        mc(*words, "restore", "mycluster1", past[0]["restoreId"])
-        equal(listed(server), 400, "a signature for another region")
+        exported = mc(*args, "export", "mycluster1")
+        mc.assert_fails("`admin config history` lists them", *args, "restore", "mycluster1", "1")
+        mc(*args, "restore", "mycluster1", history[0]["restoreId"])
+        assert_equal(list_status(server), 400, "a signature for another region")
         server.kill()
         server.start()
-        equal(listed(server), 400, "a signature for another region")
-        mc(*words, "import", "mycluster1", given=exported.encode())
-        equal(listed(server), 200, "a signature for any region")
-        equal(mc(*words, "get", "mycluster1", "api"), told, "the settings that were imported")
-        mc(*words, "history", "mycluster1", "--clear")
-        equal(mc(*words, "history", "mycluster1"), "", "what was set")
+        assert_equal(list_status(server), 400, "a signature for another region")
+        mc(*args, "import", "mycluster1", stdin=exported.encode())
+        assert_equal(list_status(server), 200, "a signature for any region")
+        assert_equal(mc(*args, "get", "mycluster1", "api"), result, "the settings that were imported")
+        mc(*args, "history", "mycluster1", "--clear")
+        assert_equal(mc(*args, "history", "mycluster1"), "", "config history")
 
 
-def test_the_library_of_minio_changes_settings(server):
-    scenarios.the_library_of_minio_changes_settings(server)
+def test_minio_py_sets_resets_and_restores_config(server):
+    scenarios.minio_py_sets_resets_and_restores_config(server)
 
 
-def test_limits_and_rounds_are_what_was_set_last():
+def test_limits_and_intervals_apply_at_runtime():
     with Server(drives=1, variables={"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}) as server:
         mc, s3, bucket = client(server), server.client(retries={"max_attempts": 0}), server.bucket()
         mc("admin", "config", "set", "mycluster1", "api", "requests_max=1", "requests_deadline=200ms")
-        # It is served as long as its body does not come.
+        # This request stays in flight until its body arrives.
         slow = http.client.HTTPConnection("127.0.0.1", server.port, timeout=30)
         path = f"/{bucket}/slow"
         slow.putrequest("PUT", path, skip_host=True)
@@ -92,11 +92,11 @@ def test_limits_and_rounds_are_what_was_set_last():
             slow.putheader(name, value)
         slow.endheaders(b"x")
         time.sleep(0.5)
-        refused("SlowDown", s3.list_buckets)
+        assert_error("SlowDown", s3.list_buckets)
         mc("admin", "config", "set", "mycluster1", "api", "requests_max=2")
         s3.list_buckets()
         slow.send(b"x" * 9)
-        equal(slow.getresponse().status, 200, "the slow one")
+        assert_equal(slow.getresponse().status, 200, "the slow one")
         upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
         mc(
             "admin",
@@ -107,71 +107,73 @@ def test_limits_and_rounds_are_what_was_set_last():
             "stale_uploads_expiry=1s",
             "stale_uploads_cleanup_interval=1s",
         )
-        soon("the upload is given up", lambda: not s3.list_multipart_uploads(Bucket=bucket).get("Uploads"))
-        refused("NoSuchUpload", s3.list_parts, Bucket=bucket, Key="k", UploadId=upload)
+        wait_until("the upload is aborted", lambda: not s3.list_multipart_uploads(Bucket=bucket).get("Uploads"))
+        assert_error("NoSuchUpload", s3.list_parts, Bucket=bucket, Key="k", UploadId=upload)
         before = server.metric("sarsen_scrubs_total")
         mc("admin", "config", "set", "mycluster1", "heal", "bitrotscan=on")
-        soon("a scrub that was not due", lambda: server.metric("sarsen_scrubs_total") > before)
+        wait_until("a scrub that was not due", lambda: server.metric("sarsen_scrubs_total") > before)
 
 
-def test_a_provider_is_added_switched_off_and_removed_while_the_server_runs():
+def test_oidc_provider_is_managed_at_runtime():
     with Server(drives=1) as server:
-        manage_providers(server)
+        manage_oidc_providers(server)
 
 
-def test_a_directory_is_named_and_switched_off_while_the_server_runs():
+def test_ldap_provider_is_managed_at_runtime():
     with Server(drives=1) as server:
-        manage_a_directory(server)
+        manage_ldap_provider(server)
 
 
-def test_a_provider_that_cannot_be_asked_is_not_taken():
+def test_unreachable_provider_is_rejected():
     with Server(drives=1) as server:
-        mc, directory = client(server), Directory(server.home / "directory")
+        mc, directory = client(server), LdapServer(server.home / "directory")
         dead = "config_url=http://127.0.0.1:1/openid", "client_id=sarsen"
-        mc.refused("cannot be asked", "idp", "openid", "add", "mycluster1", *dead)
-        mc.refused("cannot be asked", "admin", "config", "set", "mycluster1", "identity_openid", *dead)
+        mc.assert_fails("cannot be asked", "idp", "openid", "add", "mycluster1", *dead)
+        mc.assert_fails("cannot be asked", "admin", "config", "set", "mycluster1", "identity_openid", *dead)
         mc("idp", "openid", "add", "mycluster1", *dead, "enable=off")
-        mc.refused("cannot be asked", "idp", "openid", "enable", "mycluster1")
-        trust(server, directory.authority, "directory")
+        mc.assert_fails("cannot be asked", "idp", "openid", "enable", "mycluster1")
+        trust_ca(server, directory.ca_file, "directory")
         with directory:
-            mc("idp", "ldap", "add", "mycluster1", *words_for(directory))
-            mc.refused("cannot be asked", "idp", "ldap", "update", "mycluster1", "lookup_bind_password=a-wrong-one")
+            mc("idp", "ldap", "add", "mycluster1", *ldap_args(directory))
+            mc.assert_fails(
+                "cannot be asked", "idp", "ldap", "update", "mycluster1", "lookup_bind_password=a-wrong-one"
+            )
             mc("idp", "ldap", "policy", "attach", "mycluster1", "readwrite", "--user", "ann")
-            equal("token" in ask(server, "ann"), True, "a user of the directory as it was")
-        # One that is down is in nobody's way.
+            assert_equal("token" in ldap_login(server, "ann"), True, "login with the previous configuration")
+        # An unreachable provider does not block other changes.
         mc("admin", "config", "set", "mycluster1", "scanner", "speed=slow")
         mc("idp", "ldap", "disable", "mycluster1")
-        mc.refused("cannot be asked", "idp", "ldap", "enable", "mycluster1")
+        mc.assert_fails("cannot be asked", "idp", "ldap", "enable", "mycluster1")
 
 
-def test_new_objects_get_the_parity_that_was_set_last():
+def test_new_objects_use_the_configured_parity():
     def shards(key):
         """The length of the shard files of a new object, in MiB."""
-        before = files(server.drives[0])
+        before = shard_paths(server.drives[0])
         s3.put_object(Bucket=bucket, Key=key, Body=bytes(12 * MIB))
-        soon("the drive has it", lambda: files(server.drives[0]) - before)
-        return [path.stat().st_size // MIB for path in files(server.drives[0]) - before]
+        wait_until("the shard is written", lambda: shard_paths(server.drives[0]) - before)
+        return [path.stat().st_size // MIB for path in shard_paths(server.drives[0]) - before]
 
     with Server() as server:
         s3, bucket, mc = server.client(), server.bucket(), client(server)
-        words = "admin", "config", "set", "mycluster1", "storage_class"
-        equal(shards("two"), [6], "by default")
-        mc.refused("takes at most EC:2", *words, "standard=EC:3")
-        mc(*words, "standard=EC:1")
-        equal(shards("one"), [4], "as it was set")
+        args = "admin", "config", "set", "mycluster1", "storage_class"
+        assert_equal(shards("two"), [6], "by default")
+        mc.assert_fails("takes at most EC:2", *args, "standard=EC:3")
+        mc(*args, "standard=EC:1")
+        assert_equal(shards("one"), [4], "as it was set")
         server.stop()
         server.start()
-        equal(shards("later"), [4], "after a restart")
-        equal(json.loads(admin(server).info())["backend"]["standardSCParity"], 1, "what is told")
-        equal(s3.get_object(Bucket=bucket, Key="two")["Body"].read(), bytes(12 * MIB), "the older one")
+        assert_equal(shards("later"), [4], "after a restart")
+        assert_equal(json.loads(admin(server).info())["backend"]["standardSCParity"], 1, "reported value")
+        assert_equal(s3.get_object(Bucket=bucket, Key="two")["Body"].read(), bytes(12 * MIB), "the older one")
 
 
-def test_no_webhook_and_no_provider_leads_to_a_node(server):
+def test_webhook_and_provider_urls_must_not_point_to_a_node(server):
     for host in ("127.0.0.1", "localhost", "0.0.0.0", "127.0.0.9"):
-        place = f"http://{host}:{server.port}/"
-        for words in [
-            ("audit_webhook:self", f"endpoint={place}"),
-            ("identity_plugin", f"url={place}", "role_policy=readonly"),
-            ("identity_openid", f"config_url={place}", "client_id=sarsen"),
+        url = f"http://{host}:{server.port}/"
+        for args in [
+            ("audit_webhook:self", f"endpoint={url}"),
+            ("identity_plugin", f"url={url}", "role_policy=readonly"),
+            ("identity_openid", f"config_url={url}", "client_id=sarsen"),
         ]:
-            client(server).refused("is a node of this deployment", "admin", "config", "set", "mycluster1", *words)
+            client(server).assert_fails("is a node of this deployment", "admin", "config", "set", "mycluster1", *args)

@@ -1,4 +1,4 @@
-"""What operators ask of the admin API beyond users and policies: how all is, what there is, and to do something about it."""
+"""Admin API: server info, usage, import and export, healing, service control and pools."""
 
 import io
 import json
@@ -6,9 +6,9 @@ import threading
 import time
 import zipfile
 
-from harness import KIB, SECRET, Server, body, equal, refused, soon
-from harness.admin_api import archive, call
-from harness.healing import empty
+from harness import KIB, SECRET, Server, assert_equal, assert_error, body, wait_until
+from harness.admin_api import admin_request, build_zip
+from harness.healing import wipe_drive
 from harness.iam import admin, new_policy, new_user, policy, statement
 from harness.scenarios import admin as scenarios
 
@@ -22,10 +22,12 @@ def files(archive):
         return {name: archive.read(name) for name in archive.namelist()}
 
 
-def test_a_deployment_tells_how_it_is(server):
-    told, buckets = json.loads(admin(server).info()), len(server.client().list_buckets()["Buckets"])
-    equal((told["mode"], told["buckets"]["count"], len(told["deploymentID"])), ("online", buckets, 36), "all of it")
-    wanted = {
+def test_info_describes_nodes_and_drives(server):
+    result, buckets = json.loads(admin(server).info()), len(server.client().list_buckets()["Buckets"])
+    assert_equal(
+        (result["mode"], result["buckets"]["count"], len(result["deploymentID"])), ("online", buckets, 36), "summary"
+    )
+    expected = {
         "backendType": "Erasure",
         "onlineDisks": 4,
         "offlineDisks": 0,
@@ -34,46 +36,46 @@ def test_a_deployment_tells_how_it_is(server):
         "totalSets": [1],
         "totalDrivesPerSet": [4],
     }
-    equal(told["backend"], wanted, "the backend")
-    (node,) = told["servers"]
-    equal(
+    assert_equal(result["backend"], expected, "the backend")
+    (node,) = result["servers"]
+    assert_equal(
         pick(node, "state", "endpoint", "network", "poolNumber"),
         ("online", server.address, {server.address: "online"}, 1),
         "the node",
     )
-    equal([drive["path"] for drive in node["drives"]], [str(drive) for drive in server.drives], "the drives")
-    for place, drive in enumerate(node["drives"]):
-        equal(pick(drive, "state", "pool_index", "set_index", "disk_index"), ("ok", 0, 0, place), "a drive")
-        equal(drive["totalspace"], drive["usedspace"] + drive["availspace"], "its room")
-        equal(drive["totalspace"] > 0 and len(drive["uuid"]), 36, "its id")
-    storage = call(server, "GET", "storageinfo")
-    equal(
+    assert_equal([drive["path"] for drive in node["drives"]], [str(drive) for drive in server.drives], "the drives")
+    for index, drive in enumerate(node["drives"]):
+        assert_equal(pick(drive, "state", "pool_index", "set_index", "disk_index"), ("ok", 0, 0, index), "a drive")
+        assert_equal(drive["totalspace"], drive["usedspace"] + drive["availspace"], "capacity")
+        assert_equal(drive["totalspace"] > 0 and len(drive["uuid"]), 36, "its id")
+    storage = admin_request(server, "GET", "storageinfo")
+    assert_equal(
         [drive["uuid"] for drive in storage["Disks"]], [drive["uuid"] for drive in node["drives"]], "the drives alone"
     )
-    equal(
+    assert_equal(
         pick(storage["Backend"], "Type", "StandardSCData", "StandardSCParity", "DrivesPerSet"),
         (2, [2], 2, [4]),
         "their backend",
     )
 
 
-def test_a_lost_drive_is_told_of():
+def test_info_reports_an_offline_drive():
     with Server() as server:
         identity = json.loads((server.drives[1] / "sarsen.json").read_text())
         server.kill()
-        empty(server.drives[1])
+        wipe_drive(server.drives[1])
         server.drives[1].rmdir()
         server.drives[1].write_text("a file in the place of a mount")
         server.start()
-        told = json.loads(admin(server).info())
-        equal(pick(told["backend"], "onlineDisks", "offlineDisks"), (3, 1), "the backend")
-        lost = told["servers"][0]["drives"][1]
-        equal(lost["state"], "offline", "the drive")
-        equal("totalspace" in lost, False, "nobody knows how much room there was")
-        equal(lost["uuid"] in json.dumps(identity), True, "which one it is")
+        result = json.loads(admin(server).info())
+        assert_equal(pick(result["backend"], "onlineDisks", "offlineDisks"), (3, 1), "the backend")
+        lost = result["servers"][0]["drives"][1]
+        assert_equal(lost["state"], "offline", "the drive")
+        assert_equal("totalspace" in lost, False, "capacity of an offline drive")
+        assert_equal(lost["uuid"] in json.dumps(identity), True, "drive ID")
 
 
-def test_buckets_are_counted_as_they_are_listed():
+def test_data_usage_matches_listings():
     with Server() as server:
         root, s3 = admin(server), server.client()
         plain, versioned, none = (server.bucket() for _ in range(3))
@@ -85,36 +87,36 @@ def test_buckets_are_counted_as_they_are_listed():
         s3.delete_object(Bucket=versioned, Key="k")
         size = 1 + 305 * KIB
 
-        def held(size, objects, versions, markers):
+        def usage(size, objects, versions, markers):
             return {"size": size, "objectsCount": objects, "versionsCount": versions, "deleteMarkersCount": markers}
 
-        wanted = {plain: held(size, 4, 0, 0), versioned: held(size + 4, 1, 5, 1), none: held(0, 0, 0, 0)}
-        soon(
+        expected = {plain: usage(size, 4, 0, 0), versioned: usage(size + 4, 1, 5, 1), none: usage(0, 0, 0, 0)}
+        wait_until(
             "every bucket is counted",
-            lambda: json.loads(root.get_data_usage_info()).get("bucketsUsageInfo") == wanted,
+            lambda: json.loads(root.get_data_usage_info()).get("bucketsUsageInfo") == expected,
             40,
         )
-        told = json.loads(root.info())
-        equal(
-            [told[name]["count"] for name in ("buckets", "objects", "versions", "deletemarkers")],
+        result = json.loads(root.info())
+        assert_equal(
+            [result[name]["count"] for name in ("buckets", "objects", "versions", "deletemarkers")],
             [3, 5, 5, 1],
             "all buckets together",
         )
-        equal(told["usage"]["size"], 2 * size + 4, "their bytes")
+        assert_equal(result["usage"]["size"], 2 * size + 4, "their bytes")
         s3.delete_object(Bucket=plain, Key="k3")
-        wanted[plain] = held(1 + 5 * KIB, 3, 0, 0)
-        soon(
-            "what was deleted counts no more",
-            lambda: json.loads(root.get_data_usage_info())["bucketsUsageInfo"] == wanted,
+        expected[plain] = usage(1 + 5 * KIB, 3, 0, 0)
+        wait_until(
+            "usage reflects the deletion",
+            lambda: json.loads(root.get_data_usage_info())["bucketsUsageInfo"] == expected,
             40,
         )
 
 
-def test_an_account_sees_what_is_its_own(server):
-    scenarios.an_account_sees_what_is_its_own(server)
+def test_account_info_lists_only_accessible_buckets(server):
+    scenarios.account_info_lists_only_accessible_buckets(server)
 
 
-def test_users_move_to_another_deployment():
+def test_iam_export_imports_into_another_deployment():
     with Server(drives=1) as old, Server(drives=1) as new:
         root, bucket = admin(old), old.bucket()
         new.client().create_bucket(Bucket=bucket)
@@ -122,35 +124,37 @@ def test_users_move_to_another_deployment():
         (alice, _), (bob, _) = new_user(old, home), new_user(old)
         root.group_add("readers", [bob])
         root.policy_set("readonly", group="readers")
-        made = json.loads(admin(old, alice, SECRET).add_service_account(name="backup"))["credentials"]
+        created = json.loads(admin(old, alice, SECRET).add_service_account(name="backup"))["credentials"]
         root.user_disable(bob)
-        packed = call(old, "GET", "export-iam")
-        told = call(new, "PUT", "import-iam-v2", packed)
-        equal(told["failed"], {}, "what failed")
-        equal(told["added"]["users"], sorted([alice, bob]), "the users")
-        for user, secret in [(alice, SECRET), (made["accessKey"], made["secretKey"])]:
+        packed = admin_request(old, "GET", "export-iam")
+        result = admin_request(new, "PUT", "import-iam-v2", packed)
+        assert_equal(result["failed"], {}, "failures")
+        assert_equal(result["added"]["users"], sorted([alice, bob]), "the users")
+        for user, secret in [(alice, SECRET), (created["accessKey"], created["secretKey"])]:
             new.client(user=user, secret=secret).put_object(Bucket=bucket, Key="k", Body=b"x")
-            refused("AccessDenied", new.client(user=user, secret=secret).get_object, Bucket=bucket, Key="k")
-        refused("InvalidAccessKeyId", new.client(user=bob, secret=SECRET).get_object, Bucket=bucket, Key="k")
+            assert_error("AccessDenied", new.client(user=user, secret=secret).get_object, Bucket=bucket, Key="k")
+        assert_error("InvalidAccessKeyId", new.client(user=bob, secret=SECRET).get_object, Bucket=bucket, Key="k")
         admin(new).user_enable(bob)
-        equal(
+        assert_equal(
             new.client(user=bob, secret=SECRET).get_object(Bucket=bucket, Key="k")["Body"].read(),
             b"x",
-            "what a group may",
+            "access through a group",
         )
-        equal(files(call(new, "GET", "export-iam")).keys(), files(packed).keys(), "the files")
+        assert_equal(files(admin_request(new, "GET", "export-iam")).keys(), files(packed).keys(), "the files")
 
 
-def test_users_of_a_minio_are_taken_in(server):
-    """An archive as MinIO writes it, with what has no meaning here."""
-    time_of = "2024-05-06T07:08:09.123456789Z"
+def test_minio_iam_archive_is_imported(server):
+    """The archive has MinIO's format, including unsupported entries."""
+    timestamp = "2024-05-06T07:08:09.123456789Z"
     documents = {
         "policies": {"from-minio": policy(statement("Allow", ["s3:ListAllMyBuckets"], "*"))},
         "users": {
             "from-minio": {"secretKey": "a-secret-of-minio", "status": "enabled"},
             "x": {"secretKey": "a-secret-of-minio", "status": "enabled"},
         },
-        "groups": {"from-minio": {"version": 1, "status": "enabled", "members": ["from-minio"], "updatedAt": time_of}},
+        "groups": {
+            "from-minio": {"version": 1, "status": "enabled", "members": ["from-minio"], "updatedAt": timestamp}
+        },
         "svcaccts": {
             "key-of-ldap": {
                 "parent": "uid=ann,dc=example",
@@ -165,31 +169,33 @@ def test_users_of_a_minio_are_taken_in(server):
                 "expiration": None,
             }
         },
-        "user_mappings": {"from-minio": {"version": 1, "policy": "from-minio", "updatedAt": time_of}},
+        "user_mappings": {"from-minio": {"version": 1, "policy": "from-minio", "updatedAt": timestamp}},
         "group_mappings": {},
         "stsuser_mappings": {
-            name: {"version": 1, "policy": "readwrite", "updatedAt": time_of}
+            name: {"version": 1, "policy": "readwrite", "updatedAt": timestamp}
             for name in ("uid=ann,dc=example", "guest-of-minio")
         },
     }
-    packed = archive({f"iam-assets/{name}.json": document for name, document in documents.items()})
-    told = call(server, "PUT", "import-iam-v2", packed)
-    given = [{"from-minio": ["from-minio"]}, {"uid=ann,dc=example": ["readwrite"]}]
-    equal(
-        told["added"],
-        {"policies": ["from-minio"], "users": ["from-minio"], "groups": ["from-minio"], "userPolicies": given},
-        "what is here",
+    packed = build_zip({f"iam-assets/{name}.json": document for name, document in documents.items()})
+    result = admin_request(server, "PUT", "import-iam-v2", packed)
+    mappings = [{"from-minio": ["from-minio"]}, {"uid=ann,dc=example": ["readwrite"]}]
+    assert_equal(
+        result["added"],
+        {"policies": ["from-minio"], "users": ["from-minio"], "groups": ["from-minio"], "userPolicies": mappings},
+        "added entries",
     )
-    equal(told["skipped"], {"stsPolicies": [{"guest-of-minio": ["readwrite"]}]}, "what has no meaning")
-    equal(
-        {kind: [entry["name"] for entry in entries] for kind, entries in told["failed"].items()},
+    assert_equal(result["skipped"], {"stsPolicies": [{"guest-of-minio": ["readwrite"]}]}, "skipped entries")
+    assert_equal(
+        {kind: [entry["name"] for entry in entries] for kind, entries in result["failed"].items()},
         {"users": ["x"], "serviceAccounts": ["key-of-ldap"]},
-        "what failed",
+        "failures",
     )
     server.client(user="from-minio", secret="a-secret-of-minio").list_buckets()
-    equal(call(server, "PUT", "import-iam", packed, code=400)["Code"], "XMinioAdminInvalidAccessKey", "the old way")
+    assert_equal(
+        admin_request(server, "PUT", "import-iam", packed, code=400)["Code"], "XMinioAdminInvalidAccessKey", "v1 import"
+    )
     for junk in (b"", b"no archive", packed[:100]):
-        equal(call(server, "PUT", "import-iam", junk, code=400)["Code"], "InvalidRequest", "junk")
+        assert_equal(admin_request(server, "PUT", "import-iam", junk, code=400)["Code"], "InvalidRequest", "junk")
 
 
 def test_bucket_import_reports_every_setting_that_it_drops(server):
@@ -202,22 +208,24 @@ def test_bucket_import_reports_every_setting_that_it_drops(server):
         "partial/versioning.xml": b"<VersioningConfiguration><Status>Enabled</Status>"
         b"<ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes></VersioningConfiguration>",
     }
-    report = call(server, "PUT", "import-bucket-metadata", archive(settings))["buckets"]
+    report = admin_request(server, "PUT", "import-bucket-metadata", build_zip(settings))["buckets"]
     assert report["complete"] == {}
     for reason in ("remoteTargets: ", "replication: ", "unknown.xml: ", "versioning: Excluded prefixes"):
         assert reason in report["partial"]["error"]
     assert server.client().get_bucket_versioning(Bucket="partial")["Status"] == "Enabled"
 
 
-def test_settings_of_buckets_move_to_another_deployment():
+def test_bucket_metadata_imports_into_another_deployment():
     with Server(drives=1) as old, Server(drives=1) as new:
         s3, one, _other = old.client(), old.bucket(), old.bucket()
         public = policy({**statement("Allow", ["s3:GetObject"], f"{one}/*"), "Principal": "*"})
         s3.put_bucket_policy(Bucket=one, Policy=json.dumps(public))
         s3.put_bucket_tagging(Bucket=one, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
         s3.put_bucket_versioning(Bucket=one, VersioningConfiguration={"Status": "Enabled"})
-        packed = files(call(old, "GET", "export-bucket-metadata"))
-        equal(set(packed), {f"{one}/{name}" for name in ("policy.json", "tagging.xml", "versioning.xml")}, "the files")
+        packed = files(admin_request(old, "GET", "export-bucket-metadata"))
+        assert_equal(
+            set(packed), {f"{one}/{name}" for name in ("policy.json", "tagging.xml", "versioning.xml")}, "the files"
+        )
         packed[f"{one}/lifecycle.xml"] = b"<LifecycleConfiguration/>"
         packed[f"{one}/notification.xml"] = (
             b'<NotificationConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"></NotificationConfiguration>'
@@ -229,35 +237,39 @@ def test_settings_of_buckets_move_to_another_deployment():
             b"<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms</SSEAlgorithm>"
             b"<KMSMasterKeyID>theirs</KMSMasterKeyID></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
         )
-        told = call(new, "PUT", "import-bucket-metadata", archive(packed))["buckets"]
-        told, sealed = told[one], told["sealed"]
-        equal(told.pop("error"), "lifecycle: Buckets have no such setting yet.", "the reason that mc prints")
-        equal(
-            (sealed["notification"]["isSet"], sealed["sse"]["isSet"], "the key theirs" in sealed["sse"]["error"]),
+        result = admin_request(new, "PUT", "import-bucket-metadata", build_zip(packed))["buckets"]
+        result, encrypted = result[one], result["sealed"]
+        assert_equal(result.pop("error"), "lifecycle: Buckets have no such setting yet.", "the reason that mc prints")
+        assert_equal(
+            (
+                encrypted["notification"]["isSet"],
+                encrypted["sse"]["isSet"],
+                "the key theirs" in encrypted["sse"]["error"],
+            ),
             (False, True, True),
-            "what cannot be had",
+            "unsupported settings",
         )
-        equal(
-            {name: done["isSet"] for name, done in told.items()},
+        assert_equal(
+            {name: done["isSet"] for name, done in result.items()},
             {"policy": True, "tagging": True, "versioning": True, "lifecycle": False},
-            "what is set",
+            "applied settings",
         )
         s3 = new.client()
-        equal(json.loads(s3.get_bucket_policy(Bucket=one)["Policy"]), public, "the policy")
-        equal(s3.get_bucket_tagging(Bucket=one)["TagSet"], [{"Key": "a", "Value": "b"}], "the tags")
-        equal(s3.get_bucket_versioning(Bucket=one)["Status"], "Enabled", "the versioning")
-        equal(
-            call(old, "GET", "export-bucket-metadata", query="bucket=none", code=404)["Code"],
+        assert_equal(json.loads(s3.get_bucket_policy(Bucket=one)["Policy"]), public, "the policy")
+        assert_equal(s3.get_bucket_tagging(Bucket=one)["TagSet"], [{"Key": "a", "Value": "b"}], "the tags")
+        assert_equal(s3.get_bucket_versioning(Bucket=one)["Status"], "Enabled", "the versioning")
+        assert_equal(
+            admin_request(old, "GET", "export-bucket-metadata", query="bucket=none", code=404)["Code"],
             "NoSuchBucket",
             "another bucket",
         )
 
 
-def test_keys_of_many_are_listed_at_once(server):
-    scenarios.keys_of_many_are_listed_at_once(server)
+def test_access_keys_are_listed_in_bulk(server):
+    scenarios.access_keys_are_listed_in_bulk(server)
 
 
-def test_an_operator_has_a_bucket_healed():
+def test_heal_job_repairs_a_bucket():
     with Server() as server:
         s3, bucket = server.client(), server.bucket()
         for number in range(20):
@@ -268,7 +280,7 @@ def test_an_operator_has_a_bucket_healed():
 
         def heal(path, code=200, **query):
             options = json.dumps({"recursive": True, "scanMode": 2}).encode()
-            return call(
+            return admin_request(
                 server,
                 "POST",
                 f"heal/{path}",
@@ -277,32 +289,40 @@ def test_an_operator_has_a_bucket_healed():
                 code,
             )
 
-        begun, items = heal(f"{bucket}/a b/"), []
+        job, items = heal(f"{bucket}/a b/"), []
 
-        def ended():
-            told = heal(f"{bucket}/a b/", clientToken=begun["clientToken"])
-            items.extend(told["items"])
-            return told["summary"] == "finished"
+        def is_finished():
+            result = heal(f"{bucket}/a b/", clientToken=job["clientToken"])
+            items.extend(result["items"])
+            return result["summary"] == "finished"
 
-        soon("all is healed", ended, 60)
+        wait_until("all is healed", is_finished, 60)
 
-        def well(item, when):
+        def healthy_drives(item, when):
             return [drive["state"] for drive in item[when]["drives"]].count("ok")
 
-        equal([item["object"] for item in items], [f"a b/{number:02}" for number in range(20)], "the keys")
-        equal({(well(item, "before"), well(item, "after")) for item in items}, {(3, 4)}, "drives that have them")
-        equal(heal("", code=400, clientToken="none")["Code"], "XMinioHealNoSuchProcess", "another token")
-        equal(heal("none", code=404)["Code"], "NoSuchBucket", "another bucket")
-        equal(len(call(server, "POST", "background-heal/status")["sets"][0]["disks"]), 4, "what heals by itself")
+        assert_equal([item["object"] for item in items], [f"a b/{number:02}" for number in range(20)], "the keys")
+        assert_equal(
+            {(healthy_drives(item, "before"), healthy_drives(item, "after")) for item in items},
+            {(3, 4)},
+            "healthy drives",
+        )
+        assert_equal(heal("", code=400, clientToken="none")["Code"], "XMinioHealNoSuchProcess", "another token")
+        assert_equal(heal("none", code=404)["Code"], "NoSuchBucket", "another bucket")
+        assert_equal(
+            len(admin_request(server, "POST", "background-heal/status")["sets"][0]["disks"]),
+            4,
+            "background heal status",
+        )
 
 
-def test_an_operator_lets_clients_wait_and_restarts_the_server():
+def test_service_freezes_restarts_and_stops():
     with Server() as server:
         root, bucket = admin(server), server.bucket()
-        equal(
-            call(server, "POST", "service", query="action=freeze&type=2"),
+        assert_equal(
+            admin_request(server, "POST", "service", query="action=freeze&type=2"),
             {"action": "freeze", "dryRun": False, "results": [{"host": server.address}]},
-            "what is told",
+            "reported value",
         )
         done = []
         writer = threading.Thread(
@@ -310,13 +330,17 @@ def test_an_operator_lets_clients_wait_and_restarts_the_server():
         )
         writer.start()
         time.sleep(1)
-        equal(done, [], "while it is frozen")
-        call(server, "POST", "service", query="action=unfreeze")
+        assert_equal(done, [], "while it is frozen")
+        admin_request(server, "POST", "service", query="action=unfreeze")
         writer.join(20)
-        equal(len(done), 1, "afterwards")
+        assert_equal(len(done), 1, "afterwards")
         process, started = server.process.pid, json.loads(root.info())["servers"][0]["uptime"]
         time.sleep(1)
-        equal(call(server, "POST", "service", query="action=restart&type=2&dry-run=true")["dryRun"], True, "only asked")
+        assert_equal(
+            admin_request(server, "POST", "service", query="action=restart&type=2&dry-run=true")["dryRun"],
+            True,
+            "dry run",
+        )
         root.service_restart()
 
         def restarted():
@@ -325,52 +349,60 @@ def test_an_operator_lets_clients_wait_and_restarts_the_server():
             except Exception:
                 return False
 
-        soon("it serves again", restarted, 30)
-        equal((server.process.poll(), server.process.pid), (None, process), "the process")
-        equal(server.client().get_object(Bucket=bucket, Key="k")["Body"].read(), b"x", "what is stored")
+        wait_until("it serves again", restarted, 30)
+        assert_equal((server.process.poll(), server.process.pid), (None, process), "the process")
+        assert_equal(server.client().get_object(Bucket=bucket, Key="k")["Body"].read(), b"x", "stored content")
         root.service_stop()
-        equal(server.process.wait(30), 0, "the exit code")
+        assert_equal(server.process.wait(30), 0, "the exit code")
 
 
-def test_an_operator_sees_what_is_changed(server):
-    equal(json.loads(admin(server).top_locks()), [], "while nobody changes anything")
-    equal(call(server, "GET", "top/locks", query="count=x", code=400)["Code"], "XMinioAdminInvalidArgument", "a number")
-    equal(
-        call(server, "POST", "service", query="action=explode", code=400)["Code"],
+def test_top_locks_is_empty_when_idle_and_arguments_are_validated(server):
+    assert_equal(json.loads(admin(server).top_locks()), [], "locks while idle")
+    assert_equal(
+        admin_request(server, "GET", "top/locks", query="count=x", code=400)["Code"],
+        "XMinioAdminInvalidArgument",
+        "a number",
+    )
+    assert_equal(
+        admin_request(server, "POST", "service", query="action=explode", code=400)["Code"],
         "XMinioAdminInvalidArgument",
         "an action",
     )
 
 
-def test_pools_are_emptied_through_the_admin_api():
+def test_admin_api_decommissions_a_pool():
     with Server(pools=(2, 2)) as server:
         s3, bucket = server.client(), server.bucket()
         for number in range(30):
             s3.put_object(Bucket=bucket, Key=f"{number}", Body=body(number, 2 * KIB))
-        pools = call(server, "GET", "pools/list")
-        equal([pool["cmdline"] for pool in pools], [str(named) for named in server.named], "the pools")
-        named = server.named[1].replace("{", "%7B").replace("}", "%7D").replace("/", "%2F")
-        equal(
-            call(server, "POST", "pools/decommission", query="pool=none", code=400)["Code"],
+        pools = admin_request(server, "GET", "pools/list")
+        assert_equal(
+            [pool["cmdline"] for pool in pools], [str(pool_arg) for pool_arg in server.drive_args], "the pools"
+        )
+        pool_arg = server.drive_args[1].replace("{", "%7B").replace("}", "%7D").replace("/", "%2F")
+        assert_equal(
+            admin_request(server, "POST", "pools/decommission", query="pool=none", code=400)["Code"],
             "XMinioAdminInvalidArgument",
             "another pool",
         )
-        call(server, "POST", "pools/decommission", query=f"pool={named}")
-        soon(
+        admin_request(server, "POST", "pools/decommission", query=f"pool={pool_arg}")
+        wait_until(
             "it is empty",
-            lambda: call(server, "GET", "pools/status", query=f"pool={named}")["decommissionInfo"]["complete"],
+            lambda: admin_request(server, "GET", "pools/status", query=f"pool={pool_arg}")["decommissionInfo"][
+                "complete"
+            ],
             60,
         )
-        equal(
-            call(server, "POST", "pools/decommission", query="pool=0", code=400)["Code"],
+        assert_equal(
+            admin_request(server, "POST", "pools/decommission", query="pool=0", code=400)["Code"],
             "XMinioAdminInvalidArgument",
             "the last pool",
         )
-        equal(len(s3.list_objects_v2(Bucket=bucket)["Contents"]), 30, "the objects")
-        call(server, "POST", "pools/cancel", query=f"pool={named}")
-        call(server, "POST", "rebalance/start")
-        soon(
+        assert_equal(len(s3.list_objects_v2(Bucket=bucket)["Contents"]), 30, "the objects")
+        admin_request(server, "POST", "pools/cancel", query=f"pool={pool_arg}")
+        admin_request(server, "POST", "rebalance/start")
+        wait_until(
             "objects are spread",
-            lambda: call(server, "GET", "rebalance/status")["pools"][0]["status"] == "Completed",
+            lambda: admin_request(server, "GET", "rebalance/status")["pools"][0]["status"] == "Completed",
             60,
         )

@@ -1,4 +1,4 @@
-"""What the server says of itself: logs without secrets, ids that lead to requests, metrics that are true."""
+"""Logs contain request IDs and no secrets, and metrics are accurate."""
 
 import base64
 import contextlib
@@ -12,11 +12,24 @@ import time
 
 from botocore.exceptions import BotoCoreError
 
-from harness import BINARY, MIB, NO_RETRIES, PASSWORD, USER, Server, body, equal, free_port, shard_files, sign, soon
+from harness import (
+    BINARY,
+    MIB,
+    NO_RETRIES,
+    PASSWORD,
+    USER,
+    Server,
+    assert_equal,
+    body,
+    free_port,
+    shard_files,
+    sign,
+    wait_until,
+)
 
 
 def lines(server):
-    """The log's lines as JSON; the banner is not of it."""
+    """Parses the JSON log lines, skipping the banner."""
     return [json.loads(line) for line in server.log.read_text().splitlines() if line.startswith("{")]
 
 
@@ -26,19 +39,19 @@ def test_logs_are_json_and_hold_no_secret():
         bucket = server.bucket(s3)
         s3.put_object(Bucket=bucket, Key="k", Body=b"the body itself")
         url = s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"}, 60)
-        equal(server.plain("GET", url.removeprefix(server.endpoint))[0], 200, "presigned")
+        assert_equal(server.raw_request("GET", url.removeprefix(server.endpoint))[0], 200, "presigned")
         signed = sign("GET", server.address, f"/{bucket}", "", {}, b"")
-        equal(server.plain("GET", f"/{bucket}", headers=signed)[0], 200, "signed")
-        server.plain(
+        assert_equal(server.raw_request("GET", f"/{bucket}", headers=signed)[0], 200, "signed")
+        server.raw_request(
             "GET", f"/{bucket}", headers={**signed, "authorization": f"AWS4-HMAC-SHA256 Credential={PASSWORD}"}
         )
-        server.plain("GET", "/minio/v2/metrics/cluster", headers={"authorization": "Bearer a-token-of-somebody"})
+        server.raw_request("GET", "/minio/v2/metrics/cluster", headers={"authorization": "Bearer a-token-of-somebody"})
         server.stop()
         text = server.log.read_text()
         if len(lines(server)) != len(text.splitlines()):
             raise AssertionError("with --json and --quiet every line is JSON")
         levels = {line["level"] for line in lines(server)}
-        equal("TRACE" in levels, True, f"everything was logged: {levels}")
+        assert_equal("TRACE" in levels, True, f"everything was logged: {levels}")
         secrets = {
             "the password": PASSWORD,
             "a signature": signed["authorization"].rpartition("=")[2],
@@ -47,21 +60,23 @@ def test_logs_are_json_and_hold_no_secret():
             "a body": "the body itself",
             "the password in base64": base64.b64encode(PASSWORD.encode()).decode(),
         }
-        for what, secret in secrets.items():
-            equal(secret in text, False, f"{what} is in the log")
+        for label, secret in secrets.items():
+            assert_equal(secret in text, False, f"{label} is in the log")
 
 
-def test_an_answers_id_leads_to_its_log_lines():
+def test_request_id_appears_in_log_lines():
     with Server(flags=["--json"], variables={"SARSEN_LOG": "s3=warn"}) as server:
         s3 = server.client(**NO_RETRIES)
         bucket = server.bucket(s3)
         for drive in server.drives[:2]:
             shutil.rmtree(drive)
-        status, headers, text = server.signed("PUT", f"/{bucket}/k", body("id", MIB))
-        equal(status, 503, f"two drives of four are gone: {text}")
-        told = [line for line in lines(server) if line.get("span", {}).get("request_id") == headers["x-amz-request-id"]]
-        equal(
-            [line["message"] for line in told if line["level"] == "WARN"][-1:],
+        status, headers, text = server.signed_request("PUT", f"/{bucket}/k", body("id", MIB))
+        assert_equal(status, 503, f"two drives of four are gone: {text}")
+        matching = [
+            line for line in lines(server) if line.get("span", {}).get("request_id") == headers["x-amz-request-id"]
+        ]
+        assert_equal(
+            [line["message"] for line in matching if line["level"] == "WARN"][-1:],
             ["a request was not served"],
             "the line of this request",
         )
@@ -82,19 +97,19 @@ def token(user=USER, secret=PASSWORD, seconds=60):
 
 
 def metrics(server, section="cluster"):
-    status, headers, text = server.plain(
+    status, headers, text = server.raw_request(
         "GET", f"/minio/v2/metrics/{section}", headers={"authorization": f"Bearer {token()}"}
     )
-    equal((status, headers["content-type"].split(";")[0]), (200, "text/plain"), section)
+    assert_equal((status, headers["content-type"].split(";")[0]), (200, "text/plain"), section)
     found = re.findall(r"^(\w+)(?:\{(.*?)\})? (\S+)$", text.decode(), re.MULTILINE)
     return {(name, re.sub(r',?server="[^"]*"', "", labels)): float(value) for name, labels, value in found}
 
 
-def test_metrics_say_what_is_there_and_what_is_lost():
+def test_metrics_report_capacity_and_offline_drives():
     with Server() as server:
         for wrong in (token(secret="wrong"), token(user="nobody"), token(seconds=-60), "x.y.z"):
-            equal(
-                server.plain("GET", "/minio/v2/metrics/cluster", headers={"authorization": f"Bearer {wrong}"})[0],
+            assert_equal(
+                server.raw_request("GET", "/minio/v2/metrics/cluster", headers={"authorization": f"Bearer {wrong}"})[0],
                 403,
                 wrong,
             )
@@ -110,9 +125,9 @@ def test_metrics_say_what_is_there_and_what_is_lost():
             "minio_cluster_health_status": 1,
             "minio_cluster_nodes_online_total": 1,
         }
-        equal({name: page[name, ""] for name in want}, want, "all is well")
-        equal(page["minio_s3_requests_total", 'api="putobject"'], 1, "requests")
-        equal(
+        assert_equal({name: page[name, ""] for name in want}, want, "healthy server")
+        assert_equal(page["minio_s3_requests_total", 'api="putobject"'], 1, "requests")
+        assert_equal(
             page["minio_cluster_capacity_usable_total_bytes", ""] * 2,
             page["minio_cluster_capacity_raw_total_bytes", ""],
             "half is parity",
@@ -121,48 +136,48 @@ def test_metrics_say_what_is_there_and_what_is_lost():
         shutil.rmtree(server.drives[3])
         server.start()
         page = metrics(server)
-        equal(
-            [page[f"minio_cluster_drive_{what}", ""] for what in ("total", "online_total", "offline_total")],
+        assert_equal(
+            [page[f"minio_cluster_drive_{label}", ""] for label in ("total", "online_total", "offline_total")],
             [4, 3, 1],
             "a drive lost while stopped",
         )
         one_set = 'pool="0",set="0"'
-        equal(
+        assert_equal(
             [
-                page[f"minio_cluster_health_erasure_set_{what}", one_set]
-                for what in ("online_drives", "read_quorum", "write_quorum", "status")
+                page[f"minio_cluster_health_erasure_set_{label}", one_set]
+                for label in ("online_drives", "read_quorum", "write_quorum", "status")
             ],
             [3, 2, 3, 1],
             "its set",
         )
         node = metrics(server, "node")
-        equal(
+        assert_equal(
             [node["sarsen_node_drive_online", f'drive="{drive}"'] for drive in server.drives],
             [1, 1, 1, 0],
             "drive by drive",
         )
-        equal(node["minio_node_process_resident_memory_bytes", ""] > MIB, True, "memory")
+        assert_equal(node["minio_node_process_resident_memory_bytes", ""] > MIB, True, "memory")
 
 
-def test_credentials_that_were_made_are_shown_once_and_kept():
+def test_generated_credentials_are_printed_once_and_persist():
     with Server(variables={"SARSEN_ROOT_USER": "", "SARSEN_ROOT_PASSWORD": "", "SARSEN_DEV": "off"}) as server:
         text = server.log.read_text()
         user, password = (
             re.search(rf"^{name} +(\S+)$", text, re.MULTILINE)[1] for name in ("Root user", "Root password")
         )
-        equal(text.count(password), 1, "the password is shown once")
+        assert_equal(text.count(password), 1, "the password is shown once")
         bucket = server.bucket(server.client(user=user, secret=password))
         server.stop()
         server.start()
-        equal(server.log.read_text().count(password), 1, "and never again")
+        assert_equal(server.log.read_text().count(password), 1, "and never again")
         found = server.client(user=user, secret=password).list_buckets()["Buckets"]
-        equal([item["Name"] for item in found], [bucket], "it is kept")
+        assert_equal([item["Name"] for item in found], [bucket], "it is kept")
 
 
-def test_a_second_server_on_the_same_drives_is_refused():
+def test_second_server_on_the_same_drives_is_rejected():
     with Server() as server:
         command = [BINARY, "server", "--quiet", "--address", f"127.0.0.1:{free_port()}", *server.drives]
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             env={"HOME": str(server.home), "SARSEN_DEV": "on", "SARSEN_LOG": "off"},
             capture_output=True,
@@ -171,20 +186,24 @@ def test_a_second_server_on_the_same_drives_is_refused():
         )
         first = server.drives[0]
         line = f"sarsen: pool 0, set 0: 0 of 4 drives can be used, and reading needs 2 ({first}: in use by another process)\n"
-        equal((done.returncode, done.stdout, done.stderr), (1, "", line), "the second server")
-        equal(server.client().list_buckets()["Buckets"], [], "the first goes on")
+        assert_equal((result.returncode, result.stdout, result.stderr), (1, "", line), "the second server")
+        assert_equal(server.client().list_buckets()["Buckets"], [], "the first server still responds")
 
 
-def test_metrics_say_what_buckets_hold_and_count_a_download_that_breaks_off():
+def test_metrics_report_bucket_usage_and_aborted_downloads():
     with Server() as server:
         s3, bucket = server.client(**NO_RETRIES), server.bucket()
         s3.put_object(Bucket=bucket, Key="k", Body=body("long", 24 * MIB))
-        soon("it is counted", lambda: metrics(server).get(("minio_cluster_usage_total_bytes", "")) == 24 * MIB, 40)
-        equal(metrics(server, "bucket")["minio_bucket_usage_object_total", f'bucket="{bucket}"'], 1, "objects")
+        wait_until(
+            "the metric is updated",
+            lambda: metrics(server).get(("minio_cluster_usage_total_bytes", "")) == 24 * MIB,
+            40,
+        )
+        assert_equal(metrics(server, "bucket")["minio_bucket_usage_object_total", f'bucket="{bucket}"'], 1, "objects")
         for path, size in shard_files(*server.drives).items():
             with open(path, "r+b") as file:
                 file.seek(size - 100)
                 file.write(bytes(50))
         with contextlib.suppress(BotoCoreError):
             s3.get_object(Bucket=bucket, Key="k")["Body"].read()
-        equal(metrics(server)["minio_s3_requests_5xx_errors_total", 'api="getobject"'], 1, "errors")
+        assert_equal(metrics(server)["minio_s3_requests_5xx_errors_total", 'api="getobject"'], 1, "errors")

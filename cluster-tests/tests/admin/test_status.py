@@ -6,29 +6,29 @@ import subprocess
 
 import pytest
 
-from harness import BINARY, MIB, PASSWORD, USER, Server, free_port, refused, soon
-from harness.admin_api import call
+from harness import BINARY, MIB, PASSWORD, USER, Server, assert_error, free_port, wait_until
+from harness.admin_api import admin_request
 from harness.cli import client
 from harness.cluster.lab import Lab
-from harness.cluster.state import ledger
-from harness.healing import PUBLIC
-from harness.iam import admin, key_of, new_user
-from harness.mounts import disks, logged, run, status_of, store
+from harness.cluster.state import run_state_command
+from harness.healing import PUBLIC_METRICS
+from harness.iam import admin, new_service_account, new_user
+from harness.mounts import logged, run, server_with_disks, status_of, store
 from harness.sts import assume
 
 DEADLINE = 90
 
 
 def wait_for_log(server, text):
-    soon(f"the log contains {text!r}", lambda: logged(server, text), DEADLINE)
+    wait_until(f"the log contains {text!r}", lambda: logged(server, text), DEADLINE)
 
 
 def wait_for_probe(server, status, reason=""):
     def matches():
-        got, headers, _ = server.plain("GET", "/minio/health/cluster")
+        got, headers, _ = server.raw_request("GET", "/minio/health/cluster")
         return got == status and reason in headers.get("x-sarsen-write-error", "")
 
-    soon(f"the cluster probe returns {status} {reason}", matches, DEADLINE)
+    wait_until(f"the cluster probe returns {status} {reason}", matches, DEADLINE)
 
 
 def sarsen(directory, *arguments):
@@ -39,9 +39,9 @@ def sarsen(directory, *arguments):
 
 
 def startup_error(directory, *arguments):
-    done = sarsen(directory, "server", "--address", "127.0.0.1:0", *arguments)
-    assert done.returncode == 1
-    return done.stderr
+    result = sarsen(directory, "server", "--address", "127.0.0.1:0", *arguments)
+    assert result.returncode == 1
+    return result.stderr
 
 
 def test_missing_scheme_or_certificate_directory_stops_the_start(tmp_path):
@@ -61,7 +61,7 @@ def test_cluster_probe_fails_while_frozen():
         mc = client(server)
         mc("admin", "service", "freeze", "mycluster1")
         wait_for_probe(server, 503, "frozen")
-        assert server.plain("GET", "/minio/health/cluster/read")[0] == 503
+        assert server.raw_request("GET", "/minio/health/cluster/read")[0] == 503
         assert "Writes: unavailable" in mc("admin", "info", "mycluster1")
         mc("admin", "service", "unfreeze", "mycluster1")
         wait_for_probe(server, 200)
@@ -70,13 +70,13 @@ def test_cluster_probe_fails_while_frozen():
 def test_cluster_probe_fails_without_the_key_server():
     vault = {"ENDPOINT": f"https://127.0.0.1:{free_port()}", "TOKEN": "unused", "KEY_NAME": "main"}
     with Server(drives=1, variables={f"SARSEN_KMS_VAULT_{name}": value for name, value in vault.items()}) as server:
-        assert server.signed("PUT", f"/{server.bucket()}/key", b"x")[0] == 503
+        assert server.signed_request("PUT", f"/{server.bucket()}/key", b"x")[0] == 503
         wait_for_probe(server, 503, "encryption key")
 
 
 @pytest.mark.root
 def test_filling_drives_warn_and_then_fail_the_cluster_probe():
-    with disks(2, "320M", "mkfs.ext4 -q -m 25") as server, server:
+    with server_with_disks(2, "320M", "mkfs.ext4 -q -m 25") as server, server:
         bucket, mc = server.bucket(), client(server)
 
         def fill(name, free_bytes):
@@ -86,10 +86,10 @@ def test_filling_drives_warn_and_then_fail_the_cluster_probe():
 
         def used_space_matches_df():
             stat = os.statvfs(server.drives[0])
-            reported = call(server, "GET", "info")["servers"][0]["drives"][0]["usedspace"]
+            reported = admin_request(server, "GET", "info")["servers"][0]["drives"][0]["usedspace"]
             return abs(reported - (stat.f_blocks - stat.f_bfree) * stat.f_frsize) < MIB
 
-        soon("reserved blocks do not count as used", used_space_matches_df, DEADLINE)
+        wait_until("reserved blocks do not count as used", used_space_matches_df, DEADLINE)
         assert not logged(server, "drive is full")
         fill("most", 14 * MIB)
         wait_for_log(server, "drive is nearly full")
@@ -108,10 +108,10 @@ def test_filling_drives_warn_and_then_fail_the_cluster_probe():
 
 
 @pytest.mark.root
-def test_file_system_too_small_for_its_drives_is_refused():
-    with disks(1, "128M", "mkfs.ext4 -q") as server:
+def test_file_system_too_small_for_its_drives_is_rejected():
+    with server_with_disks(1, "128M", "mkfs.ext4 -q") as server:
         assert "too small" in startup_error(server.home, f"{server.drives[0]}/d{{1...2}}")
-        server.named = server.drives[:1]
+        server.drive_args = server.drives[:1]
         with server:
             store(server.client(), server.bucket(), "fits", 2)
 
@@ -127,7 +127,7 @@ def test_node_replacement_is_logged_without_errors_or_early_success():
         for node in lab.nodes:
             node.log.write_text("")
         wait_for_log(first, f"node {last.address} is offline")
-        soon(
+        wait_until(
             "no failure is tolerated",
             lambda: "Writes: 0 drives or 0 nodes" in mc("admin", "info", "mycluster1"),
             DEADLINE,
@@ -164,7 +164,7 @@ def test_two_nodes_warn_and_point_to_recovery():
         for node in lab.nodes:
             node.stop()
             assert not logged(node, "ERROR")
-        ledger(first, "recover")
+        run_state_command(first, "recover")
         lab.start()
         wait_for_probe(first, 200)
 
@@ -174,7 +174,7 @@ def test_cluster_probe_fails_when_voters_cannot_write_the_raft_log():
     with Lab(3, 2) as lab:
         first, *others = lab.start().nodes
         bucket, mc = first.bucket(), client(first)
-        lab.healed()
+        lab.wait_healed()
         for node in others:
             node.drives[0].rename(node.home / "removed")
         wait_for_probe(first, 503, "Raft")
@@ -193,7 +193,7 @@ def test_banner_and_backup_name_the_location_of_the_secret(tmp_path):
 def test_root_access_off_rejects_root_and_its_derived_credentials():
     with Server(drives=1) as server:
         _, user = new_user(server, "consoleAdmin")
-        name, secret = key_of(admin(server))
+        name, secret = new_service_account(admin(server))
         roots = [server.client(), server.client(user=name, secret=secret), server.client(**assume(server))]
         mc = client(server)
         server.stop()
@@ -201,9 +201,9 @@ def test_root_access_off_rejects_root_and_its_derived_credentials():
         server.start()
         user.list_buckets()
         for root in roots:
-            refused("InvalidAccessKeyId", root.list_buckets)
-        call(server, "GET", "info", code=403)
-        assert mc.ended("admin", "prometheus", "metrics", "mycluster1")[0] != 0
+            assert_error("InvalidAccessKeyId", root.list_buckets)
+        admin_request(server, "GET", "info", code=403)
+        assert mc.run("admin", "prometheus", "metrics", "mycluster1")[0] != 0
         assert "root access is disabled" in sarsen(server.home, "pool", "rebalance", server.address).stderr
         assert "on the drives" in sarsen(server.home, "ledger", "backup", server.address, "backup").stdout
         server.stop()
@@ -214,17 +214,17 @@ def test_root_access_off_rejects_root_and_its_derived_credentials():
 
 
 def test_metrics_v3_requires_a_token(server):
-    assert server.plain("GET", "/minio/metrics/v3")[0] == 403
+    assert server.raw_request("GET", "/minio/metrics/v3")[0] == 403
     page = client(server)("admin", "prometheus", "metrics", "mycluster1", "system", "--api-version", "v3")
     assert "minio_system_drive_count" in page and "minio_cluster" not in page
 
 
 def test_metrics_v3_serves_groups_and_drive_latency():
-    with Server(drives=1, variables=PUBLIC) as server:
+    with Server(drives=1, variables=PUBLIC_METRICS) as server:
         store(server.client(), server.bucket(), "object", 2)
 
         def scrape(path):
-            status, _, page = server.plain("GET", f"/minio/metrics/v3{path}")
+            status, _, page = server.raw_request("GET", f"/minio/metrics/v3{path}")
             lines = re.sub(r',?server="[^"]*"', "", page.decode()).splitlines()
             samples = [line.rsplit(" ", 1) for line in lines if not line.startswith("#")]
             assert (status, len(samples)) == (200, len(dict(samples)))
@@ -239,4 +239,4 @@ def test_metrics_v3_serves_groups_and_drive_latency():
         position = 'pool_index="0",set_index="0",drive_index="0"'
         assert scrape("/system/")[f"minio_system_drive_api_latency_micros{{{labels},{position}}}"] > 0
         assert server.sample("node", f"minio_node_drive_latency_us{{{labels}") > 0
-        assert server.plain("GET", "/minio/metrics/v3/sys")[0] == 404
+        assert server.raw_request("GET", "/minio/metrics/v3/sys")[0] == 404

@@ -1,16 +1,16 @@
-"""The client against S3 as moto emulates AWS's, which verifies signatures; boto3 says what came of it."""
+"""Runs the client against moto's S3 with signature verification, and checks the results with boto3."""
 
 import json
 
 import boto3
 
-from harness import MIB, body, equal, read_tree, same_tree
+from harness import MIB, assert_equal, assert_same_tree, body, read_tree
 from harness.cli import Client
 from harness.key_servers import Moto
 
 REGION, BUCKET = "eu-west-1", "bucket"
-# Asked for CRC32C, moto without the package of that name gives a CRC32, which the client rightly takes for damage.
-SUM = "--checksum=CRC32"
+# Without the crc32c package, moto returns a CRC32 for CRC32C, which the client reports as corruption.
+CHECKSUM_FLAG = "--checksum=CRC32"
 FILES = {"empty": b"", "a/b.txt": b"one\ntwo\n", "a/ü +&=.bin": body("aws", 1000), "large": body("aws", 16 * MIB + 1)}
 
 
@@ -27,7 +27,9 @@ class Aws(Moto):
         self.s3 = boto3.Session(*self.keys, region_name=REGION).client("s3", endpoint_url=self.url)
 
     def verify_after(self, requests):
-        equal(self.http.request("POST", f"{self.url}/moto-api/reset-auth", body=requests).status, 200, "moto's switch")
+        assert_equal(
+            self.http.request("POST", f"{self.url}/moto-api/reset-auth", body=requests).status, 200, "moto's switch"
+        )
 
     def objects(self, prefix):
         keys = [found["Key"] for found in self.s3.list_objects_v2(Bucket=BUCKET, Prefix=prefix).get("Contents", [])]
@@ -35,24 +37,24 @@ class Aws(Moto):
 
 
 def single_objects(mc, aws):
-    mc.refused("SignatureDoesNotMatch", "alias", "set", "aws", aws.url, aws.keys[0], "a-wrong-secret")
+    mc.assert_fails("SignatureDoesNotMatch", "alias", "set", "aws", aws.url, aws.keys[0], "a-wrong-secret")
     mc("alias", "set", "aws", aws.url, *aws.keys)
     mc("mb", "--region", REGION, "--with-versioning", "aws/bucket")
-    equal(aws.s3.get_bucket_location(Bucket=BUCKET)["LocationConstraint"], REGION, "the region")
-    equal(aws.s3.get_bucket_versioning(Bucket=BUCKET)["Status"], "Enabled", "versioning")
+    assert_equal(aws.s3.get_bucket_location(Bucket=BUCKET)["LocationConstraint"], REGION, "the region")
+    assert_equal(aws.s3.get_bucket_versioning(Bucket=BUCKET)["Status"], "Enabled", "versioning")
     for data in FILES.values():
-        mc("pipe", SUM, "--attr", "colour=blue", "--enc-kms=aws/bucket=master", "aws/bucket/k", given=data)
+        mc("pipe", CHECKSUM_FLAG, "--attr", "colour=blue", "--enc-kms=aws/bucket=master", "aws/bucket/k", stdin=data)
         got = aws.s3.get_object(Bucket=BUCKET, Key="k")
-        equal(
+        assert_equal(
             (got["Body"].read(), got["Metadata"], got["SSEKMSKeyId"]),
             (data, {"colour": "blue"}, "master"),
             "what boto3 reads",
         )
-        equal(mc.raw("cat", "aws/bucket/k"), data, "what the client reads")
-        equal(mc.records("stat", "aws/bucket/k")[0]["etag"], got["ETag"].strip('"'), "the entity tag")
+        assert_equal(mc.raw("cat", "aws/bucket/k"), data, "what the client reads")
+        assert_equal(mc.records("stat", "aws/bucket/k")[0]["etag"], got["ETag"].strip('"'), "ETag")
     mc("tag", "set", "aws/bucket/k", "a=b")
-    equal(aws.s3.get_object_tagging(Bucket=BUCKET, Key="k")["TagSet"], [{"Key": "a", "Value": "b"}], "tags")
-    equal(
+    assert_equal(aws.s3.get_object_tagging(Bucket=BUCKET, Key="k")["TagSet"], [{"Key": "a", "Value": "b"}], "tags")
+    assert_equal(
         {record["versionId"] for record in mc.records("ls", "--versions", "aws/bucket")},
         {version["VersionId"] for version in aws.s3.list_object_versions(Bucket=BUCKET)["Versions"]},
         "versions",
@@ -63,20 +65,22 @@ def folders(mc, aws):
     (mc.home / "up/a").mkdir(parents=True)
     for name, data in FILES.items():
         (mc.home / "up" / name).write_bytes(data)
-    mc("cp", SUM, "--recursive", "up", "aws/bucket")
-    same_tree(aws.objects("up/"), FILES, "what went up")
-    equal([record["key"] for record in mc.records("ls", "--recursive", "aws/bucket/up/")], sorted(FILES), "the list")
+    mc("cp", CHECKSUM_FLAG, "--recursive", "up", "aws/bucket")
+    assert_same_tree(aws.objects("up/"), FILES, "uploaded files")
+    assert_equal(
+        [record["key"] for record in mc.records("ls", "--recursive", "aws/bucket/up/")], sorted(FILES), "the list"
+    )
     mc("mirror", "aws/bucket/up", "down")
-    same_tree(read_tree(mc.home / "down"), FILES, "what came down")
+    assert_same_tree(read_tree(mc.home / "down"), FILES, "downloaded files")
     mc("mv", "--recursive", "aws/bucket/up/", "aws/bucket/moved/")
-    same_tree(aws.objects("moved/"), FILES, "what was moved")
+    assert_same_tree(aws.objects("moved/"), FILES, "moved files")
     mc("rm", "--recursive", "--force", "aws/bucket/moved/")
-    equal(list(aws.objects("")), ["k"], "what is left")
+    assert_equal(list(aws.objects("")), ["k"], "remaining objects")
     mc("rb", "--force", "aws/bucket")
-    equal(aws.s3.list_buckets()["Buckets"], [], "buckets")
+    assert_equal(aws.s3.list_buckets()["Buckets"], [], "buckets")
 
 
-def test_the_client_works_against_an_emulator_of_aws(server):
+def test_client_works_against_an_emulator_of_aws(server):
     mc = Client(server)
     with Aws(mc.home) as aws:
         aws.verify_after("0")

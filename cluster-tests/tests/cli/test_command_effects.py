@@ -1,14 +1,14 @@
-"""Commands of the client, by what each node does as soon as they return. They run against one node and against several."""
+"""Client commands take effect before they return. The cluster tests run the same scenarios."""
 
 from harness import Server
-from harness.scenarios.cli import empty_a_pool_and_fill_it_again, give_commands
+from harness.scenarios.cli import check_command_effects, decommission_and_refill_pool
 
 
-def test_commands_count_as_soon_as_they_return():
+def test_commands_take_effect_immediately():
     with Server(drives=1) as server:
-        give_commands(server)
+        check_command_effects(server)
 
 
-def test_the_client_empties_a_pool_and_fills_it_again():
+def test_cli_decommissions_and_refills_a_pool():
     with Server(pools=(2, 2)) as server:
-        empty_a_pool_and_fill_it_again(server)
+        decommission_and_refill_pool(server)

@@ -1,25 +1,25 @@
-"""The client removes and replaces only what its command line asks for, and ends with 0 only if all was done."""
+"""The client removes and overwrites only what was requested, and exits with 0 only on full success."""
 
 import os
 import select
 import stat
 
-from harness import MIB, PASSWORD, USER, Server, equal, read_tree, soon
+from harness import MIB, PASSWORD, USER, Server, assert_equal, read_tree, wait_until
 from harness.cli import client
 from harness.iam import admin
 
 
 def bucket_with(server, objects):
-    """A client, a bucket as it names it, and a function that tells what is there."""
+    """Returns a client, the bucket's alias path and a function that reads its contents."""
     s3, bucket = server.client(), server.bucket()
     for key, data in objects.items():
         s3.put_object(Bucket=bucket, Key=key, Body=data)
 
-    def there():
+    def contents():
         listed = s3.list_objects_v2(Bucket=bucket).get("Contents", [])
         return {item["Key"]: s3.get_object(Bucket=bucket, Key=item["Key"])["Body"].read() for item in listed}
 
-    return client(server), f"mycluster1/{bucket}", there
+    return client(server), f"mycluster1/{bucket}", contents
 
 
 def write(mc, files):
@@ -28,49 +28,51 @@ def write(mc, files):
         (mc.home / name).write_bytes(data)
 
 
-def test_a_mirror_removes_nothing_in_doubt(server):
+def test_mirror_removes_nothing_after_an_error(server):
     stored = {"old": b"renamed", "stage/a": b"a"}
-    mc, at, there = bucket_with(server, stored)
+    mc, remote, contents = bucket_with(server, stored)
     write(mc, {"up/new": bytes(2 * MIB), "backup/kept": b"kept"})
-    admin(server).bucket_quota_set(at.partition("/")[2], MIB)
-    mc.refused("not all was copied", "mirror", "--remove", "up", at)
-    mc.refused("lies in the other", "mirror", "--remove", f"{at}/stage", at)
-    mc.refused("there is no", "mirror", "--remove", f"{at}/stgae", "backup")
-    equal((there(), read_tree(mc.home / "backup")), (stored, {"kept": b"kept"}))
+    admin(server).bucket_quota_set(remote.partition("/")[2], MIB)
+    mc.assert_fails("not all was copied", "mirror", "--remove", "up", remote)
+    mc.assert_fails("lies in the other", "mirror", "--remove", f"{remote}/stage", remote)
+    mc.assert_fails("there is no", "mirror", "--remove", f"{remote}/stgae", "backup")
+    assert_equal((contents(), read_tree(mc.home / "backup")), (stored, {"kept": b"kept"}))
 
 
 def test_mirror_from_an_empty_or_missing_source_keeps_the_target(server):
-    mc, at, there = bucket_with(server, {"k": b"precious"})
+    mc, remote, contents = bucket_with(server, {"k": b"precious"})
     (mc.home / "unmounted/lost+found").mkdir(parents=True)
     write(mc, {"excluded/.keep": b""})
     empty, only_marker = bucket_with(server, {})[1], bucket_with(server, {"folder/": b""})[1]
     for source in ("unmounted", "excluded", empty, f"{only_marker}/folder"):
-        mc.refused("--allow-empty-source", "mirror", "--remove", "--skip-errors", "--exclude", ".keep", source, at)
+        mc.assert_fails(
+            "--allow-empty-source", "mirror", "--remove", "--skip-errors", "--exclude", ".keep", source, remote
+        )
     for source in ("missing", "mycluster1/missing", "mistyped-alias/bucket"):
-        mc.refused("", "mirror", "--remove", "--allow-empty-source", source, at)
-    with mc.begin("mirror", "--watch", "--remove", "unmounted", at) as watcher:
+        mc.assert_fails("", "mirror", "--remove", "--allow-empty-source", source, remote)
+    with mc.spawn("mirror", "--watch", "--remove", "unmounted", remote) as watcher:
         try:
             assert watcher.stderr in select.select([watcher.stdout, watcher.stderr], [], [], 120)[0]
             assert b"nothing is removed" in watcher.stderr.readline()
         finally:
             watcher.kill()
-    assert there() == {"k": b"precious"}
-    mc("mirror", "--remove", "--allow-empty-source", "unmounted", at)
-    assert there() == {}
+    assert contents() == {"k": b"precious"}
+    mc("mirror", "--remove", "--allow-empty-source", "unmounted", remote)
+    assert contents() == {}
 
 
 def test_mirror_warns_when_a_new_bucket_lacks_the_settings_of_its_source(server):
-    mc, at, _ = bucket_with(server, {"k": b"data"})
-    mc("mirror", at, f"{at}-plain")
-    mc("version", "enable", at)
-    mc("anonymous", "set", "download", at)
-    mc("quota", "set", at, "--size", "1GiB")
-    status, _, warning = mc.ended("mirror", at, f"{at}-copy")
+    mc, remote, _ = bucket_with(server, {"k": b"data"})
+    mc("mirror", remote, f"{remote}-plain")
+    mc("version", "enable", remote)
+    mc("anonymous", "set", "download", remote)
+    mc("quota", "set", remote, "--size", "1GiB")
+    status, _, warning = mc.run("mirror", remote, f"{remote}-copy")
     assert status == 0
     assert "versioning, policy, quota" in warning
 
 
-def test_a_copy_that_fails_holds_back_the_removals_of_its_bucket_alone():
+def test_failed_copy_blocks_removals_only_in_its_bucket():
     with Server() as server:
         s3, mc = server.client(), client(server)
         for bucket in ("first", "second"):
@@ -78,79 +80,83 @@ def test_a_copy_that_fails_holds_back_the_removals_of_its_bucket_alone():
             s3.put_object(Bucket=bucket, Key="k", Body=b"new")
         write(mc, {"down/second/extra": b"x"})
         (mc.home / "down/first/k").mkdir(parents=True)
-        mc.refused("first/k", "mirror", "--remove", "mycluster1", "down")
-        equal(read_tree(mc.home / "down"), {"second/k": b"new"})
+        mc.assert_fails("first/k", "mirror", "--remove", "mycluster1", "down")
+        assert_equal(read_tree(mc.home / "down"), {"second/k": b"new"})
 
 
-def test_nothing_is_removed_by_way_of_a_link(server):
-    mc, at, there = bucket_with(server, {"disk/a": b"a"})
+def test_removal_does_not_follow_symlinks(server):
+    mc, remote, contents = bucket_with(server, {"disk/a": b"a"})
     write(mc, {"outside/precious": b"precious", "down/extra": b"x", "up/file": b"f"})
     for folder in ("down", "up"):
         (mc.home / folder / "link").symlink_to("../outside")
-    mc.refused("behind a link", "mirror", "--remove", at, "down")
-    equal((mc.home / "down/extra").exists(), False, "what is in the folder itself")
-    mc.refused("behind a link", "mv", "--recursive", "up/", f"{at}/moved/")
-    equal(read_tree(mc.home / "outside"), {"precious": b"precious"})
+    mc.assert_fails("behind a link", "mirror", "--remove", remote, "down")
+    assert_equal((mc.home / "down/extra").exists(), False, "extra file in the folder")
+    mc.assert_fails("behind a link", "mv", "--recursive", "up/", f"{remote}/moved/")
+    assert_equal(read_tree(mc.home / "outside"), {"precious": b"precious"})
     (mc.home / "source").mkdir()
     (mc.home / "source/disk").symlink_to("../not-mounted")
-    mc.refused("leads nowhere", "mirror", "--remove", "--allow-empty-source", "source", at)
-    equal(there(), {"disk/a": b"a"})
+    mc.assert_fails("leads nowhere", "mirror", "--remove", "--allow-empty-source", "source", remote)
+    assert_equal(contents(), {"disk/a": b"a"})
 
 
-def test_a_move_keeps_a_source_that_has_changed(server):
-    mc, at, there = bucket_with(server, {"k": bytes(MIB)})
-    s3, bucket = server.client(), at.partition("/")[2]
+def test_move_keeps_a_source_that_has_changed(server):
+    mc, remote, contents = bucket_with(server, {"k": bytes(MIB)})
+    s3, bucket = server.client(), remote.partition("/")[2]
     write(mc, {"log": bytes(20 * MIB)})
     os.mkfifo(mc.home / "pipe")
-    move = mc.begin("mv", f"{at}/k", "pipe")
+    move = mc.spawn("mv", f"{remote}/k", "pipe")
     with open(os.open(mc.home / "pipe", os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
-        equal(select.select([pipe], [], [], 20)[0], [pipe], "it is on its way")
+        assert_equal(select.select([pipe], [], [], 20)[0], [pipe], "the transfer has started")
         os.set_blocking(pipe.fileno(), True)
         s3.put_object(Bucket=bucket, Key="k", Body=b"newer")
         pipe.read()
-    equal((b"changed while" in move.communicate(timeout=60)[1], there()), (True, {"k": b"newer"}), "an object")
-    move = mc.begin("mv", "--limit-upload", "4MiB", "log", f"{at}/log")
-    soon("it is on its way", lambda: s3.list_multipart_uploads(Bucket=bucket).get("Uploads"))
+    assert_equal(
+        (b"changed while" in move.communicate(timeout=60)[1], contents()), (True, {"k": b"newer"}), "an object"
+    )
+    move = mc.spawn("mv", "--limit-upload", "4MiB", "log", f"{remote}/log")
+    wait_until("the transfer has started", lambda: s3.list_multipart_uploads(Bucket=bucket).get("Uploads"))
     with open(mc.home / "log", "ab") as log:
         log.write(b"one more line")
-    equal((b"changed while" in move.communicate(timeout=60)[1], (mc.home / "log").exists()), (True, True), "a file")
+    assert_equal(
+        (b"changed while" in move.communicate(timeout=60)[1], (mc.home / "log").exists()), (True, True), "a file"
+    )
 
 
-def test_a_move_replaces_none_of_its_sources(server):
+def test_move_replaces_none_of_its_sources(server):
     stored = {"logs/app": b"new", "logs/old/app": b"old", "x/r": b"x", "y/r": b"y"}
-    mc, at, there = bucket_with(server, stored)
-    mc.refused("onto itself", "mv", "--recursive", f"{at}/logs/", f"{at}/logs/old/")
+    mc, remote, contents = bucket_with(server, stored)
+    mc.assert_fails("onto itself", "mv", "--recursive", f"{remote}/logs/", f"{remote}/logs/old/")
     mc.variables["MC_HOST_twin"] = f"http://{USER}:{PASSWORD}@localhost:{server.port}"
-    mc.refused("stays", "mv", f"{at}/x/r", f"twin/{at.partition('/')[2]}/x/r")
-    mc("mv", "--older-than", "30d", f"{at}/x/r", "old")
-    equal(there(), stored)
-    mc.refused("two things", "mv", f"{at}/x/r", f"{at}/y/r", f"{at}/")
-    equal(sorted(there().values()), sorted(stored.values()))
+    mc.assert_fails("stays", "mv", f"{remote}/x/r", f"twin/{remote.partition('/')[2]}/x/r")
+    mc("mv", "--older-than", "30d", f"{remote}/x/r", "old")
+    assert_equal(contents(), stored)
+    mc.assert_fails("two things", "mv", f"{remote}/x/r", f"{remote}/y/r", f"{remote}/")
+    assert_equal(sorted(contents().values()), sorted(stored.values()))
 
 
-def test_a_copy_leaves_nothing_out_in_silence(server):
-    mc, at, there = bucket_with(server, {"data": b"key", "data/": b"", "data/1": b"1", "odd/a/": b"bytes"})
+def test_copy_reports_everything_that_it_skips(server):
+    mc, remote, contents = bucket_with(server, {"data": b"key", "data/": b"", "data/1": b"1", "odd/a/": b"bytes"})
     os.mkfifo(mc.home / "pipe")
-    mc.refused("use pipe", "cp", "pipe", f"{at}/data")
-    mc.refused("has bytes", "mv", "--recursive", f"{at}/odd/", "odd")
-    mc("cp", "--recursive", f"{at}/data/", "down")
-    mc("cp", "--recursive", f"{at}/data", f"{at}/copy/")
-    equal(
-        {key: data for key, data in there().items() if data},
+    mc.assert_fails("use pipe", "cp", "pipe", f"{remote}/data")
+    mc.assert_fails("has bytes", "mv", "--recursive", f"{remote}/odd/", "odd")
+    mc("cp", "--recursive", f"{remote}/data/", "down")
+    mc("cp", "--recursive", f"{remote}/data", f"{remote}/copy/")
+    assert_equal(
+        {key: data for key, data in contents().items() if data},
         {"data": b"key", "data/1": b"1", "odd/a/": b"bytes", "copy/data": b"key", "copy/data/1": b"1"},
     )
     (mc.home / "down/1").chmod(0o600)
-    mc("cp", f"{at}/data", "down/1")
-    equal(stat.S_IMODE((mc.home / "down/1").stat().st_mode), 0o600, "the mode of a file that is replaced")
+    mc("cp", f"{remote}/data", "down/1")
+    assert_equal(stat.S_IMODE((mc.home / "down/1").stat().st_mode), 0o600, "the mode of a file that is replaced")
     reader = os.open(mc.home / "pipe", os.O_RDONLY | os.O_NONBLOCK)
-    mc("cp", f"{at}/data", "pipe")
-    equal(os.read(reader, 10), b"key", "what comes out of a pipe that is the target")
+    mc("cp", f"{remote}/data", "pipe")
+    assert_equal(os.read(reader, 10), b"key", "content written to a FIFO")
     os.close(reader)
 
 
-def test_work_goes_on_when_nobody_reads_of_it(server):
-    mc, at, _ = bucket_with(server, {})
+def test_command_completes_when_stdout_is_closed(server):
+    mc, remote, _ = bucket_with(server, {})
     write(mc, {f"down/{number}": b"" for number in range(50)})
-    mirror = mc.begin("mirror", "--remove", "--allow-empty-source", at, "down")
+    mirror = mc.spawn("mirror", "--remove", "--allow-empty-source", remote, "down")
     mirror.stdout.close()
-    equal((mirror.wait(60), read_tree(mc.home / "down")), (0, {}))
+    assert_equal((mirror.wait(60), read_tree(mc.home / "down")), (0, {}))

@@ -1,13 +1,13 @@
-"""The client does and prints with `--json` what MinIO's mc did against a MinIO: `fixtures/mc/printed.jsonl`, which `mc_compare.py` keeps."""
+"""Compares `--json` output with mc's, which `mc_compare.py` recorded in `fixtures/mc/printed.jsonl`."""
 
 import pytest
 
 from harness import BINARY, Server
-from harness.mc_output import differences, play, printed
+from harness.mc_output import differences, recorded_output, run_commands
 
 
 @pytest.mark.slow
-def test_the_client_does_and_prints_what_mc_did():
-    wrong = "\n".join(differences(play(BINARY, Server), printed()))
+def test_client_output_matches_recorded_mc_output():
+    wrong = "\n".join(differences(run_commands(BINARY, Server), recorded_output()))
     if wrong:
         raise AssertionError(wrong)

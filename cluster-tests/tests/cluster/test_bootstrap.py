@@ -1,4 +1,4 @@
-"""Nodes find each other and agree on one store, whoever comes first, is missing, or was told something else."""
+"""Cluster bootstrap with late, missing and misconfigured nodes."""
 
 import shutil
 import subprocess
@@ -6,16 +6,18 @@ import time
 
 import pytest
 
-from harness import Server, equal, soon
+from harness import Server, assert_equal, wait_until
 from harness.cluster.clocks import HOUR
-from harness.cluster.lab import loopback, seeing
-from harness.cluster.probes import SAYS_SECONDS, says, serves, whole_without
+from harness.cluster.lab import bind_mount_prefix, loopback
+from harness.cluster.probes import LOG_WAIT_SECONDS, assert_serving, verify_without_node, wait_for_warning
 from harness.dataset import fill, verify
 
 
-def asked(lab, odd, words):
-    """Another node that says this. Not all do: the odd one leaves as soon as most have answered."""
-    return next((node for node in lab.others(odd) if words in node.log.read_text()), None)
+def peer_that_logged(lab, outlier, message):
+    """Returns a peer that logged `message`. Not all do, because the rejected node exits once a
+    majority has responded.
+    """
+    return next((node for node in lab.others(outlier) if message in node.log.read_text()), None)
 
 
 def start_with_a_secret(lab):
@@ -25,61 +27,65 @@ def start_with_a_secret(lab):
 
 
 @pytest.mark.min_nodes(3)
-def test_nodes_that_start_apart_and_in_any_order_form_one_store(plan):
-    dice = plan.dice("order")
+def test_bootstrap_succeeds_with_staggered_starts_in_any_order(plan):
+    rng = plan.rng("order")
     for _ in range(plan.rounds):
         with plan.lab() as lab:
-            order = dice.sample(lab.nodes, plan.nodes)
+            order = rng.sample(lab.nodes, plan.nodes)
             for number, node in enumerate(order):
                 node.spawn()
-                time.sleep(dice.uniform(0, plan.seconds / 15))
+                time.sleep(rng.uniform(0, plan.seconds / 15))
                 if number < plan.nodes // 2:
-                    equal([one.is_ready() for one in lab.alive()], [False] * (number + 1), "ready without a majority")
+                    assert_equal(
+                        [item.is_ready() for item in lab.alive()], [False] * (number + 1), "ready without a majority"
+                    )
             for node in order:
                 node.wait()
-            serves(lab, [], f"started as {', '.join(map(str, order))}")
+            assert_serving(lab, [], f"started as {', '.join(map(str, order))}")
 
 
 @pytest.mark.min_nodes(3)
 @pytest.mark.smoke
-def test_a_node_that_is_missing_at_the_first_start_is_not_waited_for(plan):
+def test_bootstrap_does_not_wait_for_a_missing_node(plan):
     with plan.lab() as lab:
-        missing = plan.dice("missing").choice(lab.nodes)
-        there, stored = lab.others(missing), []
-        lab.start(*there)
-        serves(lab, stored, f"{missing} never came")
+        missing = plan.rng("missing").choice(lab.nodes)
+        present, stored = lab.others(missing), []
+        lab.start(*present)
+        assert_serving(lab, stored, f"{missing} never came")
         lab.kill()
-        lab.start(*there)
-        serves(lab, stored, f"{missing} never came, after a restart")
+        lab.start(*present)
+        assert_serving(lab, stored, f"{missing} never came, after a restart")
         missing.start()
-        lab.healed()
-        whole_without(lab, there[0], stored, f"{missing} came late")
+        lab.wait_healed()
+        verify_without_node(lab, present[0], stored, f"{missing} came late")
 
 
-def stays_outside(plan, pattern, heard, everywhere=None, **wrong):
-    """One node is told something else than the others, says `pattern`, and they say `heard`; once it is told the same, it is one of them."""
+def check_join_rejected(plan, pattern, peer_message, common_env=None, **overrides):
+    """A misconfigured node logs `pattern` and a peer logs `peer_message`. The node joins once it is corrected."""
     with plan.lab() as lab:
         for node in lab.nodes:
-            node.root = {**node.root, **(everywhere or {})}
-        odd, stored = lab.nodes[1], []
-        right = {name: getattr(odd, name) for name in wrong}
-        vars(odd).update({name: change(right[name]) for name, change in wrong.items()})
-        odd.spawn()
-        lab.start(*lab.others(odd))
-        says(odd, pattern)
-        soon(f"another node says {heard}", lambda: asked(lab, odd, heard), SAYS_SECONDS)
-        equal(odd.is_alive() and odd.is_ready(), False, f"{odd} is ready")
-        odd.kill()
-        serves(lab, stored, f"{odd} was told something else")
-        vars(odd).update(right)
-        odd.start()
-        serves(lab, stored, f"{odd} is one of them")
+            node.root = {**node.root, **(common_env or {})}
+        outlier, stored = lab.nodes[1], []
+        original = {name: getattr(outlier, name) for name in overrides}
+        vars(outlier).update({name: change(original[name]) for name, change in overrides.items()})
+        outlier.spawn()
+        lab.start(*lab.others(outlier))
+        wait_for_warning(outlier, pattern)
+        wait_until(
+            f"a peer logs {peer_message}", lambda: peer_that_logged(lab, outlier, peer_message), LOG_WAIT_SECONDS
+        )
+        assert_equal(outlier.is_alive() and outlier.is_ready(), False, f"{outlier} is ready")
+        outlier.kill()
+        assert_serving(lab, stored, f"{outlier} is misconfigured")
+        vars(outlier).update(original)
+        outlier.start()
+        assert_serving(lab, stored, f"{outlier} has joined")
 
 
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_a_node_with_another_root_credential_stays_outside(plan):
-    stays_outside(
+def test_node_with_a_different_root_credential_cannot_join(plan):
+    check_join_rejected(
         plan,
         "credential",
         "another root credential",
@@ -89,118 +95,124 @@ def test_a_node_with_another_root_credential_stays_outside(plan):
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_the_root_credential_is_not_enough_where_nodes_are_given_a_secret(plan):
+def test_node_without_the_configured_cluster_secret_cannot_join(plan):
     secret = {"SARSEN_CLUSTER_SECRET": "5a" * 32}
-    stays_outside(
+    check_join_rejected(
         plan,
         "cluster secret",
         "another root credential or cluster secret",
-        everywhere=secret,
+        common_env=secret,
         root=lambda root: dict(root.items() - secret.items()),
     )
 
 
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_a_node_with_other_arguments_stays_outside(plan):
-    stays_outside(
+def test_node_with_different_arguments_cannot_join(plan):
+    check_join_rejected(
         plan, "was started with", "node 2 was started with", arguments=lambda urls: [*urls[:-1], f"{urls[-1]}-other"]
     )
 
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_a_clock_that_is_hours_off_is_told_on_both_sides(plan):
-    """It keeps a new node out. One that belongs to the others serves, and is refused by nobody but clients' signatures."""
+def test_clock_skew_is_logged_on_both_sides(plan):
+    """Skew prevents a new node from joining. A member keeps running; only client signatures fail on it."""
     with plan.lab(clocks=True) as lab:
-        odd, other, stored = lab.nodes[1], lab.nodes[0], []
-        odd.clock.set(3 * HOUR)
-        odd.spawn()
-        lab.start(*lab.others(odd))
-        says(odd, r"this node has a clock that is 10[78]\d\d s away from that of the others")
-        soon("a node that was asked says so", lambda: asked(lab, odd, "node 2 has a clock"), SAYS_SECONDS)
-        says(
-            asked(lab, odd, "node 2 has a clock"),
+        outlier, other, stored = lab.nodes[1], lab.nodes[0], []
+        outlier.clock.set(3 * HOUR)
+        outlier.spawn()
+        lab.start(*lab.others(outlier))
+        wait_for_warning(outlier, r"this node has a clock that is 10[78]\d\d s away from that of the others")
+        wait_until(
+            "a peer logs the skew", lambda: peer_that_logged(lab, outlier, "node 2 has a clock"), LOG_WAIT_SECONDS
+        )
+        wait_for_warning(
+            peer_that_logged(lab, outlier, "node 2 has a clock"),
             r"node 2 has a clock that is 10[78]\d\d s away from that of the others: it cannot join",
         )
-        odd.kill()
-        odd.clock.set(0)
-        odd.start()
-        serves(lab, stored, "its clock is right")
-        odd.clock.set(-5 * HOUR)
+        outlier.kill()
+        outlier.clock.set(0)
+        outlier.start()
+        assert_serving(lab, stored, "its clock is right")
+        outlier.clock.set(-5 * HOUR)
         for moment in ("while it runs", "as it starts"):
-            says(odd, r"node 1's clock is 1[78]\d\d\d s ahead of this node's")
-            says(other, r"node 2's clock is 1[78]\d\d\d s behind this node's")
+            wait_for_warning(outlier, r"node 1's clock is 1[78]\d\d\d s ahead of this node's")
+            wait_for_warning(other, r"node 2's clock is 1[78]\d\d\d s behind this node's")
             for bucket, want in stored:
                 verify(other, bucket, want, f"a clock is wrong {moment}")
-            odd.kill()
-            odd.log.write_text("")
-            odd.start()
-        odd.clock.set(0)
-        says(other, "node 2's clock is right again")
-        serves(lab, stored, "its clock is right again")
+            outlier.kill()
+            outlier.log.write_text("")
+            outlier.start()
+        outlier.clock.set(0)
+        wait_for_warning(other, "node 2's clock is right again")
+        assert_serving(lab, stored, "its clock is right again")
 
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_a_clock_that_is_days_ahead_ends_no_upload(plan):
+def test_clock_days_ahead_does_not_expire_uploads(plan):
     with plan.lab(clocks=True) as lab:
         lab.start()
-        odd, other = lab.nodes[1], lab.nodes[0]
-        place = {"Bucket": other.bucket(), "Key": "open"}
-        place["UploadId"] = other.s3.create_multipart_upload(**place)["UploadId"]
-        other.s3.upload_part(**place, PartNumber=1, Body=b"x")
-        odd.kill()
-        odd.clock.set(48 * HOUR)
-        odd.start()
-        # A node looks for old uploads as it starts, and nothing tells that it did not.
+        outlier, other = lab.nodes[1], lab.nodes[0]
+        params = {"Bucket": other.bucket(), "Key": "open"}
+        params["UploadId"] = other.s3.create_multipart_upload(**params)["UploadId"]
+        other.s3.upload_part(**params, PartNumber=1, Body=b"x")
+        outlier.kill()
+        outlier.clock.set(48 * HOUR)
+        outlier.start()
+        # A node sweeps stale uploads at startup. There is no event to wait for if it skips them.
         time.sleep(3)
-        equal(len(other.s3.list_parts(**place)["Parts"]), 1, "the parts")
+        assert_equal(len(other.s3.list_parts(**params)["Parts"]), 1, "the parts")
 
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_a_node_of_another_cluster_is_told_on_both_sides(plan):
+def test_node_of_another_cluster_is_logged_on_both_sides(plan):
     with plan.lab() as lab:
         lab.start()
         lab.kill()
-        odd, other = lab.nodes[1], lab.nodes[0]
-        for node in lab.others(odd):
+        outlier, other = lab.nodes[1], lab.nodes[0]
+        for node in lab.others(outlier):
             node.wipe()
-        lab.start(*lab.others(odd))
-        odd.spawn()
-        for one, two in [(odd, other), (other, odd)]:
-            says(one, f"{two.address} has a certificate of another cluster")
-            says(one, "takes this node's for a certificate of another cluster")
+        lab.start(*lab.others(outlier))
+        outlier.spawn()
+        for one, two in [(outlier, other), (other, outlier)]:
+            wait_for_warning(one, f"{two.address} has a certificate of another cluster")
+            wait_for_warning(one, "takes this node's for a certificate of another cluster")
         time.sleep(3)
-        equal(other.log.read_text().count("has a certificate of another cluster"), 1, "how often it is said")
-        equal(odd.is_ready(), False, f"{odd} is ready")
-        odd.kill()
-        serves(lab, [], f"{odd} was of another cluster")
+        assert_equal(other.log.read_text().count("has a certificate of another cluster"), 1, "number of log lines")
+        assert_equal(outlier.is_ready(), False, f"{outlier} is ready")
+        outlier.kill()
+        assert_serving(lab, [], f"{outlier} was of another cluster")
 
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_a_restart_with_another_secret_is_told_on_both_sides(plan):
+def test_restart_with_a_different_secret_is_logged_on_both_sides(plan):
     with plan.lab() as lab:
         start_with_a_secret(lab)
-        odd, other = lab.nodes[1], lab.nodes[0]
-        stored = [fill(odd, 10)]
-        odd.stop()
-        odd.root["SARSEN_CLUSTER_SECRET"] = "a5" * 32
-        odd.spawn()
-        says(odd, "SARSEN_CLUSTER_SECRET does not open the drives")
-        says(odd, "another root credential or cluster secret")
-        soon("another node says so", lambda: asked(lab, odd, "another root credential"), SAYS_SECONDS)
-        odd.kill()
-        odd.root = other.root
-        odd.start()
-        serves(lab, stored, f"{odd} has the secret again")
+        outlier, other = lab.nodes[1], lab.nodes[0]
+        stored = [fill(outlier, 10)]
+        outlier.stop()
+        outlier.root["SARSEN_CLUSTER_SECRET"] = "a5" * 32
+        outlier.spawn()
+        wait_for_warning(outlier, "SARSEN_CLUSTER_SECRET does not open the drives")
+        wait_for_warning(outlier, "another root credential or cluster secret")
+        wait_until(
+            "a peer logs the mismatch",
+            lambda: peer_that_logged(lab, outlier, "another root credential"),
+            LOG_WAIT_SECONDS,
+        )
+        outlier.kill()
+        outlier.root = other.root
+        outlier.start()
+        assert_serving(lab, stored, f"{outlier} has the secret again")
 
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_nodes_whose_state_directories_have_a_secret_found_with_it_and_keep_it_off_their_drives(plan):
+def test_bootstrap_uses_the_state_directory_secret_and_keeps_it_off_drives(plan):
     with plan.lab() as lab:
         for node in lab.nodes:
             (node.home / "state").mkdir()
@@ -209,27 +221,29 @@ def test_nodes_whose_state_directories_have_a_secret_found_with_it_and_keep_it_o
         stored = [fill(lab.start().nodes[0], 10)]
         lab.kill()
         lab.start()
-        serves(lab, stored, "after a restart")
-        equal([drive for drive in lab.front.drives if (drive / "sarsen.share").exists()], [], "drives with shares")
+        assert_serving(lab, stored, "after a restart")
+        assert_equal(
+            [drive for drive in lab.front.drives if (drive / "sarsen.share").exists()], [], "drives with shares"
+        )
 
 
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_a_restart_with_other_arguments_is_told_on_both_sides(plan):
+def test_restart_with_different_arguments_is_logged_on_both_sides(plan):
     with plan.lab() as lab:
         lab.start()
-        odd, other, last = lab.nodes[1], lab.nodes[0], lab.nodes[-1]
-        odd.stop()
-        odd.arguments = [url.replace(last.address, f"localhost:{last.port}") for url in odd.arguments]
-        odd.start()
-        for one, two in [(odd, other), (other, odd)]:
-            says(one, f"{two} was started with other addresses or paths for pool 0")
-        serves(lab, [], f"{odd} has another name for {last}")
+        outlier, other, last = lab.nodes[1], lab.nodes[0], lab.nodes[-1]
+        outlier.stop()
+        outlier.arguments = [url.replace(last.address, f"localhost:{last.port}") for url in outlier.arguments]
+        outlier.start()
+        for one, two in [(outlier, other), (other, outlier)]:
+            wait_for_warning(one, f"{two} was started with other addresses or paths for pool 0")
+        assert_serving(lab, [], f"{outlier} has another name for {last}")
 
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_blank_nodes_found_nothing_beside_one_that_lost_the_secret(plan):
+def test_empty_nodes_do_not_bootstrap_beside_a_member_without_the_secret(plan):
     with plan.lab() as lab:
         start_with_a_secret(lab)
         lab.kill()
@@ -237,20 +251,20 @@ def test_blank_nodes_found_nothing_beside_one_that_lost_the_secret(plan):
             del node.root["SARSEN_CLUSTER_SECRET"]
         old, *blank = lab.nodes
         old.spawn()
-        says(old, "lost the cluster secret")
+        wait_for_warning(old, "lost the cluster secret")
         for node in blank:
             node.wipe()
             node.spawn()
         for node in blank:
-            says(node, f"{old} belongs to deployment .* no other is founded")
-        equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
+            wait_for_warning(node, f"{old} belongs to deployment .* no other is founded")
+        assert_equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
         old.kill()
         for node in blank:
             node.wait()
 
 
 @pytest.mark.min_nodes(4)
-def test_blank_nodes_found_nothing_beside_one_with_other_arguments(plan):
+def test_empty_nodes_do_not_bootstrap_beside_a_member_with_different_arguments(plan):
     with plan.lab() as lab:
         old, *blank = lab.start().nodes
         for node in blank:
@@ -260,14 +274,14 @@ def test_blank_nodes_found_nothing_beside_one_with_other_arguments(plan):
         for node in blank:
             node.spawn()
         for node in blank:
-            says(node, f"{old} belongs to deployment .* no other is founded")
-        equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
+            wait_for_warning(node, f"{old} belongs to deployment .* no other is founded")
+        assert_equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
 
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_two_deployments_with_one_secret_keep_apart(plan):
-    """Most nodes come up without their mounts while the last one is off, and found another."""
+def test_deployments_with_the_same_secret_stay_separate(plan):
+    """A majority starts without its mounts while the remaining node is down, and bootstraps a new deployment."""
     with plan.lab() as lab:
         start_with_a_secret(lab)
         lab.kill()
@@ -276,8 +290,8 @@ def test_two_deployments_with_one_secret_keep_apart(plan):
             node.wipe()
         lab.start(*blank)
         old.spawn()
-        says(old, "certificate of another cluster")
-        equal(old.is_ready(), False, "ready among strangers")
+        wait_for_warning(old, "certificate of another cluster")
+        assert_equal(old.is_ready(), False, "ready in a foreign cluster")
 
 
 def files(drive):
@@ -286,58 +300,56 @@ def files(drive):
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_a_drive_of_another_store_is_refused_and_left_alone(plan):
-    with plan.lab() as lab, Server() as stranger:
-        fill(stranger, 10)
-        stranger.stop()
+def test_drive_of_another_deployment_is_rejected_and_unmodified(plan):
+    with plan.lab() as lab, Server() as foreign:
+        fill(foreign, 10)
+        foreign.stop()
         node = lab.start().nodes[2]
         drive, own = node.drives[0], node.home / "own"
         stored = [fill(node, 20)]
         node.stop()
         drive.rename(own)
-        shutil.copytree(stranger.drives[0], drive)
+        shutil.copytree(foreign.drives[0], drive)
         before = files(drive)
         node.start()
-        says(node, f"{drive}.*(deployment|store)")
-        says(lab.nodes[0], "another node has a drive that is offline.*another deployment")
-        serves(lab, stored, f"{node} has a foreign drive")
+        wait_for_warning(node, f"{drive}.*(deployment|store)")
+        wait_for_warning(lab.nodes[0], "another node has a drive that is offline.*another deployment")
+        assert_serving(lab, stored, f"{node} has a foreign drive")
         node.stop()
-        equal(files(drive) == before, True, "the foreign drive is as it was")
+        assert_equal(files(drive) == before, True, "the foreign drive is as it was")
         shutil.rmtree(drive)
         own.rename(drive)
         node.start()
-        lab.healed()
+        lab.wait_healed()
 
 
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_a_cluster_that_moves_to_other_addresses_is_the_same(plan):
+def test_cluster_survives_an_address_change(plan):
     with plan.lab() as lab:
         lab.start()
         stored = [fill(lab.nodes[0], 20)]
         for node, (_, port, _) in zip(lab.nodes, loopback(plan.nodes)):
             node.kill()
             node.port = port
-        arguments = lab.name_drives()
+        arguments = lab.drive_urls()
         for node in lab.nodes:
             node.arguments = arguments
         lab.start()
-        serves(lab, stored, "moved")
+        assert_serving(lab, stored, "moved")
 
 
 @pytest.mark.root
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_a_pattern_forms_a_cluster_of_containers(plan):
-    """Every node has the same paths, and below them its own drives."""
+def test_pattern_forms_a_cluster_of_containers(plan):
+    """All nodes use the same paths, each for its own drives."""
     with plan.lab() as lab:
         ports, paths = (lab.nodes[0].port, lab.nodes[-1].port), lab.front.home
         pattern = f"http://127.0.0.1:{{{ports[0]}...{ports[1]}}}{paths}/drive{{1...{plan.drives}}}"
         for node in lab.nodes:
             node.arguments = [pattern]
-            node.within = seeing(node.home, paths)
+            node.command_prefix = bind_mount_prefix(node.home, paths)
         lab.start()
-        serves(lab, [], pattern)
-        equal(
-            subprocess.run(["ls", paths], capture_output=True).stdout, b"", "what was written outside of the containers"
-        )
+        assert_serving(lab, [], pattern)
+        assert_equal(subprocess.run(["ls", paths], capture_output=True).stdout, b"", "files outside the containers")

@@ -6,10 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import equal, soon
-from harness.admin_api import archive, call
+from harness import assert_equal, wait_until
+from harness.admin_api import admin_request, build_zip
 from harness.cluster.lab import Lab
-from harness.cluster.state import ledger
+from harness.cluster.state import run_state_command
 
 # Two changes each, so the last ones make the second snapshot due.
 BUCKETS = 1050
@@ -25,24 +25,26 @@ def policy(bucket):
 
 
 def check(node, buckets):
-    equal(len(node.s3.list_buckets()["Buckets"]), len(buckets), f"buckets on {node}")
+    assert_equal(len(node.s3.list_buckets()["Buckets"]), len(buckets), f"buckets on {node}")
     for bucket in buckets[::100]:
-        equal(json.loads(node.s3.get_bucket_policy(Bucket=bucket)["Policy"]), policy(bucket), f"{bucket} on {node}")
+        assert_equal(
+            json.loads(node.s3.get_bucket_policy(Bucket=bucket)["Policy"]), policy(bucket), f"{bucket} on {node}"
+        )
 
 
 @pytest.mark.slow
-def test_a_large_state_survives_a_join_a_restart_and_a_restore():
+def test_large_state_survives_a_join_a_restart_and_a_restore():
     buckets = [f"large-{number}" for number in range(BUCKETS)]
     with Lab(3, 2) as lab:
         first, _, last = lab.start().nodes
 
         def send(part):
             files = {f"{bucket}/policy.json": policy(bucket) for bucket in buckets[part::IMPORTS]}
-            results = call(lab.nodes[part % 3], "PUT", "import-bucket-metadata", archive(files))["buckets"]
-            equal([result for result in results.values() if "error" in result], [], "failed imports")
+            results = admin_request(lab.nodes[part % 3], "PUT", "import-bucket-metadata", build_zip(files))["buckets"]
+            assert_equal([result for result in results.values() if "error" in result], [], "failed imports")
 
         for node in lab.nodes:
-            node.answer_seconds = 120
+            node.timeout_seconds = 120
         with ThreadPoolExecutor(6) as pool:
             list(pool.map(send, range(IMPORTS)))
 
@@ -53,8 +55,8 @@ def test_a_large_state_survives_a_join_a_restart_and_a_restore():
             return node.metric("sarsen_cluster_state_snapshot_bytes") > 12 << 20
 
         for node in lab.nodes:
-            soon(f"a large snapshot on {node}", lambda node=node: has_large_snapshot(node), 120)
-            equal(node.metric("sarsen_cluster_state_snapshot_failures_total"), 0, "failed snapshots")
+            wait_until(f"a large snapshot on {node}", lambda node=node: has_large_snapshot(node), 120)
+            assert_equal(node.metric("sarsen_cluster_state_snapshot_failures_total"), 0, "failed snapshots")
 
         last.kill()
         last.wipe()
@@ -65,12 +67,12 @@ def test_a_large_state_survives_a_join_a_restart_and_a_restore():
         check(last, buckets)
 
         backup = first.home / "state.backup"
-        ledger(first, "backup", last.address, backup)
+        run_state_command(first, "backup", last.address, backup)
         first.s3.delete_bucket_policy(Bucket=buckets[0])
         lab.kill()
-        ledger(first, "restore", backup)
+        run_state_command(first, "restore", backup)
         first.spawn()
-        soon("the restored node is ready", lambda: first.log.read_text().count("S3 API: ready") == 3, 120)
-        lab.mend()
+        wait_until("the restored node is ready", lambda: first.log.read_text().count("S3 API: ready") == 3, 120)
+        lab.clear_faults()
         for node in lab.nodes:
             check(node, buckets)

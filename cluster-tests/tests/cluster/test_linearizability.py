@@ -1,97 +1,97 @@
-"""Clients work while something goes wrong; what they saw must be what one store that does one thing at a time shows."""
+"""Client histories are linearizable under faults."""
 
 import pytest
 
-from harness import equal, soon
+from harness import assert_equal, wait_until
 from harness.cluster import faults
-from harness.cluster.load import IMPATIENT, Load
+from harness.cluster.load import SHORT_TIMEOUTS, Load
 from harness.dataset import fill, verify
 from harness.iam import admin
 
-# Far fewer than a busy machine does. A store that refuses everything has a faultless history too.
-WRITES_IN_A_SECOND = 2
-# Clients that try again hide a stall of any length: no request fails.
+# A low floor for progress: a store that rejects everything is also linearizable.
+MIN_WRITES_PER_SECOND = 2
+# Retries hide stalls of any length, so stalls need their own limit.
 PAUSE_SECONDS_MAX = 15
 
 
-def trial(lab, plan, fault, refusals=()):
-    """One run: the clients, the fault beside them, its end, and the verdict."""
+def check_under_fault(lab, plan, fault, allowed_errors=()):
+    """Runs the workload during a fault, recovers, and checks the history."""
     name = fault.__name__
     bucket = lab.front.bucket(lab.nodes[0].s3)
-    clients = {str(node): node.client(**IMPATIENT) for node in lab.nodes}
-    load = Load(clients, bucket, f"{plan.seed}/{name}", refusals)
+    clients = {str(node): node.client(**SHORT_TIMEOUTS) for node in lab.nodes}
+    load = Load(clients, bucket, f"{plan.seed}/{name}", allowed_errors)
     with load:
-        fault(lab, plan.dice(name), plan.seconds)
-    lab.mend()
+        fault(lab, plan.rng(name), plan.seconds)
+    lab.clear_faults()
     print(f"       {load.finish()}", flush=True)
-    least = WRITES_IN_A_SECOND * plan.seconds
-    equal(load.writes() >= least, True, f"{load.writes()} writes among the faults are at least {least:.0f}")
+    minimum = MIN_WRITES_PER_SECOND * plan.seconds
+    assert_equal(load.writes() >= minimum, True, f"{load.writes()} writes among the faults are at least {minimum:.0f}")
 
 
-def test_nothing_is_lost_or_flips_while_nodes_are_killed(lab, plan):
-    trial(lab, plan, faults.kills)
+def test_linearizable_under_node_kills(lab, plan):
+    check_under_fault(lab, plan, faults.kills)
 
 
 @pytest.mark.slow
-def test_nothing_is_lost_or_flips_when_all_are_killed_at_once(lab, plan):
-    trial(lab, plan, faults.blackouts)
+def test_linearizable_under_cluster_kills(lab, plan):
+    check_under_fault(lab, plan, faults.blackouts)
 
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_nothing_is_lost_or_flips_while_nodes_are_replaced(plan):
-    """The clients write their keys again and again; only healing brings what was stored before to the new disks."""
+def test_linearizable_under_node_replacement(plan):
+    """The workload rewrites its own keys. Only healing copies the older objects to the new disks."""
     with plan.lab(disks=True) as lab:
         bucket, want = fill(lab.start().nodes[0], 20)
-        trial(lab, plan, faults.replacements)
+        check_under_fault(lab, plan, faults.replacements)
         for node in lab.nodes:
-            verify(node, bucket, want, f"what was stored before, through {node}")
+            verify(node, bucket, want, f"older objects through {node}")
 
 
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_nothing_is_lost_or_flips_while_holders_stand_still(lab, plan):
-    trial(lab, plan, faults.pauses)
+def test_linearizable_under_leaseholder_pauses(lab, plan):
+    check_under_fault(lab, plan, faults.pauses)
 
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
-def test_nothing_is_lost_or_flips_while_the_network_is_parted(isolated_lab, plan):
-    trial(isolated_lab, plan, faults.partitions)
+def test_linearizable_under_partitions(isolated_lab, plan):
+    check_under_fault(isolated_lab, plan, faults.partitions)
 
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_nothing_is_lost_or_flips_while_links_break(isolated_lab, plan):
-    trial(isolated_lab, plan, faults.broken_links)
+def test_linearizable_under_link_failures(isolated_lab, plan):
+    check_under_fault(isolated_lab, plan, faults.broken_links)
 
 
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_nothing_is_lost_or_flips_while_clocks_jump(plan):
-    """What is signed by another clock is refused, and nothing else goes by one."""
+def test_linearizable_under_clock_jumps(plan):
+    """Skewed signatures are rejected. Nothing else depends on the wall clock."""
     with plan.lab(clocks=True) as lab:
-        trial(lab.start(), plan, faults.clock_jumps, ["RequestTimeTooSkewed", "403"])
+        check_under_fault(lab.start(), plan, faults.clock_jumps, ["RequestTimeTooSkewed", "403"])
 
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_nothing_is_lost_or_flips_while_all_of_that_happens(isolated_lab, plan):
-    trial(isolated_lab, plan, faults.any_of_them)
+def test_linearizable_under_mixed_faults(isolated_lab, plan):
+    check_under_fault(isolated_lab, plan, faults.mixed_faults)
 
 
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
 def test_no_request_fails_during_a_rolling_restart(lab, plan):
-    """In five rounds, with the retries that boto3 makes by default, through a name that leads to all nodes."""
-    bucket, dice = lab.front.bucket(), plan.dice("restarts")
-    load = Load({"the name of all": lab.front.lasting_client(retries=None)}, bucket, f"{plan.seed}/restarts")
+    """Runs five rounds through a round-robin host name, with boto3's default retries."""
+    bucket, rng = lab.front.bucket(), plan.rng("restarts")
+    load = Load({"round-robin": lab.front.keep_alive_client(retries=None)}, bucket, f"{plan.seed}/restarts")
     with load:
         for _ in range(5 * plan.rounds):
-            faults.restarts(lab, dice)
+            faults.rolling_restart(lab, rng)
     print(f"       {load.finish()}", flush=True)
     failed = {name: count for name, count in load.counts.items() if name.startswith("failed")}
     if failed:
@@ -102,11 +102,11 @@ def test_no_request_fails_during_a_rolling_restart(lab, plan):
                 *(line for line in node.log.read_text().splitlines() if "was not served" in line or "S3 API " in line),
                 sep="\n",
             )
-    equal(failed, {}, "requests that failed")
-    share = load.counts["retries"] / load.requests()
-    equal(share < 0.005, True, f"retries for each request, {share:.2%}, are few")
+    assert_equal(failed, {}, "requests that failed")
+    ratio = load.counts["retries"] / load.requests()
+    assert_equal(ratio < 0.005, True, f"retries for each request, {ratio:.2%}, are few")
     pause = load.longest_pause()
-    equal(
+    assert_equal(
         pause < PAUSE_SECONDS_MAX,
         True,
         f"the longest time without a write, {pause:.1f} s, is below {PAUSE_SECONDS_MAX} s",
@@ -116,19 +116,23 @@ def test_no_request_fails_during_a_rolling_restart(lab, plan):
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
 def test_no_request_fails_when_an_operator_restarts_all_nodes(lab, plan):
-    """The admin API restarts one after another; each stays the process that it was."""
-    load = Load({"the name of all": lab.front.lasting_client(retries=None)}, lab.front.bucket(), f"{plan.seed}/restart")
+    """The admin API restarts the nodes one at a time. Each keeps its process ID."""
+    load = Load({"round-robin": lab.front.keep_alive_client(retries=None)}, lab.front.bucket(), f"{plan.seed}/restart")
 
     def starts():
-        """How often each node has said that it serves."""
+        """Returns the number of starts that each node has logged."""
         return [node.log.read_text().count("S3 API ") for node in lab.nodes]
 
     processes, before = [node.process.pid for node in lab.nodes], starts()
     with load:
         admin(lab.nodes[1]).service_restart()
-        again = lab.nodes[1].signed("POST", "/minio/admin/v3/service", query="action=restart&type=2")[2]
-        equal(b"being restarted already" in again, True, f"a second restart meanwhile: {again}")
-        soon("all were restarted", lambda: all(now > then for now, then in zip(starts(), before)), 60 * len(lab.nodes))
+        again = lab.nodes[1].signed_request("POST", "/minio/admin/v3/service", query="action=restart&type=2")[2]
+        assert_equal(b"being restarted already" in again, True, f"a second restart meanwhile: {again}")
+        wait_until(
+            "all were restarted", lambda: all(now > then for now, then in zip(starts(), before)), 60 * len(lab.nodes)
+        )
     print(f"       {load.finish()}", flush=True)
-    equal({name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed")
-    equal([node.process.pid for node in lab.nodes if node.is_alive()], processes, "the processes")
+    assert_equal(
+        {name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed"
+    )
+    assert_equal([node.process.pid for node in lab.nodes if node.is_alive()], processes, "the processes")

@@ -1,26 +1,32 @@
-"""The checker of histories is checked: it accepts what may be seen, and finds every planted fault."""
+"""The linearizability checker accepts valid histories and detects injected violations."""
 
 import itertools
 import random
 
-from harness import equal
-from harness.cluster.history import FOREVER, Event, explain, first_fault
+from harness import assert_equal
+from harness.cluster.history import FOREVER, Event, assert_linearizable, first_violation
 
 
-def events(text):
-    """`put a 0-1, read a 2-3`: kind, value and times; `-` for nothing, `?` for an end that nobody saw."""
+def parse_events(text):
+    """Parses `put a 0-1, read a 2-3` (kind, value, times). `~` means absent and `?` means no response."""
     parsed = []
     for entry in text.split(", "):
         kind, value, times = entry.split()
-        began, ended = times.split("-")
+        started, finished = times.split("-")
         parsed.append(
-            Event("k", kind, float(began), FOREVER if ended == "?" else float(ended), None if value == "~" else value)
+            Event(
+                "k",
+                kind,
+                float(started),
+                FOREVER if finished == "?" else float(finished),
+                None if value == "~" else value,
+            )
         )
     return parsed
 
 
-def test_histories_with_planted_faults_are_refused():
-    for what, text in {
+def test_invalid_histories_are_rejected():
+    for label, text in {
         "a lost write": "put a 0-1, put b 2-3, read a 4-5",
         "an acknowledged write that is not there": "put a 0-1, read ~ 2-3",
         "a resurrection": "put a 0-1, delete ~ 2-3, read ~ 4-5, read a 6-7",
@@ -30,14 +36,14 @@ def test_histories_with_planted_faults_are_refused():
         "an unknown deletion that happens twice": "put a 0-1, delete ~ 2-?, read ~ 3-4, put b 5-6, read ~ 7-8",
         "two creators": "create a 0-5, create b 1-4",
         "two creators, one of unknown end that was read": "create a 0-?, create b 1-4, read a 5-6",
-        "a refusal by nothing": "put a 0-1, delete ~ 2-3, refused ~ 4-5",
-        "bytes that nobody wrote": "put a 0-1, read x 0-2",
+        "a rejected create of an absent key": "put a 0-1, delete ~ 2-3, refused ~ 4-5",
+        "a value that was never written": "put a 0-1, read x 0-2",
         "a read of the future": "read a 0-1, put a 2-3",
     }.items():
-        equal(first_fault(events(text)) is not None, True, f"{what} is found: {text}")
+        assert_equal(first_violation(parse_events(text)) is not None, True, f"{label} is found: {text}")
 
 
-def test_histories_that_may_be_seen_are_accepted():
+def test_valid_histories_are_accepted():
     for text in (
         "read ~ 0-1, put a 2-3, read a 4-5, delete ~ 6-7, read ~ 8-9",
         "put a 0-9, read ~ 1-2, read a 3-4",
@@ -49,62 +55,64 @@ def test_histories_that_may_be_seen_are_accepted():
         "put a 0-?, refused ~ 1-2, delete ~ 3-4, create b 5-6",
         "create a 0-5, refused ~ 1-4",
     ):
-        equal(first_fault(events(text)), None, text)
+        assert_equal(first_violation(parse_events(text)), None, text)
 
 
-def possible(events):
-    """The same question by trial of every order: slow, and plainly right."""
-    sure = [event for event in events if event.ended < FOREVER]
-    unsure = [event for event in events if event.ended == FOREVER]
-    for count in range(len(unsure) + 1):
-        for some in itertools.combinations(unsure, count):
-            for order in itertools.permutations([*sure, *some]):
-                if all(one.began <= other.ended for one, other in itertools.combinations(order, 2)) and runs(order):
+def brute_force_check(events):
+    """A reference checker that tries every order."""
+    completed = [event for event in events if event.finished < FOREVER]
+    indeterminate = [event for event in events if event.finished == FOREVER]
+    for count in range(len(indeterminate) + 1):
+        for subset in itertools.combinations(indeterminate, count):
+            for order in itertools.permutations([*completed, *subset]):
+                if all(
+                    one.started <= other.finished for one, other in itertools.combinations(order, 2)
+                ) and is_valid_order(order):
                     return True
     return False
 
 
-def runs(order):
+def is_valid_order(order):
     value = None
     for event in order:
-        if not event.fits(value):
+        if not event.is_possible(value):
             return False
         value = event.after(value)
     return True
 
 
-def test_the_search_agrees_with_trying_every_order(plan):
-    dice, verdicts = plan.dice("search"), {True: 0, False: 0}
+def test_checker_agrees_with_brute_force(plan):
+    rng, verdicts = plan.rng("search"), {True: 0, False: 0}
     for number in range(1500):
-        history, length = [], dice.randint(2, 6)
+        history, length = [], rng.randint(2, 6)
         for value in "abcdef"[:length]:
-            kind, began = dice.choice(["put", "create", "refused", "delete", "read", "read"]), dice.random() * 5
-            value = {"read": dice.choice([None, *"abcdef"[:length]]), "delete": None, "refused": None}.get(kind, value)
-            unknown = kind in ("put", "create", "delete") and dice.random() < 0.4
-            history.append(Event("k", kind, began, FOREVER if unknown else began + dice.random() * 2, value))
-        verdict = possible(history)
-        equal(first_fault(history) is None, verdict, f"history {number}: {history}")
+            kind, started = rng.choice(["put", "create", "refused", "delete", "read", "read"]), rng.random() * 5
+            value = {"read": rng.choice([None, *"abcdef"[:length]]), "delete": None, "refused": None}.get(kind, value)
+            unknown = kind in ("put", "create", "delete") and rng.random() < 0.4
+            history.append(Event("k", kind, started, FOREVER if unknown else started + rng.random() * 2, value))
+        verdict = brute_force_check(history)
+        assert_equal(first_violation(history) is None, verdict, f"history {number}: {history}")
         verdicts[verdict] += 1
-    equal(min(verdicts.values()) > 100, True, f"both verdicts are common: {verdicts}")
+    assert_equal(min(verdicts.values()) > 100, True, f"both verdicts are common: {verdicts}")
 
 
-def test_a_long_history_with_one_stale_read_is_refused(plan):
-    """As a run makes it: many clients, many unknown ends, and one read of a value that was overwritten."""
-    dice, value, history, written = plan.dice("long"), None, [], []
+def test_long_history_with_one_stale_read_is_rejected(plan):
+    """A realistic history with many clients and indeterminate writes, plus one stale read."""
+    rng, value, history, written = plan.rng("long"), None, [], []
     for number in range(2000):
-        moment, kind = number / 100, dice.choice(["put", "delete", "read", "read", "create"])
-        began, ended = moment - dice.random() / 30, moment + dice.random() / 30
+        moment, kind = number / 100, rng.choice(["put", "delete", "read", "read", "create"])
+        started, finished = moment - rng.random() / 30, moment + rng.random() / 30
         if kind == "create" and value:
-            kind, given = "refused", None
+            kind, event_value = "refused", None
         else:
-            given = {"read": value, "delete": None}.get(kind, f"{number:08}")
-        happens, unknown = dice.random() < 0.5, kind in ("put", "create", "delete") and dice.random() < 0.2
-        history.append(Event("k", kind, began, FOREVER if unknown else ended, given))
+            event_value = {"read": value, "delete": None}.get(kind, f"{number:08}")
+        happens, unknown = rng.random() < 0.5, kind in ("put", "create", "delete") and rng.random() < 0.2
+        history.append(Event("k", kind, started, FOREVER if unknown else finished, event_value))
         if kind != "refused" and (happens or not unknown):
-            value = given
+            value = event_value
         if kind == "put" and not unknown:
             written.append(history[-1])
-    explain(history)
+    assert_linearizable(history)
     old = random.Random(1).choice(written[:100])
     stale = Event("k", "read", 19, 19.001, old.value)
-    equal(first_fault([*history, stale]) is not None, True, "the stale read is found")
+    assert_equal(first_violation([*history, stale]) is not None, True, "the stale read is found")

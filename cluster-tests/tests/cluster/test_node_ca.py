@@ -7,14 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import MIB, SECRET, body, equal, refused, soon
+from harness import MIB, SECRET, assert_equal, assert_error, body, wait_until
 from harness.cli import Client
 from harness.cluster.impostor import Impostor
 from harness.cluster.lab import Lab
-from harness.cluster.probes import leader_of, says, serves
-from harness.cluster.state import ledger, refuses
+from harness.cluster.probes import assert_serving, leader_of, wait_for_warning
+from harness.cluster.state import assert_state_command_fails, run_state_command
 from harness.iam import new_user
-from harness.root_credentials import ROOT, rotate, works
+from harness.root_credentials import ROOT, is_valid_root, rotate
 from harness.sts import assume
 
 NEW = (ROOT[0], "another-root-secret")
@@ -31,17 +31,17 @@ def start(lab):
         node.variables["SARSEN_STATE_DIR"] = str(node.home / "state")
         node.variables["SARSEN_AUDIT_FILE"] = str(node.home / "audit")
     first = lab.start().nodes[0]
-    lab.healed()
+    lab.wait_healed()
     secret = bytes.fromhex((first.home / "state/cluster-secret").read_text())
-    deployment = json.loads(first.signed("GET", "/minio/admin/v3/info")[2])["deploymentID"]
+    deployment = json.loads(first.signed_request("GET", "/minio/admin/v3/info")[2])["deploymentID"]
     return Impostor(secret, deployment, first.home)
 
 
 def node_ca(node, command, *flags, root=ROOT):
     client = Client(node)
     client.variables["MC_HOST_lab"] = f"http://{root[0]}:{root[1]}@{node.address}"
-    code, output, warnings = client.ended("admin", "node-ca", command, "lab", *flags)
-    equal((code, "run `admin root rotate` first" in warnings), (0, command == "rotate"), warnings)
+    code, output, warnings = client.run("admin", "node-ca", command, "lab", *flags)
+    assert_equal((code, "run `admin root rotate` first" in warnings), (0, command == "rotate"), warnings)
     return output.decode()
 
 
@@ -51,11 +51,11 @@ def ca_of(node):
 
 def assert_retired(impostor, nodes, generation=1):
     for node in nodes:
-        soon(f"{node} has completed rotation {generation}", lambda: ca_of(node) == (generation, 0), 90)
-        equal(impostor.is_admitted(node), False, f"{node} admits a holder of the cluster secret")
+        wait_until(f"{node} has completed rotation {generation}", lambda: ca_of(node) == (generation, 0), 90)
+        assert_equal(impostor.is_admitted(node), False, f"{node} admits a holder of the cluster secret")
 
 
-def test_cluster_secret_is_refused_after_rotation_and_absent_nodes_rejoin():
+def test_cluster_secret_is_rejected_after_rotation_and_absent_nodes_rejoin():
     with Lab(3, 1) as lab:
         impostor, (first, wiped, absent) = start(lab), lab.nodes
         bucket = first.bucket()
@@ -63,47 +63,49 @@ def test_cluster_secret_is_refused_after_rotation_and_absent_nodes_rejoin():
         user = new_user(first, "readwrite")[0]
         session = assume(first, user, SECRET)
         first.client(**session).list_buckets()
-        soon("root is rotated", lambda: rotate(first, ROOT, NEW)[0] == 204)
+        wait_until("root is rotated", lambda: rotate(first, ROOT, NEW)[0] == 204)
         # The nodes, and the commands that run on them, still have the revoked password.
-        equal([impostor.is_admitted(node) for node in lab.nodes], [True] * 3, "admitted before the rotation")
-        assert "bytes" in ledger(first, "backup", first.address, first.home / "before")
+        assert_equal([impostor.is_admitted(node) for node in lab.nodes], [True] * 3, "admitted before the rotation")
+        assert "bytes" in run_state_command(first, "backup", first.address, first.home / "before")
         absent.stop()
         connection = impostor.stay_connected(first)
 
         output = node_ca(first, "rotate", "--revoke-sessions", root=NEW)
 
         assert "Node CA: generation 1, complete" in output and f"{absent.address}: offline" in output, output
-        soon("the attacker's connection is closed", lambda: not connection.is_alive())
+        wait_until("the attacker's connection is closed", lambda: not connection.is_alive())
         assert_retired(impostor, [first, wiped])
-        refuses("another root credential", first, "backup", first.address, first.home / "after")
-        refused("InvalidTokenId", first.client(**session).list_buckets)
+        assert_state_command_fails("another root credential", first, "backup", first.address, first.home / "after")
+        assert_error("InvalidTokenId", first.client(**session).list_buckets)
         first.client(**assume(first, user, SECRET)).list_buckets()
-        soon("it is audited", lambda: '"phase":"complete"' in (first.home / "audit").read_text())
+        wait_until("it is audited", lambda: '"phase":"complete"' in (first.home / "audit").read_text())
 
         # This node finds the current root credential in its own cluster state.
         absent.start()
         assert_retired(impostor, [absent])
-        soon("it is audited", lambda: any("NodeCaSent" in (it.home / "audit").read_text() for it in (first, wiped)))
+        wait_until(
+            "it is audited", lambda: any("NodeCaSent" in (it.home / "audit").read_text() for it in (first, wiped))
+        )
 
         wiped.kill()
         wiped.wipe()
         wiped.spawn()
-        equal(wiped.process.wait(60), 1, "exit code of an empty node with only the cluster secret")
-        says(wiped, "another root credential")
+        assert_equal(wiped.process.wait(60), 1, "exit code of an empty node with only the cluster secret")
+        wait_for_warning(wiped, "another root credential")
         wiped.root = variables(NEW)
         wiped.start()
         # It has the CA before it accepts node connections, whether or not its probes succeed.
-        says(wiped, 'node CA changed.*source="join response"')
+        wait_for_warning(wiped, 'node CA changed.*source="join response"')
         assert_retired(impostor, [wiped])
         for node in lab.nodes:
             content = node.client(user=NEW[0], secret=NEW[1]).get_object(Bucket=bucket, Key="key")["Body"].read()
-            equal(content, b"content", f"the object through {node}")
+            assert_equal(content, b"content", f"the object through {node}")
 
 
 def test_empty_majority_with_a_revoked_password_creates_no_deployment_beside_an_intact_node():
     with Lab(3, 1) as lab:
         intact, *empty = lab.start().nodes
-        soon("root is rotated", lambda: rotate(intact, ROOT, NEW)[0] == 204)
+        wait_until("root is rotated", lambda: rotate(intact, ROOT, NEW)[0] == 204)
         for node in empty:
             node.kill()
             node.wipe()
@@ -111,29 +113,29 @@ def test_empty_majority_with_a_revoked_password_creates_no_deployment_beside_an_
         for node in empty:
             node.spawn()
         for node in empty:
-            says(node, "rejects this node's credential.*no new deployment is created")
-        equal(["knows its deployment" in node.log.read_text() for node in empty], [False] * 2, "new deployments")
+            wait_for_warning(node, "rejects this node's credential.*no new deployment is created")
+        assert_equal(["knows its deployment" in node.log.read_text() for node in empty], [False] * 2, "new deployments")
 
 
 def test_restore_of_an_older_backup_and_root_reset_keep_the_rotated_ca():
     with Lab(3, 1) as lab:
         impostor, (first, *others) = start(lab), lab.nodes
-        ledger(first, "backup", first.address, first.home / "backup")
+        run_state_command(first, "backup", first.address, first.home / "backup")
         node_ca(first, "rotate")
         assert_retired(impostor, lab.nodes)
-        ledger(first, "backup", first.address, first.home / "later")
+        run_state_command(first, "backup", first.address, first.home / "later")
         assert "OperatorHandshake" not in first.log.read_text(), "the retired secret was tried"
         lab.kill()
-        assert "predates the node CA of generation 1" in ledger(first, "restore", first.home / "backup")
+        assert "predates the node CA of generation 1" in run_state_command(first, "restore", first.home / "backup")
         # The root password is lost as well.
         for node in lab.nodes:
             node.root = variables(NEW)
         first.spawn()
-        soon("it has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
+        wait_until("it has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
         assert_retired(impostor, [first])
-        lab.mend()
+        lab.clear_faults()
         assert_retired(impostor, others)
-        equal([works(node, NEW) for node in lab.nodes], [True] * 3, "the new root password")
+        assert_equal([is_valid_root(node, NEW) for node in lab.nodes], [True] * 3, "the new root password")
 
 
 @pytest.mark.slow
@@ -158,7 +160,7 @@ def test_rotations_under_load_fail_no_request_and_close_no_node_connection():
         finally:
             done.set()
         assert all(client.result() > 0 for client in clients)
-        equal([CLOSED in node.log.read_text() for node in lab.nodes], [False] * 4, "closed connections")
+        assert_equal([CLOSED in node.log.read_text() for node in lab.nodes], [False] * 4, "closed connections")
 
 
 @pytest.mark.slow
@@ -168,16 +170,18 @@ def test_rotation_completes_after_a_crash_in_each_phase():
         cases = [(phase, everyone) for phase in ("trusting", "reissuing") for everyone in (False, True)]
         for generation, (phase, everyone) in enumerate(cases, 1):
             leader = leader_of(lab)
-            equal(leader.signed("POST", "/minio/admin/v3/node-ca/rotate")[0], 200, "the start of the rotation")
-            soon(phase, lambda: leader.log.read_text().count(f'generation={generation} phase="{phase}"'), 60)
+            assert_equal(
+                leader.signed_request("POST", "/minio/admin/v3/node-ca/rotate")[0], 200, "the start of the rotation"
+            )
+            wait_until(phase, lambda: leader.log.read_text().count(f'generation={generation} phase="{phase}"'), 60)
             if everyone:
                 lab.kill()
             else:
                 leader.kill()
                 assert_retired(impostor, lab.others(leader), generation)
-            lab.mend()
+            lab.clear_faults()
             assert_retired(impostor, lab.nodes, generation)
-            serves(lab, stored, f"after a crash while {phase}")
+            assert_serving(lab, stored, f"after a crash while {phase}")
 
 
 @pytest.mark.slow
@@ -185,11 +189,11 @@ def test_outdated_node_cannot_recover_alone_and_rejoins_with_half_of_its_drives(
     with Lab(3, 2) as lab:
         impostor, (first, _, absent) = start(lab), lab.nodes
         absent.stop()
-        soon("root is rotated", lambda: rotate(first, ROOT, NEW)[0] == 204)
+        wait_until("root is rotated", lambda: rotate(first, ROOT, NEW)[0] == 204)
         node_ca(first, "rotate", root=NEW)
-        refuses("is running with another node CA", absent, "recover")
+        assert_state_command_fails("is running with another node CA", absent, "recover")
         absent.spawn()
-        says(absent, "restart it with the current root credential")
+        wait_for_warning(absent, "restart it with the current root credential")
         absent.kill()
         shutil.rmtree(absent.drives[0])
         absent.drives[0].write_text("not a directory")
@@ -204,7 +208,7 @@ def test_recovery_with_replaced_peers_keeps_the_rotated_ca():
         impostor, (first, *lost) = start(lab), lab.nodes
         node_ca(first, "rotate")
         lab.kill()
-        assert "begins anew" in ledger(first, "recover")
+        assert "begins anew" in run_state_command(first, "recover")
         for node in lost:
             node.wipe()
             shutil.rmtree(node.home / "state")
@@ -212,5 +216,5 @@ def test_recovery_with_replaced_peers_keeps_the_rotated_ca():
             node.spawn()
         # With two of three drives lost, the readiness probe keeps failing.
         for node in lab.nodes:
-            soon(f"{node} has started", lambda: node.log.read_text().count("S3 API: ready") == 2, 90)
+            wait_until(f"{node} has started", lambda: node.log.read_text().count("S3 API: ready") == 2, 90)
         assert_retired(impostor, lab.nodes)

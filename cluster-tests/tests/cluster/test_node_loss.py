@@ -14,7 +14,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from harness import KIB, soon
+from harness import KIB, wait_until
 
 WRITERS = 64
 INLINE_SIZE = 2 * KIB
@@ -32,27 +32,27 @@ def md5(data):
 class Workload:
     """Concurrent writers on disjoint keys, and the values that each key may have."""
 
-    def __init__(self, lab, dice):
-        self.lab, self.dice, self.bucket = lab, dice, lab.nodes[0].bucket()
+    def __init__(self, lab, rng):
+        self.lab, self.rng, self.bucket = lab, rng, lab.nodes[0].bucket()
         # By key: the last acknowledged or observed MD5, then those of interrupted writes. None means absent.
         self.allowed = {}
         self.outcomes = []
         self.round, self.phases, self.phase_start = 0, [], time.monotonic()
         for node in lab.nodes:
-            node.answer_seconds = FAILOVER_SECONDS
+            node.timeout_seconds = FAILOVER_SECONDS
         self.for_each(self.overwrite, [f"fixed-{number}" for number in range(WRITERS) if number % 4])
 
     def send(self, node, method, key="", data=b"", query=""):
         """Sends one request. Returns the status, which is None after a connection error, and the body."""
         try:
-            status, _, body = node.signed(method, f"/{self.bucket}/{key}", data, query=query)
+            status, _, body = node.signed_request(method, f"/{self.bucket}/{key}", data, query=query)
         except (OSError, http.client.HTTPException) as error:
             return None, repr(error).encode()
         return status, body
 
     def require(self, statuses, method, key="", data=b"", query="", node=None):
         """Sends a request that must return one of `statuses` once failover is complete."""
-        node, deadline = node or self.dice.choice(self.lab.alive()), time.monotonic() + FAILOVER_SECONDS
+        node, deadline = node or self.rng.choice(self.lab.alive()), time.monotonic() + FAILOVER_SECONDS
         while True:
             status, body = self.send(node, method, key, data, query)
             if status in statuses:
@@ -71,7 +71,7 @@ class Workload:
         while not stop.is_set():
             sequence += 1
             key = f"fixed-{number}" if number % 4 else f"new-{self.round}-{number}-{sequence}"
-            data = os.urandom(SHARDED_SIZE if self.dice.random() < 0.1 else INLINE_SIZE)
+            data = os.urandom(SHARDED_SIZE if self.rng.random() < 0.1 else INLINE_SIZE)
             self.allowed.setdefault(key, [None]).append(md5(data))
             status, _ = self.send(node, "PUT", key, data)
             self.outcomes.append(status)
@@ -84,11 +84,13 @@ class Workload:
         """Enters the block while all writers are active. On exit, waits for the requests in flight."""
         self.round, self.phases, self.phase_start = self.round + 1, [], time.monotonic()
         self.outcomes, stop = [], threading.Event()
-        target = self.dice.randint(WRITERS // 4, WRITERS)
+        target = self.rng.randint(WRITERS // 4, WRITERS)
         with ThreadPoolExecutor(WRITERS) as pool:
             try:
                 writers = [pool.submit(self.run_writer, number, stop) for number in range(WRITERS)]
-                soon(f"{target} writes are acknowledged", lambda: self.outcomes.count(200) >= target, FAILOVER_SECONDS)
+                wait_until(
+                    f"{target} writes are acknowledged", lambda: self.outcomes.count(200) >= target, FAILOVER_SECONDS
+                )
                 yield
             finally:
                 stop.set()
@@ -173,14 +175,14 @@ class Workload:
 @pytest.mark.min_nodes(3)
 def test_keys_stay_available_when_a_node_is_killed_during_writes(plan):
     """Kills a node `--rounds` times, at least three. The second victim and every tenth after it return empty."""
-    dice, victim = plan.dice("node loss"), None
+    rng, victim = plan.rng("node loss"), None
     with plan.lab() as lab:
-        lab.start().healed()
-        workload = Workload(lab, plan.dice("writers"))
+        lab.start().wait_healed()
+        workload = Workload(lab, plan.rng("writers"))
         for number in range(max(3, plan.rounds)):
             wiped = number % WIPE_EVERY == 1
             # The node that has just returned may hold no leases yet.
-            victim = dice.choice(lab.others(victim))
+            victim = rng.choice(lab.others(victim))
             with workload.writing():
                 victim.process.kill()
             victim.kill()
@@ -198,12 +200,12 @@ def test_keys_stay_available_when_a_node_is_killed_during_writes(plan):
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
 def test_keys_stay_available_when_a_power_cut_destroys_a_node(plan):
-    dice = plan.dice("node loss")
+    rng = plan.rng("node loss")
     with plan.lab(disks=True) as lab:
-        lab.start().healed()
-        workload = Workload(lab, plan.dice("writers"))
+        lab.start().wait_healed()
+        workload = Workload(lab, plan.rng("writers"))
         for _ in range(plan.rounds):
-            victim = dice.choice(lab.nodes)
+            victim = rng.choice(lab.nodes)
             with workload.writing():
                 lab.cut_power()
             victim.wipe()

@@ -1,19 +1,19 @@
-"""The ledger by command: backed up while nodes serve, restored, and begun anew when its majority is lost."""
+"""Cluster state backup, restore, and forced recovery after the loss of the Raft majority."""
 
 import re
 import time
 
 import pytest
 
-from harness import PASSWORD, equal, soon
+from harness import PASSWORD, assert_equal, wait_until
 from harness.cluster.lab import Lab, Node
-from harness.cluster.probes import serves
-from harness.cluster.state import ledger, refuses
+from harness.cluster.probes import assert_serving
+from harness.cluster.state import assert_state_command_fails, run_state_command
 from harness.dataset import fill, verify
-from harness.healing import PUBLIC, flipped
+from harness.healing import PUBLIC_METRICS, flip_bit
 
-# Longer than nodes take that may serve.
-ALONE_SECONDS = 8
+# Longer than nodes with a majority take to become ready.
+STARTUP_SECONDS = 8
 
 
 def files(node):
@@ -21,84 +21,92 @@ def files(node):
 
 
 @pytest.mark.slow
-def test_a_backup_of_serving_nodes_is_restored(plan):
+def test_backup_of_serving_nodes_is_restored(plan):
     with plan.lab() as lab:
         lab.start()
         last = lab.leader()
         first = next(iter(lab.others(last)), last)
         stored, backup = [fill(first, 20)], first.home / "ledger.backup"
-        refuses("another root credential", first, "backup", first.address, backup, SARSEN_ROOT_PASSWORD=PASSWORD + "x")
-        equal(backup.exists(), False, "a file without a backup")
-        at, tags = {"Bucket": stored[0][0]}, [{"Key": "in", "Value": "the backup"}]
-        last.s3.put_bucket_tagging(Tagging={"TagSet": tags}, **at)
-        ledger(first, "backup", f"http://{last.address}", backup)
-        first.s3.delete_bucket_tagging(**at)
-        refuses("exists", first, "backup", last.address, backup)
-        whole = backup.read_bytes()
-        equal(stored[0][0].encode() in whole, False, "a bucket's name is to be read in the backup")
+        assert_state_command_fails(
+            "another root credential", first, "backup", first.address, backup, SARSEN_ROOT_PASSWORD=PASSWORD + "x"
+        )
+        assert_equal(backup.exists(), False, "a file without a backup")
+        params, tags = {"Bucket": stored[0][0]}, [{"Key": "in", "Value": "the backup"}]
+        last.s3.put_bucket_tagging(Tagging={"TagSet": tags}, **params)
+        run_state_command(first, "backup", f"http://{last.address}", backup)
+        first.s3.delete_bucket_tagging(**params)
+        assert_state_command_fails("exists", first, "backup", last.address, backup)
+        intact = backup.read_bytes()
+        assert_equal(stored[0][0].encode() in intact, False, "plaintext bucket name in the backup")
         stored.append(fill(last, 20))
-        refuses("in use by another process", first, "restore", backup)
+        assert_state_command_fails("in use by another process", first, "restore", backup)
         first.stop()
         if len(lab.nodes) > 1:
-            refuses(r"node \d runs: stop all nodes", first, "restore", backup)
+            assert_state_command_fails(r"node \d runs: stop all nodes", first, "restore", backup)
         lab.kill()
         before = files(first)
-        for wrong, why in [(whole[:-1], "damaged"), (flipped(whole, 99), "damaged"), (b"PK", "no backup of a ledger")]:
+        for wrong, reason in [
+            (intact[:-1], "damaged"),
+            (flip_bit(intact, 99), "damaged"),
+            (b"PK", "no backup of a ledger"),
+        ]:
             backup.write_bytes(wrong)
-            refuses(why, first, "restore", backup)
-        equal(files(first) == before, True, "a refused backup changed nothing")
-        backup.write_bytes(whole)
-        print(ledger(first, "restore", backup).strip(), flush=True)
+            assert_state_command_fails(reason, first, "restore", backup)
+        assert_equal(files(first) == before, True, "a refused backup changed nothing")
+        backup.write_bytes(intact)
+        print(run_state_command(first, "restore", backup).strip(), flush=True)
         first.spawn()
-        soon("it has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
-        # The others are a majority of the old ledger, and have its leader.
-        lab.mend()
+        wait_until("it has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
+        # The other nodes form a majority of the old Raft group and include its leader.
+        lab.clear_faults()
         for node in lab.others(first):
-            equal(
+            assert_equal(
                 re.findall("this one learns it|S3 API: ready", node.log.read_text())[1],
                 "this one learns it",
-                f"what {node} did first",
+                f"first event on {node}",
             )
-        serves(lab, stored, "restored")
-        equal(last.s3.get_bucket_tagging(**at)["TagSet"], tags, "a setting that was deleted after the backup")
-        lab.healed()
+        assert_serving(lab, stored, "restored")
+        assert_equal(
+            last.s3.get_bucket_tagging(**params)["TagSet"], tags, "a setting that was deleted after the backup"
+        )
+        lab.wait_healed()
 
 
-def begin_anew(*survivors):
-    """Stops one of them and begins the ledger anew there; on the other if that one knows more."""
+def force_recovery(*survivors):
+    """Runs a forced recovery on the survivor with the most recent state."""
     for node in survivors:
         node.kill()
-        said = ledger(node, "recover")
-        print(f"       {node}: {said.strip()}", flush=True)
-        if "knows more" not in said:
-            equal("begins anew" in said, True, said)
+        output = run_state_command(node, "recover")
+        print(f"       {node}: {output.strip()}", flush=True)
+        if "knows more" not in output:
+            assert_equal("begins anew" in output, True, output)
             return node.start()
         node.spawn()
-    raise AssertionError("each knows more than the other")
+    raise AssertionError("each node reports that the other is more recent")
 
 
 @pytest.mark.root
 @pytest.mark.slow
 @pytest.mark.min_nodes(4)
-def test_half_of_the_nodes_are_lost_for_good_and_the_rest_begins_the_ledger_anew(plan):
-    """Twice: those that were lost come back as they were, and then with new disks."""
+def test_forced_recovery_after_losing_half_of_the_nodes(plan):
+    """The lost nodes return first with their data, then with new disks."""
     with Lab(4, plan.drives, network=True) as lab:
         for node in lab.nodes:
-            # Half of the drives must do.
-            node.variables = {**PUBLIC, "SARSEN_STORAGE_CLASS_STANDARD": f"EC:{2 * plan.drives}"}
+            # Objects must be readable from half of the drives.
+            node.variables = {**PUBLIC_METRICS, "SARSEN_STORAGE_CLASS_STANDARD": f"EC:{2 * plan.drives}"}
         lab.start()
-        stored, dice = [], plan.dice("lost")
+        stored, rng = [], plan.rng("lost")
         for change in (lambda node: None, Node.wipe):
             stored.append(fill(lab.nodes[0], 20))
-            lab.healed()
-            first, second, *lost = dice.sample(lab.nodes, 4)
+            lab.wait_healed()
+            first, second, *lost = rng.sample(lab.nodes, 4)
             first.stop()
-            refuses("a majority of the ledger's nodes is there", first, "recover")
+            assert_state_command_fails("a majority of the ledger's nodes is there", first, "recover")
             first.start()
-            lab.healed()
+            lab.wait_healed()
             for node in lost:
                 node.kill()
-            began = begin_anew(first, second)
+            recovered = force_recovery(first, second)
             for node in (first, second):
                 node.wait()
                 for bucket, want in stored:
@@ -108,16 +116,16 @@ def test_half_of_the_nodes_are_lost_for_good_and_the_rest_begins_the_ledger_anew
             for node in lost:
                 change(node)
                 node.spawn()
-            # They know each other and nobody else: that is no ledger, neither the old one nor another.
-            time.sleep(ALONE_SECONDS)
-            equal([node.is_ready() for node in lost], [False, False], "two of four nodes serve")
+            # The returning nodes must neither resume the old Raft group nor create a new one.
+            time.sleep(STARTUP_SECONDS)
+            assert_equal([node.is_ready() for node in lost], [False, False], "two of four nodes serve")
             for node in (first, second):
                 node.spawn()
             for node in lab.nodes:
                 node.wait()
-            serves(lab, stored, f"all join the ledger that {began} began")
-            lab.healed()
-            began.kill()
-            serves(lab, stored, f"without {began}")
-            began.start()
-            lab.healed()
+            assert_serving(lab, stored, f"all nodes joined the state recovered on {recovered}")
+            lab.wait_healed()
+            recovered.kill()
+            assert_serving(lab, stored, f"without {recovered}")
+            recovered.start()
+            lab.wait_healed()

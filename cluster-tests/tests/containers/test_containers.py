@@ -36,31 +36,31 @@ ENVIRONMENT = {
     "MINIO_ROOT_USER": USER,
     "MINIO_ROOT_PASSWORD": PASSWORD,
 }
-# Longer than a takeover may last, and than a client with the defaults of its SDK would wait.
-PATIENCE = 20
+# Longer than a failover, and than an SDK retries by default.
+RETRY_SECONDS = 20
 
 
 def run(*command, **options):
-    done = subprocess.run(command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, **{"text": True, **options})
-    if done.returncode:
+    result = subprocess.run(command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, **{"text": True, **options})
+    if result.returncode:
         raise AssertionError(
-            f"{' '.join(map(str, command))}: exit {done.returncode}\n{done.stdout}{done.stderr}"[-6000:]
+            f"{' '.join(map(str, command))}: exit {result.returncode}\n{result.stdout}{result.stderr}"[-6000:]
         )
-    return done.stdout
+    return result.stdout
 
 
-def lab(*words):
-    return run("scripts/lab", *words)
+def lab(*args):
+    return run("scripts/lab", *args)
 
 
-def soon(what, true, within=60):
-    """Waits until it is true. Answers with how long that took."""
-    began = time.monotonic()
-    while not true():
-        if time.monotonic() - began > within:
-            raise AssertionError(f"not within {within} s: {what}")
+def wait_until(label, condition, within=60):
+    """Polls `condition` until it is true. Returns the seconds waited."""
+    started = time.monotonic()
+    while not condition():
+        if time.monotonic() - started > within:
+            raise AssertionError(f"not within {within} s: {label}")
         time.sleep(0.2)
-    return time.monotonic() - began
+    return time.monotonic() - started
 
 
 def succeeds(*command):
@@ -74,10 +74,10 @@ def print_log(container):
 
 
 class Container:
-    """One container of the image, started in somebody's way; ready once its health check says so."""
+    """A container of the image. It is ready once its health check passes."""
 
     def __init__(self, *command, options=(), root=ROOT_CREDENTIAL, image="sarsen"):
-        # The image's own interval is for years of service.
+        # The image's default interval is too long for a test.
         self.id = run(
             "docker", "run", "--detach", "--health-interval", "500ms", *root, *options, image, *command
         ).strip()
@@ -91,7 +91,7 @@ class Container:
         return self
 
     def wait(self):
-        soon("the container is healthy", lambda: self.state()["Health"]["Status"] == "healthy")
+        wait_until("the container is healthy", lambda: self.state()["Health"]["Status"] == "healthy")
 
     def __exit__(self, error_type, *_):
         if error_type:
@@ -104,17 +104,17 @@ class Container:
             raise AssertionError(f"the container ended with {state['ExitCode']}")
         return state
 
-    def curl(self, *words):
-        return run("docker", "exec", self.id, "curl", "--silent", "--show-error", "--fail", "--insecure", *SIGN, *words)
+    def curl(self, *args):
+        return run("docker", "exec", self.id, "curl", "--silent", "--show-error", "--fail", "--insecure", *SIGN, *args)
 
-    def stores(self, url):
+    def check_round_trip(self, url):
         """Uses the image's own curl to make a bucket, put a file into it, and get it back."""
         self.curl("--request", "PUT", f"{url}/bucket")
         self.curl("--upload-file", "/etc/os-release", f"{url}/bucket/key")
-        self.fetches(url)
+        self.check_download(url)
 
-    def fetches(self, url):
-        assert self.curl(f"{url}/bucket/key") == self.shell("cat /etc/os-release"), "other bytes came back"
+    def check_download(self, url):
+        assert self.curl(f"{url}/bucket/key") == self.shell("cat /etc/os-release"), "content differs"
 
     def shell(self, command):
         return run("docker", "exec", self.id, "sh", "-c", command)
@@ -167,40 +167,40 @@ def test_images_are_built():
     run("docker", "image", "inspect", "sarsen", "sarsen-lab")
 
 
-def test_the_default_command_works_and_stops_when_told():
+def test_default_command_serves_and_stops_on_sigterm():
     with Container() as container:
-        container.stores("http://127.0.0.1:9000")
+        container.check_round_trip("http://127.0.0.1:9000")
         run("docker", "stop", "--time", "20", container.id)
         code = run("docker", "inspect", "--format", "{{.State.ExitCode}}", container.id).strip()
         assert code == "0", f"exit {code} after SIGTERM"
 
 
-def test_mc_says_that_it_is_ready_with_nothing_set():
+def test_mc_ready_works_without_configuration():
     for options in [], ["--user", "54321"]:
         with Container(options=options, root=()) as container:
-            said = run("docker", "exec", container.id, "timeout", "20", "mc", "ready", "local")
-            assert "is ready" in said, said
+            output = run("docker", "exec", container.id, "timeout", "20", "mc", "ready", "local")
+            assert "is ready" in output, output
 
 
-def test_any_user_runs_it_as_minio_on_another_port():
+def test_minio_command_runs_as_any_user_on_a_custom_port():
     with Container("minio", "server", "/data", "--address", ":9100", options=["--user", "54321:54321"]) as container:
-        container.stores("http://127.0.0.1:9100")
+        container.check_round_trip("http://127.0.0.1:9100")
 
 
-def test_a_shell_starts_it():
+def test_server_starts_from_a_shell():
     command = "mkdir -p /data/drives && minio server --address ':9200' --console-address ':9300' /data/drives/{1...4}"
     with Container("sh", "-c", command, options=["--user", "54321:0"]) as container:
-        container.stores("http://127.0.0.1:9200")
+        container.check_round_trip("http://127.0.0.1:9200")
 
 
-def test_directories_that_a_shell_made_are_buckets():
+def test_precreated_directories_become_buckets():
     with Container("sh", "-c", "mkdir -p /data/photos && minio server /data", options=["--user", "54321"]) as container:
         assert "<Name>photos</Name>" in container.curl("http://127.0.0.1:9000/"), "the bucket is missing"
 
 
-def test_variables_name_drives():
+def test_drives_are_read_from_the_environment():
     with Container(options=["--env", "MINIO_VOLUMES=/data/drive{1...4}", "--env", "MINIO_ADDRESS=:9400"]) as container:
-        container.stores("http://127.0.0.1:9400")
+        container.check_round_trip("http://127.0.0.1:9400")
 
 
 def test_certificates_are_found_where_minio_has_them():
@@ -224,18 +224,18 @@ def test_certificates_are_found_where_minio_has_them():
             f"{directory}/public.crt",
         )
         run("chmod", "-R", "a+rX", directory)
-        for place, options in [
+        for home, options in [
             ("/root", []),
             ("/root", ["--user", "54321"]),
             ("/home/me", ["--user", "54321", "--env", "HOME=/home/me"]),
         ]:
             with Container(
-                "server", "/data", options=[*options, "--volume", f"{directory}:{place}/.minio/certs:ro"]
+                "server", "/data", options=[*options, "--volume", f"{directory}:{home}/.minio/certs:ro"]
             ) as container:
-                container.stores("https://127.0.0.1:9000")
+                container.check_round_trip("https://127.0.0.1:9000")
 
 
-def test_secrets_are_the_root_credential_and_any_user_has_aliases():
+def test_docker_secrets_set_root_and_any_user_can_save_aliases():
     with tempfile.TemporaryDirectory() as directory:
         pathlib.Path(directory, "access_key").write_text(USER)
         pathlib.Path(directory, "secret_key").write_text(PASSWORD + "\n")
@@ -244,14 +244,14 @@ def test_secrets_are_the_root_credential_and_any_user_has_aliases():
             container.shell(f"mc alias set mine http://localhost:9000 {USER} {PASSWORD} && mc mb mine/bucket")
 
 
-def test_a_fixture_keeps_data_in_memory_and_waits_for_the_log():
+def test_server_runs_on_tmpfs_and_logs_the_api_line():
     with Container(options=["--tmpfs", "/data", "--env", "MINIO_CI_CD=on"]) as container:
-        soon(
-            "the log says it",
+        wait_until(
+            "the banner is logged",
             lambda: b"API:" in subprocess.run(["docker", "logs", container.id], capture_output=True).stderr,
             5,
         )
-        container.stores("http://127.0.0.1:9000")
+        container.check_round_trip("http://127.0.0.1:9000")
 
 
 def test_slow_downloads_stay_within_the_memory_of_the_container():
@@ -270,7 +270,7 @@ def test_slow_downloads_stay_within_the_memory_of_the_container():
             input=os.urandom(40 << 20),
             text=False,
         )
-        slowly = [
+        slow_download = [
             "curl",
             "--silent",
             *SIGN,
@@ -282,18 +282,18 @@ def test_slow_downloads_stay_within_the_memory_of_the_container():
             os.devnull,
             f"{url}/bucket/large",
         ]
-        for reader in [subprocess.Popen(slowly) for _ in range(200)]:
+        for reader in [subprocess.Popen(slow_download) for _ in range(200)]:
             reader.wait()
         container.state()
         assert len(run("curl", "--fail", *SIGN, f"{url}/bucket/large", text=False)) == 40 << 20
 
 
-def test_every_command_is_known_by_its_word():
+def test_entrypoint_accepts_every_subcommand():
     for word in ("server", "ledger", "pool", "certs"):
         run("docker", "run", "--rm", "sarsen", word, "--help")
 
 
-def test_nobody_is_healthy_without_a_server():
+def test_health_check_fails_without_a_server():
     container = run("docker", "run", "--detach", "sarsen", "sleep", "60").strip()
     try:
         assert not succeeds("docker", "exec", container, "sarsen-health"), "healthy without a server"
@@ -309,8 +309,8 @@ def recipe(page, pattern):
 
 
 @contextlib.contextmanager
-def made(kind, name):
-    """A volume or a network."""
+def docker_resource(kind, name):
+    """Creates a temporary volume or network."""
     name = f"{PROJECT}-{name}"
     run("docker", kind, "create", "--label", f"com.docker.compose.project={PROJECT}", name)
     try:
@@ -319,16 +319,16 @@ def made(kind, name):
         run("docker", kind, "rm", name)
 
 
-def test_a_volume_keeps_the_secret_for_any_user_and_the_drives_do_not_open_without_it():
+def test_state_volume_holds_the_secret_that_the_drives_require():
     for user in "0", "54321":
-        with made("volume", "data") as data, made("volume", "state") as state:
+        with docker_resource("volume", "data") as data, docker_resource("volume", "state") as state:
             drives = ["--user", user, "--volume", f"{data}:/data"]
             options = [
                 *drives,
                 *recipe("deploy/containers.md", r"`(-v state:[^`]*)`").replace("state:", f"{state}:").split(),
             ]
             with Container(options=options) as container:
-                container.stores("http://127.0.0.1:9000")
+                container.check_round_trip("http://127.0.0.1:9000")
                 assert container.secrets() == ["/state/cluster-secret"], container.secrets()
             thief = subprocess.run(
                 [
@@ -349,21 +349,21 @@ def test_a_volume_keeps_the_secret_for_any_user_and_the_drives_do_not_open_witho
             )
             assert "the cluster secret of this deployment is not in" in thief.stderr, thief
             with Container(options=options) as container:
-                container.fetches("http://127.0.0.1:9000")
+                container.check_download("http://127.0.0.1:9000")
 
 
 def test_three_nodes_start_on_one_host():
     lines = recipe("getting-started/test-cluster.md", r"^drives=[^`]*").splitlines()
     # The image's health check finds --address only in a command of one line.
     with Container("sh", "-c", "; ".join(["cd /tmp", *lines, "wait"]), options=["--user", "54321"]) as container:
-        container.stores("http://127.0.0.1:9001")
-        soon(
+        container.check_round_trip("http://127.0.0.1:9001")
+        wait_until(
             "the last node is ready",
             lambda: succeeds(
                 "docker", "exec", container.id, "curl", "--fail", "http://127.0.0.1:9003/minio/health/ready"
             ),
         )
-        container.fetches("http://127.0.0.1:9003")
+        container.check_download("http://127.0.0.1:9003")
         assert container.secrets() == [f"/tmp/state{number}/cluster-secret" for number in "123"], container.secrets()
 
 
@@ -374,7 +374,7 @@ def test_four_hosts_start_with_the_same_two_lines():
         .replace("operator", USER)
         .replace("a-long-secret", PASSWORD)
     )
-    with made("network", "hosts") as network, contextlib.ExitStack() as undo:
+    with docker_resource("network", "hosts") as network, contextlib.ExitStack() as cleanup:
         hosts = []
         for name in "node1", "node2", "node3", "node4":
             command = f"sarsen certs ca /ca && sarsen certs node --ca /ca ~/.sarsen/certs {name} && {lines}"
@@ -387,12 +387,12 @@ def test_four_hosts_start_with_the_same_two_lines():
                     options=["--network", network, "--hostname", name, "--network-alias", name],
                 )
             )
-            undo.push(hosts[-1].__exit__)
+            cleanup.push(hosts[-1].__exit__)
         for host in hosts:
             host.wait()
-        hosts[0].stores("https://node1:9000")
+        hosts[0].check_round_trip("https://node1:9000")
         for host in hosts:
-            host.fetches("https://127.0.0.1:9000")
+            host.check_download("https://127.0.0.1:9000")
             assert host.secrets() == ["/var/lib/sarsen/cluster-secret"], host.secrets()
 
 
@@ -441,27 +441,27 @@ def test_systemd_starts_it_in_minios_unit_and_again_after_a_kill():
         )
         host.shell("timeout 20 systemctl start minio")
         assert is_ready(), "a start of Type=notify ends when the service is ready"
-        host.stores("http://127.0.0.1:9000")
+        host.check_round_trip("http://127.0.0.1:9000")
         assert host.secrets() == ["/var/lib/sarsen/cluster-secret"], host.secrets()
         host.shell("systemctl kill --signal KILL minio")
-        soon(
+        wait_until(
             "the service is back",
             lambda: host.shell("systemctl show --value -p NRestarts minio") == "1\n" and is_ready(),
         )
-        host.fetches("http://127.0.0.1:9000")
+        host.check_download("http://127.0.0.1:9000")
         result = host.shell("timeout 20 systemctl stop minio && systemctl show --value -p Result minio")
         assert result == "success\n", result
 
 
 class Client:
-    """Uses the lab through its load balancer, and repeats what fails, as SDKs do."""
+    """Uses the lab through its load balancer, and retries as SDKs do."""
 
     def __init__(self):
         self.objects, self.slowest = {}, 0.0
 
-    def curl(self, path, *words, **options):
-        """One request, until it succeeds."""
-        began = time.monotonic()
+    def curl(self, path, *args, **options):
+        """Retries one request until it succeeds."""
+        started = time.monotonic()
         command = [
             "curl",
             "--silent",
@@ -474,18 +474,18 @@ class Client:
         ]
         while True:
             try:
-                return run(*command, *words, f"https://{ENVIRONMENT['LAB_ADDRESS']}/{path}", text=False, **options)
+                return run(*command, *args, f"https://{ENVIRONMENT['LAB_ADDRESS']}/{path}", text=False, **options)
             except AssertionError:
-                if time.monotonic() - began > PATIENCE:
+                if time.monotonic() - started > RETRY_SECONDS:
                     raise
                 time.sleep(0.1)
             finally:
-                self.slowest = max(self.slowest, time.monotonic() - began)
+                self.slowest = max(self.slowest, time.monotonic() - started)
 
     def put(self, prefix, sizes):
         for number, size in enumerate(sizes):
             data = random.randbytes(size)
-            # From a file: a body without a length is none that S3 takes.
+            # Upload from a file, because S3 requires a Content-Length.
             with tempfile.NamedTemporaryFile() as file:
                 file.write(data)
                 file.flush()
@@ -494,11 +494,11 @@ class Client:
 
     def get_all(self):
         for key, digest in self.objects.items():
-            assert hashlib.sha256(self.curl(f"bucket/{key}")).digest() == digest, f"other bytes came back for {key}"
+            assert hashlib.sha256(self.curl(f"bucket/{key}")).digest() == digest, f"content of {key} differs"
 
 
-def within(number):
-    """How a command is run in a node's container."""
+def exec_prefix(number):
+    """Returns the command prefix for a node's container."""
     service = f"label=com.docker.compose.service=node{number}"
     return (
         "docker",
@@ -509,14 +509,14 @@ def within(number):
     )
 
 
-def node(number, url):
-    """Whether a node gets a good answer from a URL."""
-    return succeeds(*within(number), "curl", "--silent", "--fail", "--insecure", "--max-time", "2", url)
+def node_can_fetch(number, url):
+    """Returns whether the node can fetch `url`."""
+    return succeeds(*exec_prefix(number), "curl", "--silent", "--fail", "--insecure", "--max-time", "2", url)
 
 
 def shards(number):
-    """Of which objects each drive of a node has a shard file."""
-    found = run(*within(number), "sh", "-c", "find /data?/shards -type f").split()
+    """Returns the node's shard file paths without their extensions."""
+    found = run(*exec_prefix(number), "sh", "-c", "find /data?/shards -type f").split()
     return {path.partition(".")[0] for path in found}
 
 
@@ -537,49 +537,49 @@ def test_four_nodes_serve_while_one_is_dead():
             flush=True,
         )
         lab("heal")
-        soon(f"node {dead} has the shards that it missed", lambda: shards(dead) >= shards(4), within=120)
-        # The next node may die once the set does without its drives.
+        wait_until(f"node {dead} has the shards that it missed", lambda: shards(dead) >= shards(4), within=120)
+        # Kill the next node only when the erasure set tolerates it.
         url = "https://127.0.0.1:9000/minio/health/cluster?maintenance=true"
-        took = soon(f"node {next_one} may be missed", lambda: node(next_one, url), within=120)
-        print(f"       node {dead} is back: another may be missed {took:.1f} s after it was ready", flush=True)
+        took = wait_until(f"node {next_one} is safe to stop", lambda: node_can_fetch(next_one, url), within=120)
+        print(f"       node {dead} is back: another was safe to stop {took:.1f} s after it was ready", flush=True)
         client.get_all()
 
 
 @pytest.mark.usefixtures("compose_lab")
-def test_the_cluster_secret_is_off_the_drives():
-    secrets = {run(*within(number), "cat", "/state/cluster-secret") for number in "1234"}
+def test_cluster_secret_is_off_the_drives():
+    secrets = {run(*exec_prefix(number), "cat", "/state/cluster-secret") for number in "1234"}
     assert len(secrets) == 1, "the nodes keep different secrets"
     for number in "1234":
-        shares = run(*within(number), "sh", "-c", "find /data? -name 'sarsen.share*'")
+        shares = run(*exec_prefix(number), "sh", "-c", "find /data? -name 'sarsen.share*'")
         assert not shares, f"node {number} has {shares}"
 
 
 @pytest.mark.usefixtures("compose_lab")
-def test_a_cut_lasts_until_it_is_healed():
-    def hears(one, other):
-        return node(one, f"https://node{other}:9000/minio/health/live")
+def test_cut_lasts_until_it_is_healed():
+    def can_reach(one, other):
+        return node_can_fetch(one, f"https://node{other}:9000/minio/health/live")
 
     lab("cut", "3", "4")
-    heard = [hears(3, 4), hears(4, 3), hears(3, 1), hears(1, 4)]
-    assert heard == [False, False, True, True], f"while 3 and 4 are cut off from each other: {heard}"
+    reachable = [can_reach(3, 4), can_reach(4, 3), can_reach(3, 1), can_reach(1, 4)]
+    assert reachable == [False, False, True, True], f"while 3 and 4 are cut off from each other: {reachable}"
     lab("heal")
-    assert hears(3, 4) and hears(4, 3), "healed"
+    assert can_reach(3, 4) and can_reach(4, 3), "healed"
 
 
 @pytest.mark.usefixtures("compose_lab")
-def test_logs_tell_of_all_nodes_or_of_one():
+def test_lab_logs_shows_all_nodes_or_one():
     def starts(*number):
-        """The lines in which a node says that it serves."""
+        """Returns the readiness lines of the log."""
         return [line for line in lab("logs", *number).splitlines() if "S3 API " in line]
 
-    speakers = [line.partition("|")[0] for line in starts()]
+    sources = [line.partition("|")[0] for line in starts()]
     for number in "1234":
-        alone, among_all = len(starts(number)), sum(f"node{number}" in speaker for speaker in speakers)
+        alone, among_all = len(starts(number)), sum(f"node{number}" in source for source in sources)
         assert alone == among_all > 0, f"starts of node {number}: {alone} in its own log, {among_all} in that of all"
 
 
 @pytest.mark.usefixtures("compose_lab")
-def test_nothing_is_left():
+def test_lab_down_removes_everything():
     """Must be the last test of this module, because it stops the lab and the engine."""
     lab("down")
     if succeeds("docker", "info"):

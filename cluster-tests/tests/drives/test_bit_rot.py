@@ -1,5 +1,7 @@
-"""Bits flipped at random in any files of as many drives as there is parity: what was stored is read, nothing but that, and
-all is whole again in the end. SARSEN_FLIPS says how many, SARSEN_FLIP_SEED repeats a run."""
+"""Random bit flips on up to parity-many drives never corrupt a read, and are all repaired.
+
+SARSEN_FLIPS sets the number of flips, and SARSEN_FLIP_SEED reproduces a run.
+"""
 
 import concurrent.futures
 import os
@@ -8,22 +10,22 @@ import time
 
 import pytest
 
-from harness import MIB, NO_RETRIES, Server, body, equal, sha256
+from harness import MIB, NO_RETRIES, Server, assert_equal, body, sha256
 from harness.dataset import fill, verify
-from harness.healing import census
-from harness.scrub import SCRUBBED, scrubbed, used
+from harness.healing import run_census
+from harness.scrub import SCRUB_ENV, used_bytes, wait_scrubbed
 
 FLIPS = int(os.environ.get("SARSEN_FLIPS", 500))
 SEED = os.environ.get("SARSEN_FLIP_SEED") or str(time.time_ns() % 10**9)
 SERVERS = 8
 PARITY = 2
-# A flip or two finds what hides behind the damage of many.
+# Small rounds find bugs that heavy damage would mask.
 PER_ROUND = [1, 2, 5, 20, 50, 100]
 IDENTITY = "sarsen.json"
 
 
-class Stock:
-    """What a server holds."""
+class Dataset:
+    """The expected contents of a server."""
 
     def __init__(self, server):
         self.server, self.written = server, 0
@@ -56,83 +58,85 @@ class Stock:
             s3.put_object(Bucket=self.bucket, Key=key, Body=data)
             self.want[key], self.written = sha256(data), self.written + 1
 
-    def check(self, what):
-        verify(self.server, self.bucket, self.want, what, **NO_RETRIES)
+    def check(self, label):
+        verify(self.server, self.bucket, self.want, label, **NO_RETRIES)
         s3 = self.server.client(**NO_RETRIES)
         listed = s3.list_object_versions(Bucket=self.versioned)
-        equal({item["VersionId"] for item in listed["Versions"]}, set(self.versions), f"{what}: versions")
-        equal(len(listed["DeleteMarkers"]), 1, f"{what}: markers")
+        assert_equal({item["VersionId"] for item in listed["Versions"]}, set(self.versions), f"{label}: versions")
+        assert_equal(len(listed["DeleteMarkers"]), 1, f"{label}: markers")
         for version, digest in self.versions.items():
             got = s3.get_object(Bucket=self.versioned, Key="key", VersionId=version)["Body"].read()
-            equal(sha256(got), digest, f"{what}: version {version}")
+            assert_equal(sha256(got), digest, f"{label}: version {version}")
 
 
-def flip(drives, dice, count):
-    """Flips bits, half of them in files and half in bytes that are as likely as any. One copy of a drive's identity stays:
-    without any it is nobody's drive. Says where."""
+def flip(drives, rng, count):
+    """Flips bits and returns their locations. Half are uniform over files, and half over bytes.
+
+    One copy of each drive's identity is spared, because the drive is unrecognisable without it.
+    """
     files = []
     for drive in drives:
-        spared = dice.choice([drive / IDENTITY, drive / "index" / IDENTITY])
+        spared = rng.choice([drive / IDENTITY, drive / "index" / IDENTITY])
         found = [path for path in drive.rglob("*") if path.is_file() and path != spared]
-        files += [(path, size) for path, size in ((path, used(path)) for path in found) if size]
+        files += [(path, size) for path, size in ((path, used_bytes(path)) for path in found) if size]
     sizes = [size for _, size in files]
-    done = []
+    applied = []
     for number in range(count):
-        path, size = dice.choices(files, sizes)[0] if number % 2 else dice.choice(files)
-        at, bit = dice.randrange(size), dice.randrange(8)
+        path, size = rng.choices(files, sizes)[0] if number % 2 else rng.choice(files)
+        offset, bit = rng.randrange(size), rng.randrange(8)
         try:
             with open(path, "r+b") as file:
-                file.seek(at)
+                file.seek(offset)
                 byte = file.read(1)[0]
-                file.seek(at)
+                file.seek(offset)
                 file.write(bytes([byte ^ 1 << bit]))
         except (FileNotFoundError, IndexError):
             continue
-        done.append(f"{path}:{at}.{bit}")
-    return done
+        applied.append(f"{path}:{offset}.{bit}")
+    return applied
 
 
-def one_round(server, stock, dice, drives, count):
-    how = dice.choice(["live", "stop", "kill"])
-    drives = dice.sample(server.drives, drives)
-    stock.write_more()
-    # The last batch of a log, if it is damaged, looks like one that was never whole. Of it as of any other the drive's
-    # peers know, once there is one behind it.
+def run_round(server, dataset, rng, drives, count):
+    mode = rng.choice(["live", "stop", "kill"])
+    drives = rng.sample(server.drives, drives)
+    dataset.write_more()
+    # A damaged last batch looks like a torn write. Peers record its position only with the next
+    # batch, so wait for that.
     time.sleep(1.5)
-    if how != "live":
-        getattr(server, how)()
-    flipped = flip(drives, dice, count)
+    if mode != "live":
+        getattr(server, mode)()
+    flipped = flip(drives, rng, count)
     try:
-        if how == "live":
-            stock.check("while it runs")
-            scrubbed(server)
+        if mode == "live":
+            dataset.check("while it runs")
+            wait_scrubbed(server)
             server.stop()
         server.start()
-        stock.check("after a start")
-        scrubbed(server)
-        stock.check("repaired")
+        dataset.check("after a start")
+        wait_scrubbed(server)
+        dataset.check("repaired")
         server.stop()
-        census(server)
+        run_census(server)
     except Exception as error:
         where = "\n".join(flipped[:20])
-        raise AssertionError(f"{how}, {len(flipped)} flips, among them\n{where}\n{error}") from error
+        raise AssertionError(f"{mode}, {len(flipped)} flips, among them\n{where}\n{error}") from error
     server.start()
     return len(flipped)
 
 
-def many_rounds(number, count):
-    dice, done = random.Random(f"{SEED}/{number}"), 0
-    with Server(variables=SCRUBBED) as server:
-        stock = Stock(server)
-        while done < count:
-            flips = min(dice.choice(PER_ROUND), count - done)
-            done += one_round(server, stock, dice, dice.randint(1, PARITY), flips)
-    return done
+def run_rounds(number, count):
+    rng, applied = random.Random(f"{SEED}/{number}"), 0
+    with Server(variables=SCRUB_ENV) as server:
+        dataset = Dataset(server)
+        while applied < count:
+            flips = min(rng.choice(PER_ROUND), count - applied)
+            applied += run_round(server, dataset, rng, rng.randint(1, PARITY), flips)
+    return applied
 
 
 @pytest.mark.slow
-def test_random_flips_on_drives_within_parity_are_served_around_and_repaired():
+def test_random_flips_within_parity_are_tolerated_and_repaired():
     print(f"SARSEN_FLIP_SEED={SEED} SARSEN_FLIPS={FLIPS}", flush=True)
     with concurrent.futures.ThreadPoolExecutor(SERVERS) as pool:
         shares = [(FLIPS + number) // SERVERS for number in range(SERVERS)]
-        equal(sum(pool.map(many_rounds, range(SERVERS), shares)), FLIPS, "flips")
+        assert_equal(sum(pool.map(run_rounds, range(SERVERS), shares)), FLIPS, "flips")

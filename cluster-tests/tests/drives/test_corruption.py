@@ -1,4 +1,4 @@
-"""Drives taken away and bytes flipped: what was stored is read, or an error is told, never wrong bytes."""
+"""With missing drives or corrupt bytes, reads return the stored data or an error."""
 
 import random
 import shutil
@@ -6,11 +6,11 @@ from collections import Counter
 
 from botocore.exceptions import ClientError
 
-from harness import KIB, MIB, NO_RETRIES, Server, body, equal, sha256, shard_files, soon
+from harness import KIB, MIB, NO_RETRIES, Server, assert_equal, body, sha256, shard_files, wait_until
 from harness.dataset import SIZES, fill, verify
 
 
-def test_a_restart_forgets_nothing():
+def test_objects_survive_a_restart():
     with Server() as server:
         bucket, want = fill(server)
         server.stop()
@@ -36,11 +36,11 @@ def test_one_and_two_drives_removed_while_running():
         verify(server, bucket, want, "two drives removed")
 
 
-def test_a_drive_removed_while_stopped():
+def test_drive_removed_while_stopped():
     with Server() as server:
         bucket, want = fill(server)
         server.stop()
-        # A start needs a majority of the drives: it writes to the ledger.
+        # A full start needs a majority of the drives, because it writes the cluster state.
         shutil.rmtree(server.drives[2])
         server.start()
         verify(server, bucket, want, "one drive removed")
@@ -58,19 +58,19 @@ def test_writes_without_their_quorum_are_not_acknowledged():
             try:
                 s3.put_object(Bucket=undecided, Key="refused", Body=body("refused", size))
             except ClientError as error:
-                equal(error.response["ResponseMetadata"]["HTTPStatusCode"], 503, f"{error}")
+                assert_equal(error.response["ResponseMetadata"]["HTTPStatusCode"], 503, f"{error}")
             else:
                 raise AssertionError(f"{size} bytes: acknowledged by two drives of four")
-        verify(server, bucket, want, "what was there before")
+        verify(server, bucket, want, "existing objects")
 
 
-def flip(drive, dice, per_file):
+def flip(drive, rng, per_file):
     """Flips a bit of random bytes in every file of a drive."""
     flipped = 0
     for path in sorted(path for path in drive.rglob("*") if path.is_file()):
         data = bytearray(path.read_bytes())
         for _ in range(min(per_file, len(data))):
-            data[dice.randrange(len(data))] ^= 1 << dice.randrange(8)
+            data[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
             flipped += 1
         path.write_bytes(data)
     return flipped
@@ -81,8 +81,8 @@ def test_flipped_bytes_of_one_drive_are_never_served():
         with Server() as server:
             bucket, want = fill(server, 40)
             server.kill() if seed % 2 else server.stop()
-            drive, dice = server.drives[seed], random.Random(seed)
-            if not flip(drive, dice, per_file=3 + 20 * seed):
+            drive, rng = server.drives[seed], random.Random(seed)
+            if not flip(drive, rng, per_file=3 + 20 * seed):
                 raise AssertionError(f"{drive} has no bytes to flip")
             server.start()
             verify(server, bucket, want, f"flips of seed {seed}")
@@ -91,22 +91,22 @@ def test_flipped_bytes_of_one_drive_are_never_served():
             verify(server, bucket, want, f"a write after flips of seed {seed}")
 
 
-def test_flipped_shards_are_served_around_while_running():
+def test_corrupt_shards_are_tolerated_while_running():
     with Server() as server:
         bucket, want = fill(server, 40)
-        dice = random.Random(1)
+        rng = random.Random(1)
         large = sum(item["Size"] > 128 * KIB for item in server.client().list_objects_v2(Bucket=bucket)["Contents"])
-        equal(large > 0, True, "shard files to flip")
-        # Those of what was replaced or deleted go after the answer, and the last drive may get its own as late.
-        soon(
-            "each drive has the files of what is left, and no others",
+        assert_equal(large > 0, True, "shard files to flip")
+        # Obsolete shards are removed after the response, and the last drive's shard may arrive as late.
+        wait_until(
+            "each drive has exactly the live shards",
             lambda: list(Counter(path.name for path in shard_files(*server.drives)).values()) == [4] * large,
         )
         for path, size in shard_files(*server.drives[:2]).items():
             with open(path, "r+b") as file:
-                place = dice.randrange(size)
-                file.seek(place)
+                offset = rng.randrange(size)
+                file.seek(offset)
                 byte = file.read(1)[0]
-                file.seek(place)
+                file.seek(offset)
                 file.write(bytes([byte ^ 0x10]))
         verify(server, bucket, want, "a flip in each shard file of two drives")

@@ -5,9 +5,9 @@ import time
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness import Server, soon
+from harness import Server, wait_until
 from harness.cli import ALIAS, client
-from harness.healing import HEAL_SECONDS, PUBLIC, empty, healed
+from harness.healing import HEAL_SECONDS, PUBLIC_METRICS, wait_healed, wipe_drive
 
 KEY = "dir/a b"
 
@@ -16,11 +16,11 @@ def interrupt_overwrite(server):
     """Crashes when a 7+1 overwrite of a 4+4 object has reached the first six drives. Returns the bucket."""
     trigger = server.home / "failpoint"
     server.stop()
-    server.variables = {**PUBLIC, "DRIVE_FAILPOINT": str(trigger)}
+    server.variables = {**PUBLIC_METRICS, "DRIVE_FAILPOINT": str(trigger)}
     server.start()
     s3, bucket = server.client(), server.bucket()
     target = {"Bucket": bucket, "Key": KEY, "ServerSideEncryption": "AES256"}
-    healed(server)
+    wait_healed(server)
     s3.put_object(**target, Body=b"old")
     s3.put_object(Bucket=bucket, Key="other", Body=b"other")
     # The failpoint counts all batches, so background writes must have ended.
@@ -38,13 +38,13 @@ def wait_for_damage(server, bucket, state):
     with pytest.raises(ClientError, match="ServiceUnavailable|InternalError"):
         s3.get_object(Bucket=bucket, Key=KEY)
     assert [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]] == [KEY, "other"]
-    assert server.signed("GET", f"/{bucket}", query="list-type=2&metadata=true")[0] == 200
-    soon(
+    assert server.signed_request("GET", f"/{bucket}", query="list-type=2&metadata=true")[0] == 200
+    wait_until(
         f"one {state} version",
         lambda: (server.metric("sarsen_drives_joining"), server.metric(f"sarsen_versions_{state}")) == (0, 1),
         HEAL_SECONDS,
     )
-    code, output, _ = mc.ended("admin", "heal", "-r", ALIAS)
+    code, output, _ = mc.run("admin", "heal", "-r", ALIAS)
     assert code != 0
     assert f"{bucket}/{KEY}: a version is {state}" in output.decode()
     [entry] = mc.records("admin", "damage", "list", ALIAS)
@@ -52,17 +52,17 @@ def wait_for_damage(server, bucket, state):
     assert mc("admin", "damage", "list", f"{ALIAS}/{bucket}/other") == ""
     assert f"{bucket}/{KEY}" in server.log.read_text()
     mc("admin", "kms", "key", "rotate", ALIAS)
-    mc.refused(f"{bucket}/{KEY}", "admin", "kms", "rewrap", ALIAS)
+    mc.assert_fails(f"{bucket}/{KEY}", "admin", "kms", "rewrap", ALIAS)
 
 
 def revert(server, bucket):
     client(server)("admin", "damage", "revert", f"{ALIAS}/{bucket}/{KEY}")
     assert server.client().get_object(Bucket=bucket, Key=KEY)["Body"].read() == b"old"
-    healed(server)
+    wait_healed(server)
     assert server.metric("sarsen_versions_lost") == 0
 
 
-def test_an_interrupted_overwrite_is_reported_and_reverted():
+def test_interrupted_overwrite_is_reported_and_reverted():
     with Server(drives=8) as server:
         bucket = interrupt_overwrite(server)
         for drive in server.drives[6:]:
@@ -70,8 +70,8 @@ def test_an_interrupted_overwrite_is_reported_and_reverted():
         server.start()
         wait_for_damage(server, bucket, "undecidable")
         mc = client(server)
-        mc.refused("--force", "admin", "damage", "revert", f"{ALIAS}/{bucket}/{KEY}")
-        mc.refused("No lost or undecidable", "admin", "damage", "delete", f"{ALIAS}/{bucket}/other")
+        mc.assert_fails("--force", "admin", "damage", "revert", f"{ALIAS}/{bucket}/{KEY}")
+        mc.assert_fails("No lost or undecidable", "admin", "damage", "delete", f"{ALIAS}/{bucket}/other")
         server.stop()
         for drive in server.drives[6:]:
             drive.mkdir()
@@ -81,19 +81,19 @@ def test_an_interrupted_overwrite_is_reported_and_reverted():
 
 
 @pytest.mark.slow
-def test_a_pool_with_a_lost_version_is_decommissioned():
+def test_pool_with_a_lost_version_is_decommissioned():
     with Server(pools=[8]) as server:
         bucket = interrupt_overwrite(server)
         for drive in server.drives[6:]:
-            empty(drive)
+            wipe_drive(drive)
         server.start()
         wait_for_damage(server, bucket, "lost")
         server.stop()
         server.add_pool(8)
         server.start()
         mc = client(server)
-        mc("admin", "decommission", "start", ALIAS, server.named[0])
-        soon(
+        mc("admin", "decommission", "start", ALIAS, server.drive_args[0])
+        wait_until(
             "the pool is empty",
             lambda: '"complete":true' in mc("admin", "decommission", "status", ALIAS, "--json").replace(" ", ""),
             300,

@@ -5,12 +5,12 @@ import shutil
 
 import pytest
 
-from harness import Server, equal, soon
+from harness import Server, assert_equal, wait_until
 from harness.cluster.lab import Lab
 from harness.dataset import fill, verify
-from harness.encryption import does_not_start
-from harness.healing import PUBLIC, healed
-from harness.mounts import disks, logged, mount, run, shut_down
+from harness.encryption import assert_start_fails
+from harness.healing import PUBLIC_METRICS, wait_healed
+from harness.mounts import logged, mount, run, server_with_disks, shut_down
 
 
 def damage_identity(drive):
@@ -29,10 +29,10 @@ def replace(drive):
 def check_read_only(server, bucket, want):
     verify(server, bucket, want, "read-only")
     for method, path in [("PUT", f"/{bucket}/new"), ("DELETE", f"/{bucket}/dir/001"), ("PUT", "/new-bucket")]:
-        equal(server.signed(method, path)[0], 503, f"{method} {path}")
-    probes = [server.plain("GET", f"/minio/health/{probe}")[0] for probe in ("cluster/read", "cluster")]
-    equal(probes, [200, 503], "read and write probes")
-    equal((server.metric("sarsen_cluster_state_degraded"), server.metric("sarsen_healed")), (1, 0), "metrics")
+        assert_equal(server.signed_request(method, path)[0], 503, f"{method} {path}")
+    probes = [server.raw_request("GET", f"/minio/health/{probe}")[0] for probe in ("cluster/read", "cluster")]
+    assert_equal(probes, [200, 503], "read and write probes")
+    assert_equal((server.metric("sarsen_cluster_state_degraded"), server.metric("sarsen_healed")), (1, 0), "metrics")
 
 
 def wait_for_full_service(server):
@@ -46,8 +46,8 @@ def wait_for_full_service(server):
         except (OSError, http.client.HTTPException, AssertionError):
             return False
 
-    soon("full service", is_recovered, 180)
-    healed(server)
+    wait_until("full service", is_recovered, 180)
+    wait_healed(server)
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def wait_for_full_service(server):
     ],
 )
 def test_half_of_the_drives_serve_reads_until_the_others_are_replaced(drives, fault):
-    with Server(drives, variables=PUBLIC) as server:
+    with Server(drives, variables=PUBLIC_METRICS) as server:
         bucket, want = fill(server, 10)
         last = server.bucket()
         server.stop()
@@ -82,11 +82,11 @@ def test_half_of_the_drives_serve_reads_until_the_others_are_replaced(drives, fa
 
 @pytest.mark.slow
 def test_running_node_accepts_replacements_for_half_of_its_drives():
-    with Server(variables=PUBLIC) as server:
+    with Server(variables=PUBLIC_METRICS) as server:
         stored = fill(server, 10)
         for drive in server.drives[:2]:
             replace(drive)
-        soon("the node restarts", lambda: logged(server, "restarting to return to full service"), 120)
+        wait_until("the node restarts", lambda: logged(server, "restarting to return to full service"), 120)
         wait_for_full_service(server)
         verify(server, *stored, "after the rebuild")
 
@@ -103,8 +103,8 @@ def test_running_node_accepts_replacements_for_half_of_its_drives():
     ids=["eio", "unmounted", "read-only"],
 )
 def test_half_of_the_file_systems_fail_and_return(fault, repair):
-    with disks(2) as server:
-        server.variables = PUBLIC
+    with server_with_disks(2) as server:
+        server.variables = PUBLIC_METRICS
         stored = fill(server.start(), 10)
         server.stop()
         for drive in server.drives[:2]:
@@ -120,15 +120,15 @@ def test_even_split_between_two_deployments_does_not_start():
     with Server(2) as server, Server(2) as other:
         server.stop()
         other.stop()
-        server.named[1] = other.drives[1]
-        does_not_start(server, "half of the drives belong to deployment")
+        server.drive_args[1] = other.drives[1]
+        assert_start_fails(server, "half of the drives belong to deployment")
 
 
 @pytest.mark.parametrize(("drives", "lost"), [(2, 1), pytest.param(4, 3, marks=pytest.mark.slow)])
 def test_cluster_node_without_a_drive_majority_serves_through_its_peers(drives, lost):
     with Lab(3, drives) as lab:
         node, peer, _ = lab.start().nodes
-        lab.healed()
+        lab.wait_healed()
         node.stop()
         missed = fill(peer, 5)
         for drive in node.drives[:lost]:
@@ -139,7 +139,7 @@ def test_cluster_node_without_a_drive_majority_serves_through_its_peers(drives, 
             replace(drive)
         wait_for_full_service(node)
         peer.kill()
-        soon("the node votes again", lambda: node.signed("PUT", "/voted")[0] in (200, 409), 60)
+        wait_until("the node votes again", lambda: node.signed_request("PUT", "/voted")[0] in (200, 409), 60)
 
 
 @pytest.mark.slow
@@ -147,14 +147,14 @@ def test_cluster_without_enough_drives_for_a_leader_serves_reads():
     with Lab(3, 2) as lab:
         lagging, other, _ = lab.start().nodes
         stored = fill(lagging, 10)
-        lab.healed()
+        lab.wait_healed()
         lagging.stop()
         missed = other.bucket()
         lab.kill()
         for node in (lagging, other):
             shutil.rmtree(node.drives[0])
         for node in lab.start().nodes:
-            soon("its peers' drives are online", lambda: node.metric("minio_cluster_drive_online_total") == 4, 60)
+            wait_until("its peers' drives are online", lambda: node.metric("minio_cluster_drive_online_total") == 4, 60)
             check_read_only(node, *stored)
             verify(node, missed, {}, "a bucket that one node missed")
         for node in (lagging, other):

@@ -1,5 +1,4 @@
-"""Drives that fail: full, hung, read-only, gone, swapped, cloned. On XFS and ext4 images behind loop
-devices, so these checks need root and xfsprogs; what a drive's faults must lead to is asked of the server."""
+"""Full, hung, read-only, missing, swapped and cloned drives, on XFS and ext4 images. Requires root and xfsprogs."""
 
 import contextlib
 import json
@@ -10,98 +9,108 @@ import subprocess
 
 import pytest
 
-from harness import KIB, MIB, NO_RETRIES, Server, body, equal, refused, shard_files, soon
+from harness import KIB, MIB, NO_RETRIES, Server, assert_equal, assert_error, body, shard_files, wait_until
 from harness.cli import client
-from harness.healing import PUBLIC
+from harness.healing import PUBLIC_METRICS
 from harness.iam import admin
-from harness.mounts import disks, logged, mount, read_only, readable, run, shut_down, status_of, store
-from harness.pools import order, settled
+from harness.mounts import (
+    assert_readable,
+    logged,
+    mount,
+    read_only,
+    run,
+    server_with_disks,
+    shut_down,
+    status_of,
+    store,
+)
+from harness.pools import pool_command, wait_for_migration
 
 
-def fill(drive):
-    """Leaves no byte."""
+def fill_drive(drive):
+    """Fills the file system completely."""
     run(
         f"fallocate -l 1T {drive}/fill 2>/dev/null || true; for unit in 1M 64K 4K; do dd if=/dev/zero bs=$unit of={drive}/fill-$unit 2>/dev/null || true; done"
     )
 
 
 @pytest.mark.root
-def test_one_full_drive_is_passed_over_and_comes_back():
-    with disks(1) as server, server:
+def test_full_drive_is_skipped_until_space_is_freed():
+    with server_with_disks(1) as server, server:
         s3, full = server.client(**NO_RETRIES), server.drives[0]
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before")
-        fill(full)
-        soon("the full drive is told", lambda: store(s3, bucket, "tick", 2) and logged(server, "drive is full"))
+        fill_drive(full)
+        wait_until("the full drive is logged", lambda: store(s3, bucket, "tick", 2) and logged(server, "drive is full"))
         keys |= store(s3, bucket, "full")
-        readable(s3, bucket, keys, "a drive is full")
-        equal(server.plain("GET", "/minio/health/cluster")[0], 200, "the cluster can be written")
-        equal(status_of(s3.delete_object, Bucket=bucket, Key="before/1"), 204, "a deletion")
+        assert_readable(s3, bucket, keys, "a drive is full")
+        assert_equal(server.raw_request("GET", "/minio/health/cluster")[0], 200, "the cluster can be written")
+        assert_equal(status_of(s3.delete_object, Bucket=bucket, Key="before/1"), 204, "a deletion")
         del keys["before/1"]
         run(f"rm {full}/fill*")
-        soon("space is told", lambda: logged(server, "drive accepts writes again"))
+        wait_until("the recovery is logged", lambda: logged(server, "drive accepts writes again"))
         before = len(shard_files(full))
         keys |= store(s3, bucket, "after")
-        equal(len(shard_files(full)) > before, True, "it takes bytes again")
-        readable(s3, bucket, keys, "space again")
+        assert_equal(len(shard_files(full)) > before, True, "the drive accepts shards again")
+        assert_readable(s3, bucket, keys, "space again")
 
 
 @pytest.mark.root
-def test_full_drives_take_deletions_and_nothing_new():
-    with disks(4) as server, server:
+def test_full_drives_accept_only_deletes():
+    with server_with_disks(4) as server, server:
         s3 = server.client(**NO_RETRIES)
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before", 10)
         for drive in server.drives:
-            fill(drive)
-        soon("they are full", lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB) == 507)
-        refused("XMinioStorageFull", s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB)
+            fill_drive(drive)
+        wait_until("they are full", lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB) == 507)
+        assert_error("XMinioStorageFull", s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB)
         # Small objects are refused too, before the space that deletions need is used up.
-        soon(
-            "nothing small goes in",
+        wait_until(
+            "small writes are rejected",
             lambda: status_of(s3.put_object, Bucket=bucket, Key="small", Body=b"x" * 60000) == 507,
         )
-        readable(s3, bucket, keys, "full")
-        refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="new")
+        assert_readable(s3, bucket, keys, "full")
+        assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="new")
         for key in list(keys)[:4]:
-            equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"deletion of {key}")
-            refused("NoSuchKey", s3.get_object, Bucket=bucket, Key=key)
+            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"deletion of {key}")
+            assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=key)
             del keys[key]
         for drive in server.drives:
             run(f"rm {drive}/fill*")
-        soon(
-            "they take bytes again", lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"y" * MIB) == 200
+        wait_until(
+            "writes succeed again", lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"y" * MIB) == 200
         )
         server.stop()
         server.start()
-        readable(server.client(), bucket, {**keys, "new": b"y" * MIB}, "after a restart")
+        assert_readable(server.client(), bucket, {**keys, "new": b"y" * MIB}, "after a restart")
 
 
 @pytest.mark.root
 @pytest.mark.slow
-def test_full_drives_start_again_and_again():
-    """Filled by PUTs and then to the last byte, killed and cut: each start serves what is stored and takes deletions."""
-    with disks(4, "640M") as server, server:
+def test_full_drives_survive_repeated_restarts():
+    """After each kill or power cut, completely full drives still serve reads and accept deletes."""
+    with server_with_disks(4, "640M") as server, server:
         s3 = server.client(**NO_RETRIES)
         bucket, keys = server.bucket(s3), {}
 
         def fill_up(size):
-            refusals = 0
-            while refusals < 20:
+            rejections = 0
+            while rejections < 20:
                 key = f"{size}/{len(keys)}"
                 data = body(key, size)
                 status = status_of(s3.put_object, Bucket=bucket, Key=key, Body=data)
-                refusals = 0 if status == 200 else refusals + 1
+                rejections = 0 if status == 200 else rejections + 1
                 if status == 200:
                     keys[key] = data
                 else:
-                    equal(status, 507, key)
+                    assert_equal(status, 507, key)
 
         fill_up(8 * MIB)
         fill_up(100 * KIB)
         fill_up(5000)
         for drive in server.drives:
-            fill(drive)
+            fill_drive(drive)
             run(f"sync -f {drive}")
         for start in range(12):
             if start % 3 == 2:
@@ -112,49 +121,51 @@ def test_full_drives_start_again_and_again():
                 if start % 3 == 2:
                     run(f"umount {drive}")
                     mount(drive)
-                    # Some that the file system had set aside comes back with the mount.
-                    fill(drive)
-                # What refused uploads had staged goes in time, and leaves room.
+                    # Mounting releases some reserved space.
+                    fill_drive(drive)
+                # Cleaning up rejected uploads frees some space.
                 free = os.statvfs(drive)
                 run(f"fallocate -l {free.f_bavail * free.f_frsize * 15 // 16 + 1} {drive}/fill{start} || true")
             server.start()
             s3 = server.client(**NO_RETRIES)
-            refused("XMinioStorageFull", s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB)
+            assert_error("XMinioStorageFull", s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB)
             key = list(keys)[start]
-            equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read() == keys[key], True, f"start {start}: {key}")
-            # In the log: no byte of the disk comes back.
+            assert_equal(
+                s3.get_object(Bucket=bucket, Key=key)["Body"].read() == keys[key], True, f"start {start}: {key}"
+            )
+            # This object is inline, so deleting it frees no disk space.
             key = list(keys)[-1]
-            equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"start {start}: deletion of {key}")
-            refused("NoSuchKey", s3.get_object, Bucket=bucket, Key=key)
+            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"start {start}: deletion of {key}")
+            assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=key)
             del keys[key]
-        readable(s3, bucket, keys, "full")
+        assert_readable(s3, bucket, keys, "full")
         for drive in server.drives:
             run(f"rm {drive}/fill*")
         for key in list(keys)[:20]:
-            equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"deletion of {key}")
+            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"deletion of {key}")
             del keys[key]
-        soon(
-            "they take bytes again", lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"y" * MIB) == 200
+        wait_until(
+            "writes succeed again", lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"y" * MIB) == 200
         )
-        readable(s3, bucket, {**keys, "new": b"y" * MIB}, "space again")
+        assert_readable(s3, bucket, {**keys, "new": b"y" * MIB}, "space again")
 
 
 @pytest.mark.root
-def test_a_drive_without_inodes_is_a_full_one():
-    with disks(1, "128M", "mkfs.ext4 -q -N 600") as server, server:
+def test_drive_without_free_inodes_counts_as_full():
+    with server_with_disks(1, "128M", "mkfs.ext4 -q -N 600") as server, server:
         s3, drive = server.client(**NO_RETRIES), server.drives[0]
         bucket = server.bucket(s3)
         run(
             f"mkdir {drive}/lost+found/junk; cd {drive}/lost+found/junk; for n in $(seq 700); do : 2>/dev/null > $n || break; done"
         )
         keys = store(s3, bucket, "few")
-        soon("it is told", lambda: store(s3, bucket, "tick", 2) and logged(server, "drive is full"))
-        readable(s3, bucket, keys, "no inodes on one drive")
+        wait_until("the failure is reported", lambda: store(s3, bucket, "tick", 2) and logged(server, "drive is full"))
+        assert_readable(s3, bucket, keys, "no inodes on one drive")
 
 
 @pytest.mark.root
-def test_a_drive_that_hangs_at_the_start_is_offline():
-    with disks(1) as server:
+def test_drive_that_hangs_at_the_start_is_offline():
+    with server_with_disks(1) as server:
         with server:
             s3 = server.client()
             bucket = server.bucket(s3)
@@ -163,39 +174,39 @@ def test_a_drive_that_hangs_at_the_start_is_offline():
             run(f"xfs_freeze -f {server.drives[0]}")
             try:
                 server.start()
-                readable(server.client(), bucket, keys, "one drive hangs")
-                equal(logged(server, "it does not answer"), True, "it is told")
+                assert_readable(server.client(), bucket, keys, "one drive hangs")
+                assert_equal(logged(server, "it does not answer"), True, "the failure is reported")
             finally:
                 run(f"xfs_freeze -u {server.drives[0]}")
-            soon("it is taken back", lambda: logged(server, "a drive is taken back"), 60)
+            wait_until("the drive is reattached", lambda: logged(server, "a drive is taken back"), 60)
 
 
 @pytest.mark.root
-def test_a_failed_sync_ends_a_drives_service_until_it_is_opened_anew():
-    with disks(1) as server, server:
+def test_failed_sync_takes_a_drive_offline_until_reopened():
+    with server_with_disks(1) as server, server:
         s3, failed = server.client(**NO_RETRIES), server.drives[0]
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before")
         shut_down(failed)
         keys |= store(s3, bucket, "failed")
-        soon(
-            "it is told by name",
+        wait_until(
+            "the log names the drive",
             lambda: re.search(rf"ERROR drive{{path={failed}}}.*drive taken out of service", server.log.read_text()),
         )
-        readable(s3, bucket, keys, "a drive fails")
+        assert_readable(s3, bucket, keys, "a drive fails")
         listed = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-        equal(listed, sorted(keys), "the list is whole")
-        page = server.plain("GET", "/minio/v2/metrics/cluster")
+        assert_equal(listed, sorted(keys), "listing")
+        page = server.raw_request("GET", "/minio/v2/metrics/cluster")
         server.stop()
         run(f"umount {failed}")
         mount(failed)
         server.start()
-        readable(server.client(), bucket, keys, "the drive is back")
-        equal(page[0], 403, "metrics stay closed to strangers")
+        assert_readable(server.client(), bucket, keys, "the drive is back")
+        assert_equal(page[0], 403, "unauthenticated metrics request")
 
 
 @pytest.mark.root
-def test_an_empty_drive_that_cannot_be_formatted_is_offline():
+def test_empty_drive_that_cannot_be_formatted_is_offline():
     with Server() as server:
         bucket = server.bucket()
         keys = store(server.client(), bucket, "before")
@@ -203,95 +214,99 @@ def test_an_empty_drive_that_cannot_be_formatted_is_offline():
         run(f"rm -r {server.drives[0]}/*")
         with read_only(server.drives[0]):
             server.start()
-            equal(logged(server, "cannot be formatted: Read-only file system"), True, "it is told")
-            readable(server.client(), bucket, keys, "without it")
+            assert_equal(logged(server, "cannot be formatted: Read-only file system"), True, "the failure is reported")
+            assert_readable(server.client(), bucket, keys, "without it")
 
 
-def formats_one_drive(server, drives):
-    """A start that ends as a kill may: behind the first of these drives."""
+def interrupt_formatting(server, drives):
+    """Makes a start fail after formatting the first drive, as a kill could."""
     with read_only(drives[1]), contextlib.suppress(AssertionError):
         server.start()
-    equal([(drive / "sarsen.json").exists() for drive in drives], [True, False, False, False], "what was formatted")
+    assert_equal(
+        [(drive / "sarsen.json").exists() for drive in drives], [True, False, False, False], "formatted drives"
+    )
 
 
 @pytest.mark.root
-def test_a_start_that_ended_while_it_formatted_is_made_again():
+def test_interrupted_formatting_resumes():
     server = Server(pools=(4,))
-    formats_one_drive(server, server.drives)
+    interrupt_formatting(server, server.drives)
     with server:
         bucket = server.bucket()
         keys = store(server.client(), bucket, "before")
         server.stop()
-        formats_one_drive(server, server.add_pool(4))
+        interrupt_formatting(server, server.add_pool(4))
         server.start()
-        readable(server.client(), bucket, keys, "with one more pool")
+        assert_readable(server.client(), bucket, keys, "with one more pool")
 
 
 @pytest.mark.root
-def test_a_read_only_drive_serves_reads():
-    with disks(1) as server, server:
+def test_read_only_drive_serves_reads():
+    with server_with_disks(1) as server, server:
         s3 = server.client()
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before")
         server.stop()
         run(f"mount -o remount,ro {server.drives[0]}")
         server.start()
-        equal(logged(server, "a drive is read-only"), True, "it is told")
+        assert_equal(logged(server, "a drive is read-only"), True, "the failure is reported")
         s3 = server.client()
         after = store(s3, bucket, "after")
-        readable(s3, bucket, {**keys, **after}, "one drive is read-only")
+        assert_readable(s3, bucket, {**keys, **after}, "one drive is read-only")
         run(f"rm -r {server.drives[1]} {server.drives[2]}")
-        readable(s3, bucket, keys, "it and one other are left")
+        assert_readable(s3, bucket, keys, "it and one other are left")
 
 
 @pytest.mark.root
-def test_the_only_mount_among_directories_is_missed_too():
-    with disks(1) as server, server:
-        away, bucket = server.drives[0], server.bucket()
+def test_missing_mount_is_detected_among_plain_directories():
+    with server_with_disks(1) as server, server:
+        unmounted, bucket = server.drives[0], server.bucket()
         keys = store(server.client(), bucket, "before")
         server.stop()
-        run(f"umount {away}")
+        run(f"umount {unmounted}")
         server.start()
         keys |= store(server.client(), bucket, "without")
-        equal(
-            (logged(server, "its mount is missing"), os.listdir(away)),
+        assert_equal(
+            (logged(server, "its mount is missing"), os.listdir(unmounted)),
             (True, []),
-            "it is told, and nothing is written below it",
+            "log message and contents of the mount point",
         )
         server.stop()
-        mount(away)
+        mount(unmounted)
         server.start()
-        readable(server.client(), bucket, keys, "it is back")
+        assert_readable(server.client(), bucket, keys, "it is back")
 
 
 @pytest.mark.root
-def test_a_mount_that_is_missing_or_hidden_is_never_written_through():
-    with disks(4) as server, server:
-        s3, away = server.client(), server.drives[2]
+def test_mount_that_is_missing_or_hidden_is_never_written_through():
+    with server_with_disks(4) as server, server:
+        s3, unmounted = server.client(), server.drives[2]
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before")
         server.stop()
-        run(f"umount {away}")
+        run(f"umount {unmounted}")
         server.start()
         s3 = server.client()
         keys |= store(s3, bucket, "without")
-        equal((os.listdir(away), logged(server, "its mount is missing")), ([], True), "the directory below it")
-        readable(s3, bucket, keys, "a mount is missing")
+        assert_equal(
+            (os.listdir(unmounted), logged(server, "its mount is missing")), ([], True), "the directory below it"
+        )
+        assert_readable(s3, bucket, keys, "a mount is missing")
         server.stop()
-        mount(away)
+        mount(unmounted)
         server.start()
         s3, hidden, other = server.client(), server.drives[1], server.home / "other"
         run(f"mkdir {other}; mount --bind {other} {hidden}")
         keys |= store(s3, bucket, "hidden")
-        soon("it is told", lambda: logged(server, "the path leads to another directory now"))
-        equal(os.listdir(other), [], "what hides it stays empty")
-        readable(s3, bucket, keys, "a mount is hidden")
+        wait_until("the failure is reported", lambda: logged(server, "the path leads to another directory now"))
+        assert_equal(os.listdir(other), [], "contents of the covering mount")
+        assert_readable(s3, bucket, keys, "a mount is hidden")
         run(f"umount {hidden}")
 
 
 @pytest.mark.root
-def test_swapped_drives_are_known_and_a_clone_is_refused():
-    with disks(4) as server, server:
+def test_swapped_drives_are_recognized_and_a_clone_is_rejected():
+    with server_with_disks(4) as server, server:
         s3, (first, second) = server.client(), server.drives[:2]
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before")
@@ -301,16 +316,18 @@ def test_swapped_drives_are_known_and_a_clone_is_refused():
         mount(second, f"{first}.img")
         server.start()
         s3 = server.client()
-        equal(logged(server, "offline"), False, "both are known where they are")
+        assert_equal(logged(server, "offline"), False, "drives logged as offline")
         keys |= store(s3, bucket, "swapped")
-        readable(s3, bucket, keys, "two drives are swapped")
+        assert_readable(s3, bucket, keys, "two drives are swapped")
         server.stop()
         run(f"umount {first}; umount {second}; cp {second}.img {server.home}/clone.img")
         mount(first, f"{server.home}/clone.img", "loop,nouuid")
         mount(second)
         server.start()
-        equal(logged(server, f"{second} holds the drive of its seat"), True, "the clone is the one that is refused")
-        readable(server.client(), bucket, keys, "a drive is cloned over another")
+        assert_equal(
+            logged(server, f"{second} holds the drive of its seat"), True, "the clone is the one that is refused"
+        )
+        assert_readable(server.client(), bucket, keys, "a drive is cloned over another")
 
 
 @contextlib.contextmanager
@@ -335,12 +352,12 @@ def fill_nearly(disk):
 
 @pytest.mark.root
 @pytest.mark.slow
-def test_keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do_not_fit():
-    server = Server(pools=(2, 2), variables=PUBLIC)
+def test_keys_migrate_out_of_a_full_pool_only_if_they_fit():
+    server = Server(pools=(2, 2), variables=PUBLIC_METRICS)
     _, second = pools = [server.drives[0].parent, server.drives[2].parent]
 
     def slots():
-        return int(re.search(r"(\d+) of 1024", order(server, "status"))[1])
+        return int(re.search(r"(\d+) of 1024", pool_command(server, "status"))[1])
 
     def files():
         return [{path.name for path in shard_files(*pool.glob("drive*"))} for pool in pools]
@@ -352,37 +369,43 @@ def test_keys_leave_a_pool_that_other_things_fill_and_are_not_sent_where_they_do
             keys = {f"{number}": body(number, 2 * MIB) for number in range(80)}
             for key, data in keys.items():
                 s3.put_object(Bucket=bucket, Key=key, Body=data)
-            soon("all is counted", lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys), 40)
-            equal((slots(), logged(server, "slots move to other pools")), (512, False), "while both have room")
+            wait_until("all is counted", lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys), 40)
+            assert_equal((slots(), logged(server, "slots move to other pools")), (512, False), "while both have room")
             fill_nearly(second)
-            soon("slots leave it", lambda: slots() > 800, 60)
-            client(server).refused("the other pools have room for", "admin", "decommission", "start", "mycluster1", "0")
-            settled(server)
-            readable(s3, bucket, keys, "moved")
-            # By name: the files of what has moved are still being collected.
+            wait_until("slots leave it", lambda: slots() > 800, 60)
+            client(server).assert_fails(
+                "the other pools have room for", "admin", "decommission", "start", "mycluster1", "0"
+            )
+            wait_for_migration(server)
+            assert_readable(s3, bucket, keys, "moved")
+            # Compare names, because migrated shards are still being removed.
             before, keys = files(), store(s3, bucket, "after", 200)
-            roomy, full = (len(now - old) for now, old in zip(files(), before))
-            equal(roomy > 2 * full, True, f"{roomy} new shards where there is room, {full} in the full pool")
-            readable(s3, bucket, keys, "written since")
+            in_free_pool, full = (len(now - old) for now, old in zip(files(), before))
+            assert_equal(
+                in_free_pool > 2 * full, True, f"{in_free_pool} new shards where there is room, {full} in the full pool"
+            )
+            assert_readable(s3, bucket, keys, "written since")
 
 
 @pytest.mark.root
-def test_slots_turn_back_from_a_pool_that_fills_up_while_they_move_there():
-    server = Server(pools=(2, 2), variables=PUBLIC)
+def test_migration_reverses_when_the_target_pool_fills_up():
+    server = Server(pools=(2, 2), variables=PUBLIC_METRICS)
     _, second = pools = [server.drives[0].parent, server.drives[2].parent]
-    added = server.named.pop()
+    added = server.drive_args.pop()
     with on_disks(server, pools), server:
         s3 = server.client()
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before", 20)
-        # These keep their slots on the move, as much data would.
+        # Open uploads keep their slots migrating, as a large data set would.
         for number in range(40):
             s3.create_multipart_upload(Bucket=bucket, Key=f"open{number}")
         server.stop()
-        server.named.append(added)
+        server.drive_args.append(added)
         server.start()
-        soon("slots move", lambda: "512 of 1024" in order(server, "status"), 60)
+        wait_until("slots move", lambda: "512 of 1024" in pool_command(server, "status"), 60)
         fill_nearly(second)
-        soon("some turn back", lambda: logged(server, "slots turn back"), 60)
-        soon("more leave it", lambda: int(re.search(r"(\d+) of 1024", order(server, "status"))[1]) > 800, 90)
-        readable(s3, bucket, keys, "back")
+        wait_until("some turn back", lambda: logged(server, "slots turn back"), 60)
+        wait_until(
+            "more leave it", lambda: int(re.search(r"(\d+) of 1024", pool_command(server, "status"))[1]) > 800, 90
+        )
+        assert_readable(s3, bucket, keys, "back")

@@ -1,4 +1,4 @@
-"""Drives replaced and rolled back: everything is made whole again, as the census says, and only then called healed."""
+"""Replaced and rolled-back drives are rebuilt, and reported as healed only when `scripts/census` agrees."""
 
 import contextlib
 import os
@@ -6,88 +6,88 @@ import shutil
 import subprocess
 import time
 
-from harness import KIB, Server, body, equal, soon
+from harness import KIB, Server, assert_equal, body, wait_until
 from harness.dataset import fill, verify
-from harness.encryption import load_census, opened
-from harness.healing import HEAL_SECONDS, PUBLIC, census, empty, flipped, healed
+from harness.encryption import load_census, open_drives
+from harness.healing import HEAL_SECONDS, PUBLIC_METRICS, flip_bit, run_census, wait_healed, wipe_drive
 
 
-def test_a_replaced_drive_is_rebuilt_and_votes():
-    with Server(variables=PUBLIC) as server:
+def test_replaced_drive_is_rebuilt_and_counts_toward_quorum():
+    with Server(variables=PUBLIC_METRICS) as server:
         bucket, want = fill(server)
-        # Every drive, one after another: nothing of the first ones is left.
+        # Replace every drive in turn, so that no original data remains.
         for drive in server.drives:
             server.stop()
-            empty(drive)
+            wipe_drive(drive)
             server.start()
             verify(server, bucket, want, f"{drive.name} replaced")
-            healed(server)
+            wait_healed(server)
         server.stop()
-        census(server)
+        run_census(server)
         server.start()
-        healed(server)
+        wait_healed(server)
         for drive in server.drives[2:]:
             shutil.rmtree(drive)
         verify(server, bucket, want, "read from two drives that were replaced")
 
 
-def test_as_many_drives_as_there_is_parity_are_replaced_at_once():
-    with Server(variables=PUBLIC) as server:
+def test_parity_many_drives_are_replaced_at_once():
+    with Server(variables=PUBLIC_METRICS) as server:
         bucket, want = fill(server)
-        # The cluster secret and the ledger too are on two drives alone, first these and then those.
-        for gone in (server.drives[:2], server.drives[2:]):
+        # The cluster secret and cluster state must also survive on each pair of drives.
+        for replaced in (server.drives[:2], server.drives[2:]):
             server.stop()
-            for drive in gone:
-                empty(drive)
+            for drive in replaced:
+                wipe_drive(drive)
             server.start()
             verify(server, bucket, want, "two drives replaced")
-            healed(server)
+            wait_healed(server)
         server.stop()
-        census(server)
+        run_census(server)
 
 
-def test_an_object_that_is_lost_keeps_no_drive_from_voting():
-    with Server(variables=PUBLIC) as server:
+def test_lost_object_does_not_block_a_rebuild():
+    with Server(variables=PUBLIC_METRICS) as server:
         bucket, want = fill(server)
         for size in KIB, 300 * KIB:
             server.client().put_object(
                 Bucket=bucket, Key=f"reduced-{size}", Body=body("reduced", size), StorageClass="REDUCED_REDUNDANCY"
             )
-        for gone in (server.drives[:2], server.drives[2:]):
+        for replaced in (server.drives[:2], server.drives[2:]):
             server.stop()
-            for drive in gone:
-                empty(drive)
+            for drive in replaced:
+                wipe_drive(drive)
             server.start()
-            soon(
-                "all vote",
+            wait_until(
+                "all drives are rebuilt",
                 lambda: (server.metric("sarsen_drives_joining"), server.metric("sarsen_versions_lost")) == (0, 2),
                 HEAL_SECONDS,
             )
-            equal(server.metric("sarsen_healed"), 0, "healed")
+            assert_equal(server.metric("sarsen_healed"), 0, "healed")
         for size in KIB, 300 * KIB:
             server.client().delete_object(Bucket=bucket, Key=f"reduced-{size}")
         verify(server, bucket, want, "all drives replaced")
-        healed(server)
+        wait_healed(server)
 
 
-def test_a_rebuild_that_is_killed_is_done_again():
-    with Server(variables=PUBLIC) as server:
+def test_rebuild_resumes_after_a_kill():
+    with Server(variables=PUBLIC_METRICS) as server:
         bucket, want = fill(server)
         server.kill()
-        empty(server.drives[1])
+        wipe_drive(server.drives[1])
         for pause in (0.01, 0.05, 0.1, 0.2, 0.4):
             server.start()
             time.sleep(pause)
             server.kill()
         server.start()
         verify(server, bucket, want, "after killed rebuilds")
-        healed(server)
+        wait_healed(server)
         server.stop()
-        census(server)
+        run_census(server)
 
 
-def test_a_drive_put_back_from_a_copy_does_not_vote_before_it_is_rebuilt():
-    with Server(variables=PUBLIC) as server:
+def test_rolled_back_drive_is_excluded_from_quorum_until_rebuilt():
+    with Server(variables=PUBLIC_METRICS) as server:
         bucket, want = fill(server, 20)
         server.stop()
         drive, copy = server.drives[0], server.home / "copy"
@@ -97,7 +97,7 @@ def test_a_drive_put_back_from_a_copy_does_not_vote_before_it_is_rebuilt():
         for key in [key for key, digest in want.items() if digest][::2]:
             s3.delete_object(Bucket=bucket, Key=key)
             want[key] = None
-        # Each drive's batches name what its peers had acknowledged before.
+        # Each log batch records the positions that the drive's peers had acknowledged.
         s3.put_object(Bucket=bucket, Key="last", Body=b"last")
         s3.delete_object(Bucket=bucket, Key="last")
         server.stop()
@@ -107,78 +107,83 @@ def test_a_drive_put_back_from_a_copy_does_not_vote_before_it_is_rebuilt():
         if "knows less than its peers remember" not in server.log.read_text():
             raise AssertionError("the rolled-back drive was not recognised")
         verify(server, bucket, want, "with a drive rolled back")
-        healed(server)
+        wait_healed(server)
         server.stop()
-        census(server)
+        run_census(server)
 
 
-def test_more_drives_than_parity_that_forgot_what_they_synced_are_named_and_nothing_old_is_served():
+def test_start_fails_and_names_drives_when_rollbacks_exceed_parity():
     with Server() as server:
         s3, bucket = server.client(), server.bucket()
         s3.put_object(Bucket=bucket, Key="key", Body=b"old")
         server.stop()
-        liars = server.drives[:3]
-        for drive in liars:
+        rolled_back = server.drives[:3]
+        for drive in rolled_back:
             subprocess.run(["cp", "-a", drive, drive.with_suffix(".synced")], check=True)
         server.start()
         s3.put_object(Bucket=bucket, Key="key", Body=b"new")
         server.stop()
-        for drive in liars:
+        for drive in rolled_back:
             shutil.rmtree(drive)
             drive.with_suffix(".synced").rename(drive)
         with contextlib.suppress(AssertionError):
             server.start()
-        equal(server.process.poll(), 1, "how the start ends")
-        told = [line for line in server.log.read_text().splitlines() if "knows less than its peers remember" in line]
-        equal(
-            [any(str(drive) in line for line in told) for drive in server.drives],
+        assert_equal(server.process.poll(), 1, "exit code")
+        lines = [line for line in server.log.read_text().splitlines() if "knows less than its peers remember" in line]
+        assert_equal(
+            [any(str(drive) in line for line in lines) for drive in server.drives],
             [True, True, True, False],
-            "who is named",
+            "drives named in the log",
         )
 
 
-def test_a_scrub_finds_a_damaged_copy_of_the_ledger():
-    with Server(variables={**PUBLIC, "SARSEN_HEAL_BITROTSCAN": "on"}) as server:
+def test_scrub_finds_damaged_cluster_state():
+    with Server(variables={**PUBLIC_METRICS, "SARSEN_HEAL_BITROTSCAN": "on"}) as server:
         s3 = server.client()
-        # So many that no walk over objects begins in the block that is damaged.
+        # Enough buckets that no object scan starts in the damaged block.
         for _ in range(300):
             server.bucket(s3)
         server.stop()
         server.start()
-        healed(server)
+        wait_healed(server)
         run = max(server.drives[0].glob("index/runs/*.run"), key=lambda path: path.stat().st_size)
         with open(run, "r+b") as file:
             byte = os.pread(file.fileno(), 1, 100)
-            os.pwrite(file.fileno(), flipped(byte, 0), 100)
-        soon("the damage is gone", lambda: not run.exists(), HEAL_SECONDS)
-        healed(server)
+            os.pwrite(file.fileno(), flip_bit(byte, 0), 100)
+        wait_until("the damage is gone", lambda: not run.exists(), HEAL_SECONDS)
+        wait_healed(server)
         server.stop()
-        census(server)
+        run_census(server)
 
 
-def test_the_census_names_damage():
+def test_census_reports_damage():
     with Server() as server:
         s3, bucket = server.client(), server.bucket()
         for key, size in (("file", 600 * KIB), ("inline", KIB)):
             s3.put_object(Bucket=bucket, Key=key, Body=body(key, size))
         server.stop()
         reader, drive = load_census(), server.drives[2]
-        rows = {row.size: row for row in opened(reader, server)[2].rows.values()}
-        file, inline = rows[600 * KIB], rows[KIB]
+        records = {record.size: record for record in open_drives(reader, server)[2].records.values()}
+        file, inline = records[600 * KIB], records[KIB]
         (shard,) = drive.glob("shards/*/*")
         log = drive / f"index/log/{inline.segment:016x}.log"
-        kept = {path: path.read_bytes() for path in (shard, log)}
+        original = {path: path.read_bytes() for path in (shard, log)}
         of_file, of_inline = reader.name_of(file), reader.name_of(inline)
-        short_file = f"short: {of_file}: object file {600 * KIB} bytes: rows 4/4, shards 3/4"
+        short_file = f"degraded: {of_file}: object file {600 * KIB} bytes: records 4/4, shards 3/4"
         in_shard = f"damaged: {drive}: shard of {of_file}"
-        for what, path, content, lines in [
+        for label, path, content, lines in [
             (
                 "a flipped shard",
                 shard,
-                flipped(kept[shard], 100 * KIB),
+                flip_bit(original[shard], 100 * KIB),
                 [short_file, f"{in_shard}: a frame is damaged"],
             ),
-            ("a short shard", shard, kept[shard][:-1], [short_file, f"{in_shard}: not as long as its header says"]),
+            (
+                "a short shard",
+                shard,
+                original[shard][:-1],
+                [short_file, f"{in_shard}: length does not match the header"],
+            ),
             (
                 "a missing shard",
                 shard,
@@ -188,16 +193,16 @@ def test_the_census_names_damage():
             (
                 "a flipped frame",
                 log,
-                flipped(kept[log], inline.offset + inline.row_len + 100),
-                [f"short: {of_inline}: object inline {KIB} bytes: rows 4/4, shards 3/4"],
+                flip_bit(original[log], inline.offset + inline.record_len + 100),
+                [f"degraded: {of_inline}: object inline {KIB} bytes: records 4/4, shards 3/4"],
             ),
             (
-                "a flipped row",
+                "a flipped record",
                 log,
-                flipped(kept[log], inline.offset + 100),
+                flip_bit(original[log], inline.offset + 100),
                 [
-                    f"short: {of_inline}: object inline {KIB} bytes: rows 3/4, shards 3/4",
-                    f"damaged: {drive}: row {of_inline}: its hash is wrong",
+                    f"degraded: {of_inline}: object inline {KIB} bytes: records 3/4, shards 3/4",
+                    f"damaged: {drive}: record {of_inline}: checksum mismatch",
                 ],
             ),
         ]:
@@ -205,10 +210,12 @@ def test_the_census_names_damage():
                 path.unlink()
             else:
                 path.write_bytes(content)
-            equal(
-                census(server, code=1),
-                [*lines, f"rows 2, whole 1, lost 0, replaced 0, orphans 0, damage {len(lines) - 1}"],
-                what,
+            assert_equal(
+                run_census(server, code=1),
+                [*lines, f"records 2, healthy 1, lost 0, superseded 0, orphans 0, damage {len(lines) - 1}"],
+                label,
             )
-            path.write_bytes(kept[path])
-        equal(census(server), ["rows 2, whole 2, lost 0, replaced 0, orphans 0, damage 0"], "all undone")
+            path.write_bytes(original[path])
+        assert_equal(
+            run_census(server), ["records 2, healthy 2, lost 0, superseded 0, orphans 0, damage 0"], "all undone"
+        )

@@ -1,5 +1,6 @@
-"""Disks that fail under a live server: sectors that cannot be read, syncs that fail, file systems that turn read-only,
-disks that hang or are slow. Behind loop devices, on a disk that fails on demand or on ext4, so these need root."""
+"""Unreadable sectors, failed syncs, read-only remounts, and hung or slow disks under a running
+server. Requires root.
+"""
 
 import contextlib
 import os
@@ -10,192 +11,195 @@ import time
 
 import pytest
 
-from harness import KIB, MIB, NO_RETRIES, body, equal, shard_files, soon
-from harness.healing import PUBLIC, census, healed
-from harness.io_errors import ORDER, on_failing_disk, online, segment
-from harness.mounts import disks, logged, mount, readable, run, status_of, store
-from harness.scrub import SCRUBBED, scrubbed, used
+from harness import KIB, MIB, NO_RETRIES, assert_equal, body, shard_files, wait_until
+from harness.healing import PUBLIC_METRICS, run_census, wait_healed
+from harness.io_errors import NO_FAULT, active_segment, on_failing_disk, online_drives
+from harness.mounts import assert_readable, logged, mount, run, server_with_disks, status_of, store
+from harness.scrub import SCRUB_ENV, used_bytes, wait_scrubbed
 
 
-def forget(path):
-    """Has the next read of a file go to its disk, unless somebody reads it just now."""
+def drop_cache(path):
+    """Evicts a file from the page cache, unless it is being read."""
     with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
         os.fsync(file)
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def whole(server, bucket, keys, what):
-    """Everything is made whole, as the server and the census say, and is there after a restart."""
-    healed(server)
-    readable(server.client(), bucket, keys, what)
+def assert_fully_healed(server, bucket, keys, label):
+    """Waits for healing, runs the census, and verifies the objects before and after a restart."""
+    wait_healed(server)
+    assert_readable(server.client(), bucket, keys, label)
     server.stop()
-    census(server)
+    run_census(server)
     server.start()
-    readable(server.client(), bucket, keys, f"{what}, and after a restart")
+    assert_readable(server.client(), bucket, keys, f"{label}, and after a restart")
 
 
 @pytest.mark.root
-def test_what_a_disk_cannot_read_is_served_around_and_written_elsewhere():
-    with on_failing_disk(SCRUBBED) as (server, disk, s3, bucket, keys):
+def test_unreadable_sectors_are_tolerated_and_rewritten():
+    with on_failing_disk(SCRUB_ENV) as (server, disk, s3, bucket, keys):
         drive = server.drives[0]
-        healed(server)
-        log = segment(drive)
-        # One shard file in the middle, or every row so far.
+        wait_healed(server)
+        log = active_segment(drive)
+        # Fail the middle of a shard file, then every record in the log.
         file = min(shard_files(drive))
-        for path, size in ((file, 8 * KIB), (log, used(log) - 4 * KIB)):
-            mended, at = server.metric("minio_heal_objects_heal_total"), disk.where(path) + 4 * KIB
-            disk.set(f"reads {at} {at + size}")
-            forget(path)
-            readable(s3, bucket, keys, f"{path} cannot be read")
-            soon("it is counted", lambda: forget(path) or server.metric("minio_heal_objects_heal_total") > mended)
+        for path, size in ((file, 8 * KIB), (log, used_bytes(log) - 4 * KIB)):
+            healed_before, offset = server.metric("minio_heal_objects_heal_total"), disk.disk_offset(path) + 4 * KIB
+            disk.set(f"reads {offset} {offset + size}")
+            drop_cache(path)
+            assert_readable(s3, bucket, keys, f"{path} cannot be read")
+            wait_until(
+                "the metric is updated",
+                lambda: drop_cache(path) or server.metric("minio_heal_objects_heal_total") > healed_before,
+            )
             if path == file:
-                soon("a new file takes its place", lambda: not path.exists())
-            scrubbed(server)
+                wait_until("a new file takes its place", lambda: not path.exists())
+            wait_scrubbed(server)
         errors = server.drive_metric("minio_node_drive_errors_availability", drive)
-        equal((online(server), errors > 0), (4, True), "drives that answer, and the disk's errors")
-        # With two others away, all depends on what was written elsewhere: nothing is mended below it.
+        assert_equal((online_drives(server), errors > 0), (4, True), "online drives and error count")
+        # With two other drives gone, reads depend on the rewritten data. The bad sectors remain.
         for other in server.drives[2:]:
             shutil.rmtree(other)
-        readable(s3, bucket, keys, "what could not be read is on its drive again")
+        assert_readable(s3, bucket, keys, "after the rewrite")
 
 
 @pytest.mark.root
-def test_an_index_that_cannot_be_read_for_some_seconds_costs_no_rows_and_no_vote():
+def test_transient_index_read_error_does_not_trigger_a_rebuild():
     with on_failing_disk() as (server, disk, s3, bucket, keys):
         for number in range(300):
             s3.put_object(Bucket=bucket, Key=f"{number:03}{'x' * 500}")
         server.stop()
         server.start()
-        healed(server)
+        wait_healed(server)
         run = max((server.drives[0] / "index/runs").iterdir(), key=lambda path: path.stat().st_size)
-        at = disk.where(run)
-        disk.set(f"reads {at} {at + run.stat().st_size}")
+        offset = disk.disk_offset(run)
+        disk.set(f"reads {offset} {offset + run.stat().st_size}")
 
-        def meets_it():
-            forget(run)
-            equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 300 + len(keys), "the list")
+        def hits_fault():
+            drop_cache(run)
+            assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 300 + len(keys), "the list")
             return "cannot be read for now" in server.log.read_text()
 
-        soon("the drive has met the fault", meets_it)
+        wait_until("the drive has met the fault", hits_fault)
         time.sleep(2)
-        disk.set(ORDER)
-        equal(
+        disk.set(NO_FAULT)
+        assert_equal(
             ("does not vote" in server.log.read_text(), server.metric("sarsen_drives_joining")),
             (False, 0),
-            "whether it gave up",
+            "rebuild triggered",
         )
-        whole(server, bucket, keys, "the disk reads again")
+        assert_fully_healed(server, bucket, keys, "the disk reads again")
 
 
 @pytest.mark.root
-def test_a_batch_whose_sync_failed_is_not_believed_by_the_next_start():
+def test_batch_with_a_failed_sync_is_not_trusted_after_restart():
     with on_failing_disk() as (server, disk, s3, bucket, keys):
-        disk.fail_writes(segment(server.drives[0]))
+        disk.fail_writes(active_segment(server.drives[0]))
         keys |= store(s3, bucket, "unsynced")
-        soon("the drive is out of service", lambda: online(server) == 3)
+        wait_until("the drive is out of service", lambda: online_drives(server) == 3)
         server.kill()
-        disk.set(ORDER)
-        # The same mount: its memory may show what the disk never got.
+        disk.set(NO_FAULT)
+        # Without a remount, the page cache may hold data that never reached the disk.
         server.start()
         s3 = server.client(**NO_RETRIES)
         keys |= store(s3, bucket, "after")
-        readable(s3, bucket, keys, "opened again")
-        healed(server)
+        assert_readable(s3, bucket, keys, "opened again")
+        wait_healed(server)
         server.kill()
         disk.remount()
         server.start()
-        equal(logged(server, "drive is damaged"), False, "the log has a hole")
-        whole(server, bucket, keys, "a sync failed")
+        assert_equal(logged(server, "drive is damaged"), False, "the log has a hole")
+        assert_fully_healed(server, bucket, keys, "a sync failed")
 
 
 @pytest.mark.root
 @pytest.mark.timing
-def test_a_disk_that_hangs_holds_nobody_up_and_gets_what_it_missed():
+def test_hung_disk_blocks_no_request_and_is_healed():
     with on_failing_disk() as (server, disk, s3, bucket, keys):
         disk.hang()
-        # What is held back until the disk is known to hang is not waited for.
-        began = time.monotonic()
+        # Requests must not wait for the disk, even before the hang is detected.
+        started = time.monotonic()
         keys |= store(s3, bucket, "hung")
-        readable(s3, bucket, keys, "a disk hangs")
-        if time.monotonic() - began > 5:
-            raise AssertionError(f"with a disk that hangs it took {time.monotonic() - began:.1f} s")
-        soon("it is offline", lambda: store(s3, bucket, "tick") and online(server) == 3)
-        equal(server.plain("GET", "/minio/health/cluster")[0], 200, "the cluster can be written")
+        assert_readable(s3, bucket, keys, "a disk hangs")
+        if time.monotonic() - started > 5:
+            raise AssertionError(f"with a disk that hangs it took {time.monotonic() - started:.1f} s")
+        wait_until("it is offline", lambda: store(s3, bucket, "tick") and online_drives(server) == 3)
+        assert_equal(server.raw_request("GET", "/minio/health/cluster")[0], 200, "the cluster can be written")
         keys |= store(s3, bucket, "offline", 20)
-        readable(s3, bucket, keys, "the disk is passed over")
+        assert_readable(s3, bucket, keys, "the disk is passed over")
         threads = len(os.listdir(f"/proc/{server.process.pid}/task"))
         if threads > 100:
             raise AssertionError(f"{threads} threads")
-        disk.go_on()
-        soon("it is back", lambda: online(server) == 4 and logged(server, "drive answers again"))
-        whole(server, bucket, keys, "the disk is back")
+        disk.resume()
+        wait_until("it is back", lambda: online_drives(server) == 4 and logged(server, "drive answers again"))
+        assert_fully_healed(server, bucket, keys, "the disk is back")
 
 
 @pytest.mark.root
 @pytest.mark.timing
-def test_a_slow_disk_slows_nobody_down():
+def test_slow_disk_does_not_delay_requests():
     with on_failing_disk() as (server, disk, s3, bucket, keys):
         large = body("large", 12 * MIB)
         disk.set("slow 0.2")
-        for path in [*shard_files(server.drives[0]), segment(server.drives[0])]:
-            forget(path)
-        # Here it is found out.
+        for path in [*shard_files(server.drives[0]), active_segment(server.drives[0])]:
+            drop_cache(path)
+        # These requests let the server detect the slow disk.
         s3.put_object(Bucket=bucket, Key="large", Body=large)
-        equal(s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large, True, "large")
+        assert_equal(s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large, True, "large")
         times = []
         for number in range(8):
-            began = time.monotonic()
+            started = time.monotonic()
             keys |= store(s3, bucket, f"slow{number}", 2)
-            times.append(time.monotonic() - began)
-        readable(s3, bucket, keys, "a disk is slow")
-        began = time.monotonic()
-        equal(s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large, True, "large")
-        times.append(time.monotonic() - began)
-        # Each would take a second and more where it waits for a sync of that disk.
+            times.append(time.monotonic() - started)
+        assert_readable(s3, bucket, keys, "a disk is slow")
+        started = time.monotonic()
+        assert_equal(s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large, True, "large")
+        times.append(time.monotonic() - started)
+        # Waiting for that disk's syncs would take over a second per round.
         if sorted(times)[len(times) // 2] > 0.3:
-            raise AssertionError(f"with a disk that is slow: {[round(taken, 2) for taken in times]} s")
-        disk.set(ORDER)
+            raise AssertionError(f"with a disk that is slow: {[round(seconds, 2) for seconds in times]} s")
+        disk.set(NO_FAULT)
         keys["large"] = large
-        whole(server, bucket, keys, "the disk is as fast as the others")
+        assert_fully_healed(server, bucket, keys, "the disk is as fast as the others")
 
 
-def rests(server, drive):
-    """Whether a drive writes nothing, for longer than it puts anything off."""
+def is_idle(server, drive):
+    """Returns whether the drive writes nothing for longer than its longest write delay."""
     before = server.drive_metric("sarsen_node_drive_log_batches_total", drive)
     time.sleep(2)
     return server.drive_metric("sarsen_node_drive_log_batches_total", drive) == before
 
 
 @pytest.mark.root
-def test_a_file_system_that_turns_read_only_is_read_on():
-    with disks(1, "256M", "mkfs.ext4 -q -e remount-ro") as server:
-        server.variables = PUBLIC
+def test_file_system_that_turns_read_only_still_serves_reads():
+    with server_with_disks(1, "256M", "mkfs.ext4 -q -e remount-ro") as server:
+        server.variables = PUBLIC_METRICS
         with server:
             s3, drive = server.client(**NO_RETRIES), server.drives[0]
             bucket = server.bucket(s3)
             keys = store(s3, bucket, "before")
             device = os.path.basename(subprocess.check_output(["findmnt", "-no", "SOURCE", drive], text=True).strip())
-            # A sync that is under way would fail with EIO, which ends a drive's service: that is another check's matter.
-            soon("the drive rests", lambda: rests(server, drive))
-            # What ext4 does when it finds itself damaged, though files are open for writing.
+            # A sync in flight would fail with EIO and take the drive offline, which another test covers.
+            wait_until("the drive is idle", lambda: is_idle(server, drive))
+            # Makes ext4 remount read-only although files are open for writing.
             pathlib.Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("as told")
             later = store(s3, bucket, "read-only")
-            soon("it is told", lambda: logged(server, "drive is read-only now"))
-            equal(status_of(s3.delete_object, Bucket=bucket, Key="before/0"), 204, "a deletion")
+            wait_until("the failure is reported", lambda: logged(server, "drive is read-only now"))
+            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key="before/0"), 204, "a deletion")
             del keys["before/0"]
-            readable(s3, bucket, keys | later, "one file system is read-only")
+            assert_readable(s3, bucket, keys | later, "one file system is read-only")
             server.stop()
             server.start()
-            equal(logged(server, "a drive is read-only"), True, "known at the start too")
-            # With two others away, half of the shards are read from it.
+            assert_equal(logged(server, "a drive is read-only"), True, "known at the start too")
+            # With two other drives offline, half of the shards come from this one.
             others = [(other, other.with_suffix(".away")) for other in server.drives[2:]]
-            for other, away in others:
-                other.rename(away)
-            readable(server.client(**NO_RETRIES), bucket, keys, "it is read")
+            for other, moved in others:
+                other.rename(moved)
+            assert_readable(server.client(**NO_RETRIES), bucket, keys, "it is read")
             server.stop()
-            for other, away in others:
-                away.rename(other)
+            for other, moved in others:
+                moved.rename(other)
             run(f"umount {drive}; e2fsck -fy {drive}.img >/dev/null || [ $? = 1 ]")
             mount(drive)
             server.start()
-            whole(server, bucket, keys | later, "the file system is repaired")
+            assert_fully_healed(server, bucket, keys | later, "the file system is repaired")

@@ -4,12 +4,12 @@ import contextlib
 
 import pytest
 
-from harness import Server, equal
+from harness import Server, assert_equal
 from harness.cluster.lab import Lab
-from harness.cluster.probes import says
+from harness.cluster.probes import wait_for_warning
 from harness.dataset import fill, verify
-from harness.encryption import does_not_start
-from harness.healing import empty
+from harness.encryption import assert_start_fails
+from harness.healing import wipe_drive
 from harness.mounts import logged, run
 
 
@@ -42,16 +42,16 @@ def test_single_node_with_a_recorded_deployment_does_not_format(variables):
         record.unlink()
         server.start().stop()
         with hidden(server.drives):
-            does_not_start(server, "all drives are empty, but this node belongs to deployment")
+            assert_start_fails(server, "all drives are empty, but this node belongs to deployment")
             record.write_text("damaged")
-            does_not_start(server, "is unreadable")
+            assert_start_fails(server, "is unreadable")
         verify(server.start(), *stored, "with the drives back")
         server.stop()
         for drive in server.drives:
-            empty(drive)
-        does_not_start(server, f"remove {record}")
+            wipe_drive(drive)
+        assert_start_fails(server, f"remove {record}")
         record.unlink()
-        equal(server.start().client().list_buckets()["Buckets"], [], "a deliberate new deployment")
+        assert_equal(server.start().client().list_buckets()["Buckets"], [], "a deliberate new deployment")
 
 
 @pytest.mark.slow
@@ -66,9 +66,9 @@ def test_empty_majority_with_a_recorded_deployment_does_not_bootstrap():
             for node in (first, second):
                 node.spawn()
             for node in (first, second):
-                says(node, "will not create another")
+                wait_for_warning(node, "will not create another")
             lab.kill()
-        lab.start().healed()
+        lab.start().wait_healed()
         first.kill()
         first.wipe()
         verify(first.start(), *stored, "after its drive was replaced")
@@ -84,7 +84,7 @@ def test_cluster_node_does_not_format_a_bare_mount_point():
         lab.start()
         node.kill()
         run(f"umount {node.drives[0]}")
-        does_not_start(node, f"{node.drives[0]} is not mounted")
+        assert_start_fails(node, f"{node.drives[0]} is not mounted")
 
 
 @pytest.mark.root
@@ -95,4 +95,4 @@ def test_fstab_reveals_a_missing_mount_without_a_state_directory():
         etc.mkdir()
         (etc / "fstab").write_text(f"LABEL=data {server.home} xfs nofail 0 2\n")
         server.limits = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc && exec "$@"', etc]
-        does_not_start(server, f"{server.home} is not mounted")
+        assert_start_fails(server, f"{server.home} is not mounted")

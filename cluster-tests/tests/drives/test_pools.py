@@ -1,4 +1,4 @@
-"""Several pools of drives, each with its own sets and parity: to clients they are one store."""
+"""Several pools, each with its own erasure sets and parity, form one namespace."""
 
 import shutil
 import threading
@@ -7,24 +7,35 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import MIB, Server, body, equal, read_tree, refused, same_tree, shard_files, soon, tree
-from harness.healing import PUBLIC, census, empty, healed
-from harness.pools import SIZES, fill, order, same, settled
+from harness import (
+    MIB,
+    Server,
+    assert_equal,
+    assert_error,
+    assert_same_tree,
+    body,
+    read_tree,
+    shard_files,
+    wait_until,
+    write_tree,
+)
+from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
+from harness.pools import SIZES, assert_bucket_contents, fill, pool_command, wait_for_migration
 
 
 def test_several_pools_are_one_store():
-    with Server(pools=(4, 3, 8), variables=PUBLIC) as server:
+    with Server(pools=(4, 3, 8), variables=PUBLIC_METRICS) as server:
         s3 = server.client()
         bucket = server.bucket(s3)
         stored = fill(s3, bucket)
-        same(s3, bucket, stored, "written")
+        assert_bucket_contents(s3, bucket, stored, "written")
         files = server.home / "files"
         files.mkdir()
-        written = tree(files, 200, "pools")
+        written = write_tree(files, 200, "pools")
         back = server.home / "back"
         server.tool("aws", "s3", "sync", files, f"s3://{bucket}/tree")
         server.tool("aws", "s3", "sync", f"s3://{bucket}/tree", back)
-        same_tree(read_tree(back), written, "synced")
+        assert_same_tree(read_tree(back), written, "synced")
         server.tool("aws", "s3", "rm", "--recursive", f"s3://{bucket}/tree")
         upload = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
         parts = [body(number, 5 * MIB) for number in (1, 2)]
@@ -41,37 +52,37 @@ def test_several_pools_are_one_store():
         stored["parts"] = b"".join(parts)
         server.stop()
         server.start()
-        same(s3, bucket, stored, "after a restart")
-        # As many drives of each pool as it has parity, at once.
+        assert_bucket_contents(s3, bucket, stored, "after a restart")
+        # Remove parity-many drives from every pool at once.
         for drive in server.drives[0:2] + server.drives[4:5] + server.drives[7:11]:
             shutil.rmtree(drive)
-        same(s3, bucket, stored, "with drives gone")
+        assert_bucket_contents(s3, bucket, stored, "with drives gone")
 
 
 def test_drives_of_every_pool_are_replaced():
-    with Server(pools=(4, 3), variables=PUBLIC) as server:
+    with Server(pools=(4, 3), variables=PUBLIC_METRICS) as server:
         s3 = server.client()
         bucket = server.bucket(s3)
         stored = fill(s3, bucket)
-        healed(server)
+        wait_healed(server)
         for drives in (server.drives[:4], server.drives[4:]):
             server.stop()
-            empty(drives[1])
+            wipe_drive(drives[1])
             server.start()
-            healed(server)
+            wait_healed(server)
         server.stop()
-        census(server)
+        run_census(server)
         server.start()
-        same(s3, bucket, stored, "rebuilt")
+        assert_bucket_contents(s3, bucket, stored, "rebuilt")
         for name in stored:
             s3.delete_object(Bucket=bucket, Key=name)
-        refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="key/000")
+        assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="key/000")
         s3.delete_bucket(Bucket=bucket)
 
 
 @pytest.mark.slow
-def test_a_pool_is_added_by_naming_it_and_takes_its_part_under_load():
-    with Server(pools=(4,), variables=PUBLIC) as server:
+def test_added_pool_receives_its_share_under_load():
+    with Server(pools=(4,), variables=PUBLIC_METRICS) as server:
         s3 = server.client()
         bucket = server.bucket(s3)
         stored = fill(s3, bucket, 200)
@@ -86,39 +97,39 @@ def test_a_pool_is_added_by_naming_it_and_takes_its_part_under_load():
                 name, data = f"load/{writer}/{number % 30:02}", body(number, SIZES[number % len(SIZES)])
                 own.put_object(Bucket=bucket, Key=name, Body=data)
                 written[name] = data
-                equal(own.get_object(Bucket=bucket, Key=name)["Body"].read(), data, name)
+                assert_equal(own.get_object(Bucket=bucket, Key=name)["Body"].read(), data, name)
                 number += 1
 
         with ThreadPoolExecutor() as pool:
             writers = [pool.submit(load, writer) for writer in range(4)]
             try:
-                settled(server)
+                wait_for_migration(server)
             finally:
                 stop.set()
             for writer in writers:
                 writer.result()
         stored |= written
-        same(s3, bucket, stored, "moved")
+        assert_bucket_contents(s3, bucket, stored, "moved")
         if not shard_files(*new):
             raise AssertionError("the new pool has nothing")
-        healed(server)
+        wait_healed(server)
         server.stop()
-        census(server)
+        run_census(server)
         server.start()
-        same(s3, bucket, stored, "after a restart")
+        assert_bucket_contents(s3, bucket, stored, "after a restart")
 
 
-def test_a_rebalance_that_is_stopped_moves_nothing_until_it_is_started_again():
-    with Server(pools=(4,), variables=PUBLIC) as server:
+def test_rebalance_that_is_stopped_moves_nothing_until_it_is_started_again():
+    with Server(pools=(4,), variables=PUBLIC_METRICS) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket)
-        # Their slots stay on the move as long as they are open.
+        # Open uploads keep their slots migrating.
         uploads = {str(key): s3.create_multipart_upload(Bucket=bucket, Key=str(key))["UploadId"] for key in range(40)}
         server.stop()
         server.add_pool(4)
         server.start()
-        soon("slots move", lambda: server.metric("sarsen_slots_moving") > 1)
-        equal(server.signed("POST", "/minio/admin/v3/rebalance/stop")[0], 200, "the stop")
+        wait_until("slots move", lambda: server.metric("sarsen_slots_moving") > 1)
+        assert_equal(server.signed_request("POST", "/minio/admin/v3/rebalance/stop")[0], 200, "the stop")
         server.kill()
         server.start()
         left = server.metric("sarsen_slots_moving")
@@ -127,34 +138,34 @@ def test_a_rebalance_that_is_stopped_moves_nothing_until_it_is_started_again():
         server.stop()
         server.start()
         time.sleep(3)
-        same(s3, bucket, stored, "stopped")
-        equal(
+        assert_bucket_contents(s3, bucket, stored, "stopped")
+        assert_equal(
             (
                 server.metric("sarsen_slots_moving"),
-                b"Stopped" in server.signed("GET", "/minio/admin/v3/rebalance/status")[2],
+                b"Stopped" in server.signed_request("GET", "/minio/admin/v3/rebalance/status")[2],
             ),
             (left, True),
             "meanwhile",
         )
-        order(server, "rebalance")
-        settled(server)
-        same(s3, bucket, stored, "moved")
+        pool_command(server, "rebalance")
+        wait_for_migration(server)
+        assert_bucket_contents(s3, bucket, stored, "moved")
 
 
-def test_a_pool_is_decommissioned_while_clients_go_on():
-    with Server(pools=(4, 3), variables=PUBLIC) as server:
+def test_pool_is_decommissioned_under_load():
+    with Server(pools=(4, 3), variables=PUBLIC_METRICS) as server:
         s3 = server.client()
         bucket = server.bucket(s3)
         stored = fill(s3, bucket, 150)
         upload = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
         part = body("part", 5 * MIB)
         tag = s3.upload_part(Bucket=bucket, Key="parts", UploadId=upload, PartNumber=1, Body=part)["ETag"]
-        order(server, "decommission", 0)
+        pool_command(server, "decommission", 0)
         server.kill()
         server.start()
-        # Somebody changes his mind, and changes it again.
-        equal("in use" in order(server, "cancel", 0).splitlines()[0], True, "cancelled")
-        order(server, "decommission", 0)
+        # Cancel the decommission and start it again.
+        assert_equal("in use" in pool_command(server, "cancel", 0).splitlines()[0], True, "cancelled")
+        pool_command(server, "decommission", 0)
         for number, name in enumerate(sorted(stored)[:60]):
             if number % 3:
                 stored[name] = body(f"again {number}", SIZES[number % len(SIZES)])
@@ -166,29 +177,29 @@ def test_a_pool_is_decommissioned_while_clients_go_on():
             Bucket=bucket, Key="parts", UploadId=upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tag}]}
         )
         stored["parts"] = part
-        same(s3, bucket, stored, "on the way")
-        settled(server)
-        equal("empty" in order(server, "status").splitlines()[0], True, "decommissioned")
-        healed(server)
+        assert_bucket_contents(s3, bucket, stored, "during the migration")
+        wait_for_migration(server)
+        assert_equal("empty" in pool_command(server, "status").splitlines()[0], True, "decommissioned")
+        wait_healed(server)
         server.stop()
-        census(server, server.drives[4:])
+        run_census(server, server.drives[4:])
         for drive in server.drives[1:3]:
             shutil.rmtree(drive)
         server.start()
-        same(s3, bucket, stored, "with half of its drives gone")
-        order(server, "cancel", 0)
-        equal(order(server, "rebalance").count("in use"), 2, "pools in use")
+        assert_bucket_contents(s3, bucket, stored, "with half of its drives gone")
+        pool_command(server, "cancel", 0)
+        assert_equal(pool_command(server, "rebalance").count("in use"), 2, "pools in use")
 
 
 @pytest.mark.slow
-def test_a_decommission_names_the_dead_drive_that_it_waits_for():
-    with Server(pools=(4, 3), variables=PUBLIC) as server:
+def test_decommission_names_the_dead_drive_that_it_waits_for():
+    with Server(pools=(4, 3), variables=PUBLIC_METRICS) as server:
         s3, dead = server.client(), server.drives[1]
         bucket = server.bucket(s3)
         stored = fill(s3, bucket)
         shutil.rmtree(dead)
-        order(server, "decommission", 0)
-        soon("it says so", lambda: f"they wait for {dead}" in order(server, "status"), 60)
+        pool_command(server, "decommission", 0)
+        wait_until("the status names the drive", lambda: f"they wait for {dead}" in pool_command(server, "status"), 60)
         dead.mkdir()
-        soon("the pool is empty", lambda: order(server, "status").splitlines()[0].endswith("empty"), 120)
-        same(s3, bucket, stored, "moved")
+        wait_until("the pool is empty", lambda: pool_command(server, "status").splitlines()[0].endswith("empty"), 120)
+        assert_bucket_contents(s3, bucket, stored, "moved")

@@ -11,11 +11,11 @@ import subprocess
 
 import pytest
 
-from harness import BINARY, KIB, PASSWORD, USER, Server, body, equal, soon
+from harness import BINARY, KIB, PASSWORD, USER, Server, assert_equal, body, wait_until
 from harness.cli import ALIAS, client
-from harness.healing import PUBLIC
-from harness.io_errors import ORDER, FailingDisk, Victim
-from harness.scrub import used
+from harness.healing import PUBLIC_METRICS
+from harness.io_errors import NO_FAULT, FailingDisk, FailingDiskServer
+from harness.scrub import used_bytes
 
 BLOCK = 4 * KIB
 BUCKETS = ("plain", "versioned")
@@ -33,7 +33,7 @@ TARGETS = {
     "shard": "shards/*/*",
 }
 # A static master key makes the server write sarsen.keys.
-VARIABLES = {**PUBLIC, "SARSEN_KMS_SECRET_KEY": "master:" + "Q" * 43 + "="}
+VARIABLES = {**PUBLIC_METRICS, "SARSEN_KMS_SECRET_KEY": "master:" + "Q" * 43 + "="}
 
 
 class Dataset:
@@ -53,14 +53,14 @@ class Dataset:
 
     def put(self, name):
         self.objects[name] = self.rng.randbytes(200 * KIB if "large" in name else self.rng.choice([0, 3000, 20_000]))
-        equal(self.server.signed("PUT", f"/{name}", self.objects[name])[0], 200, name)
+        assert_equal(self.server.signed_request("PUT", f"/{name}", self.objects[name])[0], 200, name)
 
     def change(self):
         """Ends the log with a cluster state change, a delete and an overwrite."""
         self.tag = [{"Key": "tag", "Value": str(self.rng.random())}]
         self.s3.put_bucket_tagging(Bucket="plain", Tagging={"TagSet": self.tag})
         deleted, *overwritten = self.rng.sample(self.small, 3)
-        equal(self.server.signed("DELETE", f"/{deleted}")[0], 204, deleted)
+        assert_equal(self.server.signed_request("DELETE", f"/{deleted}")[0], 204, deleted)
         self.objects[deleted] = None
         for name in overwritten:
             self.put(name)
@@ -69,29 +69,29 @@ class Dataset:
         """Only the latest contents or a server error are acceptable."""
         expected = self.objects[name]
         try:
-            status, _, data = self.server.signed("GET", f"/{name}")
+            status, _, data = self.server.signed_request("GET", f"/{name}")
         except (ConnectionError, http.client.IncompleteRead):
             return False
         if status < 500:
-            equal(data if status == 200 else status, 404 if expected is None else expected, name[:20])
+            assert_equal(data if status == 200 else status, 404 if expected is None else expected, name[:20])
         return status < 500
 
     def verify(self):
         """Checks settings, listings and contents, and returns the unreadable objects."""
-        equal(self.s3.get_bucket_tagging(Bucket="plain")["TagSet"], self.tag, "bucket tags")
+        assert_equal(self.s3.get_bucket_tagging(Bucket="plain")["TagSet"], self.tag, "bucket tags")
         listed = {
             f"{bucket}/{entry['Key']}"
             for bucket in BUCKETS
             for entry in self.s3.list_objects_v2(Bucket=bucket).get("Contents", [])
         }
-        equal(listed, {name for name, data in self.objects.items() if data is not None}, "listing")
+        assert_equal(listed, {name for name, data in self.objects.items() if data is not None}, "listing")
         return [name for name in self.objects if not self.is_readable(name)]
 
 
 def choose_byte(drive, target, rng):
     """Returns a file of the given kind and the offset of a used byte in it."""
     start = BLOCK if target.startswith("log") else 0
-    files = [(path, size) for path in sorted(drive.glob(TARGETS[target])) if (size := used(path)) > start]
+    files = [(path, size) for path in sorted(drive.glob(TARGETS[target])) if (size := used_bytes(path)) > start]
     path, size = files[-1] if target == "log tail" else rng.choice(files)
     if target == "log tail":
         start = max(start, size - 8 * BLOCK)
@@ -132,17 +132,17 @@ def run_round(server, dataset, mc, target, state, bit):
     failed = dataset.verify()
     assert len(failed) <= (target in ("shard", "log", "log tail")), [name[:20] for name in failed]
     if state == "running" or failed:
-        _, output, errors = mc.ended("admin", "heal", "--recursive", "--scan", "deep", ALIAS)
+        _, output, errors = mc.run("admin", "heal", "--recursive", "--scan", "deep", ALIAS)
     if target == "shard":
         for name in failed:
             assert re.search(f"{name}.*lost", output.decode() + errors), f"heal does not report {name} as lost"
         for name in ("plain/large-1", "plain/large-2"):
             dataset.put(name)
         return len(failed)
-    soon("inline data is restored from parity", lambda: all(map(dataset.is_readable, failed)), 120)
+    wait_until("inline data is restored from parity", lambda: all(map(dataset.is_readable, failed)), 120)
     # The last parity block and the header of a spare segment are repaired later.
     if path.suffix != ".log":
-        soon(f"{path.name} is repaired", lambda: read_block(path, offset) != block, 120)
+        wait_until(f"{path.name} is repaired", lambda: read_block(path, offset) != block, 120)
     return 0
 
 
@@ -161,7 +161,7 @@ def test_random_damage_stays_local(plan, fault):
         server.kill()
         damage(server.drives[0] / "sarsen.json", 0)
         server.start()
-        equal(dataset.verify(), [], "unreadable objects at the end")
+        assert_equal(dataset.verify(), [], "unreadable objects at the end")
         assert server.drive_metric("sarsen_node_drive_repairs_total", server.drives[0]) >= 1
     print(f"objects lost: {dict(lost)}")
 
@@ -178,7 +178,7 @@ def disk_offset(path, offset):
 @pytest.mark.slow
 def test_unreadable_block_stays_local(plan):
     """The block stays unreadable even after it is rewritten."""
-    server, rng = Victim(drives=1, variables=VARIABLES), random.Random(plan.seed)
+    server, rng = FailingDiskServer(drives=1, variables=VARIABLES), random.Random(plan.seed)
     with FailingDisk(server.home, server.drives[0]) as disk, server:
         dataset = Dataset(server, rng)
         server.stop()
@@ -193,23 +193,23 @@ def test_unreadable_block_stays_local(plan):
             disk.set(f"reads {start} {start + BLOCK}")
             server.start()
             assert len(dataset.verify()) <= (target == "shard")
-            disk.set(ORDER)
+            disk.set(NO_FAULT)
 
 
-def ledger(server, *arguments, typed=None):
+def run_state_command(server, *arguments, typed=None):
     """Runs `sarsen ledger`, on a terminal if there is input. Returns the exit status and the output."""
     environment = {"HOME": server.home, "SARSEN_DEV": "on", "SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
     keyboard, terminal = pty.openpty()
     try:
         os.write(keyboard, f"{typed}\n".encode())
         stdin = terminal if typed else subprocess.DEVNULL
-        done = subprocess.run(
+        result = subprocess.run(
             [BINARY, "ledger", *arguments], env=environment, stdin=stdin, capture_output=True, text=True, timeout=300
         )
     finally:
         os.close(keyboard)
         os.close(terminal)
-    return done.returncode, done.stdout + done.stderr
+    return result.returncode, result.stdout + result.stderr
 
 
 def read_runs(drive):
@@ -221,31 +221,31 @@ def test_recovery_lists_lost_objects_and_asks_when_both_copies_are_damaged():
         drive, bucket = server.drives[0], server.bucket()
         names = [f"{bucket}/{number:03}-{'k' * 1000}" for number in range(150)]
         for name in names:
-            equal(server.signed("PUT", f"/{name}", body(name, 10))[0], 200)
+            assert_equal(server.signed_request("PUT", f"/{name}", body(name, 10))[0], 200)
         server.stop()
-        run = max(drive.glob("index/runs/*.run"), key=used)
+        run = max(drive.glob("index/runs/*.run"), key=used_bytes)
         for path in drive.glob(f"index/runs/{run.stem}.*"):
             damage(path, path.stat().st_size * 3 // 4, bit=0)
         server.start()
-        equal({server.signed("GET", f"/{name}")[0] // 100 for name in names}, {2, 5}, "status classes")
+        assert_equal({server.signed_request("GET", f"/{name}")[0] // 100 for name in names}, {2, 5}, "status classes")
         server.stop()
         before, recover = read_runs(drive), ("recover", "--trust-drives", drive)
         for typed in (None, "no"):
-            status, output = ledger(server, *recover, typed=typed)
+            status, output = run_state_command(server, *recover, typed=typed)
             assert (status, "--accept-data-loss" in output, read_runs(drive) == before) == (1, True, True), output
         listed = {name for name in names if name in output}
         assert 0 < len(listed) < 20, output
-        status, output = ledger(server, *recover, typed="yes")
-        equal(status, 0, output[-500:])
+        status, output = run_state_command(server, *recover, typed="yes")
+        assert_equal(status, 0, output[-500:])
         server.start()
         for name in names:
-            equal(server.signed("GET", f"/{name}")[0], 404 if name in listed else 200, name[:20])
+            assert_equal(server.signed_request("GET", f"/{name}")[0], 404 if name in listed else 200, name[:20])
 
 
 @pytest.mark.slow
-def test_a_damaged_block_in_a_snapshot_chunk_is_repaired():
+def test_damaged_block_in_a_snapshot_chunk_is_repaired():
     rng = random.Random(1)
-    with Server(drives=1, variables=PUBLIC) as server:
+    with Server(drives=1, variables=PUBLIC_METRICS) as server:
         drive, s3, tags = server.drives[0], server.client(), {}
         # 3 MB of tags compress to more than one chunk, and 1,000 changes make a snapshot due.
         for _ in range(160):
@@ -253,36 +253,36 @@ def test_a_damaged_block_in_a_snapshot_chunk_is_repaired():
             tags[bucket := server.bucket(s3)] = sorted(tag_set, key=lambda tag: tag["Key"])
             s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": tag_set})
         for _ in range(350):
-            equal(server.signed("PUT", "/temporary")[0], 200)
-            equal(server.signed("DELETE", "/temporary", query="tagging")[0], 204)
-            equal(server.signed("DELETE", "/temporary")[0], 204)
+            assert_equal(server.signed_request("PUT", "/temporary")[0], 200)
+            assert_equal(server.signed_request("DELETE", "/temporary", query="tagging")[0], 204)
+            assert_equal(server.signed_request("DELETE", "/temporary")[0], 204)
         metric = "sarsen_cluster_state_snapshot_bytes"
-        soon("a snapshot is stored", lambda: server.sample("cluster", metric) > 3_000_000, 120)
+        wait_until("a snapshot is stored", lambda: server.sample("cluster", metric) > 3_000_000, 120)
         for recovers in (True, False):
             server.stop()
             # Keys under `snapshot/` follow those of the Raft log, so the chunks end the run.
-            run = max(drive.glob("index/runs/*.run"), key=used)
-            damage(run, used(run) - 512 * KIB)
+            run = max(drive.glob("index/runs/*.run"), key=used_bytes)
+            damage(run, used_bytes(run) - 512 * KIB)
             if recovers:
-                status, output = ledger(server, "recover", "--trust-drives", drive)
-                equal(status, 0, output[-500:])
+                status, output = run_state_command(server, "recover", "--trust-drives", drive)
+                assert_equal(status, 0, output[-500:])
             server.start()
             for bucket, expected in tags.items():
                 found = s3.get_bucket_tagging(Bucket=bucket)["TagSet"]
-                equal(sorted(found, key=lambda tag: tag["Key"]), expected, bucket)
+                assert_equal(sorted(found, key=lambda tag: tag["Key"]), expected, bucket)
 
 
 @pytest.mark.slow
 def test_restore_lists_the_objects_of_buckets_that_the_backup_lacks():
     with Server(drives=1) as server:
         drive, backup, old = server.drives[0], server.home / "backup", server.bucket()
-        equal(ledger(server, "backup", server.address, backup)[0], 0)
+        assert_equal(run_state_command(server, "backup", server.address, backup)[0], 0)
         new = server.bucket()
         server.stop()
         state_runs = read_runs(drive)
         server.start()
         for name in (f"/{old}/kept", f"/{new}/orphaned"):
-            equal(server.signed("PUT", name, b"data")[0], 200)
+            assert_equal(server.signed_request("PUT", name, b"data")[0], 200)
         server.stop()
         for path in state_runs:
             damage(path, 0, bit=0)
@@ -292,7 +292,7 @@ def test_restore_lists_the_objects_of_buckets_that_the_backup_lacks():
             (("restore", "--accept-data-loss", backup), 0, "/orphaned"),
             (("recover", "--trust-drives", "--accept-data-loss"), 0, "Buckets: 1"),
         ]:
-            status, output = ledger(server, *command, drive)
+            status, output = run_state_command(server, *command, drive)
             assert (status, message in output, "/kept" in output) == (expected_status, True, False), output
         server.start()
-        equal(server.signed("GET", f"/{old}/kept")[2], b"data")
+        assert_equal(server.signed_request("GET", f"/{old}/kept")[2], b"data")

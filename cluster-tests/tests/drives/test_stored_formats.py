@@ -12,20 +12,20 @@ import tarfile
 
 import pytest
 
-from harness import FIXTURES, KIB, MIB, SECRET, Server, body, equal, refused
+from harness import FIXTURES, KIB, MIB, SECRET, Server, assert_equal, assert_error, body
 from harness.cli import ALIAS, client
-from harness.encryption import KEY, connect, customer
-from harness.healing import PUBLIC, census, empty, healed
+from harness.encryption import KEY, connect, sse_c_params
+from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.iam import admin, policy, statement
-from harness.tls import TlsServer, certify
+from harness.tls import TlsServer, install_certificate
 
 ARCHIVES = FIXTURES / "drives"
-VARIABLES = {**PUBLIC, "SARSEN_KMS_AUTO_ENCRYPTION": "off"}
+VARIABLES = {**PUBLIC_METRICS, "SARSEN_KMS_AUTO_ENCRYPTION": "off"}
 MODES = {
     "plain": {},
     "sse-s3": {"ServerSideEncryption": "AES256"},
     "sse-kms": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "tenant-key"},
-    "sse-c": customer(KEY),
+    "sse-c": sse_c_params(KEY),
 }
 ATTRIBUTES = {"ContentType": "text/x-fixture", "Metadata": {"origin": "fixture"}, "Tagging": "team=storage"}
 TAGS = [{"Key": "team", "Value": "storage"}]
@@ -37,8 +37,8 @@ LARGE = {"plain": SMALL * (MIB // KIB + 1), "sse-s3": SMALL * 129}
 def create_servers():
     """Returns an HTTP server and an HTTPS server, which SSE-C needs, for the same drives."""
     server, secure = Server(variables=VARIABLES), TlsServer(drives=0, variables=VARIABLES)
-    certify(secure.home / "certs", "fixture")
-    secure.flags, secure.named = ["--certs-dir", str(secure.home / "certs")], server.named
+    install_certificate(secure.home / "certs", "fixture")
+    secure.flags, secure.drive_args = ["--certs-dir", str(secure.home / "certs")], server.drive_args
     return server, secure
 
 
@@ -69,13 +69,13 @@ def verify_cluster_state(server):
     def read(user, key):
         return server.client(user=user, secret=SECRET).get_object(Bucket="objects", Key=key)["Body"].read()
 
-    equal((read("alice", "sse-kms/inline"), read("alice-service", "sse-s3/inline")), (SMALL, SMALL))
-    refused("AccessDenied", read, "alice-service", "sse-kms/inline")
-    refused("InvalidAccessKeyId", read, "disabled", "sse-s3/inline")
-    refused("AccessDenied", server.client(user="alice", secret=SECRET).put_object, Bucket="objects", Key="new")
-    equal([server.plain("GET", f"/objects/{mode}/inline")[0] for mode in ("plain", "sse-s3")], [200, 403])
-    equal(server.client().get_bucket_tagging(Bucket="objects")["TagSet"], TAGS)
-    equal(server.client().get_bucket_versioning(Bucket="versions")["Status"], "Enabled")
+    assert_equal((read("alice", "sse-kms/inline"), read("alice-service", "sse-s3/inline")), (SMALL, SMALL))
+    assert_error("AccessDenied", read, "alice-service", "sse-kms/inline")
+    assert_error("InvalidAccessKeyId", read, "disabled", "sse-s3/inline")
+    assert_error("AccessDenied", server.client(user="alice", secret=SECRET).put_object, Bucket="objects", Key="new")
+    assert_equal([server.raw_request("GET", f"/objects/{mode}/inline")[0] for mode in ("plain", "sse-s3")], [200, 403])
+    assert_equal(server.client().get_bucket_tagging(Bucket="objects")["TagSet"], TAGS)
+    assert_equal(server.client().get_bucket_versioning(Bucket="versions")["Status"], "Enabled")
 
 
 def start_upload(s3, mode, name):
@@ -108,14 +108,14 @@ def verify_objects(s3):
     for (mode, name), content in (contents | {(mode, "large"): LARGE[mode] for mode in LARGE}).items():
         key = f"{mode}/{name}"
         response = s3.get_object(Bucket="objects", Key=key, **customer_key(key))
-        equal(response["Body"].read(), content, key)
-        equal(response.get("ServerSideEncryption"), MODES[mode].get("ServerSideEncryption"), key)
-        equal((response["ContentType"], response["Metadata"]), ("text/x-fixture", {"origin": "fixture"}), key)
-        equal(s3.get_object_tagging(Bucket="objects", Key=key)["TagSet"], TAGS, key)
-    refused("NoSuchKey", s3.get_object, Bucket="versions", Key="key")
+        assert_equal(response["Body"].read(), content, key)
+        assert_equal(response.get("ServerSideEncryption"), MODES[mode].get("ServerSideEncryption"), key)
+        assert_equal((response["ContentType"], response["Metadata"]), ("text/x-fixture", {"origin": "fixture"}), key)
+        assert_equal(s3.get_object_tagging(Bucket="objects", Key=key)["TagSet"], TAGS, key)
+    assert_error("NoSuchKey", s3.get_object, Bucket="versions", Key="key")
     versions = [version["VersionId"] for version in s3.list_object_versions(Bucket="versions")["Versions"]]
     stored = [s3.get_object(Bucket="versions", Key="key", VersionId=version)["Body"].read() for version in versions]
-    equal(stored, [body(number, 100) for number in (2, 1, 0)], "versions")
+    assert_equal(stored, [body(number, 100) for number in (2, 1, 0)], "versions")
 
 
 def list_versions(s3):
@@ -158,16 +158,16 @@ def test_drives_of_an_earlier_build_are_readable_and_healable(name):
         server.stop()
         with secure:
             s3 = connect(secure)
-            equal(list_versions(s3), expected["versions"], "listings")
+            assert_equal(list_versions(s3), expected["versions"], "listings")
             for upload in expected["uploads"]:
                 complete_upload(s3, upload)
             verify_objects(s3)
             secure.stop()
-            empty(server.drives[0])
-            healed(secure.start())
+            wipe_drive(server.drives[0])
+            wait_healed(secure.start())
             verify_objects(connect(secure))
             secure.stop()
-        census(server)
+        run_census(server)
 
 
 if __name__ == "__main__":

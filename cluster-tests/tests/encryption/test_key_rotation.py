@@ -1,4 +1,4 @@
-"""Master keys are made, rotated and left behind: every object follows, whatever happens meanwhile, and nothing else about it changes."""
+"""Master key creation, rotation and retirement. A rewrap covers every object and changes nothing else."""
 
 import base64
 import contextlib
@@ -12,75 +12,88 @@ from datetime import UTC, datetime
 
 import pytest
 
-from harness import KIB, MIB, SECRET, Server, body, equal, refused, sign, soon
+from harness import KIB, MIB, SECRET, Server, assert_equal, assert_error, body, sign, wait_until
 from harness.cli import client
 from harness.cluster.lab import Lab
-from harness.cluster.state import ledger
+from harness.cluster.state import run_state_command
 from harness.encryption import (
     CANARY,
-    decoded,
-    found_nowhere,
+    assert_not_on_disk,
+    decrypt_objects,
     load_census,
-    opened,
+    open_drives,
+    parse_sections,
     random_key_versions,
-    sections,
-    start_without,
+    start_without_master_key,
 )
 from harness.iam import admin, new_user
 from harness.key_protocols import Kes
-from harness.key_rotation import ALIAS, ask, batch, counts, ended_job, job, keyrotate, restart, start_batch, static
+from harness.key_rotation import (
+    ALIAS,
+    finish_rewrap,
+    job_counts,
+    job_status,
+    json_request,
+    keyrotate,
+    restart,
+    run_batch,
+    start_batch,
+    static_keys,
+)
 from harness.kms import Node
-from harness.monitoring import new_keeper
+from harness.monitoring import start_webhook
 
-# How many objects a job has in hand.
-AT_ONCE = 16
+# The number of objects that a job processes concurrently.
+JOB_CONCURRENCY = 16
 
 
 def rewrap(mc):
-    return counts(mc.records("admin", "kms", "rewrap", ALIAS)[0]["metric"])
+    return job_counts(mc.records("admin", "kms", "rewrap", ALIAS)[0]["metric"])
 
 
-def everything(s3, bucket):
-    """All that clients see of a bucket."""
+def bucket_snapshot(s3, bucket):
+    """Returns the client-visible state of a bucket."""
     listed = s3.list_object_versions(Bucket=bucket)
     versions = [
-        s3.get_object(Bucket=bucket, Key=one["Key"], VersionId=one["VersionId"], ChecksumMode="ENABLED")
-        for one in listed["Versions"]
+        s3.get_object(Bucket=bucket, Key=item["Key"], VersionId=item["VersionId"], ChecksumMode="ENABLED")
+        for item in listed["Versions"]
     ]
     return (
         listed["Versions"],
         listed["DeleteMarkers"],
-        [one | {"Body": one["Body"].read(), "ResponseMetadata": None} for one in versions],
+        [item | {"Body": item["Body"].read(), "ResponseMetadata": None} for item in versions],
     )
 
 
-def test_all_is_encrypted_from_the_first_start_on():
+def test_objects_are_encrypted_by_default():
     secret, data = b"s" * 32, CANARY * 30_000
     with Server(variables={"SARSEN_CLUSTER_SECRET": secret.hex()}) as server:
         s3, bucket, mc = server.client(), server.bucket(), client(server)
-        equal("a key server is safer" in mc("admin", "info", ALIAS), True, "the advice")
+        assert_equal("a key server is safer" in mc("admin", "info", ALIAS), True, "the advice")
         s3.put_object(Bucket=bucket, Key="before", Body=data)
-        equal(rewrap(mc), (0, 0, {"built-in/sarsen-default": 1}), "with nothing behind")
+        assert_equal(rewrap(mc), (0, 0, {"built-in/sarsen-default": 1}), "with nothing to rewrap")
         slow, path = http.client.HTTPConnection(server.address), f"/{bucket}/after"
         slow.request(
             "PUT", path, headers=sign("PUT", server.address, path, "", {"content-length": str(len(CANARY))}, CANARY)
         )
         mc("admin", "kms", "key", "status", ALIAS)
         mc("admin", "kms", "key", "rotate", ALIAS)
-        # A write that began before it, and ends behind it.
+        # This write started before the rotation and finishes after it.
         slow.send(CANARY)
-        equal(slow.getresponse().status, 200, "the slow write")
-        equal(rewrap(mc), (1, 0, {"built-in/sarsen-default": 2}), "after a rotation")
-        equal(
+        assert_equal(slow.getresponse().status, 200, "the slow write")
+        assert_equal(rewrap(mc), (1, 0, {"built-in/sarsen-default": 2}), "after a rotation")
+        assert_equal(
             int(pathlib.Path(f"/proc/{server.process.pid}/coredump_filter").read_text(), 16), 0, "memory in a core dump"
         )
         server.stop()
-        found_nowhere(server, CANARY, secret)
+        assert_not_on_disk(server, CANARY, secret)
         census = load_census()
         [version] = random_key_versions(census, server.drives[0], secret)
-        found_nowhere(server, version, ",".join(map(str, version)).encode())
-        found = decoded(census, server, version)
-        equal({name: data for name, (data, _) in found.items()}, {"before": data, "after": CANARY}, "what was decoded")
+        assert_not_on_disk(server, version, ",".join(map(str, version)).encode())
+        found = decrypt_objects(census, server, version)
+        assert_equal(
+            {name: data for name, (data, _) in found.items()}, {"before": data, "after": CANARY}, "decrypted objects"
+        )
 
 
 @pytest.mark.parametrize("change", ["rewrap", "overwrite", "create"])
@@ -88,58 +101,60 @@ def test_keys_derived_from_the_cluster_secret_do_not_open_objects_under_a_new_ve
     secret, census = b"s" * 32, load_census()
     derived = census.derive_key("sarsen 2026-12-24 keyring v1", secret)
     with Server(variables={"SARSEN_CLUSTER_SECRET": secret.hex()}) as server:
-        s3, place = server.client(), {"Bucket": server.bucket(), "Key": "object"}
-        s3.put_object(**place, Body=CANARY)
+        s3, params = server.client(), {"Bucket": server.bucket(), "Key": "object"}
+        s3.put_object(**params, Body=CANARY)
         server.stop()
-        equal(decoded(census, server, derived)["object"][0], CANARY, "under the first version")
+        assert_equal(decrypt_objects(census, server, derived)["object"][0], CANARY, "under the first version")
 
         server.start()
         if change == "create":
-            ask(server, "POST", "kms/v1/key/create", "key-id=new")
-            s3.put_object(**place, Body=CANARY, ServerSideEncryption="aws:kms", SSEKMSKeyId="new")
+            json_request(server, "POST", "kms/v1/key/create", "key-id=new")
+            s3.put_object(**params, Body=CANARY, ServerSideEncryption="aws:kms", SSEKMSKeyId="new")
         else:
-            ask(server, "POST", "kms/v1/key/rotate")
-            equal(s3.get_object(**place)["Body"].read(), CANARY, "under the old version")
+            json_request(server, "POST", "kms/v1/key/rotate")
+            assert_equal(s3.get_object(**params)["Body"].read(), CANARY, "under the old version")
             if change == "rewrap":
-                equal(ended_job(server)[:2], (1, 0), "re-wrapped and failed")
+                assert_equal(finish_rewrap(server)[:2], (1, 0), "re-wrapped and failed")
             else:
-                s3.put_object(**place, Body=CANARY)
+                s3.put_object(**params, Body=CANARY)
         server.stop()
         with pytest.raises(ValueError, match="MAC check failed"):
-            decoded(census, server, derived)
+            decrypt_objects(census, server, derived)
         [version] = random_key_versions(census, server.drives[0], secret)
-        equal(decoded(census, server, version)["object"][0], CANARY, "with the random version")
+        assert_equal(decrypt_objects(census, server, version)["object"][0], CANARY, "with the random version")
 
 
 def test_restore_on_a_node_that_missed_a_rotation_loses_no_key_version():
     with Lab(3, 1) as lab:
         stale, *others = lab.start().nodes
-        lab.healed()
+        lab.wait_healed()
         bucket, backup = stale.bucket(), stale.home / "backup"
         stale.s3.put_object(Bucket=bucket, Key="old", Body=CANARY)
-        ledger(stale, "backup", stale.address, backup)
+        run_state_command(stale, "backup", stale.address, backup)
         stale.stop()
-        ask(others[0], "POST", "kms/v1/key/rotate")
-        ask(others[0], "POST", "kms/v1/key/create", "key-id=newer")
-        patient = others[0].client(retries={"max_attempts": 10, "mode": "standard"})
-        patient.put_object(Bucket=bucket, Key="rotated", Body=CANARY)
-        patient.put_object(Bucket=bucket, Key="named", Body=CANARY, ServerSideEncryption="aws:kms", SSEKMSKeyId="newer")
+        json_request(others[0], "POST", "kms/v1/key/rotate")
+        json_request(others[0], "POST", "kms/v1/key/create", "key-id=newer")
+        retrying = others[0].client(retries={"max_attempts": 10, "mode": "standard"})
+        retrying.put_object(Bucket=bucket, Key="rotated", Body=CANARY)
+        retrying.put_object(
+            Bucket=bucket, Key="named", Body=CANARY, ServerSideEncryption="aws:kms", SSEKMSKeyId="newer"
+        )
         for node in others:
             node.stop()
 
-        ledger(stale, "restore", backup)
+        run_state_command(stale, "restore", backup)
         stale.spawn()
-        soon("it has started", lambda: stale.log.read_text().count("S3 API: ready") == 2, 60)
+        wait_until("it has started", lambda: stale.log.read_text().count("S3 API: ready") == 2, 60)
         lab.start(*others)
         stale.wait()
         reader = stale.client(retries={"max_attempts": 10, "mode": "standard"})
         for key in ("old", "rotated", "named"):
-            equal(reader.get_object(Bucket=bucket, Key=key)["Body"].read(), CANARY, key)
+            assert_equal(reader.get_object(Bucket=bucket, Key=key)["Body"].read(), CANARY, key)
         assert "reinstated built-in master key versions" in "".join(node.log.read_text() for node in others)
-        ask(stale, "POST", "kms/v1/key/rotate", "key-id=newer")
+        json_request(stale, "POST", "kms/v1/key/rotate", "key-id=newer")
 
 
-def test_a_rewrap_frees_old_keys_and_changes_nothing_else():
+def test_rewrap_frees_old_keys_and_changes_nothing_else():
     with Server() as server:
         s3, bucket, mc = server.client(), server.bucket(), client(server)
         s3.put_object(Bucket=bucket, Key="k", Body=b"the null version")
@@ -150,59 +165,61 @@ def test_a_rewrap_frees_old_keys_and_changes_nothing_else():
         upload = {"Bucket": bucket, "Key": "parts"}
         upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
         part = s3.upload_part(PartNumber=1, Body=body("part", MIB), **upload)
-        restart(server, static(1))
-        equal(rewrap(mc), (5, 0, {"static/mine": 5}), "four versions, and an upload that is open")
+        restart(server, static_keys(1))
+        assert_equal(rewrap(mc), (5, 0, {"static/mine": 5}), "four versions, and an upload that is open")
         s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}, **upload)
-        before = everything(s3, bucket)
-        equal(rewrap(mc), (0, 0, {"static/mine": 5}), "what the upload became")
-        mc.refused("SARSEN_KMS_SECRET_KEY", "admin", "kms", "key", "rotate", ALIAS)
+        before = bucket_snapshot(s3, bucket)
+        assert_equal(rewrap(mc), (0, 0, {"static/mine": 5}), "after completing the upload")
+        mc.assert_fails("SARSEN_KMS_SECRET_KEY", "admin", "kms", "key", "rotate", ALIAS)
         server.stop()
-        server.variables = static(2)
-        start_without(server, "SARSEN_KMS_SECRET_KEY has only static/mine#")
-        refused("KMS.InvalidCiphertextException", s3.get_object, Bucket=bucket, Key="parts")
-        mc.refused("keep the old keys", "admin", "kms", "rewrap", ALIAS)
-        restart(server, static(2, 1))
-        equal(rewrap(mc), (5, 0, {"static/mine": 5}), "with both versions")
-        restart(server, static(2))
-        equal(everything(s3, bucket), before, "without the old version")
+        server.variables = static_keys(2)
+        start_without_master_key(server, "SARSEN_KMS_SECRET_KEY has only static/mine#")
+        assert_error("KMS.InvalidCiphertextException", s3.get_object, Bucket=bucket, Key="parts")
+        mc.assert_fails("keep the old keys", "admin", "kms", "rewrap", ALIAS)
+        restart(server, static_keys(2, 1))
+        assert_equal(rewrap(mc), (5, 0, {"static/mine": 5}), "with both versions")
+        restart(server, static_keys(2))
+        assert_equal(bucket_snapshot(s3, bucket), before, "without the old version")
 
 
 @pytest.mark.slow
-def test_a_rewrap_goes_on_after_a_kill_and_yields_to_writers():
+def test_rewrap_resumes_after_a_kill_and_yields_to_writers():
     names = [f"{number:04}" for number in range(2500)]
-    with Server(variables=static(1)) as server, ThreadPoolExecutor(8) as pool:
+    with Server(variables=static_keys(1)) as server, ThreadPoolExecutor(8) as pool:
         bucket = server.bucket()
 
         def put(name):
-            equal(server.signed("PUT", f"/{bucket}/{name}", name.encode())[0], 200, name)
+            assert_equal(server.signed_request("PUT", f"/{bucket}/{name}", name.encode())[0], 200, name)
 
         def get(name):
-            equal(server.signed("GET", f"/{bucket}/{name}")[2], name.encode(), name)
+            assert_equal(server.signed_request("GET", f"/{bucket}/{name}")[2], name.encode(), name)
 
         def overwrite(name):
-            while not over.is_set():
+            while not stop.is_set():
                 put(name)
                 get(name)
 
         list(pool.map(put, names))
-        restart(server, static(2, 1))
-        started = ask(server, "POST", "admin/v3/kms/rewrap")["id"]
-        soon("it is on its way", lambda: job(server, started)["rotation"]["objects"] > 0, 120)
+        restart(server, static_keys(2, 1))
+        job_id = json_request(server, "POST", "admin/v3/kms/rewrap")["id"]
+        wait_until("the job makes progress", lambda: job_status(server, job_id)["rotation"]["objects"] > 0, 120)
         server.kill()
         server.start()
-        over = threading.Event()
+        stop = threading.Event()
         writers = pool.map(overwrite, names[-2:])
         try:
-            soon("it is complete", lambda: job(server, started)["complete"], 120)
+            wait_until("it is complete", lambda: job_status(server, job_id)["complete"], 120)
         finally:
-            over.set()
+            stop.set()
         list(writers)
-        equal(counts(job(server, started))[1:], (0, {"static/mine": len(names)}), "each is counted once")
-        restart(server, static(2))
+        assert_equal(
+            job_counts(job_status(server, job_id))[1:], (0, {"static/mine": len(names)}), "each is counted once"
+        )
+        restart(server, static_keys(2))
         list(pool.map(get, names))
 
 
-def test_a_batch_job_gives_the_objects_that_it_names_another_key():
+def test_batch_job_rewraps_only_matching_objects():
     with Server() as server:
         s3, bucket, mc = server.client(), server.bucket(), client(server)
         objects = {
@@ -235,50 +252,54 @@ def test_a_batch_job_gives_the_objects_that_it_names_another_key():
         def run(text):
             (mc.home / "job.yaml").write_text(text)
             name = mc.records("batch", "start", ALIAS, "job.yaml")[0]["result"]["id"]
-            equal(
+            assert_equal(
                 (mc("batch", "describe", ALIAS, name), name in mc("batch", "list", ALIAS)),
                 (text, True),
-                "what is told of it",
+                "job description and listing",
             )
-            return counts(mc.records("batch", "status", ALIAS, name)[0]["metric"])[:2]
+            return job_counts(mc.records("batch", "status", ALIAS, name)[0]["metric"])[:2]
 
-        mc.refused("no key of this name", "batch", "start", ALIAS, "/dev/stdin", given=definition.encode())
-        mc.refused("do not replicate", "batch", "start", ALIAS, "/dev/stdin", given=b"expire: {apiVersion: v1}")
-        mc.refused("does not exist", "batch", "cancel", ALIAS, "keyrotate-1")
+        mc.assert_fails("no key of this name", "batch", "start", ALIAS, "/dev/stdin", stdin=definition.encode())
+        mc.assert_fails("do not replicate", "batch", "start", ALIAS, "/dev/stdin", stdin=b"expire: {apiVersion: v1}")
+        mc.assert_fails("does not exist", "batch", "cancel", ALIAS, "keyrotate-1")
         mc("admin", "kms", "key", "create", ALIAS, "tenant")
-        equal(run(definition), (1, 0), "re-wrapped and failed")
+        assert_equal(run(definition), (1, 0), "re-wrapped and failed")
         for name in objects:
             got = s3.get_object(Bucket=bucket, Key=name)
-            equal(
+            assert_equal(
                 (got["Body"].read().decode(), got.get("SSEKMSKeyId")),
                 (name, "arn:aws:kms:tenant" if name == "in/meant" else None),
             )
-        equal(run(mc("batch", "generate", ALIAS, "keyrotate").replace("BUCKET", bucket)), (4, 0), "by the template")
-        keeper, place = new_keeper()
-        keeper.takes = True
+        assert_equal(
+            run(mc("batch", "generate", ALIAS, "keyrotate").replace("BUCKET", bucket)), (4, 0), "by the template"
+        )
+        webhook, endpoint = start_webhook()
+        webhook.accepting = True
         (mc.home / "job.yaml").write_text(
-            f"{definition}\n    notify:\n      endpoint: {place}\n      token: Bearer hush"
+            f"{definition}\n    notify:\n      endpoint: {endpoint}\n      token: Bearer hush"
         )
         name = mc.records("batch", "start", ALIAS, "job.yaml")[0]["result"]["id"]
-        soon("its end is told", lambda: keeper.records)
-        equal(
-            [(token, news["jobID"], news["complete"]) for token, news in keeper.records],
+        wait_until("the completion is notified", lambda: webhook.records)
+        assert_equal(
+            [(token, event["jobID"], event["complete"]) for token, event in webhook.records],
             [("Bearer hush", name, True)],
-            "what is told",
+            "reported value",
         )
-        equal("hush" in mc("batch", "describe", ALIAS, name), False, "the token in its description")
+        assert_equal("hush" in mc("batch", "describe", ALIAS, name), False, "the token in its description")
 
 
-def put_under(s3, bucket, name, key, **more):
-    s3.put_object(Bucket=bucket, Key=name, Body=name.encode(), ServerSideEncryption="aws:kms", SSEKMSKeyId=key, **more)
+def put_under(s3, bucket, name, key, **kwargs):
+    s3.put_object(
+        Bucket=bucket, Key=name, Body=name.encode(), ServerSideEncryption="aws:kms", SSEKMSKeyId=key, **kwargs
+    )
 
 
-def masters(s3, bucket):
-    """The master key of each object, in the order of their names, which they must hold."""
+def master_keys(s3, bucket):
+    """Returns each object's master key in key order, and checks that its content is its name."""
     found = []
     for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]:
         got = s3.get_object(Bucket=bucket, Key=entry["Key"])
-        equal(got["Body"].read().decode(), entry["Key"], "the bytes")
+        assert_equal(got["Body"].read().decode(), entry["Key"], "the bytes")
         found.append(got["SSEKMSKeyId"].removeprefix("arn:aws:kms:"))
     return found
 
@@ -290,7 +311,7 @@ def context_of(envelope):
     return rest.decode()
 
 
-def test_a_batch_job_picks_by_master_key_and_sets_the_context():
+def test_batch_job_picks_by_master_key_and_sets_the_context():
     before, after = (base64.b64encode(json.dumps({"when": when}).encode()).decode() for when in ("before", "after"))
     with Server() as server:
         s3, bucket = server.client(), server.bucket()
@@ -298,23 +319,34 @@ def test_a_batch_job_picks_by_master_key_and_sets_the_context():
             admin(server).kms_key_create(key)
         for key in ("a", "ab", "b"):
             put_under(s3, bucket, key, key, SSEKMSEncryptionContext=before)
-        equal((batch(server, bucket, "new", kmskey="a"), masters(s3, bucket)), (1, ["new", "ab", "b"]), "by a name")
-        equal(
-            (batch(server, bucket, "new", after, kmskeyid="arn:aws:kms:b"), masters(s3, bucket)),
+        assert_equal(
+            (run_batch(server, bucket, "new", kmskey="a"), master_keys(s3, bucket)),
+            (1, ["new", "ab", "b"]),
+            "by a name",
+        )
+        assert_equal(
+            (run_batch(server, bucket, "new", after, kmskeyid="arn:aws:kms:b"), master_keys(s3, bucket)),
             (1, ["new", "ab", "new"]),
             "by an ARN",
         )
         server.stop()
-        # No answer about an object tells its context, with which the label of its envelope ends.
-        rows = [row for row in opened(load_census(), server)[0].rows.values() if 8 in sections(row.tail)]
-        found = {row.register[9:].partition(b"\0")[0].decode(): context_of(sections(row.tail)[8]) for row in rows}
-        equal(found, {"a": "", "ab": before, "b": after}, "contexts")
+        # No API returns the context, so read it from the end of the envelope's label.
+        records = [
+            record
+            for record in open_drives(load_census(), server)[0].records.values()
+            if 8 in parse_sections(record.metadata)
+        ]
+        found = {
+            record.record_key[9:].partition(b"\0")[0].decode(): context_of(parse_sections(record.metadata)[8])
+            for record in records
+        }
+        assert_equal(found, {"a": "", "ab": before, "b": after}, "contexts")
 
 
-def test_a_batch_job_takes_no_context_that_a_write_would_refuse(server):
+def test_batch_job_rejects_an_invalid_context(server):
     s3, bucket = server.client(), server.bucket()
     for context in ("not base64", base64.b64encode(b"no JSON").decode(), base64.b64encode(b'{"a":1}').decode()):
-        refused(
+        assert_error(
             "InvalidArgument",
             s3.put_object,
             Bucket=bucket,
@@ -322,11 +354,11 @@ def test_a_batch_job_takes_no_context_that_a_write_would_refuse(server):
             ServerSideEncryption="aws:kms",
             SSEKMSEncryptionContext=context,
         )
-        status, _, told = server.signed("POST", "/minio/admin/v3/start-job", keyrotate(bucket, "", context))
-        equal((status, b"XMinioAdminInvalidArgument" in told), (400, True), f"{context}: {told}")
+        status, _, result = server.signed_request("POST", "/minio/admin/v3/start-job", keyrotate(bucket, "", context))
+        assert_equal((status, b"XMinioAdminInvalidArgument" in result), (400, True), f"{context}: {result}")
 
 
-def test_a_batch_job_leaves_out_what_is_too_old_or_too_new():
+def test_batch_job_filters_by_age():
     with Server() as server:
         s3, bucket = server.client(), server.bucket()
         for key in ("first", "a", "b", "c", "d"):
@@ -335,90 +367,104 @@ def test_a_batch_job_leaves_out_what_is_too_old_or_too_new():
         time.sleep(9)
         between = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         put_under(s3, bucket, "late", "first")
-        equal((batch(server, bucket, "a", newerThan="8s"), masters(s3, bucket)), (1, ["first", "a"]), "newerThan")
+        assert_equal(
+            (run_batch(server, bucket, "a", newerThan="8s"), master_keys(s3, bucket)), (1, ["first", "a"]), "newerThan"
+        )
         put_under(s3, bucket, "late", "first")
-        equal((batch(server, bucket, "b", olderThan="8s"), masters(s3, bucket)), (1, ["b", "first"]), "olderThan")
-        equal((batch(server, bucket, "c", createdAfter=between), masters(s3, bucket)), (1, ["b", "c"]), "createdAfter")
-        equal(
-            (batch(server, bucket, "d", createdBefore=between), masters(s3, bucket)), (1, ["d", "c"]), "createdBefore"
+        assert_equal(
+            (run_batch(server, bucket, "b", olderThan="8s"), master_keys(s3, bucket)), (1, ["b", "first"]), "olderThan"
+        )
+        assert_equal(
+            (run_batch(server, bucket, "c", createdAfter=between), master_keys(s3, bucket)),
+            (1, ["b", "c"]),
+            "createdAfter",
+        )
+        assert_equal(
+            (run_batch(server, bucket, "d", createdBefore=between), master_keys(s3, bucket)),
+            (1, ["d", "c"]),
+            "createdBefore",
         )
 
 
-class Holding(Kes):
-    """While it `holds`, it opens nothing under the key `old`."""
+class BlockingKes(Kes):
+    """Fails decryption with the key `old` while `blocking` is set."""
 
-    holds = False
+    blocking = False
 
-    def answer(self, request):
-        if self.holds and request.line == "POST /v1/key/decrypt/old":
+    def respond(self, request):
+        if self.blocking and request.line == "POST /v1/key/decrypt/old":
             return 503, {"message": "the key store is down"}
-        return super().answer(request)
+        return super().respond(request)
 
 
-def state(server, name):
-    return [word for word in ("complete", "failed", "cancelled") if job(server, name)[word]]
+def job_flags(server, name):
+    return [word for word in ("complete", "failed", "cancelled") if job_status(server, name)[word]]
 
 
 @contextlib.contextmanager
-def cancelled(count):
-    """A job over so many objects, which was cancelled while it waited for the key server."""
-    with Node(drives=1) as node, Holding(node.tls) as kes:
+def cancelled_job(count):
+    """Yields a job over `count` objects that was cancelled while waiting for the key server."""
+    with Node(drives=1) as node, BlockingKes(node.tls) as kes:
         node.use(node.settings("MINIO_KMS_KES", kes.url, API_KEY=kes.api_key))
         for key in ("main", "old"):
             node.key("create", key)
         for number in range(count):
             put_under(node.s3, node.name, str(number), "old")
-        kes.holds = True
+        kes.blocking = True
         node.use(node.variables)
         name = start_batch(node, node.name, "main")
-        soon("it waits for the key server", lambda: "a re-wrap waits" in node.log.read_text())
-        equal(state(node, name), [], "while it waits")
+        wait_until("it waits for the key server", lambda: "a re-wrap waits" in node.log.read_text())
+        assert_equal(job_flags(node, name), [], "while it waits")
         node.mc("batch", "cancel", ALIAS, name)
-        equal(state(node, name), ["failed", "cancelled"], "once it is cancelled")
+        assert_equal(job_flags(node, name), ["failed", "cancelled"], "once it is cancelled")
         yield node, kes, name
 
 
 def drain(node):
-    """Jobs are done in turn: when a new one is complete, those before it have let go."""
-    equal(batch(node, node.name, "main", kmskey="none"), 0, "a job about nothing")
+    """Jobs run sequentially, so completing a new one proves that earlier ones have stopped."""
+    assert_equal(run_batch(node, node.name, "main", kmskey="none"), 0, "empty job")
 
 
-def test_a_cancelled_job_stops_for_good():
-    with cancelled(3) as (node, kes, name):
+def test_cancelled_job_stays_cancelled_after_a_restart():
+    with cancelled_job(3) as (node, kes, name):
         drain(node)
-        kes.holds = False
+        kes.blocking = False
         node.use(node.variables)
         drain(node)
-        equal(
-            (state(node, name), masters(node.s3, node.name)), (["failed", "cancelled"], ["old"] * 3), "after a restart"
+        assert_equal(
+            (job_flags(node, name), master_keys(node.s3, node.name)),
+            (["failed", "cancelled"], ["old"] * 3),
+            "after a restart",
         )
 
 
-def test_a_cancelled_job_begins_no_more_objects():
-    with cancelled(60) as (node, kes, _):
-        kes.holds = False
+def test_cancelled_job_begins_no_more_objects():
+    with cancelled_job(60) as (node, kes, _):
+        kes.blocking = False
         drain(node)
-        moved = masters(node.s3, node.name).count("main")
-        assert moved <= AT_ONCE, f"{moved} objects got another key after the job was cancelled"
+        moved = master_keys(node.s3, node.name).count("main")
+        assert moved <= JOB_CONCURRENCY, f"{moved} objects got another key after the job was cancelled"
 
 
-def test_policies_say_whose_master_keys_are():
+def test_policies_restrict_master_key_administration():
     with Server() as server:
         root, mc = admin(server), client(server)
         own = {"Effect": "Allow", "Action": ["kms:*"], "Resource": ["arn:minio:kms:::team-*"]}
         root.policy_add("team-keys", policy={"Version": "2012-10-17", "Statement": [own]})
         mc("alias", "set", "team", server.endpoint, new_user(server, "team-keys")[0], SECRET, "--api", "S3v4")
         root.kms_key_create("others")
-        equal(json.loads(root.kms_key_status("others")), {"key-id": "others"}, "by MinIO's library")
+        assert_equal(json.loads(root.kms_key_status("others")), {"key-id": "others"}, "by MinIO's library")
         for word in ("create", "status", "rotate"):
             mc("admin", "kms", "key", word, "team", "team-a")
-            mc.refused("Access Denied", "admin", "kms", "key", word, "team", "others")
-        mc.refused("Access Denied", "admin", "kms", "key", "rotate", "team")
-        mc.refused("There is a key of this name", "admin", "kms", "key", "create", "team", "team-a")
-        mc.refused("letters, digits", "admin", "kms", "key", "create", "team", "team-/../others")
-        mc.refused("does not exist", "admin", "kms", "key", "status", "team", "team-b")
-        equal(mc("admin", "kms", "key", "list", "team").split(), ["team-a"], "the team's list")
-        equal(mc("admin", "kms", "key", "list", ALIAS).split(), ["others", "sarsen-default", "team-a"], "root's list")
+            mc.assert_fails("Access Denied", "admin", "kms", "key", word, "team", "others")
+        mc.assert_fails("Access Denied", "admin", "kms", "key", "rotate", "team")
+        mc.assert_fails("There is a key of this name", "admin", "kms", "key", "create", "team", "team-a")
+        mc.assert_fails("letters, digits", "admin", "kms", "key", "create", "team", "team-/../others")
+        mc.assert_fails("does not exist", "admin", "kms", "key", "status", "team", "team-b")
+        assert_equal(mc("admin", "kms", "key", "list", "team").split(), ["team-a"], "the team's list")
+        assert_equal(
+            mc("admin", "kms", "key", "list", ALIAS).split(), ["others", "sarsen-default", "team-a"], "root's list"
+        )
         banned = {"StringEquals": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "arn:aws:kms:others"}}
         root.policy_add(
             "not-others",
@@ -430,16 +476,16 @@ def test_policies_say_whose_master_keys_are():
                 ],
             },
         )
-        s3, at = (
+        s3, params = (
             server.client(SECRET, new_user(server, "not-others")[0]),
             {"Bucket": server.bucket(), "Key": "k", "ServerSideEncryption": "aws:kms"},
         )
-        s3.put_object(SSEKMSKeyId="team-a", **at)
-        for written in ("others", "arn:aws:kms:others"):
-            refused("AccessDenied", s3.put_object, SSEKMSKeyId=written, **at)
+        s3.put_object(SSEKMSKeyId="team-a", **params)
+        for spelling in ("others", "arn:aws:kms:others"):
+            assert_error("AccessDenied", s3.put_object, SSEKMSKeyId=spelling, **params)
 
 
-def test_policies_keep_a_tenant_to_their_master_keys():
+def test_policies_restrict_a_tenant_to_its_master_keys():
     with Server() as server:
         root, owner, bucket = admin(server), server.client(), server.bucket()
 
@@ -448,45 +494,45 @@ def test_policies_keep_a_tenant_to_their_master_keys():
             root.policy_add(name, policy={"Version": "2012-10-17", "Statement": statements})
             return server.client(SECRET, new_user(server, name)[0])
 
-        def under(key):
+        def encrypted_with(key):
             return {"Bucket": bucket, "Key": key, "ServerSideEncryption": "aws:kms", "SSEKMSKeyId": key}
 
         for key in ("tenant-a", "tenant-b"):
             root.kms_key_create(key)
-            owner.put_object(Body=key.encode(), **under(key))
+            owner.put_object(Body=key.encode(), **encrypted_with(key))
         tenant = user(
             "a", {"Action": ["kms:GenerateDataKey", "kms:Decrypt"], "NotResource": "arn:minio:kms:::tenant-a*"}
         )
-        theirs = {"Bucket": bucket, "Key": "tenant-b"}
-        upload = {"UploadId": owner.create_multipart_upload(**under("tenant-b"))["UploadId"], **theirs}
+        foreign = {"Bucket": bucket, "Key": "tenant-b"}
+        upload = {"UploadId": owner.create_multipart_upload(**encrypted_with("tenant-b"))["UploadId"], **foreign}
         default = {
             "Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "tenant-b"}}]
         }
-        refused("403", tenant.head_object, **theirs)
-        for call, named in [
-            (tenant.get_object, theirs),
-            (tenant.copy_object, {"CopySource": theirs, **under("tenant-a")}),
-            (tenant.put_object, under("tenant-b")),
-            (tenant.put_object, {**under("tenant-b"), "SSEKMSKeyId": "arn:aws:kms:tenant-b"}),
-            (tenant.put_object, {"ServerSideEncryption": "aws:kms", **theirs}),
-            (tenant.put_object, under("there-is-none")),
-            (tenant.create_multipart_upload, under("tenant-b")),
+        assert_error("403", tenant.head_object, **foreign)
+        for call, params in [
+            (tenant.get_object, foreign),
+            (tenant.copy_object, {"CopySource": foreign, **encrypted_with("tenant-a")}),
+            (tenant.put_object, encrypted_with("tenant-b")),
+            (tenant.put_object, {**encrypted_with("tenant-b"), "SSEKMSKeyId": "arn:aws:kms:tenant-b"}),
+            (tenant.put_object, {"ServerSideEncryption": "aws:kms", **foreign}),
+            (tenant.put_object, encrypted_with("there-is-none")),
+            (tenant.create_multipart_upload, encrypted_with("tenant-b")),
             (tenant.upload_part, {"PartNumber": 1, **upload}),
             (tenant.put_bucket_encryption, {"Bucket": bucket, "ServerSideEncryptionConfiguration": default}),
         ]:
-            refused("AccessDenied", call, **named)
+            assert_error("AccessDenied", call, **params)
         tenant.put_object(Bucket=bucket, Key="sse-s3", Body=b"own")
-        tenant.copy_object(CopySource={"Bucket": bucket, "Key": "sse-s3"}, **under("tenant-a"))
-        equal(tenant.get_object(Bucket=bucket, Key="tenant-a")["Body"].read(), b"own", "under their own key")
+        tenant.copy_object(CopySource={"Bucket": bucket, "Key": "sse-s3"}, **encrypted_with("tenant-a"))
+        assert_equal(tenant.get_object(Bucket=bucket, Key="tenant-a")["Body"].read(), b"own", "under their own key")
         owner.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=default)
-        refused("AccessDenied", tenant.put_object, Bucket=bucket, Key="by-default")
+        assert_error("AccessDenied", tenant.put_object, Bucket=bucket, Key="by-default")
 
         writer = user("writer", {"Action": "kms:Decrypt", "Resource": "arn:minio:kms:::*"})
         part = {"PartNumber": 1, "ETag": owner.upload_part(PartNumber=1, Body=b"other", **upload)["ETag"]}
-        refused("AccessDenied", writer.upload_part, PartNumber=2, Body=b"part", **upload)
-        refused("AccessDenied", writer.list_parts, **upload)
-        refused("AccessDenied", writer.complete_multipart_upload, MultipartUpload={"Parts": [part]}, **upload)
+        assert_error("AccessDenied", writer.upload_part, PartNumber=2, Body=b"part", **upload)
+        assert_error("AccessDenied", writer.list_parts, **upload)
+        assert_error("AccessDenied", writer.complete_multipart_upload, MultipartUpload={"Parts": [part]}, **upload)
         owner.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
-        writer.put_object(Body=b"part", **under("tenant-b"))
-        refused("AccessDenied", writer.get_object, **theirs)
-        equal(owner.get_object(**theirs)["Body"].read(), b"part", "what somebody wrote who may not read")
+        writer.put_object(Body=b"part", **encrypted_with("tenant-b"))
+        assert_error("AccessDenied", writer.get_object, **foreign)
+        assert_equal(owner.get_object(**foreign)["Body"].read(), b"part", "object written without decrypt permission")

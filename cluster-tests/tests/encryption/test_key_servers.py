@@ -13,11 +13,18 @@ import signal
 import time
 from datetime import datetime
 
-from harness import REGION, SECRET, equal, free_port, refused, sign, soon
-from harness.certificates import openssl, vouch
-from harness.encryption import does_not_start, load_census, memory, opened, sections, texts
+from harness import REGION, SECRET, assert_equal, assert_error, free_port, sign, wait_until
+from harness.certificates import issue_certificate, openssl
+from harness.encryption import (
+    assert_start_fails,
+    load_census,
+    open_drives,
+    parse_sections,
+    parse_strings,
+    writable_memory,
+)
 from harness.iam import admin, new_user, policy
-from harness.key_protocols import AwsGate, Azure, Google, Kes, Kubernetes, StandIn
+from harness.key_protocols import AwsAuthProxy, Azure, FakeService, Google, Kes, Kubernetes
 from harness.key_servers import Bao, Moto
 from harness.kms import MISSING, UNAVAILABLE, WRONG, Node
 
@@ -31,47 +38,47 @@ def test_key_server_vault_transit_fails_closed_and_recovers():
             "a rotation was lost"
         )
         bao("POST", "transit/keys/made.by.hand", derived=True)
-        equal(node.put("made.by.hand"), None, "under a derived key")
+        assert_equal(node.put("made.by.hand"), None, "under a derived key")
         slow, path = http.client.HTTPConnection(node.address, timeout=60), f"/{node.name}/slow"
-        wish = {"content-length": "4", "x-amz-server-side-encryption": "AES256"}
-        slow.request("PUT", path, headers=sign("PUT", node.address, path, "", wish, b"slow"))
+        params = {"content-length": "4", "x-amz-server-side-encryption": "AES256"}
+        slow.request("PUT", path, headers=sign("PUT", node.address, path, "", params, b"slow"))
         node.key("status")
         node.key("rotate", "main")
         bao.process.send_signal(signal.SIGSTOP)
         time.sleep(1)
         slow.send(b"slow")
-        node.fails(UNAVAILABLE, "no answer within")
-        equal(slow.getresponse().status, 503, "a write that a rotation overtook, and that gets no new key")
+        node.wait_failing(UNAVAILABLE, "no answer within")
+        assert_equal(slow.getresponse().status, 503, "write that spans a rotation and cannot get the new key")
         slow.close()
         bao.kill()
         node.use(node.variables)
-        node.fails(UNAVAILABLE, "refused")
+        node.wait_failing(UNAVAILABLE, "refused")
         bao.start()
-        node.fails(UNAVAILABLE, "sealed")
+        node.wait_failing(UNAVAILABLE, "sealed")
         bao.unseal()
-        node.works()
+        node.wait_working()
         bao("PUT", "sys/leases/revoke-prefix/auth/approle")
         node.key("status")
         bao("DELETE", "sys/policies/acl/sarsen")
-        node.fails(UNAVAILABLE, "permission denied")
+        node.wait_failing(UNAVAILABLE, "permission denied")
         assert len(bao("LIST", "sys/leases/lookup/auth/approle/login")["data"]["keys"]) <= 2, (
-            "each refusal costs a login"
+            "a denied request triggered a new login"
         )
         bao("PUT", "sys/policies/acl/sarsen", policy=bao.POLICY)
-        node.works()
+        node.wait_working()
         bao("POST", "transit/keys/main/config", deletion_allowed=True)
         bao("DELETE", "transit/keys/main")
-        node.fails(MISSING, "does not exist")
+        node.wait_failing(MISSING, "does not exist")
         node.key("create", "main")
-        soon("another key of the same name opens nothing", lambda: node.get() == WRONG)
-        node.hides(role["SECRET_ID"])
+        wait_until("a recreated key fails to decrypt", lambda: node.get() == WRONG)
+        node.assert_not_logged(role["SECRET_ID"])
 
 
 def test_key_server_vault_kv_keeps_all_versions_and_hands_over_to_transit():
     with Node(drives=1) as node, Bao(node.tls, "team") as bao, Kubernetes() as kubernetes:
 
-        def settings(**more):
-            return node.settings("SARSEN_KMS_VAULT", bao.url, NAMESPACE="team", **more)
+        def settings(**kwargs):
+            return node.settings("SARSEN_KMS_VAULT", bao.url, NAMESPACE="team", **kwargs)
 
         token = bao.token()
         bao("POST", "secret/config", max_versions=1)
@@ -81,9 +88,9 @@ def test_key_server_vault_kv_keeps_all_versions_and_hands_over_to_transit():
             "a rotation was lost"
         )
         bao("POST", "auth/token/revoke", token=token)
-        node.fails(UNAVAILABLE, "permission denied")
+        node.wait_failing(UNAVAILABLE, "permission denied")
         node.file("token", bao.token())
-        node.works()
+        node.wait_working()
         bao("POST", "sys/auth/kubernetes", type="kubernetes")
         bao(
             "POST",
@@ -107,46 +114,46 @@ def test_key_server_vault_kv_keeps_all_versions_and_hands_over_to_transit():
         )
         node.key("create", "main")
         node.key("create", "other")
-        node.works()
+        node.wait_working()
         node.mc("admin", "kms", "rewrap", "mycluster1")
         node.stop()
         node.variables = {}
-        does_not_start(
+        assert_start_fails(
             node,
             "objects need the master key vault-transit/main, and no key server of the kind vault-transit is configured",
         )
         node.use(settings(TOKEN=bao.token()))
-        node.works()
-        node.hides(token, kubernetes.token)
+        node.wait_working()
+        node.assert_not_logged(token, kubernetes.token)
 
 
-def test_key_server_vault_tokens_are_renewed_and_replaced_in_time_while_no_client_asks():
-    life, logins = 10, {}
+def test_vault_tokens_are_renewed_and_replaced_while_idle():
+    ttl, logins = 10, {}
     with Node(drives=1) as renewing, Node(drives=1) as replacing, Bao(renewing.tls) as bao:
         bao("POST", "transit/keys/main")
-        replacing.use(renewing.settings("SARSEN_KMS_VAULT", bao.url, **bao.app_role(life)))
-        unused, token = bao.token(life), bao.token(life)
+        replacing.use(renewing.settings("SARSEN_KMS_VAULT", bao.url, **bao.app_role(ttl)))
+        unused, token = bao.token(ttl), bao.token(ttl)
         renewing.use(renewing.settings("SARSEN_KMS_VAULT", bao.url, TOKEN=token))
-        equal((renewing.put(), replacing.put()), (None, None), "at first")
-        end = time.monotonic() + 2 * life
+        assert_equal((renewing.put(), replacing.put()), (None, None), "at first")
+        end = time.monotonic() + 2 * ttl
         while time.monotonic() < end:
             for name in set(bao("LIST", "sys/leases/lookup/auth/approle/login")["data"]["keys"]) - set(logins):
                 lease = bao("PUT", "sys/leases/lookup", lease_id=f"auth/approle/login/{name}")["data"]
                 logins[name] = datetime.fromisoformat(lease["issue_time"]).timestamp()
             time.sleep(0.5)
-        # A login after a refusal would serve clients too, so it is the times that tell.
+        # Logging in after a rejection would also work for clients, so check the login times.
         gaps = [later - earlier for earlier, later in itertools.pairwise(sorted(logins.values()))]
-        assert len(gaps) >= 2 and all(life / 4 < gap < life for gap in gaps), f"seconds between logins: {gaps}"
+        assert len(gaps) >= 2 and all(ttl / 4 < gap < ttl for gap in gaps), f"seconds between logins: {gaps}"
         lookups = [
-            bao.http.request("GET", f"{bao.url}/v1/auth/token/lookup-self", headers={"X-Vault-Token": one})
-            for one in (unused, token)
+            bao.http.request("GET", f"{bao.url}/v1/auth/token/lookup-self", headers={"X-Vault-Token": item})
+            for item in (unused, token)
         ]
-        equal([answer.status for answer in lookups], [403, 200], "a token that nobody renews, and the server's")
+        assert_equal([response.status for response in lookups], [403, 200], "an unrenewed token and the server's token")
         for node in (renewing, replacing):
-            equal((node.put(), node.get()), (None, None), "after two lives of a token")
+            assert_equal((node.put(), node.get()), (None, None), "after two token lifetimes")
 
 
-def test_key_server_answers_are_wiped_from_memory():
+def test_key_server_responses_are_wiped_from_memory():
     with Node(drives=1) as node, Bao(node.tls) as bao:
         for engine in ("kv", "transit"):
             node.use(
@@ -154,24 +161,24 @@ def test_key_server_answers_are_wiped_from_memory():
                 SARSEN_KMS_SOURCE=f"vault-{engine}",
             )
             node.key("create", "main")
-            node.works()
+            node.wait_working()
         node.stop()
         census = load_census()
-        drive = opened(census, node)[0]
-        rows = [row for row in drive.rows.values() if row.register[8] == 1]
-        place, wrapped = (
-            drive.deployment + rows[0].register[:8][::-1],
-            {list(texts(sections(row.tail)[8][122:]))[2] for row in rows},
+        drive = open_drives(census, node)[0]
+        records = [record for record in drive.records.values() if record.record_key[8] == 1]
+        scope, wrapped = (
+            drive.deployment + records[0].record_key[:8][::-1],
+            {list(parse_strings(parse_sections(record.metadata)[8][122:]))[2] for record in records},
         )
         reference, context = (
-            next(one[81:].decode() for one in wrapped if one[81:].startswith(b"vault:")),
-            hashlib.sha256(place).digest(),
+            next(item[81:].decode() for item in wrapped if item[81:].startswith(b"vault:")),
+            hashlib.sha256(scope).digest(),
         )
         unwrapped = bao(
             "POST", "transit/decrypt/main", ciphertext=reference, context=base64.b64encode(context).decode()
         )["data"]["plaintext"]
         secrets = {"master": bao("GET", "secret/data/sarsen/main")["data"]["data"]["keys"], "unwrapped": unwrapped}
-        # Versions that nothing needs make an answer that fills large buffers, and the last one is the key again.
+        # Unused versions make the response fill large buffers. The last version is the real key again.
         versions = [
             secrets["master"],
             *(base64.b64encode(os.urandom(32)).decode() for _ in range(2000)),
@@ -179,24 +186,26 @@ def test_key_server_answers_are_wiped_from_memory():
         ]
         bao("POST", "secret/data/sarsen/main", data={"keys": ",".join(versions)})
         secrets |= {f"version {number}": versions[number] for number in range(1, 2000, 100)}
-        # Or jemalloc would give them back to the kernel, wiped or not, before they are looked at.
+        # Otherwise jemalloc returns the buffers to the kernel before they are inspected.
         node.variables["_RJEM_MALLOC_CONF"] = "dirty_decay_ms:-1"
         node.start()
-        node.works()
+        node.wait_working()
         bao.kill()
         time.sleep(4)
-        spans = list(memory(node.process))
+        spans = list(writable_memory(node.process))
         assert any(node.variables["SARSEN_KMS_VAULT_TOKEN"].encode() in span for span in spans), (
-            "what the server needs is not found either"
+            "the memory scan does not find a known secret"
         )
         forms = [(name, form) for name, text in secrets.items() for form in (text.encode(), base64.b64decode(text))]
-        equal([(name, len(form)) for name, form in forms if any(form in span for span in spans)], [], "keys in memory")
+        assert_equal(
+            [(name, len(form)) for name, form in forms if any(form in span for span in spans)], [], "keys in memory"
+        )
 
 
 def test_key_server_aws_kms_has_one_name_for_policies():
-    with Node(drives=1) as node, Moto(node.tls) as moto, AwsGate(moto) as gate:
+    with Node(drives=1) as node, Moto(node.tls) as moto, AwsAuthProxy(moto) as proxy:
         node.use(
-            node.settings("SARSEN_KMS_AWS", gate.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret")
+            node.settings("SARSEN_KMS_AWS", proxy.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret")
         )
         admin(node).policy_add(
             "not-theirs",
@@ -217,69 +226,75 @@ def test_key_server_aws_kms_has_one_name_for_policies():
                 key["Arn"],
                 key["Arn"].replace(f"key/{key['KeyId']}", f"alias/{name}"),
             ):
-                equal(node.put(spelling), None, spelling)
-                at = {"Bucket": node.name, "Key": node.written[-1]}
-                for call, more in (
+                assert_equal(node.put(spelling), None, spelling)
+                params = {"Bucket": node.name, "Key": node.written[-1]}
+                for call, extra in (
                     (s3.get_object, {}),
                     (s3.put_object, {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": spelling}),
                 ):
-                    refused("AccessDenied", call, **at, **more) if denied else call(**at, **more)
+                    assert_error("AccessDenied", call, **params, **extra) if denied else call(**params, **extra)
         path, query = "/minio/kms/v1/key/rotate", f"key-id={key['KeyId']}"
-        equal(node.signed("POST", path, query=query, user=user, secret=SECRET)[0], 403, "a rotation by the key's id")
+        assert_equal(
+            node.signed_request("POST", path, query=query, user=user, secret=SECRET)[0],
+            403,
+            "a rotation by the key's id",
+        )
 
 
 def test_key_server_aws_kms_hands_over_to_secrets_manager():
-    with Node(drives=1) as node, Moto(node.tls) as moto, AwsGate(moto) as gate:
+    with Node(drives=1) as node, Moto(node.tls) as moto, AwsAuthProxy(moto) as proxy:
 
-        def settings(**more):
-            return node.settings("SARSEN_KMS_AWS", gate.url, REGION=REGION, **more)
+        def settings(**kwargs):
+            return node.settings("SARSEN_KMS_AWS", proxy.url, REGION=REGION, **kwargs)
 
         node.use(settings(ACCESS_KEY="static", SECRET_KEY="a-static-secret"))
         node.create_keys()
         arn = moto.kms.describe_key(KeyId="alias/main")["KeyMetadata"]["Arn"]
         assert node.rotate_keys() <= len(moto.kms.list_key_rotations(KeyId=arn)["Rotations"]), "a rotation was lost"
-        equal(node.put(arn), None, "under an ARN")
+        assert_equal(node.put(arn), None, "under an ARN")
         node.s3.delete_object(Bucket=node.name, Key=node.written.pop())
         moto.kms.disable_key(KeyId=arn)
-        node.fails(MISSING, "disabled")
+        node.wait_failing(MISSING, "disabled")
         moto.kms.enable_key(KeyId=arn)
-        gate.credentials.clear()
-        node.fails(UNAVAILABLE, "UnrecognizedClient")
+        proxy.credentials.clear()
+        node.wait_failing(UNAVAILABLE, "UnrecognizedClient")
         moto.secrets.create_secret(Name="database", SecretString="not ours")
         node.use(
-            settings(SERVICE="kms,secrets"), SARSEN_KMS_SOURCE="aws-secrets", AWS_EC2_METADATA_SERVICE_ENDPOINT=gate.url
+            settings(SERVICE="kms,secrets"),
+            SARSEN_KMS_SOURCE="aws-secrets",
+            AWS_EC2_METADATA_SERVICE_ENDPOINT=proxy.url,
         )
         node.create_keys()
         assert node.rotate_keys() <= moto.secrets.get_secret_value(SecretId="sarsen/main")["SecretString"].count(","), (
             "a rotation was lost"
         )
-        gate.credentials.clear()
+        proxy.credentials.clear()
         node.mc("admin", "kms", "rewrap", "mycluster1")
         node.key("rotate")
         token = node.file("token", "pod-token")
         node.stop()
         node.use(
             settings(SERVICE="secrets"),
-            AWS_CONTAINER_CREDENTIALS_FULL_URI=f"{gate.url}/v1/credentials",
+            AWS_CONTAINER_CREDENTIALS_FULL_URI=f"{proxy.url}/v1/credentials",
             AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=token,
         )
-        node.works()
+        node.wait_working()
         moto.secrets.delete_secret(SecretId="sarsen/main")
         node.use(
             settings(SERVICE="secrets"),
-            AWS_ENDPOINT_URL_STS=gate.url,
+            AWS_ENDPOINT_URL_STS=proxy.url,
             AWS_WEB_IDENTITY_TOKEN_FILE=token,
             AWS_ROLE_ARN="arn:aws:iam::123456789012:role/sarsen",
         )
-        node.fails(MISSING, "does not exist")
+        node.wait_failing(MISSING, "does not exist")
         moto.secrets.restore_secret(SecretId="sarsen/main")
-        node.works()
-        equal(sorted(gate.logins), ["container", "instance", "web identity"], "logins")
-        node.hides("a-static-secret", "pod-token")
+        node.wait_working()
+        assert_equal(sorted(proxy.logins), ["container", "instance", "web identity"], "logins")
+        node.assert_not_logged("a-static-secret", "pod-token")
 
 
-def secret_store(node, store, by_secret, by_machine):
-    """What holds for Google and Azure alike, with the variables of their two logins."""
+def check_secret_store(node, store, by_secret, by_machine):
+    """The checks common to Google and Azure, given the environment for each login method."""
     store.keys["database"] = {}
     node.use(by_secret)
     node.create_keys()
@@ -288,18 +303,18 @@ def secret_store(node, store, by_secret, by_machine):
     node.key("status")
     store.disabled.add("sarsen-main")
     node.use(by_machine)
-    node.fails(MISSING, "disabled")
+    node.wait_failing(MISSING, "disabled")
     store.disabled.clear()
-    node.works()
-    equal(len(store.logins), 2, "kinds of logins")
-    node.hides(*(token.split()[1] for token in store.tokens))
+    node.wait_working()
+    assert_equal(len(store.logins), 2, "kinds of logins")
+    node.assert_not_logged(*(token.split()[1] for token in store.tokens))
 
 
 def test_key_server_google_secret_manager():
     with Node(drives=1) as node, Google() as google:
         common = node.settings("SARSEN_KMS_GCP", google.url, PROJECT="my-project")
         account = node.file("account.json", json.dumps(google.account))
-        secret_store(
+        check_secret_store(
             node,
             google,
             {**common, "SARSEN_KMS_GCP_CREDENTIALS_FILE": account},
@@ -318,62 +333,66 @@ def test_key_server_azure_key_vault():
             "SARSEN_KMS_AZURE_CLIENT_SECRET": azure.SECRET,
             "AZURE_AUTHORITY_HOST": azure.url,
         }
-        secret_store(node, azure, {**common, **secret}, {**common, "AZURE_POD_IDENTITY_AUTHORITY_HOST": azure.url})
-        nonsense = {
+        check_secret_store(
+            node, azure, {**common, **secret}, {**common, "AZURE_POD_IDENTITY_AUTHORITY_HOST": azure.url}
+        )
+        bad_responses = {
             "no valid /id": (200, "<html>"),
             "no valid /value": (200, {"id": "1", "value": "c2hvcnQ="}),
             "HTTP 404": (404, "<html>"),
             "HTTP 307": (307, ""),
             "length limit": (200, " " * (5 << 20)),
         }
-        for why, azure.forced in nonsense.items():
-            node.key_refused(why, "status")
-        node.hides(azure.SECRET)
+        for reason, azure.forced in bad_responses.items():
+            node.assert_key_command_fails(reason, "status")
+        node.assert_not_logged(azure.SECRET)
 
 
 def test_key_server_kes_by_minios_variables():
-    with Node(drives=1) as node, Kes(node.tls) as kes, Kes(node.tls) as twin:
-        twin.keys, twin.identities = kes.keys, kes.identities
+    with Node(drives=1) as node, Kes(node.tls) as kes, Kes(node.tls) as replica:
+        replica.keys, replica.identities = kes.keys, kes.identities
         node.use(
-            node.settings("MINIO_KMS_KES", f"https://127.0.0.1:{free_port()},{twin.url},{kes.url}", API_KEY=kes.api_key)
+            node.settings(
+                "MINIO_KMS_KES", f"https://127.0.0.1:{free_port()},{replica.url},{kes.url}", API_KEY=kes.api_key
+            )
         )
         node.create_keys()
-        node.key_refused("no versions", "rotate")
-        kes.lists_names = twin.lists_names = True
-        equal(node.key("list").split(), ["main", "other"], "keys, as newer servers list them")
-        twin.forced = 502, {"message": "the key store is down"}
+        node.assert_key_command_fails("no versions", "rotate")
+        kes.lists_names = replica.lists_names = True
+        assert_equal(node.key("list").split(), ["main", "other"], "keys, as newer servers list them")
+        replica.forced = 502, {"message": "the key store is down"}
         node.key("status")
-        vouch(node.tls, "node")
+        issue_certificate(node.tls, "node")
         openssl(node.tls, "pkey -in node.key -aes256 -passout pass:sesame -out locked.key")
         files = {"CERT_FILE": node.tls / "node.crt", "KEY_FILE": node.tls / "locked.key", "KEY_PASSWORD": "sesame"}
         node.use(node.settings("MINIO_KMS_KES", kes.url, CAPATH="", **files))
-        node.fails(UNAVAILABLE, "UnknownIssuer")
+        node.wait_failing(UNAVAILABLE, "UnknownIssuer")
         node.use(node.settings("MINIO_KMS_KES", kes.url, **files))
-        node.fails(UNAVAILABLE, "not authorized")
+        node.wait_failing(UNAVAILABLE, "not authorized")
         kes.admit(files["CERT_FILE"])
-        node.works()
+        node.wait_working()
         kes.keys["main"] = kes.keys["other"]
-        soon("another key of the same name opens nothing", lambda: node.get() == WRONG)
-        node.hides(kes.api_key)
+        wait_until("a recreated key fails to decrypt", lambda: node.get() == WRONG)
+        node.assert_not_logged(kes.api_key)
 
 
-class VaultGate(StandIn):
+class FakeVault(FakeService):
     """Renews any token, and gives all other requests its `reply`."""
 
     reply = 503, ""
 
-    def answer(self, request):
+    def respond(self, request):
         return (200, {}) if "/auth/token/" in request.line else self.reply
 
 
-def test_key_server_outages_and_gateways_are_not_taken_for_a_key_that_is_gone():
-    """Fails if a client is told that a key does not exist, where it should be told to try again; or the other way round."""
+def test_key_server_outage_is_distinguished_from_a_missing_key():
+    """An outage must return a retryable error, and a deleted key a permanent one."""
 
     def state(message):
         return 400, {"__type": "KMSInvalidStateException", "message": message}
 
-    with Node(drives=1) as node, StandIn() as aws, VaultGate() as vault, Kes(node.tls) as kes:
-        # Each write names another key, so that nothing is remembered of it.
+    with Node(drives=1) as node, FakeService() as aws, FakeVault() as vault, Kes(node.tls) as kes:
+        # Each write uses a different key to bypass the cache.
         got, aws.forced = {}, (503, "")
         node.use(
             node.settings("SARSEN_KMS_AWS", aws.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret")
@@ -395,7 +414,7 @@ def test_key_server_outages_and_gateways_are_not_taken_for_a_key_that_is_gone():
             "kes-out": (404, {"message": "no route for /v1/key/generate"}),
         }.items():
             got[name] = node.put(name)
-        equal(
+        assert_equal(
             [name for name, code in got.items() if code != (MISSING if name.endswith("gone") else UNAVAILABLE)],
             [],
             f"{got}",

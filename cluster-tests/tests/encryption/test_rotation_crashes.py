@@ -1,4 +1,4 @@
-"""Root and master keys change, and the server dies at each step by which that becomes durable."""
+"""Crashes the server at each durable step of root and master key rotation."""
 
 import contextlib
 import http.client
@@ -7,82 +7,86 @@ import signal
 
 import pytest
 
-from harness import KIB, USER, Server, body, equal
-from harness.key_rotation import ask, ended_job, static
+from harness import KIB, USER, Server, assert_equal, body
+from harness.key_rotation import finish_rewrap, json_request, static_keys
 from harness.key_servers import Bao
 from harness.kms import Node
-from harness.root_credentials import ROOT, rotate, works
+from harness.root_credentials import ROOT, is_valid_root, rotate
 
-# Places of `drive/failpoint.rs`, and how many of four drives get past them: a commit is on none, on some, or durable and not known.
-CUTS = [("commit.before-write", drives) for drives in range(4)] + [("commit.after-sync", 0)]
+# Failpoints, and how many of four drives pass them: the commit reaches none, some, or is durable but unacknowledged.
+CRASH_POINTS = [("commit.before-write", drives) for drives in range(4)] + [("commit.after-sync", 0)]
 
 
-def deaths(server, operation, cuts=CUTS):
-    """Has the server die in the first commit of an operation, in the second, and so on until there is none left. Yields after each
-    restart where that was, and whether the operation had come to its end."""
-    trap = server.home / "failpoint"
+def crash_at_each_commit(server, operation, points=CRASH_POINTS):
+    """Crashes the server in each commit of `operation` in turn.
+
+    After each restart, yields the failpoint and whether the operation had completed.
+    """
+    trigger = server.home / "failpoint"
     server.kill()
-    server.variables["DRIVE_FAILPOINT"] = str(trap)
+    server.variables["DRIVE_FAILPOINT"] = str(trigger)
     server.start()
     for commit in itertools.count(1):
-        died = 0
-        for place, drives in cuts:
-            step, ended = f"{place}:{commit}:{drives}", False
-            trap.with_suffix(".new").write_text(step)
-            trap.with_suffix(".new").rename(trap)
+        crashes = 0
+        for failpoint, drives in points:
+            step, finished = f"{failpoint}:{commit}:{drives}", False
+            trigger.with_suffix(".new").write_text(step)
+            trigger.with_suffix(".new").rename(trigger)
             with contextlib.suppress(OSError, http.client.HTTPException):
                 operation()
-                ended = True
-            if not ended:
-                equal(server.process.wait(10), -signal.SIGABRT, step)
-                died += 1
+                finished = True
+            if not finished:
+                assert_equal(server.process.wait(10), -signal.SIGABRT, step)
+                crashes += 1
             server.kill()
-            trap.unlink()
+            trigger.unlink()
             server.start()
-            yield step, ended
-            if not died:
-                assert commit > 1, "no fail point was met"
-                print(f"       {commit - 1} commits, each cut in {len(cuts)} ways", flush=True)
+            yield step, finished
+            if not crashes:
+                assert commit > 1, "no failpoint was hit"
+                print(f"       {commit - 1} commits, each cut in {len(points)} ways", flush=True)
                 return
 
 
 def put(server, path, size):
-    equal(server.signed("PUT", path, body(path, size))[0], 200, path)
+    assert_equal(server.signed_request("PUT", path, body(path, size))[0], 200, path)
     return {path: size}
 
 
-def read(server, objects, step, **who):
+def read(server, objects, step, **kwargs):
     for path, size in objects.items():
-        equal(server.signed("GET", path, **who)[2], body(path, size), f"{path} after {step}")
+        assert_equal(server.signed_request("GET", path, **kwargs)[2], body(path, size), f"{path} after {step}")
 
 
 @pytest.mark.slow
-def test_root_rotation_dies_at_every_step():
+def test_root_rotation_survives_a_crash_at_every_step():
     with Server() as server:
         objects, old, new = put(server, f"/{server.bucket()}/k", KIB), ROOT, (USER, "the-first-secret")
-        for step, ended in deaths(server, lambda: equal(rotate(server, old, new), (204, ""))):
-            found = [root for root in (old, new) if works(server, root)]
-            assert found == [new] or (found == [old] and not ended), f"after {step} these work: {found}"
+        for step, finished in crash_at_each_commit(server, lambda: assert_equal(rotate(server, old, new), (204, ""))):
+            found = [root for root in (old, new) if is_valid_root(server, root)]
+            assert found == [new] or (found == [old] and not finished), f"after {step} these work: {found}"
             old, new = found[0], (USER, f"after-{step}")
             read(server, objects, step, secret=old[1])
 
 
-def test_key_rotation_dies_at_every_step():
+def test_key_rotation_survives_a_crash_at_every_step():
     with Server() as server:
         bucket = server.bucket()
         objects = put(server, f"/{bucket}/k", KIB)
-        for step, ended in deaths(server, lambda: ask(server, "POST", "kms/v1/key/rotate")):
+        for step, finished in crash_at_each_commit(server, lambda: json_request(server, "POST", "kms/v1/key/rotate")):
             before = len(objects)
             objects |= put(server, f"/{bucket}/{before}", KIB)
             read(server, objects, step)
-            behind, failed, _ = ended_job(server)
-            assert not failed and (behind == before or (behind == 0 and not ended)), (
-                f"after {step}, {behind} of {before} were behind"
+            rewrapped, failed, _ = finish_rewrap(server)
+            assert not failed and (rewrapped == before or (rewrapped == 0 and not finished)), (
+                f"after {step}, {rewrapped} of {before} were behind"
             )
 
 
-def test_key_rotation_in_openbao_dies_at_every_step():
-    """The key server rotates first: where the ledger never hears of that, a re-wrap must find all objects behind nevertheless."""
+def test_openbao_key_rotation_survives_a_crash_at_every_step():
+    """The key server rotates first. A rewrap must find all outdated objects even if the cluster
+    state missed the rotation.
+    """
     with Node() as node, Bao(node.tls) as bao:
         bao("POST", "transit/keys/main")
         node.use(
@@ -91,36 +95,40 @@ def test_key_rotation_in_openbao_dies_at_every_step():
             SARSEN_KMS_AUTO_ENCRYPTION="on",
         )
         objects, version, between = put(node, f"/{node.name}/k", KIB), 1, 0
-        # The first cut twice: a commit that is not the rotation's tends to meet it.
-        for step, ended in deaths(node, lambda: ask(node, "POST", "kms/v1/key/rotate"), CUTS[:1] + CUTS[::2]):
+        # Use the first crash point twice, because an unrelated commit often hits it.
+        for step, finished in crash_at_each_commit(
+            node, lambda: json_request(node, "POST", "kms/v1/key/rotate"), CRASH_POINTS[:1] + CRASH_POINTS[::2]
+        ):
             before, old, version = len(objects), version, bao("GET", "transit/keys/main")["data"]["latest_version"]
-            between += version > old and not ended
+            between += version > old and not finished
             objects |= put(node, f"/{node.name}/{before}", KIB)
             read(node, objects, step)
-            behind, failed, _ = ended_job(node)
-            assert not failed and behind >= before, f"after {step}, {behind} of {before} were behind"
-            # From the next start on, the versions before open nothing.
+            rewrapped, failed, _ = finish_rewrap(node)
+            assert not failed and rewrapped >= before, f"after {step}, {rewrapped} of {before} were behind"
+            # After the next start, older versions no longer decrypt.
             bao("POST", "transit/keys/main/config", min_decryption_version=version)
         node.kill()
         node.start()
         read(node, objects, "the last re-wrap")
-        assert between, "it never died behind the key server's rotation"
+        assert between, "no crash happened after the key server's rotation"
 
 
 @pytest.mark.slow
-def test_a_rewrap_dies_at_every_step():
-    with Server(variables=static(0)) as server:
+def test_rewrap_survives_a_crash_at_every_step():
+    with Server(variables=static_keys(0)) as server:
         objects = put(server, f"/{server.bucket()}/inline", KIB) | put(server, f"/{server.bucket()}/file", 600 * KIB)
-        server.variables |= static(1, 0)
+        server.variables |= static_keys(1, 0)
         known = set()
-        for version, (step, _) in enumerate(deaths(server, lambda: ended_job(server), CUTS[::2]), 1):
+        for version, (step, _) in enumerate(
+            crash_at_each_commit(server, lambda: finish_rewrap(server), CRASH_POINTS[::2]), 1
+        ):
             read(server, objects, step)
-            begun = {one["id"] for one in ask(server, "GET", "admin/v3/list-jobs")["jobs"]} - known
-            name = begun.pop() if begun else ask(server, "POST", "admin/v3/kms/rewrap")["id"]
+            new_jobs = {item["id"] for item in json_request(server, "GET", "admin/v3/list-jobs")["jobs"]} - known
+            name = new_jobs.pop() if new_jobs else json_request(server, "POST", "admin/v3/kms/rewrap")["id"]
             known.add(name)
-            equal(ended_job(server, name)[1:], (0, {"static/mine": 2}), step)
-            # The version before is gone for good.
+            assert_equal(finish_rewrap(server, name)[1:], (0, {"static/mine": 2}), step)
+            # Drop the previous version.
             server.stop()
-            server.variables |= static(version + 1, version)
+            server.variables |= static_keys(version + 1, version)
             server.start()
             read(server, objects, step)

@@ -1,5 +1,4 @@
-"""Encrypted objects, under keys of their clients (SSE-C) and of the server (SSE-S3, SSE-KMS): drives hold nothing readable, and what they hold
-is read by a decoder that shares no code with the server."""
+"""SSE-C, SSE-S3 and SSE-KMS. Drives hold no plaintext, and an independent decoder can decrypt them."""
 
 import base64
 import hashlib
@@ -11,355 +10,382 @@ import time
 
 from Crypto.Cipher import AES
 
-from harness import KIB, MIB, Server, body, equal, refused
+from harness import KIB, MIB, Server, assert_equal, assert_error, body
 from harness.encryption import (
     CANARY,
     INSECURE,
     KEY,
     OTHER,
-    child,
+    assert_not_on_disk,
+    assert_start_fails,
+    child_key,
     connect,
-    customer,
-    customer_headers,
     data_key,
-    decoded,
-    does_not_start,
-    found_nowhere,
+    decrypt_objects,
     hkdf,
     load_census,
-    md5_tag,
-    memory,
-    opened,
+    md5_etag,
+    new_tls_server,
+    open_drives,
+    parse_sections,
     run_key,
-    sections,
-    start_without,
-    started,
+    sse_c_headers,
+    sse_c_params,
+    start_without_master_key,
+    writable_memory,
 )
 
 PLAIN = {"SARSEN_KMS_AUTO_ENCRYPTION": "off"}
 
 
-def test_objects_answer_to_their_clients_key_alone():
-    with started() as server:
+def test_sse_c_objects_require_the_customer_key():
+    with new_tls_server() as server:
         s3 = connect(server)
         s3.create_bucket(Bucket="sealed")
         for size in (0, 1, 64 * KIB, 100 * KIB, 128 * KIB, 3 * MIB + 5):
-            data, at = body("sse", size), {"Bucket": "sealed", "Key": f"k{size}"}
-            put = s3.put_object(Body=data, Metadata={"a": "b"}, ChecksumAlgorithm="SHA256", **at, **customer(KEY))
+            data, params = body("sse", size), {"Bucket": "sealed", "Key": f"k{size}"}
+            put = s3.put_object(
+                Body=data, Metadata={"a": "b"}, ChecksumAlgorithm="SHA256", **params, **sse_c_params(KEY)
+            )
             md5 = base64.b64encode(hashlib.md5(KEY).digest()).decode()
-            equal((put["SSECustomerAlgorithm"], put["SSECustomerKeyMD5"]), ("AES256", md5))
-            got = s3.get_object(**at, **customer(KEY), ChecksumMode="ENABLED")
-            equal(got["Body"].read(), data, f"{size} bytes")
+            assert_equal((put["SSECustomerAlgorithm"], put["SSECustomerKeyMD5"]), ("AES256", md5))
+            got = s3.get_object(**params, **sse_c_params(KEY), ChecksumMode="ENABLED")
+            assert_equal(got["Body"].read(), data, f"{size} bytes")
             sha256 = base64.b64encode(hashlib.sha256(data).digest()).decode()
-            equal((got["ChecksumSHA256"], put["ChecksumSHA256"], got["Metadata"]), (sha256, sha256, {"a": "b"}))
-            head = s3.head_object(**at, **customer(KEY))
-            equal((head["ContentLength"], head["ETag"], head["SSECustomerKeyMD5"]), (size, put["ETag"], md5))
+            assert_equal((got["ChecksumSHA256"], put["ChecksumSHA256"], got["Metadata"]), (sha256, sha256, {"a": "b"}))
+            head = s3.head_object(**params, **sse_c_params(KEY))
+            assert_equal((head["ContentLength"], head["ETag"], head["SSECustomerKeyMD5"]), (size, put["ETag"], md5))
             for first, last in ((0, 0), (size // 2, size - 1), (65_530, 65_545), (1, 2 * MIB)):
                 if first <= last and first < size:
-                    got = s3.get_object(Range=f"bytes={first}-{last}", **at, **customer(KEY))
-                    equal(got["Body"].read(), data[first : last + 1], f"{first} to {last} of {size}")
-            refused("InvalidRequest", s3.get_object, **at)
-            refused("400", s3.head_object, **at)
-            refused("AccessDenied", s3.get_object, **at, **customer(OTHER))
-            refused("403", s3.head_object, **at, **customer(OTHER))
-        equal(
+                    got = s3.get_object(Range=f"bytes={first}-{last}", **params, **sse_c_params(KEY))
+                    assert_equal(got["Body"].read(), data[first : last + 1], f"{first} to {last} of {size}")
+            assert_error("InvalidRequest", s3.get_object, **params)
+            assert_error("400", s3.head_object, **params)
+            assert_error("AccessDenied", s3.get_object, **params, **sse_c_params(OTHER))
+            assert_error("403", s3.head_object, **params, **sse_c_params(OTHER))
+        assert_equal(
             [entry["Size"] for entry in s3.list_objects_v2(Bucket="sealed", Prefix="k3")["Contents"]],
             [3 * MIB + 5],
             "listed",
         )
         s3.put_object(Bucket="sealed", Key="plain", Body=b"x")
-        refused("InvalidRequest", s3.get_object, Bucket="sealed", Key="plain", **customer(KEY))
-        refused("InvalidArgument", s3.put_object, Bucket="sealed", Key="short", Body=b"x", **customer(b"short"))
-        refused(
+        assert_error("InvalidRequest", s3.get_object, Bucket="sealed", Key="plain", **sse_c_params(KEY))
+        assert_error(
+            "InvalidArgument", s3.put_object, Bucket="sealed", Key="short", Body=b"x", **sse_c_params(b"short")
+        )
+        assert_error(
             "InvalidEncryptionAlgorithmError",
             s3.put_object,
             Bucket="sealed",
             Key="x",
-            **customer(KEY) | {"SSECustomerAlgorithm": "AES128"},
+            **sse_c_params(KEY) | {"SSECustomerAlgorithm": "AES128"},
         )
-        refused(
+        assert_error(
             "BadDigest",
             s3.put_object,
             Bucket="sealed",
             Key="md5",
             Body=b"x",
             ContentMD5="AAAAAAAAAAAAAAAAAAAAAA==",
-            **customer(KEY),
+            **sse_c_params(KEY),
         )
         attributes = s3.get_object_attributes(
-            Bucket="sealed", Key="k1", ObjectAttributes=["ObjectSize"], **customer(KEY)
+            Bucket="sealed", Key="k1", ObjectAttributes=["ObjectSize"], **sse_c_params(KEY)
         )
-        equal(attributes["ObjectSize"], 1)
-        for code, named in (("InvalidRequest", {}), ("AccessDenied", customer(OTHER))):
-            refused(
+        assert_equal(attributes["ObjectSize"], 1)
+        for code, fields in (("InvalidRequest", {}), ("AccessDenied", sse_c_params(OTHER))):
+            assert_error(
                 code,
                 s3.get_object_attributes,
                 Bucket="sealed",
                 Key="k1",
                 ObjectAttributes=["ObjectSize", "Checksum"],
-                **named,
+                **fields,
             )
 
 
-def test_copies_and_parts_are_sealed_anew():
-    with started() as server:
+def test_copies_and_parts_are_reencrypted():
+    with new_tls_server() as server:
         s3, data = connect(server), body("sse copy", 6 * MIB + 7)
         s3.create_bucket(Bucket="sealed")
-        s3.put_object(Bucket="sealed", Key="one", Body=data, **customer(KEY))
+        s3.put_object(Bucket="sealed", Key="one", Body=data, **sse_c_params(KEY))
         source = {"Bucket": "sealed", "Key": "one"}
-        refused("InvalidRequest", s3.copy_object, Bucket="sealed", Key="x", CopySource=source)
+        assert_error("InvalidRequest", s3.copy_object, Bucket="sealed", Key="x", CopySource=source)
         for name, key in (("plain", None), ("other", OTHER), ("one", OTHER)):
-            named = customer(key) if key else {}
-            s3.copy_object(Bucket="sealed", Key=name, CopySource=source, **customer(KEY, "CopySource"), **named)
-            equal(s3.get_object(Bucket="sealed", Key=name, **named)["Body"].read(), data, name)
-        at = {"Bucket": "sealed", "Key": "parts"}
+            params = sse_c_params(key) if key else {}
+            s3.copy_object(Bucket="sealed", Key=name, CopySource=source, **sse_c_params(KEY, "CopySource"), **params)
+            assert_equal(s3.get_object(Bucket="sealed", Key=name, **params)["Body"].read(), data, name)
+        target = {"Bucket": "sealed", "Key": "parts"}
         upload = {
-            **at,
-            "UploadId": s3.create_multipart_upload(ChecksumAlgorithm="CRC32", **at, **customer(KEY))["UploadId"],
+            **target,
+            "UploadId": s3.create_multipart_upload(ChecksumAlgorithm="CRC32", **target, **sse_c_params(KEY))[
+                "UploadId"
+            ],
         }
-        refused("InvalidRequest", s3.upload_part, PartNumber=1, Body=b"x", ChecksumAlgorithm="CRC32", **upload)
-        refused(
+        assert_error("InvalidRequest", s3.upload_part, PartNumber=1, Body=b"x", ChecksumAlgorithm="CRC32", **upload)
+        assert_error(
             "InvalidRequest",
             s3.upload_part,
             PartNumber=1,
             Body=b"x",
             ChecksumAlgorithm="CRC32",
             **upload,
-            **customer(OTHER),
+            **sse_c_params(OTHER),
         )
         parts = [
-            s3.upload_part(PartNumber=1, Body=data, ChecksumAlgorithm="CRC32", **upload, **customer(KEY)),
+            s3.upload_part(PartNumber=1, Body=data, ChecksumAlgorithm="CRC32", **upload, **sse_c_params(KEY)),
             s3.upload_part_copy(
                 PartNumber=2,
                 CopySource=source,
                 CopySourceRange="bytes=10-70009",
                 **upload,
-                **customer(OTHER, "CopySource"),
-                **customer(KEY),
+                **sse_c_params(OTHER, "CopySource"),
+                **sse_c_params(KEY),
             )["CopyPartResult"],
         ]
         parts = [
             {"PartNumber": number, "ETag": part["ETag"], "ChecksumCRC32": part["ChecksumCRC32"]}
             for number, part in enumerate(parts, 1)
         ]
-        listed = s3.list_parts(**upload, **customer(KEY))["Parts"]
-        equal(
+        listed = s3.list_parts(**upload, **sse_c_params(KEY))["Parts"]
+        assert_equal(
             [(part["Size"], part["ChecksumCRC32"]) for part in listed],
             [(size, part["ChecksumCRC32"]) for size, part in zip((len(data), 70_000), parts)],
             "parts",
         )
-        s3.complete_multipart_upload(MultipartUpload={"Parts": parts}, **upload, **customer(KEY))
-        told = s3.get_object_attributes(ObjectAttributes=["ObjectParts"], **at, **customer(KEY))["ObjectParts"]["Parts"]
-        equal(
-            [part["ChecksumCRC32"] for part in told],
+        s3.complete_multipart_upload(MultipartUpload={"Parts": parts}, **upload, **sse_c_params(KEY))
+        result = s3.get_object_attributes(ObjectAttributes=["ObjectParts"], **target, **sse_c_params(KEY))[
+            "ObjectParts"
+        ]["Parts"]
+        assert_equal(
+            [part["ChecksumCRC32"] for part in result],
             [part["ChecksumCRC32"] for part in parts],
             "attributes of the parts",
         )
-        whole = data + data[10:70_010]
-        equal(s3.get_object(**at, **customer(KEY))["Body"].read(), whole, "parts")
-        for first, last in ((6 * MIB, 6 * MIB + 99), (6 * MIB + 7, 6 * MIB + 7), (65_536, len(whole) - 1)):
-            got = s3.get_object(Range=f"bytes={first}-{last}", **at, **customer(KEY))
-            equal(got["Body"].read(), whole[first : last + 1], f"{first} to {last} of the parts")
-        equal(s3.get_object(PartNumber=2, **at, **customer(KEY))["Body"].read(), data[10:70_010], "the second part")
+        full = data + data[10:70_010]
+        assert_equal(s3.get_object(**target, **sse_c_params(KEY))["Body"].read(), full, "parts")
+        for first, last in ((6 * MIB, 6 * MIB + 99), (6 * MIB + 7, 6 * MIB + 7), (65_536, len(full) - 1)):
+            got = s3.get_object(Range=f"bytes={first}-{last}", **target, **sse_c_params(KEY))
+            assert_equal(got["Body"].read(), full[first : last + 1], f"{first} to {last} of the parts")
+        assert_equal(
+            s3.get_object(PartNumber=2, **target, **sse_c_params(KEY))["Body"].read(),
+            data[10:70_010],
+            "the second part",
+        )
         path = server.home / "large"
         path.write_bytes(data * 3)
-        s3.upload_file(str(path), "sealed", "large", ExtraArgs=customer(KEY))
-        s3.download_file("sealed", "large", str(path) + ".back", ExtraArgs=customer(KEY))
-        equal(pathlib.Path(f"{path}.back").read_bytes(), data * 3, "by upload_file")
+        s3.upload_file(str(path), "sealed", "large", ExtraArgs=sse_c_params(KEY))
+        s3.download_file("sealed", "large", str(path) + ".back", ExtraArgs=sse_c_params(KEY))
+        assert_equal(pathlib.Path(f"{path}.back").read_bytes(), data * 3, "by upload_file")
 
 
-def test_an_upload_that_asked_for_no_checksum_ends_without_its_key():
-    with started() as server:
+def test_sse_c_upload_without_a_checksum_completes_without_the_key():
+    with new_tls_server() as server:
         s3 = connect(server)
-        at = {"Bucket": server.bucket(s3), "Key": "k"}
-        upload = {**at, "UploadId": s3.create_multipart_upload(**at, **customer(KEY))["UploadId"]}
-        sent = s3.upload_part(PartNumber=1, Body=b"part", ChecksumAlgorithm="CRC32", **upload, **customer(KEY))
+        params = {"Bucket": server.bucket(s3), "Key": "k"}
+        upload = {**params, "UploadId": s3.create_multipart_upload(**params, **sse_c_params(KEY))["UploadId"]}
+        sent = s3.upload_part(PartNumber=1, Body=b"part", ChecksumAlgorithm="CRC32", **upload, **sse_c_params(KEY))
         part = {"PartNumber": 1, "ETag": sent["ETag"], "ChecksumCRC32": sent["ChecksumCRC32"]}
-        for wrong, key in (({"ChecksumCRC32": "AAAAAA=="}, customer(KEY)), ({"ETag": md5_tag(b"other")}, {})):
-            refused(
+        for wrong, key in (({"ChecksumCRC32": "AAAAAA=="}, sse_c_params(KEY)), ({"ETag": md5_etag(b"other")}, {})):
+            assert_error(
                 "InvalidPart", s3.complete_multipart_upload, MultipartUpload={"Parts": [part | wrong]}, **upload, **key
             )
         s3.complete_multipart_upload(MultipartUpload={"Parts": [part]}, **upload)
-        equal(s3.get_object(**at, **customer(KEY))["Body"].read(), b"part")
-        equal(s3.get_object_attributes(ObjectAttributes=["ObjectSize"], **at, **customer(KEY))["ObjectSize"], 4)
+        assert_equal(s3.get_object(**params, **sse_c_params(KEY))["Body"].read(), b"part")
+        assert_equal(
+            s3.get_object_attributes(ObjectAttributes=["ObjectSize"], **params, **sse_c_params(KEY))["ObjectSize"], 4
+        )
 
 
-def test_presigned_urls_take_their_clients_key():
-    with started() as server:
+def test_presigned_urls_support_sse_c():
+    with new_tls_server() as server:
         s3, data = connect(server, signature_version="s3v4"), body("presigned", 100 * KIB)
-        at = {"Bucket": server.bucket(s3), "Key": "k"}
+        params = {"Bucket": server.bucket(s3), "Key": "k"}
 
-        def ask(method, signed, sent, payload=None):
-            url = s3.generate_presigned_url(f"{method.lower()}_object", {**at, **(customer(signed) if signed else {})})
-            status, _, answer = server.plain(
-                method, url.partition(server.address)[2], payload, customer_headers(sent) if sent else {}
+        def request(method, signed, sent, payload=None):
+            url = s3.generate_presigned_url(
+                f"{method.lower()}_object", {**params, **(sse_c_params(signed) if signed else {})}
             )
-            return status, answer
+            status, _, response = server.raw_request(
+                method, url.partition(server.address)[2], payload, sse_c_headers(sent) if sent else {}
+            )
+            return status, response
 
-        equal(ask("PUT", KEY, KEY, data)[0], 200, "the PUT")
-        equal(ask("GET", KEY, KEY), (200, data), "the GET")
-        equal(s3.get_object(**at, **customer(KEY))["Body"].read(), data, "without a URL")
-        equal(
-            [ask("GET", *keys)[0] for keys in ((None, None), (OTHER, OTHER), (OTHER, KEY))],
+        assert_equal(request("PUT", KEY, KEY, data)[0], 200, "the PUT")
+        assert_equal(request("GET", KEY, KEY), (200, data), "the GET")
+        assert_equal(s3.get_object(**params, **sse_c_params(KEY))["Body"].read(), data, "without a URL")
+        assert_equal(
+            [request("GET", *keys)[0] for keys in ((None, None), (OTHER, OTHER), (OTHER, KEY))],
             [400, 403, 403],
             "without its key",
         )
 
 
-def test_keys_are_refused_without_tls(server):
+def test_keys_are_rejected_without_tls(server):
     # boto3 itself does not send them.
     s3, bucket = server.client(), server.bucket()
     s3.put_object(Bucket=bucket, Key="source", Body=b"x")
     upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
-    copy = {"x-amz-copy-source": f"/{bucket}/source", **customer_headers(KEY, "copy-source-")}
+    copy = {"x-amz-copy-source": f"/{bucket}/source", **sse_c_headers(KEY, "copy-source-")}
     for payload, headers, query in (
-        (b"x", customer_headers(KEY), ""),
+        (b"x", sse_c_headers(KEY), ""),
         (b"", copy, ""),
         (b"", copy, f"partNumber=1&uploadId={upload}"),
     ):
-        status, _, answer = server.signed("PUT", f"/{bucket}/k", payload, headers, query)
-        equal((status, b"<Code>InvalidRequest<" in answer, INSECURE in answer), (400, True, True), answer)
+        status, _, response = server.signed_request("PUT", f"/{bucket}/k", payload, headers, query)
+        assert_equal((status, b"<Code>InvalidRequest<" in response, INSECURE in response), (400, True, True), response)
 
 
-def test_drives_hold_what_another_decoder_reads():
-    wanted = {f"canary {size}": (CANARY * (size // len(CANARY) + 1))[:size] for size in (500, 100 * KIB, 2 * MIB + 1)}
-    with started() as server:
+def test_independent_decoder_decrypts_the_drives():
+    expected = {f"canary {size}": (CANARY * (size // len(CANARY) + 1))[:size] for size in (500, 100 * KIB, 2 * MIB + 1)}
+    with new_tls_server() as server:
         s3 = connect(server)
         s3.create_bucket(Bucket="sealed")
-        for name, data in wanted.items():
+        for name, data in expected.items():
             s3.put_object(
-                Bucket="sealed", Key=name, Body=data, ContentType="text/plain", Metadata={"x": "y"}, **customer(KEY)
+                Bucket="sealed", Key=name, Body=data, ContentType="text/plain", Metadata={"x": "y"}, **sse_c_params(KEY)
             )
         server.stop()
-        found_nowhere(server, CANARY, KEY, base64.b64encode(KEY))
-        found = decoded(load_census(), server, KEY)
-        equal({name: data for name, (data, _) in found.items()}, wanted, "what was decoded")
+        assert_not_on_disk(server, CANARY, KEY, base64.b64encode(KEY))
+        found = decrypt_objects(load_census(), server, KEY)
+        assert_equal({name: data for name, (data, _) in found.items()}, expected, "decrypted objects")
 
 
-SERVER_KEY = {"ServerSideEncryption": "AES256"}
+SSE_S3 = {"ServerSideEncryption": "AES256"}
 
 
-def test_the_server_encrypts_what_is_asked_for(server):
+def test_sse_s3_round_trips_with_md5_etags(server):
     s3, bucket = server.client(), server.bucket()
     for size in (0, 1, 100 * KIB, 3 * MIB + 5):
-        data, at = body("sse-s3", size), {"Bucket": bucket, "Key": f"k{size}"}
+        data, params = body("sse-s3", size), {"Bucket": bucket, "Key": f"k{size}"}
         put = s3.put_object(
-            Body=data, ContentMD5=base64.b64encode(hashlib.md5(data).digest()).decode(), **SERVER_KEY, **at
+            Body=data, ContentMD5=base64.b64encode(hashlib.md5(data).digest()).decode(), **SSE_S3, **params
         )
-        got, head = s3.get_object(**at), s3.head_object(**at)
-        equal(got["Body"].read(), data, f"{size} bytes")
-        equal(
-            [(told["ServerSideEncryption"], told["ETag"]) for told in (put, got, head)],
-            [("AES256", md5_tag(data))] * 3,
-            "what is told",
+        got, head = s3.get_object(**params), s3.head_object(**params)
+        assert_equal(got["Body"].read(), data, f"{size} bytes")
+        assert_equal(
+            [(result["ServerSideEncryption"], result["ETag"]) for result in (put, got, head)],
+            [("AES256", md5_etag(data))] * 3,
+            "reported value",
         )
         if size > 70_000:
-            got = s3.get_object(Range="bytes=65530-65545", **at)
-            equal(got["Body"].read(), data[65_530:65_546], "a range")
+            got = s3.get_object(Range="bytes=65530-65545", **params)
+            assert_equal(got["Body"].read(), data[65_530:65_546], "a range")
     listed = {entry["Key"]: entry["ETag"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]}
-    equal(listed["k1"], md5_tag(body("sse-s3", 1)), "the list")
+    assert_equal(listed["k1"], md5_etag(body("sse-s3", 1)), "the list")
     versions = {entry["Key"]: entry["ETag"] for entry in s3.list_object_versions(Bucket=bucket)["Versions"]}
-    equal(versions, listed, "the list of versions")
-    refused(
+    assert_equal(versions, listed, "the list of versions")
+    assert_error(
         "BadDigest",
         s3.put_object,
         Bucket=bucket,
         Key="md5",
         Body=b"x",
         ContentMD5="AAAAAAAAAAAAAAAAAAAAAA==",
-        **SERVER_KEY,
+        **SSE_S3,
     )
-    refused("InvalidArgument", s3.put_object, Bucket=bucket, Key="x", Body=b"x", ServerSideEncryption="AES128")
+    assert_error("InvalidArgument", s3.put_object, Bucket=bucket, Key="x", Body=b"x", ServerSideEncryption="AES128")
     tag = listed["k1"]
-    s3.put_object(Bucket=bucket, Key="k1", Body=b"second", IfMatch=tag, **SERVER_KEY)
-    refused("PreconditionFailed", s3.put_object, Bucket=bucket, Key="k1", Body=b"third", IfMatch=tag, **SERVER_KEY)
-    refused("PreconditionFailed", s3.get_object, Bucket=bucket, Key="k1", IfMatch=tag)
-    equal(s3.get_object(Bucket=bucket, Key="k1", IfMatch=md5_tag(b"second"))["Body"].read(), b"second", "by its tag")
-    refused("304", s3.head_object, Bucket=bucket, Key="k1", IfNoneMatch=md5_tag(b"second"))
+    s3.put_object(Bucket=bucket, Key="k1", Body=b"second", IfMatch=tag, **SSE_S3)
+    assert_error("PreconditionFailed", s3.put_object, Bucket=bucket, Key="k1", Body=b"third", IfMatch=tag, **SSE_S3)
+    assert_error("PreconditionFailed", s3.get_object, Bucket=bucket, Key="k1", IfMatch=tag)
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k1", IfMatch=md5_etag(b"second"))["Body"].read(), b"second", "by its tag"
+    )
+    assert_error("304", s3.head_object, Bucket=bucket, Key="k1", IfNoneMatch=md5_etag(b"second"))
     source = {"Bucket": bucket, "Key": "k1"}
-    refused("PreconditionFailed", s3.copy_object, Bucket=bucket, Key="copy", CopySource=source, CopySourceIfMatch=tag)
-    for name, wish in (("copy", SERVER_KEY), ("unasked", {}), ("k1", SERVER_KEY)):
-        copy = s3.copy_object(Bucket=bucket, Key=name, CopySource=source, CopySourceIfMatch=md5_tag(b"second"), **wish)
-        equal(copy["CopyObjectResult"]["ETag"], md5_tag(b"second"), name)
+    assert_error(
+        "PreconditionFailed", s3.copy_object, Bucket=bucket, Key="copy", CopySource=source, CopySourceIfMatch=tag
+    )
+    for name, options in (("copy", SSE_S3), ("unasked", {}), ("k1", SSE_S3)):
+        copy = s3.copy_object(
+            Bucket=bucket, Key=name, CopySource=source, CopySourceIfMatch=md5_etag(b"second"), **options
+        )
+        assert_equal(copy["CopyObjectResult"]["ETag"], md5_etag(b"second"), name)
         got = s3.get_object(Bucket=bucket, Key=name)
-        equal((got["Body"].read(), got.get("ServerSideEncryption")), (b"second", "AES256"), name)
+        assert_equal((got["Body"].read(), got.get("ServerSideEncryption")), (b"second", "AES256"), name)
 
 
-def test_parts_under_the_servers_key_have_the_tags_of_plain_ones():
+def test_sse_s3_parts_have_plaintext_etags():
     with Server(variables=PLAIN) as server:
         s3, bucket = server.client(), server.bucket()
         parts = [body("part one", 5 * MIB), body("part two", 100_000)]
-        whole, tags = b"".join(parts), []
-        for name, wish in (("sealed", SERVER_KEY), ("plain", {})):
-            upload = s3.create_multipart_upload(Bucket=bucket, Key=name, **wish)
-            equal(upload.get("ServerSideEncryption"), wish.get("ServerSideEncryption"), "the upload")
-            at = {"Bucket": bucket, "Key": name, "UploadId": upload["UploadId"]}
-            sent = [s3.upload_part(PartNumber=number, Body=part, **at) for number, part in enumerate(parts, 1)]
-            equal([part["ETag"] for part in sent], [md5_tag(part) for part in parts], "tags of parts")
-            named = [{"PartNumber": number, "ETag": part["ETag"]} for number, part in enumerate(sent, 1)]
-            equal(
-                [part["ETag"] for part in s3.list_parts(**at)["Parts"]],
-                [part["ETag"] for part in named],
+        full, tags = b"".join(parts), []
+        for name, params in (("sealed", SSE_S3), ("plain", {})):
+            upload = s3.create_multipart_upload(Bucket=bucket, Key=name, **params)
+            assert_equal(upload.get("ServerSideEncryption"), params.get("ServerSideEncryption"), "the upload")
+            target = {"Bucket": bucket, "Key": name, "UploadId": upload["UploadId"]}
+            sent = [s3.upload_part(PartNumber=number, Body=part, **target) for number, part in enumerate(parts, 1)]
+            assert_equal([part["ETag"] for part in sent], [md5_etag(part) for part in parts], "tags of parts")
+            fields = [{"PartNumber": number, "ETag": part["ETag"]} for number, part in enumerate(sent, 1)]
+            assert_equal(
+                [part["ETag"] for part in s3.list_parts(**target)["Parts"]],
+                [part["ETag"] for part in fields],
                 "listed parts",
             )
-            done = s3.complete_multipart_upload(MultipartUpload={"Parts": named}, **at)
-            again = s3.complete_multipart_upload(MultipartUpload={"Parts": named}, **at)
-            equal(again | {"ResponseMetadata": None}, done | {"ResponseMetadata": None}, "asked for again")
+            result = s3.complete_multipart_upload(MultipartUpload={"Parts": fields}, **target)
+            again = s3.complete_multipart_upload(MultipartUpload={"Parts": fields}, **target)
+            assert_equal(again | {"ResponseMetadata": None}, result | {"ResponseMetadata": None}, "repeated completion")
             got = s3.get_object(Bucket=bucket, Key=name)
-            equal((got["Body"].read(), got["ETag"]), (whole, done["ETag"]), name)
-            equal(s3.get_object(Bucket=bucket, Key=name, PartNumber=2)["Body"].read(), parts[1], "the second part")
-            tags.append(done["ETag"])
-        equal(tags[0], tags[1], "tags of both")
+            assert_equal((got["Body"].read(), got["ETag"]), (full, result["ETag"]), name)
+            assert_equal(
+                s3.get_object(Bucket=bucket, Key=name, PartNumber=2)["Body"].read(), parts[1], "the second part"
+            )
+            tags.append(result["ETag"])
+        assert_equal(tags[0], tags[1], "tags of both")
         s3.put_object(Bucket=bucket, Key="sealed", Body=b"x", IfMatch=tags[0])
 
 
-def test_a_part_that_is_sent_again_has_other_ciphertext(server):
-    """Under SSE-KMS the tag of a part is the MD5 of its ciphertext."""
-    s3, at = server.client(), {"Bucket": server.bucket(), "Key": "k"}
+def test_part_that_is_sent_again_has_other_ciphertext(server):
+    """With SSE-KMS, a part's ETag is the MD5 of its ciphertext."""
+    s3, params = server.client(), {"Bucket": server.bucket(), "Key": "k"}
     for size in (16, 100 * KIB, 3 * MIB + 5):
         data = body("again", size)
-        upload = {"UploadId": s3.create_multipart_upload(ServerSideEncryption="aws:kms", **at)["UploadId"], **at}
+        upload = {
+            "UploadId": s3.create_multipart_upload(ServerSideEncryption="aws:kms", **params)["UploadId"],
+            **params,
+        }
         tags = [s3.upload_part(PartNumber=1, Body=data, **upload)["ETag"] for _ in range(3)]
-        equal(len({md5_tag(data), *tags}), 4, f"different tags among that of {size} plain bytes and {tags}")
-        refused(
+        assert_equal(len({md5_etag(data), *tags}), 4, f"different tags among that of {size} plain bytes and {tags}")
+        assert_error(
             "InvalidPart",
             s3.complete_multipart_upload,
             MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tags[0]}]},
             **upload,
         )
         s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tags[-1]}]}, **upload)
-        equal(s3.get_object(**at)["Body"].read(), data, f"{size} bytes")
+        assert_equal(s3.get_object(**params)["Body"].read(), data, f"{size} bytes")
 
 
-def test_each_kind_of_encryption_is_copied_to_each_whole_and_in_parts():
+def test_copy_converts_between_all_encryption_modes():
     context = base64.b64encode(b'{"a":"b"}').decode()
     kinds = {
         None: {},
-        "AES256": SERVER_KEY,
+        "AES256": SSE_S3,
         "aws:kms": {"ServerSideEncryption": "aws:kms", "SSEKMSEncryptionContext": context},
-        "own": customer(KEY),
+        "own": sse_c_params(KEY),
     }
-    server = started()
+    server = new_tls_server()
     server.variables = PLAIN
     with server:
         s3, data = connect(server), body("kinds", 200 * KIB)
         bucket = server.bucket(s3)
 
-        def again(request, **_):
-            """As the Go library of MinIO does."""
-            if "ServerSideEncryption" in wish:
-                request.headers["x-amz-server-side-encryption"] = wish["ServerSideEncryption"]
+        def repeat_sse_header(request, **_):
+            """Repeats the SSE header on completion, as minio-go does."""
+            if "ServerSideEncryption" in params:
+                request.headers["x-amz-server-side-encryption"] = params["ServerSideEncryption"]
 
-        s3.meta.events.register("before-sign.s3.CompleteMultipartUpload", again)
-        for (source, first), (target, wish) in itertools.product(kinds.items(), repeat=2):
+        s3.meta.events.register("before-sign.s3.CompleteMultipartUpload", repeat_sse_header)
+        for (source, first), (target, params) in itertools.product(kinds.items(), repeat=2):
             s3.put_object(Bucket=bucket, Key="source", Body=data, **first)
-            own = customer(KEY) if target == "own" else {}
-            copied = {"CopySource": f"{bucket}/source", **(customer(KEY, "CopySource") if source == "own" else {})}
-            whole = s3.copy_object(Bucket=bucket, Key="whole", **copied, **wish)
-            upload = s3.create_multipart_upload(Bucket=bucket, Key="parts", **wish)
-            equal(
-                [told.get("SSEKMSEncryptionContext") for told in (whole, upload)],
-                [wish.get("SSEKMSEncryptionContext")] * 2,
+            own = sse_c_params(KEY) if target == "own" else {}
+            copied = {"CopySource": f"{bucket}/source", **(sse_c_params(KEY, "CopySource") if source == "own" else {})}
+            full = s3.copy_object(Bucket=bucket, Key="whole", **copied, **params)
+            upload = s3.create_multipart_upload(Bucket=bucket, Key="parts", **params)
+            assert_equal(
+                [result.get("SSEKMSEncryptionContext") for result in (full, upload)],
+                [params.get("SSEKMSEncryptionContext")] * 2,
                 "the context",
             )
             at = {"Bucket": bucket, "Key": "parts", "UploadId": upload["UploadId"], **own}
@@ -371,48 +397,50 @@ def test_each_kind_of_encryption_is_copied_to_each_whole_and_in_parts():
                     "ObjectSize"
                 ]
                 kind = "own" if "SSECustomerAlgorithm" in got else got.get("ServerSideEncryption")
-                equal(
+                assert_equal(
                     (got["Body"].read() == data, size, kind),
                     (True, len(data), target),
                     f"{key}, from {source} to {target}",
                 )
 
 
-def test_buckets_have_their_objects_encrypted():
+def test_bucket_default_encryption_applies():
     with Server(variables=PLAIN) as server:
         s3, bucket = server.client(), server.bucket()
-        refused("ServerSideEncryptionConfigurationNotFoundError", s3.get_bucket_encryption, Bucket=bucket)
+        assert_error("ServerSideEncryptionConfigurationNotFoundError", s3.get_bucket_encryption, Bucket=bucket)
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
-        told = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]
-        equal(told, rules, "what is set")
-        equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x")["ServerSideEncryption"], "AES256", "by default")
-        named = {
+        result = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]
+        assert_equal(result, rules, "applied settings")
+        assert_equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x")["ServerSideEncryption"], "AES256", "by default")
+        params = {
             "Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "none"}}]
         }
-        refused(
-            "KMS.NotFoundException", s3.put_bucket_encryption, Bucket=bucket, ServerSideEncryptionConfiguration=named
+        assert_error(
+            "KMS.NotFoundException", s3.put_bucket_encryption, Bucket=bucket, ServerSideEncryptionConfiguration=params
         )
         default = s3.put_object(Bucket=bucket, Key="k", Body=b"x", ServerSideEncryption="aws:kms")["SSEKMSKeyId"]
-        for written in (default, default.removeprefix("arn:aws:kms:")):
-            named = {
+        for spelling in (default, default.removeprefix("arn:aws:kms:")):
+            params = {
                 "Rules": [
                     {
-                        "ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": written},
+                        "ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": spelling},
                         "BucketKeyEnabled": True,
                     }
                 ]
             }
-            s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=named)
-            equal(
-                s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"], named, "as it was written"
+            s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=params)
+            assert_equal(
+                s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"],
+                params,
+                "as it was written",
             )
-            equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x")["SSEKMSKeyId"], default, written)
+            assert_equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x")["SSEKMSKeyId"], default, spelling)
         s3.delete_bucket_encryption(Bucket=bucket)
-        equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x").get("ServerSideEncryption"), None, "afterwards")
+        assert_equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x").get("ServerSideEncryption"), None, "afterwards")
 
 
-def test_operators_keys_come_and_go():
+def test_static_master_keys_are_added_and_removed():
     def keys(*names):
         return ",".join(f"{name}:{base64.b64encode(name.encode() * 32).decode()}" for name in names)
 
@@ -420,14 +448,16 @@ def test_operators_keys_come_and_go():
     variables = {"SARSEN_KMS_SECRET_KEY": keys("a"), "SARSEN_CLUSTER_SECRET": secret.hex()}
     with Server(variables=variables) as server:
         s3, bucket = server.client(), server.bucket()
-        equal(
-            s3.put_object(Bucket=bucket, Key="old", Body=data)["ServerSideEncryption"], "AES256", "without being asked"
+        assert_equal(
+            s3.put_object(Bucket=bucket, Key="old", Body=data)["ServerSideEncryption"], "AES256", "default encryption"
         )
-        for wish in ({}, {"SSEKMSKeyId": "a", "SSEKMSEncryptionContext": base64.b64encode(b'{"x":"y"}').decode()}):
-            told = s3.put_object(Bucket=bucket, Key="named", Body=data, ServerSideEncryption="aws:kms", **wish)
-            equal((told["ServerSideEncryption"], told["SSEKMSKeyId"]), ("aws:kms", "arn:aws:kms:a"), "a named key")
-            equal(s3.get_object(Bucket=bucket, Key="named")["Body"].read(), data, "by a named key")
-        refused(
+        for params in ({}, {"SSEKMSKeyId": "a", "SSEKMSEncryptionContext": base64.b64encode(b'{"x":"y"}').decode()}):
+            result = s3.put_object(Bucket=bucket, Key="named", Body=data, ServerSideEncryption="aws:kms", **params)
+            assert_equal(
+                (result["ServerSideEncryption"], result["SSEKMSKeyId"]), ("aws:kms", "arn:aws:kms:a"), "a named key"
+            )
+            assert_equal(s3.get_object(Bucket=bucket, Key="named")["Body"].read(), data, "by a named key")
+        assert_error(
             "KMS.NotFoundException",
             s3.put_object,
             Bucket=bucket,
@@ -437,33 +467,37 @@ def test_operators_keys_come_and_go():
             SSEKMSKeyId="b",
         )
         server.stop()
-        found_nowhere(server, CANARY, hashlib.md5(data).digest(), b"a" * 32, base64.b64encode(b"a" * 32))
+        assert_not_on_disk(server, CANARY, hashlib.md5(data).digest(), b"a" * 32, base64.b64encode(b"a" * 32))
         census = load_census()
-        found = decoded(census, server, b"a" * 32)
-        equal({name: data for name, (data, _) in found.items()}, {"old": data, "named": data}, "what was decoded")
-        root, row = census.derive_key("sarsen 2026-12-24 keyring v1", secret), found["old"][1]
-        place = row.register[:8][::-1] + bytes(2) + b"old"
-        tweak = hashlib.sha256(hkdf(root, b"", b"sarsen tweak v1") + place).digest()[:16]
-        veil = AES.new(hkdf(root, b"", b"sarsen veil v1"), AES.MODE_ECB)
-        shown = bytes(a ^ b for a, b in zip(tweak, veil.decrypt(bytes(a ^ b for a, b in zip(tweak, row.head[64:80])))))
-        equal(shown, hashlib.md5(data).digest(), "the entity tag")
-        told, run = sections(row.tail), struct.pack("<HQ", 0, len(data)) + row.extents[0].salt
-        bound = told[8][34:66] + bytes(16) + struct.pack("<Q", len(data)) + row.head[64:80] + run
-        equal(told[9], hmac.digest(hkdf(root, b"", b"sarsen bind v1"), bound, "sha256")[:16], "the binding")
+        found = decrypt_objects(census, server, b"a" * 32)
+        assert_equal(
+            {name: data for name, (data, _) in found.items()}, {"old": data, "named": data}, "decrypted objects"
+        )
+        root, record = census.derive_key("sarsen 2026-12-24 keyring v1", secret), found["old"][1]
+        location = record.record_key[:8][::-1] + bytes(2) + b"old"
+        tweak = hashlib.sha256(hkdf(root, b"", b"sarsen tweak v1") + location).digest()[:16]
+        etag_cipher = AES.new(hkdf(root, b"", b"sarsen veil v1"), AES.MODE_ECB)
+        etag = bytes(
+            a ^ b for a, b in zip(tweak, etag_cipher.decrypt(bytes(a ^ b for a, b in zip(tweak, record.header[64:80]))))
+        )
+        assert_equal(etag, hashlib.md5(data).digest(), "ETag")
+        result, run = parse_sections(record.metadata), struct.pack("<HQ", 0, len(data)) + record.extents[0].salt
+        bound = result[8][34:66] + bytes(16) + struct.pack("<Q", len(data)) + record.header[64:80] + run
+        assert_equal(result[9], hmac.digest(hkdf(root, b"", b"sarsen bind v1"), bound, "sha256")[:16], "version MAC")
         server.variables["SARSEN_KMS_SECRET_KEY"] = keys("b", "a")
         server.start()
-        equal(s3.get_object(Bucket=bucket, Key="old")["Body"].read(), data, "by the old key")
+        assert_equal(s3.get_object(Bucket=bucket, Key="old")["Body"].read(), data, "by the old key")
         s3.put_object(Bucket=bucket, Key="new", Body=data)
         server.stop()
         del server.variables["SARSEN_KMS_SECRET_KEY"]
-        does_not_start(server, ", and SARSEN_KMS_SECRET_KEY is not set: give it until")
+        assert_start_fails(server, ", and SARSEN_KMS_SECRET_KEY is not set: give it until")
         server.variables["SARSEN_KMS_SECRET_KEY"] = keys("b")
-        start_without(server, "objects need the master key static/a#")
-        found_nowhere(server, b"static/", below=server.drives)
+        start_without_master_key(server, "objects need the master key static/a#")
+        assert_not_on_disk(server, b"static/", roots=server.drives)
         server.stop()
         server.start()
-        equal(s3.get_object(Bucket=bucket, Key="new")["Body"].read(), data, "by the new key")
-        refused("KMS.NotFoundException", s3.get_object, Bucket=bucket, Key="old")
+        assert_equal(s3.get_object(Bucket=bucket, Key="new")["Body"].read(), data, "by the new key")
+        assert_error("KMS.NotFoundException", s3.get_object, Bucket=bucket, Key="old")
 
 
 def test_keys_of_objects_are_wiped_after_use():
@@ -473,17 +507,19 @@ def test_keys_of_objects_are_wiped_after_use():
     ) as server:
         s3, bucket = server.client(), server.bucket()
         s3.put_object(Bucket=bucket, Key="k", Body=data)
-        equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), data)
+        assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), data)
         time.sleep(5)
-        spans = list(memory(server.process))
+        spans = list(writable_memory(server.process))
         server.stop()
         census = load_census()
-        row, deployment = decoded(census, server, master)["k"][1], opened(census, server)[0].deployment
-        key = data_key(master, sections(row.tail)[8], deployment, row, [b"", b""])
+        record, deployment = decrypt_objects(census, server, master)["k"][1], open_drives(census, server)[0].deployment
+        key = data_key(master, parse_sections(record.metadata)[8], deployment, record, [b"", b""])
         keys = {
             "master": master,
-            "bucket": child(master, deployment + row.register[:8][::-1]),
+            "bucket": child_key(master, deployment + record.record_key[:8][::-1]),
             "data": key,
-            "run": run_key(key, 0, len(data), row.extents[0].salt),
+            "run": run_key(key, 0, len(data), record.extents[0].salt),
         }
-        equal([name for name, key in keys.items() if any(key in span for span in spans)], ["master"], "keys in memory")
+        assert_equal(
+            [name for name, key in keys.items() if any(key in span for span in spans)], ["master"], "keys in memory"
+        )

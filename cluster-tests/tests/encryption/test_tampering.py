@@ -1,6 +1,8 @@
-"""Encrypted shard files and rows in the hands of somebody who changes them.
+"""Tampering with encrypted shard files and records is detected.
 
-Of the longer sweeps each run takes another slice. SARSEN_TAMPER_FROM repeats one, SARSEN_TAMPER_ALL=1 takes all."""
+Each run samples the longer sweeps. SARSEN_TAMPER_FROM reproduces a sample; SARSEN_TAMPER_ALL=1 runs
+everything.
+"""
 
 import http.client
 import itertools
@@ -10,127 +12,148 @@ import shutil
 
 import pytest
 
-from harness import KIB, MIB, Server, body, equal, soon
-from harness.encryption import files
-from harness.healing import PUBLIC, healed
+from harness import KIB, MIB, Server, assert_equal, body, wait_until
+from harness.encryption import shard_paths
+from harness.healing import PUBLIC_METRICS, wait_healed
 
-# In front of a shard file's first byte of data: its header, and the hash of a frame. And a package with its tag.
-DATA, PACKAGE = 4096 + 32, 64 * KIB + 16
+# The shard header and frame hash that precede the data, and the size of a package with its tag.
+DATA_OFFSET, PACKAGE = 4096 + 32, 64 * KIB + 16
 ALL, FROM = os.environ.get("SARSEN_TAMPER_ALL"), int(os.environ.get("SARSEN_TAMPER_FROM", random.randrange(10**9)))
 
 
-def sliced(count, every):
-    """Each so many of the numbers below `count`, or all."""
+def sample_range(count, every):
+    """Returns every `every`th number below `count`, or all of them."""
     return range(count) if ALL else range(FROM % every, count, every)
 
 
 def overwrite(path, content):
-    """In place: the server may have it open."""
+    """Writes in place, because the server may have the file open."""
     with path.open("r+b") as file:
         file.write(content)
         file.truncate()
 
 
-def flipped(content, bit):
+def flip_bit_at(content, bit):
     return content[: bit // 8] + bytes([content[bit // 8] ^ 1 << bit % 8]) + content[bit // 8 + 1 :]
 
 
 def is_served(server, path, query, data):
-    """What comes before an error must be right, too."""
+    """Returns whether the GET succeeds. Bytes received before an error must be correct too."""
     try:
-        status, _, got = server.signed("GET", path, query=query)
-    except http.client.IncompleteRead as short:
-        equal(data.startswith(short.partial), True, "what came of it")
+        status, _, got = server.signed_request("GET", path, query=query)
+    except http.client.IncompleteRead as error:
+        assert_equal(data.startswith(error.partial), True, "partial body")
         return False
     except ConnectionError:
         return False
-    equal(status >= 500 or got == data, True, f"the body of a {status}")
+    assert_equal(status >= 500 or got == data, True, f"the body of a {status}")
     return status == 200
 
 
-class Stored:
-    """A version in parts on a single drive, where nothing is served around; and the file of each part."""
+class StoredVersion:
+    """A multipart version on a single drive, without redundancy, and the shard file of each part."""
 
     def __init__(self, server, bucket, key, *sizes):
-        s3, at, parts = server.client(), {"Bucket": bucket, "Key": key}, []
-        at["UploadId"] = s3.create_multipart_upload(**at)["UploadId"]
+        s3, params, parts = server.client(), {"Bucket": bucket, "Key": key}, []
+        params["UploadId"] = s3.create_multipart_upload(**params)["UploadId"]
         self.server, self.path, self.data, self.files = server, f"/{bucket}/{key}", b"", []
         for number, size in enumerate(sizes, 1):
-            before, part = files(server.drives[0]), body((at, number), size)
-            parts.append({"PartNumber": number, "ETag": s3.upload_part(**at, PartNumber=number, Body=part)["ETag"]})
-            self.files += files(server.drives[0]) - before
+            before, part = shard_paths(server.drives[0]), body((params, number), size)
+            parts.append({"PartNumber": number, "ETag": s3.upload_part(**params, PartNumber=number, Body=part)["ETag"]})
+            self.files += shard_paths(server.drives[0]) - before
             self.data += part
-        self.query = "versionId=" + s3.complete_multipart_upload(**at, MultipartUpload={"Parts": parts}).get(
+        self.query = "versionId=" + s3.complete_multipart_upload(**params, MultipartUpload={"Parts": parts}).get(
             "VersionId", "null"
         )
 
     def is_served(self):
         return is_served(self.server, self.path, self.query, self.data)
 
-    def refuses(self, what, changes):
-        kept = self.files[0].read_bytes()
-        for number, changed in enumerate(changes(kept)):
+    def assert_rejects(self, label, changes):
+        original = self.files[0].read_bytes()
+        for number, changed in enumerate(changes(original)):
             overwrite(self.files[0], changed)
-            equal(self.is_served(), False, f"{what}, number {number}")
-        overwrite(self.files[0], kept)
-        equal(self.is_served(), True, f"as it was before {what}")
+            assert_equal(self.is_served(), False, f"{label}, number {number}")
+        overwrite(self.files[0], original)
+        assert_equal(self.is_served(), True, f"as it was before {label}")
 
 
-def test_ciphertext_that_is_flipped_cut_or_swapped_is_an_error_and_never_bytes():
+def test_tampered_ciphertext_is_never_served():
     with Server(drives=1) as server:
         bucket, other = server.bucket(), server.bucket()
         server.client().put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-        small = [Stored(server, *place, 40) for place in [(bucket, "k"), (bucket, "k"), (bucket, "l"), (other, "k")]]
+        small = [
+            StoredVersion(server, *target, 40) for target in [(bucket, "k"), (bucket, "k"), (bucket, "l"), (other, "k")]
+        ]
         for one in small:
-            one.refuses("a flip", lambda kept: (flipped(kept, bit) for bit in range(8 * DATA, 8 * len(kept))))
-            one.refuses("a cut", lambda kept: (kept[:size] for size in range(DATA, len(kept))))
-        for one, foreign in itertools.permutations(small, 2):
-            one.refuses(
-                "another version, object or bucket", lambda kept: [kept[:DATA] + foreign.files[0].read_bytes()[DATA:]]
+            one.assert_rejects(
+                "a flip",
+                lambda original: (flip_bit_at(original, bit) for bit in range(8 * DATA_OFFSET, 8 * len(original))),
             )
-        large = Stored(server, bucket, "large", 5 * MIB, 5 * MIB)
-        large.refuses("another part", lambda kept: [kept[:DATA] + large.files[1].read_bytes()[DATA:]])
-        one, two, three = (DATA + number * PACKAGE for number in (1, 2, 3))
-        large.refuses(
+            one.assert_rejects(
+                "a cut", lambda original: (original[:size] for size in range(DATA_OFFSET, len(original)))
+            )
+        for one, foreign in itertools.permutations(small, 2):
+            one.assert_rejects(
+                "another version, object or bucket",
+                lambda original: [original[:DATA_OFFSET] + foreign.files[0].read_bytes()[DATA_OFFSET:]],
+            )
+        large = StoredVersion(server, bucket, "large", 5 * MIB, 5 * MIB)
+        large.assert_rejects(
+            "another part", lambda original: [original[:DATA_OFFSET] + large.files[1].read_bytes()[DATA_OFFSET:]]
+        )
+        one, two, three = (DATA_OFFSET + number * PACKAGE for number in (1, 2, 3))
+        large.assert_rejects(
             "packages out of order",
-            lambda kept: [kept[:one] + kept[two:three] + kept[one:two] + kept[three:], kept[:two]],
+            lambda original: [
+                original[:one] + original[two:three] + original[one:two] + original[three:],
+                original[:two],
+            ],
         )
 
 
-def test_a_flip_in_a_shard_header_or_frame_hash_is_an_error_or_the_right_bytes():
+def test_flipped_shard_header_or_frame_hash_never_corrupts_a_read():
     print(f"SARSEN_TAMPER_FROM={FROM}", flush=True)
     with Server(drives=1) as server:
-        # Not read before: a file that opens stays open, and its header is not looked at again.
-        one = Stored(server, server.bucket(), "k", 40)
-        kept = one.files[0].read_bytes()
-        one.refuses(
+        # Do not read it first: the server keeps the file open and checks its header only once.
+        one = StoredVersion(server, server.bucket(), "k", 40)
+        original = one.files[0].read_bytes()
+        one.assert_rejects(
             "a flip or cut in the header",
-            lambda kept: itertools.chain(
-                (flipped(kept, bit) for bit in sliced(8 * 4096, 101)), (kept[:size] for size in sliced(DATA, 101))
+            lambda original: itertools.chain(
+                (flip_bit_at(original, bit) for bit in sample_range(8 * 4096, 101)),
+                (original[:size] for size in sample_range(DATA_OFFSET, 101)),
             ),
         )
-        # A read looks at the tag instead (decision 0017).
-        for bit in range(8 * 4096, 8 * DATA):
-            overwrite(one.files[0], flipped(kept, bit))
+        # Reads verify the GCM tag instead of the frame hash (decision 0017).
+        for bit in range(8 * 4096, 8 * DATA_OFFSET):
+            overwrite(one.files[0], flip_bit_at(original, bit))
             one.is_served()
 
 
-def last_row(log):
-    """Where the last row of a segment is that has a frame with it, from its lengths to the end of that (src/drive/FORMAT.md)."""
+def last_record(log):
+    """Returns the offset and size of a segment's last inline record, from its length fields through
+    its frame (src/drive/FORMAT.md).
+    """
 
-    def number(at, size=4):
-        return int.from_bytes(os.pread(log, size, at), "little")
+    def number(offset, size=4):
+        return int.from_bytes(os.pread(log, size, offset), "little")
 
     batch = 4096
     while os.pread(log, 8, batch) == b"sarsenb1":
-        at = batch + 256
-        while at < batch + 256 + number(batch + 52):
-            if number(at) == 1 and number(at + 36):
+        offset = batch + 256
+        while offset < batch + 256 + number(batch + 52):
+            if number(offset) == 1 and number(offset + 36):
                 found = (
-                    at + 24,
-                    144 + number(at + 24, 2) + 16 * number(at + 28) + number(at + 32) + 32 + number(at + 36),
+                    offset + 24,
+                    144
+                    + number(offset + 24, 2)
+                    + 16 * number(offset + 28)
+                    + number(offset + 32)
+                    + 32
+                    + number(offset + 36),
                 )
-            at += number(at + 4)
+            offset += number(offset + 4)
         # Erases the batch's parity and checksum. With either, the drive would undo the tampering.
         parity = batch + number(batch + 48)
         os.pwrite(log, bytes(4096), parity)
@@ -140,30 +163,34 @@ def last_row(log):
 
 
 @pytest.mark.slow
-def test_a_row_that_is_flipped_cut_or_swapped_is_an_error_and_never_bytes():
-    """A row has the sealed name, the envelope, and all the ciphertext of a small object."""
+def test_tampered_record_is_never_served():
+    """A record holds the encrypted name, the envelope and the ciphertext of a small object."""
     with Server(drives=1) as server, min((server.drives[0] / "index/log").glob("*.log")).open("r+b") as file:
-        s3, bucket, other, log, rows = server.client(), server.bucket(), server.bucket(), file.fileno(), []
+        s3, bucket, other, log, records = server.client(), server.bucket(), server.bucket(), file.fileno(), []
         for name in (bucket, other):
             s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
         for number, (name, key) in enumerate([(bucket, "k"), (bucket, "k"), (bucket, "l"), (other, "k")]):
             version = s3.put_object(Bucket=name, Key=key, Body=body(number, 40))["VersionId"]
-            at, size = last_row(log)
-            rows.append(((f"/{name}/{key}", f"versionId={version}", body(number, 40)), at, os.pread(log, size, at)))
-        asked, at, kept = rows[1]
-        # A read does not look at the hash of a frame, but at the tag behind its 40 bytes (decision 0017).
-        unread = range(len(kept) - 32 - 40 - 16, len(kept) - 40 - 16)
-        flips = [flipped(kept, bit) for bit in range(8 * len(kept)) if bit // 8 not in unread]
-        cuts = [kept[:size].ljust(len(kept), b"\0") for size in range(len(kept.rstrip(b"\0")))]
-        for number, changed in enumerate([*(foreign for _, _, foreign in rows if foreign != kept), *cuts, *flips]):
-            os.pwrite(log, changed, at)
-            equal(is_served(server, *asked), False, f"change number {number}")
-            os.pwrite(log, kept, at)
-            equal(is_served(server, *asked), True, f"as it was before change number {number}")
+            offset, size = last_record(log)
+            records.append(
+                ((f"/{name}/{key}", f"versionId={version}", body(number, 40)), offset, os.pread(log, size, offset))
+            )
+        request, offset, original = records[1]
+        # Reads verify the GCM tag after the 40 data bytes, not the frame hash (decision 0017).
+        unread = range(len(original) - 32 - 40 - 16, len(original) - 40 - 16)
+        flips = [flip_bit_at(original, bit) for bit in range(8 * len(original)) if bit // 8 not in unread]
+        cuts = [original[:size].ljust(len(original), b"\0") for size in range(len(original.rstrip(b"\0")))]
+        for number, changed in enumerate(
+            [*(foreign for _, _, foreign in records if foreign != original), *cuts, *flips]
+        ):
+            os.pwrite(log, changed, offset)
+            assert_equal(is_served(server, *request), False, f"change number {number}")
+            os.pwrite(log, original, offset)
+            assert_equal(is_served(server, *request), True, f"as it was before change number {number}")
 
 
-def put_back(copy, home):
-    """Only what has changed: most of a log is long, and as it was."""
+def restore_files(copy, home):
+    """Restores only the changed files, because the log is large."""
 
     def times(top):
         return {path.relative_to(top): path.stat().st_mtime_ns for path in top.rglob("*") if path.is_file()}
@@ -175,14 +202,14 @@ def put_back(copy, home):
         shutil.copy2(copy / name, home / name)
 
 
-def test_a_run_that_is_flipped_or_cut_is_an_error_and_never_the_version_before():
-    """Both copies are changed alike. Each change takes a start, and one more for what that left."""
+def test_tampered_index_run_never_exposes_the_previous_version():
+    """Both copies are changed. A second start checks the state that the first one left."""
 
     def is_served_by_a_start():
         try:
             server.start()
         except AssertionError:
-            equal((server.process.poll(), "is damaged" in server.log.read_text()), (1, True), "why it does not start")
+            assert_equal((server.process.poll(), "is damaged" in server.log.read_text()), (1, True), "startup error")
             return False
         served = is_served(server, f"/{bucket}/k", "", body("new", 40))
         server.kill()
@@ -197,37 +224,39 @@ def test_a_run_that_is_flipped_or_cut_is_an_error_and_never_the_version_before()
         server.client().put_object(Bucket=bucket, Key="k", Body=body("new", 40))
         server.stop()
         _, run = sorted(index.glob("runs/*.run"))
-        kept, copy = run.read_bytes(), shutil.copytree(index, server.home / "kept")
-        changes = [(f"bit {bit}", flipped(kept, bit)) for bit in sliced(8 * len(kept), 2003)]
-        for what, changed in changes + [(f"cut to {size}", kept[:size]) for size in sliced(len(kept), 2003)]:
+        original, copy = run.read_bytes(), shutil.copytree(index, server.home / "kept")
+        changes = [(f"bit {bit}", flip_bit_at(original, bit)) for bit in sample_range(8 * len(original), 2003)]
+        for label, changed in changes + [
+            (f"cut to {size}", original[:size]) for size in sample_range(len(original), 2003)
+        ]:
             overwrite(run, changed)
             overwrite(run.with_suffix(".copy"), changed)
             server.log.write_text("")
-            equal([is_served_by_a_start(), is_served_by_a_start()], [False, False], what)
-            assert "panicked at" not in server.log.read_text(), what
-            put_back(copy, index)
-        equal(is_served_by_a_start(), True, "as it was before")
+            assert_equal([is_served_by_a_start(), is_served_by_a_start()], [False, False], label)
+            assert "panicked at" not in server.log.read_text(), label
+            restore_files(copy, index)
+        assert_equal(is_served_by_a_start(), True, "as it was before")
 
 
-def test_a_package_that_does_not_open_is_read_around_and_its_shard_healed():
-    with Server(variables=PUBLIC) as server:
+def test_undecryptable_package_is_reconstructed_and_its_shard_healed():
+    with Server(variables=PUBLIC_METRICS) as server:
         s3, bucket, data = server.client(), server.bucket(), body("around", 6 * MIB)
         s3.put_object(Bucket=bucket, Key="k", Body=data)
-        soon("all drives have it", lambda: all(map(files, server.drives)))
-        healed(server)
+        wait_until("all drives have it", lambda: all(map(shard_paths, server.drives)))
+        wait_healed(server)
         for start, drive in zip((0, 70_001, 0, 70_001), server.drives):
-            (path,) = files(drive)
-            kept, bad = path.read_bytes(), server.metric("sarsen_bad_shards_total")
-            overwrite(path, flipped(kept, 8 * 1100 * KIB))
-            equal(
+            (path,) = shard_paths(drive)
+            original, bad = path.read_bytes(), server.metric("sarsen_bad_shards_total")
+            overwrite(path, flip_bit_at(original, 8 * 1100 * KIB))
+            assert_equal(
                 s3.get_object(Bucket=bucket, Key="k", Range=f"bytes={start}-")["Body"].read() == data[start:],
                 True,
                 f"from {start} on",
             )
             if server.metric("sarsen_bad_shards_total") > bad:
-                soon("it is written anew", lambda: files(drive) - {path})
-                healed(server)
+                wait_until("the shard is rewritten", lambda: shard_paths(drive) - {path})
+                wait_healed(server)
             else:
-                # Parity, which no read needed.
-                overwrite(path, kept)
-        equal(server.metric("sarsen_bad_shards_total") > 0, True, "a flip was met")
+                # A parity shard, which the read did not use.
+                overwrite(path, original)
+        assert_equal(server.metric("sarsen_bad_shards_total") > 0, True, "corruption was detected")

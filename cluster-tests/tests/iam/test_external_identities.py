@@ -1,4 +1,4 @@
-"""Guests: whoever an OpenID provider knows gets a session, and may what the provider's token says."""
+"""Federated identities: OIDC, the identity plugin and client certificates."""
 
 import datetime
 import json
@@ -15,22 +15,30 @@ from minio import Minio
 from minio.credentials import CertificateIdentityProvider, ClientGrantsProvider, WebIdentityProvider
 from minio.error import S3Error
 
-from harness import REGION, TOOLS, USER, Server, equal, free_port, refused, soon
-from harness.certificates import certify, vouch
+from harness import REGION, TOOLS, USER, Server, assert_equal, assert_error, free_port, wait_until
+from harness.certificates import create_ca, issue_certificate
 from harness.cli import client
-from harness.iam import admin, declined, new_user
-from harness.identity_providers import Plugin, accepted, ask, assume, by, hosts, session
-from harness.sts import ROLE, administrator, end_sessions
+from harness.iam import admin, assert_admin_error, new_user
+from harness.identity_providers import (
+    Plugin,
+    assume,
+    oidc_server,
+    request_web_identity,
+    to_session,
+    try_login,
+    unsigned_sts,
+)
+from harness.sts import ROLE, revoke_user_sessions, session_admin
 from harness.tls import TlsServer
 
 
-def test_guests_may_what_their_provider_says():
-    with hosts() as (server, provider):
-        equal(ask(server, provider.token())["SubjectFromWebIdentityToken"], "ann", "who it is")
+def test_oidc_claims_determine_permissions():
+    with oidc_server() as (server, provider):
+        assert_equal(request_web_identity(server, provider.token())["SubjectFromWebIdentityToken"], "ann", "subject")
         ann = server.client(**assume(server, provider.token()))
         ann.create_bucket(Bucket="made-by-a-guest")
         reader = server.client(**assume(server, provider.token(sub="bob", policy=["readonly"])))
-        refused("AccessDenied", reader.put_object, Bucket="made-by-a-guest", Key="k", Body=b"x")
+        assert_error("AccessDenied", reader.put_object, Bucket="made-by-a-guest", Key="k", Body=b"x")
         for code, claims in [
             ("InvalidIdentityToken", {"aud": "another"}),
             ("InvalidIdentityToken", {"iss": "https://another"}),
@@ -38,42 +46,42 @@ def test_guests_may_what_their_provider_says():
             ("InvalidIdentityToken", {"signer": RSA.generate(2048)}),
             ("AccessDenied", {"policy": ""}),
         ]:
-            refused(code, ask, server, provider.token(**claims))
-        refused("AccessDenied", ask, server, provider.token(policy="not-there"))
+            assert_error(code, request_web_identity, server, provider.token(**claims))
+        assert_error("AccessDenied", request_web_identity, server, provider.token(policy="not-there"))
         server.client(**assume(server, provider.token(policy=["not-there", "readwrite"]))).list_buckets()
-        # They are neither root nor a user of that name, whatever they may.
+        # A federated user is neither root nor the built-in user of the same name.
         name, _ = new_user(server)
-        chief = administrator(server, assume(server, provider.token(sub=name, policy="consoleAdmin")))
-        equal(name in json.loads(chief.user_list()), True, "the list of users")
-        declined("XMinioAdminNoSuchUser", chief.add_service_account)
-        # Another key is asked for, and one that the provider took back is not believed.
+        admin_user = session_admin(server, assume(server, provider.token(sub=name, policy="consoleAdmin")))
+        assert_equal(name in json.loads(admin_user.user_list()), True, "the list of users")
+        assert_admin_error("XMinioAdminNoSuchUser", admin_user.add_service_account)
+        # The server fetches a new signing key and stops accepting a withdrawn one.
         old = provider.token()
         provider.keys = {"second": RSA.generate(2048)}
-        soon("the new key counts", lambda: accepted(server, provider.token("second")))
-        refused("InvalidIdentityToken", ask, server, old)
-        # Root's sessions are not theirs, and one guest's are not another's.
-        end_sessions(server, USER)
+        wait_until("the new key is accepted", lambda: try_login(server, provider.token("second")))
+        assert_error("InvalidIdentityToken", request_web_identity, server, old)
+        # Revoking root's or another user's sessions does not affect this user.
+        revoke_user_sessions(server, USER)
         mc = client(server)
         mc("idp", "openid", "accesskey", "sts-revoke", "mycluster1", "bob")
-        refused("InvalidTokenId", reader.get_object, Bucket="made-by-a-guest", Key="k")
+        assert_error("InvalidTokenId", reader.get_object, Bucket="made-by-a-guest", Key="k")
         ann.list_buckets()
         assume(server, provider.token("second", sub="bob"))
         mc("idp", "openid", "accesskey", "sts-revoke", "mycluster1")
-        refused("InvalidTokenId", ann.list_buckets)
-        equal(json.loads(admin(server).user_list()).keys(), {name}, "the users")
+        assert_error("InvalidTokenId", ann.list_buckets)
+        assert_equal(json.loads(admin(server).user_list()).keys(), {name}, "the users")
 
 
-def test_all_guests_may_have_one_role():
-    with hosts(ROLE_POLICY="readonly") as (server, provider):
+def test_role_policy_overrides_token_claims():
+    with oidc_server(ROLE_POLICY="readonly") as (server, provider):
         tokens = WebIdentityProvider(
             jwt_provider_func=lambda: {"access_token": provider.token(policy="consoleAdmin"), "expires_in": "900"},
             sts_endpoint=server.endpoint,
         )
-        guest = Minio(endpoint=server.address, credentials=tokens, secure=False, region=REGION)
+        federated = Minio(endpoint=server.address, credentials=tokens, secure=False, region=REGION)
         server.client().create_bucket(Bucket="not-empty")
         server.client().put_object(Bucket="not-empty", Key="k", Body=b"read")
-        equal(guest.get_object("not-empty", "k").data, b"read", "what the role allows")
-        refused(
+        assert_equal(federated.get_object("not-empty", "k").data, b"read", "read allowed by the role")
+        assert_error(
             "AccessDenied",
             server.client(**assume(server, provider.token())).put_object,
             Bucket="not-empty",
@@ -82,39 +90,43 @@ def test_all_guests_may_have_one_role():
         )
 
 
-def test_each_provider_speaks_for_its_own_guests():
-    with hosts(staff={"ROLE_POLICY": "readonly"}) as (server, provider):
+def test_providers_are_isolated_from_each_other():
+    with oidc_server(staff={"ROLE_POLICY": "readonly"}) as (server, provider):
         staff, bucket = provider.staff, server.bucket()
         ann = server.client(**assume(server, provider.token()))
-        hers = {"Bucket": bucket, "Key": "k", "Body": b"x"}
-        ann.put_object(**hers)
+        params = {"Bucket": bucket, "Key": "k", "Body": b"x"}
+        ann.put_object(**params)
         for role in (ROLE["RoleArn"], "arn:minio:iam:::role/staff"):
             other = server.client(**assume(server, staff.token(), role=role))
-            refused("AccessDenied", other.put_object, **hers)
-            equal(other.get_object(Bucket=bucket, Key="k")["Body"].read(), b"x", f"what {role} allows")
-        refused("InvalidIdentityToken", ask, server, provider.token(), role="arn:minio:iam:::role/staff")
-        # Clients bring the names that another server gave its roles.
+            assert_error("AccessDenied", other.put_object, **params)
+            assert_equal(other.get_object(Bucket=bucket, Key="k")["Body"].read(), b"x", f"read allowed by {role}")
+        assert_error(
+            "InvalidIdentityToken", request_web_identity, server, provider.token(), role="arn:minio:iam:::role/staff"
+        )
+        # Clients may still use role ARNs that another server generated.
         assume(server, staff.token(), role="arn:minio:iam:::role/Ko6cYK2b5uqLh7VfhsBlUGwbTuk")
-        refused("InvalidIdentityToken", ask, server, staff.token(signer=provider.keys["first"]))
-        # One that is away takes no other with it.
+        assert_error("InvalidIdentityToken", request_web_identity, server, staff.token(signer=provider.keys["first"]))
+        # An offline provider does not affect the others.
         provider.shutdown()
         provider.server_close()
         assume(server, staff.token())
 
 
-def test_a_provider_is_asked_for_what_its_tokens_do_not_say():
-    with hosts(CLAIM_USERINFO="on") as (server, provider):
+def test_claims_are_fetched_from_the_userinfo_endpoint():
+    with oidc_server(CLAIM_USERINFO="on") as (server, provider):
         token = provider.token(policy="none")
-        refused("InvalidParameterValue", ask, server, token)
+        assert_error("InvalidParameterValue", request_web_identity, server, token)
         for subject, status in [("ann", 200), ("eve", 400)]:
-            told = by(server, "WebIdentity", WebIdentityToken=token, WebIdentityAccessToken=f"access of {subject}")
-            equal(told[0], status, f"{subject}: {told[1]}")
-        _, made = by(server, "WebIdentity", WebIdentityToken=token, WebIdentityAccessToken="access of ann")
-        server.client(**session(made)).create_bucket(Bucket="made-by-a-guest")
+            result = unsigned_sts(
+                server, "WebIdentity", WebIdentityToken=token, WebIdentityAccessToken=f"access of {subject}"
+            )
+            assert_equal(result[0], status, f"{subject}: {result[1]}")
+        _, fields = unsigned_sts(server, "WebIdentity", WebIdentityToken=token, WebIdentityAccessToken="access of ann")
+        server.client(**to_session(fields)).create_bucket(Bucket="made-by-a-guest")
 
 
-class StrangeProvider:
-    """An OpenID provider that others wrote, to which people sign in with a browser."""
+class ThirdPartyProvider:
+    """A third-party OIDC provider with a browser login flow."""
 
     def __init__(self):
         self.port, self.pool = free_port(), urllib3.PoolManager(retries=False)
@@ -126,23 +138,23 @@ class StrangeProvider:
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
-        soon("the provider answers", self.answers)
+        wait_until("the provider responds", self.responds)
         return self
 
     def __exit__(self, *_):
         self.process.terminate()
         self.process.wait(30)
 
-    def answers(self):
+    def responds(self):
         try:
             return self.pool.request("GET", f"{self.issuer}/jwks").status == 200
         except urllib3.exceptions.HTTPError:
             return False
 
     def sign_in(self, name, client="sarsen", **claims):
-        """What a web site gets for somebody who signs in there."""
+        """Runs the authorization code flow and returns the tokens."""
         self.pool.request("PUT", f"{self.issuer}/users/{name}", json=claims)
-        asked = {
+        params = {
             "client_id": client,
             "redirect_uri": "http://127.0.0.1/back",
             "response_type": "code",
@@ -150,7 +162,7 @@ class StrangeProvider:
         }
         sent = self.pool.request(
             "POST",
-            f"{self.issuer}/oauth2/authorize?{urllib.parse.urlencode(asked)}",
+            f"{self.issuer}/oauth2/authorize?{urllib.parse.urlencode(params)}",
             fields={"sub": name},
             encode_multipart=False,
             redirect=False,
@@ -159,62 +171,64 @@ class StrangeProvider:
         form = {
             "grant_type": "authorization_code",
             "code": code,
-            "redirect_uri": asked["redirect_uri"],
+            "redirect_uri": params["redirect_uri"],
             "client_id": client,
             "client_secret": "any",
         }
         return self.pool.request("POST", f"{self.issuer}/oauth2/token", fields=form, encode_multipart=False).json()
 
 
-def test_people_sign_in_with_a_provider_that_others_wrote():
-    provider = StrangeProvider()
+def test_login_works_with_a_third_party_provider():
+    provider = ThirdPartyProvider()
     settings = {"CONFIG_URL": f"{provider.issuer}/.well-known/openid-configuration", "CLIENT_ID": "sarsen"}
-    asked = {
+    params = {
         f"{name}_ASKED": value for name, value in {**settings, "CLIENT_ID": "another", "CLAIM_USERINFO": "on"}.items()
     }
-    variables = {f"MINIO_IDENTITY_OPENID_{name}": value for name, value in {**settings, **asked}.items()}
+    variables = {f"MINIO_IDENTITY_OPENID_{name}": value for name, value in {**settings, **params}.items()}
     with provider, Server(drives=1, variables=variables) as server:
 
-        def got(tokens, **more):
-            status, made = by(server, "WebIdentity", WebIdentityToken=tokens["id_token"], **more)
-            return session(made) if status == 200 else made["Code"]
+        def login(tokens, **kwargs):
+            status, fields = unsigned_sts(server, "WebIdentity", WebIdentityToken=tokens["id_token"], **kwargs)
+            return to_session(fields) if status == 200 else fields["Code"]
 
         ann = provider.sign_in("ann", policy=["readwrite"])
-        server.client(**got(ann)).create_bucket(Bucket="made-by-ann")
+        server.client(**login(ann)).create_bucket(Bucket="made-by-ann")
         bob = provider.sign_in("bob", client="another", policy=["readwrite"])
-        server.client(**got(bob, WebIdentityAccessToken=bob["access_token"])).create_bucket(Bucket="made-by-bob")
+        server.client(**login(bob, WebIdentityAccessToken=bob["access_token"])).create_bucket(Bucket="made-by-bob")
         for access in (ann["access_token"], "forged"):
-            equal(got(bob, WebIdentityAccessToken=access), "InvalidIdentityToken", "by what is said of another")
-        equal(
-            got(provider.sign_in("eve", client="a-third", policy=["readwrite"])),
+            assert_equal(
+                login(bob, WebIdentityAccessToken=access), "InvalidIdentityToken", "foreign or forged access token"
+            )
+        assert_equal(
+            login(provider.sign_in("eve", client="a-third", policy=["readwrite"])),
             "InvalidIdentityToken",
             "a token for another site",
         )
-        equal(got(provider.sign_in("carl")), "AccessDenied", "somebody without a policy")
-        # It begins anew with other keys, and says nothing of it.
+        assert_equal(login(provider.sign_in("carl")), "AccessDenied", "user without a policy")
+        # The provider restarts with new signing keys.
         provider.__exit__()
         with provider:
             ann = provider.sign_in("ann", policy=["readwrite"])
-            soon("the new key counts", lambda: got(ann) != "InvalidIdentityToken")
+            wait_until("the new key is accepted", lambda: login(ann) != "InvalidIdentityToken")
 
 
-def test_programs_with_a_grant_are_guests_too():
-    with hosts() as (server, provider):
+def test_client_grants_issue_sessions():
+    with oidc_server() as (server, provider):
         tokens = ClientGrantsProvider(
             jwt_provider_func=lambda: {"access_token": provider.token(), "expires_in": "900"},
             sts_endpoint=server.endpoint,
         )
         Minio(endpoint=server.address, credentials=tokens, secure=False, region=REGION).make_bucket("made-by-a-program")
-        status, made = by(server, "ClientGrants", Token=provider.token(sub="nightly"))
-        equal((status, made["SubjectFromClientGrantsToken"]), (200, "nightly"), "whose it is")
-        equal(
-            by(server, "ClientGrants", Token=provider.token(signer=RSA.generate(2048)))[1]["Code"],
+        status, fields = unsigned_sts(server, "ClientGrants", Token=provider.token(sub="nightly"))
+        assert_equal((status, fields["SubjectFromClientGrantsToken"]), (200, "nightly"), "subject")
+        assert_equal(
+            unsigned_sts(server, "ClientGrants", Token=provider.token(signer=RSA.generate(2048)))[1]["Code"],
             "InvalidIdentityToken",
             "a forged one",
         )
 
 
-def test_a_service_of_ones_own_says_whose_tokens_are():
+def test_identity_plugin_authenticates_custom_tokens():
     plugin = ThreadingHTTPServer(("127.0.0.1", free_port()), Plugin)
     threading.Thread(target=plugin.serve_forever, daemon=True).start()
     settings = {
@@ -227,71 +241,73 @@ def test_a_service_of_ones_own_says_whose_tokens_are():
         drives=1, variables={f"MINIO_IDENTITY_PLUGIN_{name}": value for name, value in settings.items()}
     ) as server:
         good = {"Token": "a&b=c", "RoleArn": "arn:minio:iam:::role/idmp-gate", "DurationSeconds": 86400}
-        status, made = by(server, "CustomToken", **good)
-        equal((status, made["AssumedUser"]), (200, "custom:alice"), "whose it is")
-        equal(0 < left(made["Expiration"]) <= 1200, True, f"until {made['Expiration']}")
-        alice = server.client(**session(made))
+        status, fields = unsigned_sts(server, "CustomToken", **good)
+        assert_equal((status, fields["AssumedUser"]), (200, "custom:alice"), "parent user")
+        assert_equal(0 < seconds_until(fields["Expiration"]) <= 1200, True, f"until {fields['Expiration']}")
+        alice = server.client(**to_session(fields))
         alice.create_bucket(Bucket="made-by-alice")
         for code, other in [
             ("AccessDenied", {"Token": "a"}),
             ("InvalidParameterValue", {"RoleArn": "arn:minio:iam:::role/idmp-other"}),
         ]:
-            equal(by(server, "CustomToken", **{**good, **other})[1]["Code"], code, f"{other}")
+            assert_equal(unsigned_sts(server, "CustomToken", **{**good, **other})[1]["Code"], code, f"{other}")
         client(server)("idp", "openid", "accesskey", "sts-revoke", "mycluster1", "--self")
         alice.list_buckets()
         client(server)("idp", "openid", "accesskey", "sts-revoke", "mycluster1", "alice")
-        refused("InvalidTokenId", alice.list_buckets)
+        assert_error("InvalidTokenId", alice.list_buckets)
         plugin.shutdown()
         plugin.server_close()
-        equal(by(server, "CustomToken", **good)[1]["Code"], "ServiceUnavailable", "nobody who knows it")
-        equal("a&b=c" in server.log.read_text(), False, "a token in the log")
-        equal(by(server, "Certificate")[1]["Code"], "NotImplemented", "certificates that nobody is asked for")
+        assert_equal(unsigned_sts(server, "CustomToken", **good)[1]["Code"], "ServiceUnavailable", "plugin offline")
+        assert_equal("a&b=c" in server.log.read_text(), False, "a token in the log")
+        assert_equal(unsigned_sts(server, "Certificate")[1]["Code"], "NotImplemented", "certificate login disabled")
 
 
-def left(end):
-    """The seconds until a time."""
+def seconds_until(end):
+    """Returns the seconds until an ISO 8601 time."""
     return datetime.datetime.fromisoformat(end).timestamp() - time.time()
 
 
-def test_a_client_certificate_is_good_for_the_policy_of_its_name():
+def test_client_certificate_grants_the_policy_of_its_common_name():
     server = TlsServer(drives=1, variables={"MINIO_IDENTITY_TLS_ENABLE": "on"})
     home, certificates = server.home / "authority", server.home / "certs"
-    authority = certify(home)
+    ca_file = create_ca(home)
     (certificates / "CAs").mkdir(parents=True)
     for source, target in [("ca.crt", "CAs/ca.crt"), ("own.crt", "public.crt"), ("own.key", "private.key")]:
         shutil.copy(home / source, certificates / target)
     server.flags = ["--certs-dir", str(certificates)]
 
-    def holder(name):
-        """Minio-py with a certificate for a year, of which a day is left."""
-        how = {"ca_certs": str(authority), "duration_seconds": 31_536_000, **vouch(home, name)}
-        credentials = CertificateIdentityProvider(sts_endpoint=f"https://{server.address}", **how)
-        trusting = urllib3.PoolManager(ca_certs=str(authority), retries=False)
-        return credentials, Minio(endpoint=server.address, credentials=credentials, http_client=trusting, region=REGION)
+    def certificate_client(name):
+        """Returns a minio-py client that requests a one-year session with a one-day certificate."""
+        options = {"ca_certs": str(ca_file), "duration_seconds": 31_536_000, **issue_certificate(home, name)}
+        credentials = CertificateIdentityProvider(sts_endpoint=f"https://{server.address}", **options)
+        http_client = urllib3.PoolManager(ca_certs=str(ca_file), retries=False)
+        return credentials, Minio(
+            endpoint=server.address, credentials=credentials, http_client=http_client, region=REGION
+        )
 
     with server:
-        credentials, writer = holder("readwrite")
+        credentials, writer = certificate_client("readwrite")
         writer.make_bucket("made-by-a-certificate")
         end = credentials.retrieve().expiration.replace(tzinfo=datetime.UTC)
-        equal(0 < end.timestamp() - time.time() <= 86400, True, f"until {end}")
+        assert_equal(0 < end.timestamp() - time.time() <= 86400, True, f"until {end}")
         for name in ("readonly", "no-policy"):
             try:
-                holder(name)[1].make_bucket("not-made")
+                certificate_client(name)[1].make_bucket("not-made")
                 raise AssertionError(f"{name} makes buckets")
             except S3Error as error:
-                equal(error.code, "AccessDenied", name)
-        equal(by(server, "Certificate")[1]["Code"], "AccessDenied", "without one")
-        # Whoever is certified by others does not even get to ask.
-        certify(server.home / "others")
-        other = vouch(server.home / "others", "consoleAdmin")
-        stranger = urllib3.PoolManager(ca_certs=str(authority), retries=False, **other)
+                assert_equal(error.code, "AccessDenied", name)
+        assert_equal(unsigned_sts(server, "Certificate")[1]["Code"], "AccessDenied", "without one")
+        # A certificate from another CA fails the TLS handshake.
+        create_ca(server.home / "others")
+        other = issue_certificate(server.home / "others", "consoleAdmin")
+        untrusted = urllib3.PoolManager(ca_certs=str(ca_file), retries=False, **other)
         try:
-            answer = stranger.request(
+            response = untrusted.request(
                 "POST", f"https://{server.address}/?Action=AssumeRoleWithCertificate&Version=2011-06-15"
             )
-            raise AssertionError(f"a stranger hears {answer.status}: {answer.data}")
+            raise AssertionError(f"an untrusted certificate got {response.status}: {response.data}")
         except (urllib3.exceptions.HTTPError, OSError) as error:
-            equal(
+            assert_equal(
                 "certificate" in str(error).lower() or "ssl" in str(error).lower() or "reset" in str(error).lower(),
                 True,
                 f"{error}",

@@ -1,21 +1,21 @@
-"""The admin API through minio-py's admin client, and what users may do then, through boto3."""
+"""User and policy administration through minio-py, verified with boto3."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
 
 from Crypto.Cipher import AES
 
-from harness import SECRET, USER, Server, equal, refused
-from harness.encryption import found_nowhere, load_census, opened
-from harness.iam import admin, declined, key_of, new_policy, new_user, policy, statement
+from harness import SECRET, USER, Server, assert_equal, assert_error
+from harness.encryption import assert_not_on_disk, load_census, open_drives
+from harness.iam import admin, assert_admin_error, new_policy, new_service_account, new_user, policy, statement
 from harness.scenarios import iam as scenarios
 
-# Entries of the ledger between two snapshots.
+# The number of Raft entries between snapshots.
 SNAPSHOT_EVERY = 1000
 
 
-def test_what_is_no_user_or_policy_is_refused(server):
-    root, sound = admin(server), policy(statement("Allow", ["s3:*"], "*"))
+def test_invalid_users_and_policies_are_rejected(server):
+    root, valid = admin(server), policy(statement("Allow", ["s3:*"], "*"))
     for name, secret, code in [
         ("ab", SECRET, "XMinioAdminInvalidAccessKey"),
         ("a b c", SECRET, "XMinioAdminInvalidAccessKey"),
@@ -24,56 +24,58 @@ def test_what_is_no_user_or_policy_is_refused(server):
         ("long", "1" * 257, "XMinioAdminInvalidSecretKey"),
         (USER, SECRET, "XMinioInvalidIAMCredentials"),
     ]:
-        declined(code, root.user_add, name, secret)
+        assert_admin_error(code, root.user_add, name, secret)
     for call in (root.user_info, root.user_remove, root.user_enable, root.user_disable):
-        declined("XMinioAdminNoSuchUser", call, "nobody")
+        assert_admin_error("XMinioAdminNoSuchUser", call, "nobody")
     for call in (root.user_remove, root.user_disable):
-        declined("XMinioIAMActionNotAllowed", call, USER)
-    declined("XMinioAdminNoSuchUser", root.policy_set, "readonly", user="nobody")
+        assert_admin_error("XMinioIAMActionNotAllowed", call, USER)
+    assert_admin_error("XMinioAdminNoSuchUser", root.policy_set, "readonly", user="nobody")
     name, _ = new_user(server)
-    declined("XMinioAdminNoSuchPolicy", root.policy_set, "readonly,none", user=name)
-    declined("XMinioAdminNoSuchPolicy", root.attach_policy, ["none"], user=name)
-    declined("XMinioAdminNoSuchPolicy", root.policy_info, "none")
-    declined("XMinioAdminNoSuchPolicy", root.policy_remove, "none")
-    declined("XMinioIAMActionNotAllowed", root.policy_remove, "readonly")
-    declined("XMinioAdminInvalidArgument", root.policy_add, "a,b", policy=sound)
+    assert_admin_error("XMinioAdminNoSuchPolicy", root.policy_set, "readonly,none", user=name)
+    assert_admin_error("XMinioAdminNoSuchPolicy", root.attach_policy, ["none"], user=name)
+    assert_admin_error("XMinioAdminNoSuchPolicy", root.policy_info, "none")
+    assert_admin_error("XMinioAdminNoSuchPolicy", root.policy_remove, "none")
+    assert_admin_error("XMinioIAMActionNotAllowed", root.policy_remove, "readonly")
+    assert_admin_error("XMinioAdminInvalidArgument", root.policy_add, "a,b", policy=valid)
     for wrong in [
         {},
         policy(),
         policy({"Effect": "Allow", "Action": ["s3:*"]}),
         policy(statement("Allow", ["s3:Fly"], "*")),
     ]:
-        declined("XMinioMalformedIAMPolicy", root.policy_add, "wrong", policy=wrong)
-    declined("PolicyTooLarge", root.policy_add, "large", policy=policy(*[statement("Allow", ["s3:*"], "*")] * 300))
-    equal("policyName" in json.loads(root.user_info(name)), False, "a user without policies")
-    equal({"wrong", "large", "a,b"} & set(json.loads(root.policy_list())), set(), "policies that were refused")
+        assert_admin_error("XMinioMalformedIAMPolicy", root.policy_add, "wrong", policy=wrong)
+    assert_admin_error(
+        "PolicyTooLarge", root.policy_add, "large", policy=policy(*[statement("Allow", ["s3:*"], "*")] * 300)
+    )
+    assert_equal("policyName" in json.loads(root.user_info(name)), False, "a user without policies")
+    assert_equal({"wrong", "large", "a,b"} & set(json.loads(root.policy_list())), set(), "policies that were refused")
 
 
-def test_a_user_does_what_policies_allow_until_they_do_not(server):
-    scenarios.a_user_does_what_policies_allow_until_they_do_not(server)
+def test_user_access_follows_policy_and_status(server):
+    scenarios.user_access_follows_policy_and_status(server)
 
 
-def test_the_policies_of_a_manual_do_what_it_says(server):
-    scenarios.the_policies_of_a_manual_do_what_it_says(server)
+def test_minio_example_policies_work_as_documented(server):
+    scenarios.minio_example_policies_work_as_documented(server)
 
 
-def test_a_bucket_lets_users_in_and_keeps_them_out(server):
-    scenarios.a_bucket_lets_users_in_and_keeps_them_out(server)
+def test_bucket_policy_allows_and_denies_users(server):
+    scenarios.bucket_policy_allows_and_denies_users(server)
 
 
-def test_policies_in_use_stay_and_new_words_count_at_once(server):
-    scenarios.policies_in_use_stay_and_new_words_count_at_once(server)
+def test_attached_policy_can_be_updated_but_not_removed(server):
+    scenarios.attached_policy_can_be_updated_but_not_removed(server)
 
 
-def test_groups_have_members_and_an_end(server):
-    scenarios.groups_have_members_and_an_end(server)
+def test_group_grants_access_until_member_is_removed(server):
+    scenarios.group_grants_access_until_member_is_removed(server)
 
 
-def test_nobody_administrates_without_a_permit(server):
+def test_admin_routes_require_permission(server):
     root = admin(server)
     name, _ = new_user(server, "readwrite")
     victim, _ = new_user(server, "readwrite")
-    key, _ = key_of(admin(server, victim, SECRET))
+    key, _ = new_service_account(admin(server, victim, SECRET))
     routes = [
         ("POST", "update-service-account", f"accessKey={key}"),
         ("DELETE", "delete-service-account", f"accessKey={key}"),
@@ -140,48 +142,50 @@ def test_nobody_administrates_without_a_permit(server):
     for method, path, query in routes:
         path = f"/minio/admin/v3/{path}"
         payload = b"{}" if method in ("PUT", "POST") else b""
-        answers = {
-            "nobody": server.plain(method, f"{path}?{query}", payload),
-            "a user": server.signed(method, path, payload, query=query, user=name, secret=SECRET),
+        responses = {
+            "nobody": server.raw_request(method, f"{path}?{query}", payload),
+            "a user": server.signed_request(method, path, payload, query=query, user=name, secret=SECRET),
         }
-        for who, (status, _, text) in answers.items():
-            equal((status, json.loads(text)["Code"]), (403, "AccessDenied"), f"{who}: {method} {path}")
-    equal(json.loads(root.user_info(victim))["status"], "enabled", "the victim")
-    # What is one's own is open, until it is denied.
+        for caller, (status, _, text) in responses.items():
+            assert_equal((status, json.loads(text)["Code"]), (403, "AccessDenied"), f"{caller}: {method} {path}")
+    assert_equal(json.loads(root.user_info(victim))["status"], "enabled", "the victim")
+    # Self-service calls are allowed unless explicitly denied.
     own = admin(server, name, SECRET)
-    equal(json.loads(own.user_info(name))["policyName"], "readwrite", "one's own policies")
+    assert_equal(json.loads(own.user_info(name))["policyName"], "readwrite", "one's own policies")
     own.user_add(name, "a-secret-of-my-own")
     own = admin(server, name, "a-secret-of-my-own")
-    declined("AccessDenied", own.user_list)
+    assert_admin_error("AccessDenied", own.user_list)
     root.attach_policy([new_policy(server, {"Effect": "Deny", "Action": ["admin:*"]})], user=name)
-    declined("AccessDenied", own.user_info, name)
-    # Whoever has the one right has that alone, and an administrator cannot lock themselves out.
+    assert_admin_error("AccessDenied", own.user_info, name)
+    # A single action grants nothing else, and administrators cannot remove themselves.
     lister, _ = new_user(server, new_policy(server, {"Effect": "Allow", "Action": ["admin:ListUsers"]}))
     lister = admin(server, lister, SECRET)
-    equal(victim in json.loads(lister.user_list()), True, "the list for one who may")
-    declined("AccessDenied", lister.user_remove, victim)
-    chief, _ = new_user(server, "consoleAdmin")
-    chief_admin = admin(server, chief, SECRET)
-    chief_admin.user_remove(victim)
-    declined("XMinioIAMActionNotAllowed", chief_admin.user_remove, chief)
+    assert_equal(victim in json.loads(lister.user_list()), True, "list with ListUsers")
+    assert_admin_error("AccessDenied", lister.user_remove, victim)
+    admin_user, _ = new_user(server, "consoleAdmin")
+    admin_client = admin(server, admin_user, SECRET)
+    admin_client.user_remove(victim)
+    assert_admin_error("XMinioIAMActionNotAllowed", admin_client.user_remove, admin_user)
 
 
-def test_bodies_of_the_admin_api_are_signed_bounded_and_sealed(server):
-    def said(payload, **how):
-        status, _, text = server.signed("PUT", "/minio/admin/v3/add-user", payload, query="accessKey=somebody", **how)
+def test_admin_bodies_must_be_signed_bounded_and_encrypted(server):
+    def send(payload, **kwargs):
+        status, _, text = server.signed_request(
+            "PUT", "/minio/admin/v3/add-user", payload, query="accessKey=somebody", **kwargs
+        )
         return status, json.loads(text)["Code"]
 
-    equal(said(b'{"secretKey": "not-sealed-at-all"}'), (400, "XMinioAdminConfigBadJSON"), "in clear")
-    equal(said(b"x" * 300_000), (400, "XMinioAdminConfigTooLarge"), "long")
-    equal(said(b"x", content="UNSIGNED-PAYLOAD"), (400, "InvalidRequest"), "not signed")
-    equal(said(b"x", content="0" * 64), (400, "XAmzContentSHA256Mismatch"), "another one than was signed")
-    declined("XMinioAdminNoSuchUser", admin(server).user_info, "somebody")
+    assert_equal(send(b'{"secretKey": "not-sealed-at-all"}'), (400, "XMinioAdminConfigBadJSON"), "in clear")
+    assert_equal(send(b"x" * 300_000), (400, "XMinioAdminConfigTooLarge"), "long")
+    assert_equal(send(b"x", content="UNSIGNED-PAYLOAD"), (400, "InvalidRequest"), "not signed")
+    assert_equal(send(b"x", content="0" * 64), (400, "XAmzContentSHA256Mismatch"), "another one than was signed")
+    assert_admin_error("XMinioAdminNoSuchUser", admin(server).user_info, "somebody")
 
 
 def snapshot(server):
-    """That of the ledger, from the runs of a server that is stopped, opened as src/ledger/seal.rs says."""
+    """Reads and decrypts the Raft snapshot of a stopped server, as src/ledger/seal.rs specifies."""
     census, name = load_census(), b"raft/snapshot"
-    entry = opened(census, server)[0].table.get(bytes(8) + b"\x09" + name)
+    entry = open_drives(census, server)[0].table.get(bytes(8) + b"\x09" + name)
     assert entry, "no snapshot was written"
     record, key = (
         entry[1:],
@@ -194,7 +198,7 @@ def snapshot(server):
     )
 
 
-def test_users_outlive_a_restart_and_their_secrets_are_nowhere_in_clear():
+def test_users_survive_a_restart_and_secrets_are_encrypted_at_rest():
     with Server(drives=1) as server:
         name, user = new_user(server, "readwrite", secret="canary-of-a-secret")
         admin(server).config_set(
@@ -204,14 +208,15 @@ def test_users_outlive_a_restart_and_their_secrets_are_nowhere_in_clear():
         server.kill()
         server.start()
         user.put_object(Bucket=bucket, Key="k", Body=b"x")
-        equal(json.loads(admin(server).user_info(name))["policyName"], "readwrite", "the policies")
-        found_nowhere(server, b"canary-of-a-secret")
+        assert_equal(json.loads(admin(server).user_info(name))["policyName"], "readwrite", "the policies")
+        assert_not_on_disk(server, b"canary-of-a-secret")
         with ThreadPoolExecutor(8) as pool:
             queries = [f"accessKey={name}&status=enabled"] * (SNAPSHOT_EVERY + 100)
-            equal(
+            assert_equal(
                 set(
                     pool.map(
-                        lambda query: server.signed("PUT", "/minio/admin/v3/set-user-status", query=query)[0], queries
+                        lambda query: server.signed_request("PUT", "/minio/admin/v3/set-user-status", query=query)[0],
+                        queries,
                     )
                 ),
                 {200},
@@ -219,48 +224,48 @@ def test_users_outlive_a_restart_and_their_secrets_are_nowhere_in_clear():
             )
         server.stop()
         state = snapshot(server)
-        equal([canary for canary in canaries if canary not in state], [], "secrets that the snapshot lacks")
-        found_nowhere(server, *canaries)
+        assert_equal([canary for canary in canaries if canary not in state], [], "secrets that the snapshot lacks")
+        assert_not_on_disk(server, *canaries)
 
 
-def test_a_program_does_what_its_owner_may_or_less(server):
-    scenarios.a_program_does_what_its_owner_may_or_less(server)
+def test_service_account_is_limited_by_parent_policy(server):
+    scenarios.service_account_is_limited_by_parent_policy(server)
 
 
-def test_keys_of_root_outlive_another_root():
-    """With a new root credential, keys that root made go on, and the old one is dead."""
+def test_root_service_accounts_survive_root_rotation():
+    """The old root credential itself stops working."""
     with Server(drives=1) as server:
-        whole, narrow = (
-            key_of(admin(server)),
-            key_of(admin(server), policy=policy(statement("Allow", ["s3:ListAllMyBuckets"], "*"))),
+        full_access, narrow = (
+            new_service_account(admin(server)),
+            new_service_account(admin(server), policy=policy(statement("Allow", ["s3:ListAllMyBuckets"], "*"))),
         )
         server.stop()
         server.variables = {"SARSEN_ROOT_USER": "another-root", "SARSEN_ROOT_PASSWORD": "another-root-secret"}
         server.start()
-        refused("InvalidAccessKeyId", server.client().list_buckets)
-        program = server.client(user=whole[0], secret=whole[1])
-        program.create_bucket(Bucket="made-by-a-program")
-        program = server.client(user=narrow[0], secret=narrow[1])
-        equal(len(program.list_buckets()["Buckets"]), 1, "buckets")
-        refused("AccessDenied", program.delete_bucket, Bucket="made-by-a-program")
-        told = json.loads(admin(server, "another-root", "another-root-secret").get_service_account(whole[0]))
-        equal(told["parentUser"], "another-root", "whose the key is")
+        assert_error("InvalidAccessKeyId", server.client().list_buckets)
+        service_account = server.client(user=full_access[0], secret=full_access[1])
+        service_account.create_bucket(Bucket="made-by-a-program")
+        service_account = server.client(user=narrow[0], secret=narrow[1])
+        assert_equal(len(service_account.list_buckets()["Buckets"]), 1, "buckets")
+        assert_error("AccessDenied", service_account.delete_bucket, Bucket="made-by-a-program")
+        result = json.loads(admin(server, "another-root", "another-root-secret").get_service_account(full_access[0]))
+        assert_equal(result["parentUser"], "another-root", "parent user")
 
 
-def test_what_is_denied_is_not_had_by_the_name_of_its_null_version(server):
-    at = {"Bucket": server.bucket(), "Key": "k"}
-    server.client().put_object(Body=b"x", **at)
+def test_deny_cannot_be_bypassed_through_the_null_version(server):
+    params = {"Bucket": server.bucket(), "Key": "k"}
+    server.client().put_object(Body=b"x", **params)
     _, s3 = new_user(
         server, "readwrite", new_policy(server, statement("Deny", ["s3:GetObject", "s3:DeleteObject"], "*"))
     )
-    refused("AccessDenied", s3.get_object, VersionId="null", **at)
-    refused("AccessDenied", s3.delete_object, VersionId="null", **at)
-    told = s3.delete_objects(Bucket=at["Bucket"], Delete={"Objects": [{"Key": "k", "VersionId": "null"}]})
-    equal([error["Code"] for error in told["Errors"]], ["AccessDenied"], "among many")
+    assert_error("AccessDenied", s3.get_object, VersionId="null", **params)
+    assert_error("AccessDenied", s3.delete_object, VersionId="null", **params)
+    result = s3.delete_objects(Bucket=params["Bucket"], Delete={"Objects": [{"Key": "k", "VersionId": "null"}]})
+    assert_equal([error["Code"] for error in result["Errors"]], ["AccessDenied"], "DeleteObjects")
 
 
-def test_a_group_without_members_is_removed_as_go_programs_ask(server):
+def test_empty_group_is_removed_with_null_members(server):
     for members, removes in (([], False), (None, True)):
         document = json.dumps({"group": "of-go", "members": members, "isRemove": removes}).encode()
-        equal(server.signed("PUT", "/minio/admin/v3/update-group-members", document)[0], 200, members)
-    declined("XMinioAdminNoSuchGroup", admin(server).group_info, "of-go")
+        assert_equal(server.signed_request("PUT", "/minio/admin/v3/update-group-members", document)[0], 200, members)
+    assert_admin_error("XMinioAdminNoSuchGroup", admin(server).group_info, "of-go")

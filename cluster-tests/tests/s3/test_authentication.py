@@ -1,4 +1,4 @@
-"""Who may: signatures, clocks, and presigned URLs."""
+"""Authentication: signatures, clock skew and presigned URLs."""
 
 import json
 import re
@@ -8,32 +8,34 @@ from datetime import timedelta
 import pytest
 from urllib3 import encode_multipart_formdata
 
-from harness import REGION, USER, Server, body, equal, refused, sign
+from harness import REGION, USER, Server, assert_equal, assert_error, body, sign
 
 pytestmark = pytest.mark.smoke
 
 
-def code(answer):
-    status, _, text = answer
+def status_and_code(response):
+    status, _, text = response
     _, _, rest = text.partition(b"<Code>")
     return status, rest.partition(b"</Code>")[0].decode()
 
 
-def test_strangers_and_wrong_secrets_are_refused(server):
+def test_unknown_users_and_wrong_secrets_are_rejected(server):
     bucket = server.bucket()
-    refused("SignatureDoesNotMatch", server.client(secret="wrong").list_objects_v2, Bucket=bucket)
-    refused("SignatureDoesNotMatch", server.client(secret="wrong").put_object, Bucket=bucket, Key="k", Body=b"x")
-    refused("InvalidAccessKeyId", server.client(user="nobody").list_objects_v2, Bucket=bucket)
+    assert_error("SignatureDoesNotMatch", server.client(secret="wrong").list_objects_v2, Bucket=bucket)
+    assert_error("SignatureDoesNotMatch", server.client(secret="wrong").put_object, Bucket=bucket, Key="k", Body=b"x")
+    assert_error("InvalidAccessKeyId", server.client(user="nobody").list_objects_v2, Bucket=bucket)
     for method, path in (("GET", "/"), ("GET", f"/{bucket}"), ("PUT", f"/{bucket}/k"), ("DELETE", f"/{bucket}/k")):
-        equal(code(server.plain(method, path)), (403, "AccessDenied"), f"anonymous {method} {path}")
-    equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "nothing was written")
+        assert_equal(
+            status_and_code(server.raw_request(method, path)), (403, "AccessDenied"), f"anonymous {method} {path}"
+        )
+    assert_equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "nothing was written")
 
 
-def test_nobody_may_do_anything(server):
+def test_anonymous_requests_are_denied_by_default(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_object(Bucket=bucket, Key="k", Body=b"stays")
-    of_bucket = [
+    bucket_routes = [
         ("GET", ""),
         ("HEAD", ""),
         ("PUT", ""),
@@ -51,7 +53,7 @@ def test_nobody_may_do_anything(server):
         ("PUT", "policy="),
         ("GET", "analytics="),
     ]
-    of_key = [
+    object_routes = [
         ("GET", ""),
         ("HEAD", ""),
         ("PUT", ""),
@@ -70,30 +72,42 @@ def test_nobody_may_do_anything(server):
         ("DELETE", "versionId=null"),
     ]
     routes = [("GET", "/"), ("POST", "/"), ("PUT", "/new-bucket"), ("GET", "/not-there"), ("GET", "/not-there/k")]
-    routes += [(method, f"/{bucket}?{query}") for method, query in of_bucket] + [
-        (method, f"/{bucket}/k?{query}") for method, query in of_key
+    routes += [(method, f"/{bucket}?{query}") for method, query in bucket_routes] + [
+        (method, f"/{bucket}/k?{query}") for method, query in object_routes
     ]
     for method, target in routes:
-        status, said = code(server.plain(method, target, b"" if method in ("PUT", "POST") else None))
-        equal((status, said), (403, "" if method == "HEAD" else "AccessDenied"), f"{method} {target}")
-    status, said = code(server.plain("PUT", f"/{bucket}/copy", b"", {"x-amz-copy-source": f"{bucket}/k"}))
-    equal((status, said), (403, "AccessDenied"), "a copy")
+        status, error_code = status_and_code(
+            server.raw_request(method, target, b"" if method in ("PUT", "POST") else None)
+        )
+        assert_equal((status, error_code), (403, "" if method == "HEAD" else "AccessDenied"), f"{method} {target}")
+    status, error_code = status_and_code(
+        server.raw_request("PUT", f"/{bucket}/copy", b"", {"x-amz-copy-source": f"{bucket}/k"})
+    )
+    assert_equal((status, error_code), (403, "AccessDenied"), "a copy")
     form, kind = encode_multipart_formdata({"key": "form", "file": ("name", b"x")})
-    equal(code(server.plain("POST", f"/{bucket}", form, {"content-type": kind})), (403, "AccessDenied"), "a form")
-    equal(code(server.plain("POST", f"/{bucket}", b"")), (412, "PreconditionFailed"), "what is no form")
-    equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["k"], "nothing was changed")
-    equal("Status" in s3.get_bucket_versioning(Bucket=bucket), False, "nothing was switched")
+    assert_equal(
+        status_and_code(server.raw_request("POST", f"/{bucket}", form, {"content-type": kind})),
+        (403, "AccessDenied"),
+        "a form",
+    )
+    assert_equal(
+        status_and_code(server.raw_request("POST", f"/{bucket}", b"")),
+        (412, "PreconditionFailed"),
+        "POST without a form",
+    )
+    assert_equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["k"], "nothing was changed")
+    assert_equal("Status" in s3.get_bucket_versioning(Bucket=bucket), False, "nothing was switched")
 
 
 def test_malformed_credentials_get_exact_codes():
     with Server(variables={"SARSEN_REGION": REGION}) as server:
         path = f"/{server.bucket()}"
 
-        def said(change=lambda headers: headers, **how):
-            status, _, text = server.plain(
-                "GET", path, None, change(sign("GET", server.address, path, "", {}, b"", **how))
+        def send(change=lambda headers: headers, **kwargs):
+            status, _, text = server.raw_request(
+                "GET", path, None, change(sign("GET", server.address, path, "", {}, b"", **kwargs))
             )
-            return code((status, None, text))
+            return status_and_code((status, None, text))
 
         def authorization(old, new):
             return lambda headers: {**headers, "authorization": headers["authorization"].replace(old, new)}
@@ -122,10 +136,10 @@ def test_malformed_credentials_get_exact_codes():
             ("a header not signed", lambda headers: {**headers, "x-amz-meta-a": "1"}, (403, "AccessDenied")),
             ("a session", lambda headers: {**headers, "x-amz-security-token": "t"}, (403, "InvalidTokenId")),
         ]
-        for what, change, want in table:
-            equal(said(change), want, what)
+        for label, change, want in table:
+            assert_equal(send(change), want, label)
         for content in ("nonsense", "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD"):
-            equal(said(content=content), (400, "InvalidArgument"), content)
+            assert_equal(send(content=content), (400, "InvalidArgument"), content)
 
 
 def test_malformed_presigned_urls_get_exact_codes(server):
@@ -149,60 +163,68 @@ def test_malformed_presigned_urls_get_exact_codes(server):
         for name in ("Date", "Signature", "SignedHeaders", "Credential", "Expires")
     ]
     for target, want in table:
-        equal(code(server.plain("GET", target)), want, target)
+        assert_equal(status_and_code(server.raw_request("GET", target)), want, target)
     both = sign("GET", server.address, f"/{bucket}", "", {}, b"")
-    equal(code(server.plain("GET", good, None, both)), (400, "InvalidRequest"), "two credentials")
+    assert_equal(
+        status_and_code(server.raw_request("GET", good, None, both)), (400, "InvalidRequest"), "two credentials"
+    )
 
 
-def test_old_and_future_signatures_are_refused(server):
+def test_old_and_future_signatures_are_rejected(server):
     bucket = server.bucket()
     for minutes in (-20, 20):
-        answer = server.signed("GET", f"/{bucket}", age=timedelta(minutes=minutes))
-        equal(code(answer), (403, "RequestTimeTooSkewed"), f"{minutes} minutes")
+        response = server.signed_request("GET", f"/{bucket}", age=timedelta(minutes=minutes))
+        assert_equal(status_and_code(response), (403, "RequestTimeTooSkewed"), f"{minutes} minutes")
     for minutes in (-10, 10):
-        equal(server.signed("GET", f"/{bucket}", age=timedelta(minutes=minutes))[0], 200, f"{minutes} minutes")
+        assert_equal(
+            server.signed_request("GET", f"/{bucket}", age=timedelta(minutes=minutes))[0], 200, f"{minutes} minutes"
+        )
 
 
 def test_presigned_urls_work_until_they_expire_or_are_changed(server):
-    # Without a word of what it should be, boto3 signs links in version 2, and aws with it.
+    # By default, boto3 and awscli presign with SigV2.
     for version in ({"signature_version": "s3v4"}, {}):
-        presigned_urls_of(server, server.client(**version))
+        check_presigned_urls(server, server.client(**version))
 
 
-def presigned_urls_of(server, s3):
+def check_presigned_urls(server, s3):
     bucket, key, data = server.bucket(s3), "dir/ü +&=x.txt", body("presigned", 70000)
 
-    def url(call, seconds=60, **named):
-        made = s3.generate_presigned_url(call, {"Bucket": bucket, "Key": key, **named}, seconds)
-        parts = urllib.parse.urlsplit(made)
+    def url(call, seconds=60, **kwargs):
+        presigned = s3.generate_presigned_url(call, {"Bucket": bucket, "Key": key, **kwargs}, seconds)
+        parts = urllib.parse.urlsplit(presigned)
         return f"{parts.path}?{parts.query}"
 
-    equal(server.plain("PUT", url("put_object"), data)[0], 200, "presigned PUT")
-    status, headers, got = server.plain("GET", url("get_object", ResponseContentType="a/b"))
-    equal((status, headers["content-type"], got), (200, "a/b", data), "presigned GET")
+    assert_equal(server.raw_request("PUT", url("put_object"), data)[0], 200, "presigned PUT")
+    status, headers, got = server.raw_request("GET", url("get_object", ResponseContentType="a/b"))
+    assert_equal((status, headers["content-type"], got), (200, "a/b", data), "presigned GET")
     good = url("get_object")
-    equal(
-        code(server.plain("GET", re.sub(r"Expires=(\d+)", r"Expires=1\1", good)))[1],
+    assert_equal(
+        status_and_code(server.raw_request("GET", re.sub(r"Expires=(\d+)", r"Expires=1\1", good)))[1],
         "SignatureDoesNotMatch",
         "a changed lifetime",
     )
-    equal(code(server.plain("DELETE", good)), (403, "SignatureDoesNotMatch"), "another method")
-    equal(code(server.plain("GET", good.replace("dir/", "dir2/")))[1], "SignatureDoesNotMatch", "another key")
+    assert_equal(status_and_code(server.raw_request("DELETE", good)), (403, "SignatureDoesNotMatch"), "another method")
+    assert_equal(
+        status_and_code(server.raw_request("GET", good.replace("dir/", "dir2/")))[1],
+        "SignatureDoesNotMatch",
+        "another key",
+    )
     expired = url("get_object", seconds=1)
-    answer = server.plain("GET", expired)
-    while answer[0] == 200:
-        answer = server.plain("GET", expired)
-    equal(code(answer), (403, "AccessDenied"), "expired")
-    equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), data, "untouched")
+    response = server.raw_request("GET", expired)
+    while response[0] == 200:
+        response = server.raw_request("GET", expired)
+    assert_equal(status_and_code(response), (403, "AccessDenied"), "expired")
+    assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), data, "untouched")
 
 
 def test_probes_need_no_key_and_metrics_do(server):
     for path in ("live", "ready", "cluster", "cluster/read"):
-        equal(server.plain("GET", f"/minio/health/{path}")[0], 200, path)
-    equal(server.plain("GET", "/minio/v2/metrics/cluster")[0], 403, "metrics without a token")
+        assert_equal(server.raw_request("GET", f"/minio/health/{path}")[0], 200, path)
+    assert_equal(server.raw_request("GET", "/minio/v2/metrics/cluster")[0], 403, "metrics without a token")
 
 
-def test_newer_admin_clients_hear_what_makes_them_ask_for_version_3(server):
+def test_unsupported_admin_api_version_returns_426(server):
     for method, path, status, code in (
         ("GET", "v4/info", 426, "XMinioAdminVersionMismatch"),
         ("POST", "v4/service", 426, "XMinioAdminVersionMismatch"),
@@ -210,15 +232,17 @@ def test_newer_admin_clients_hear_what_makes_them_ask_for_version_3(server):
         ("GET", "v3/add-user", 405, "MethodNotAllowed"),
         ("PUT", "v3/update", 501, "NotImplemented"),
     ):
-        answer = server.signed(method, f"/minio/admin/{path}", b"x" if method == "PUT" else b"")
-        equal((answer[0], json.loads(answer[2])["Code"]), (status, code), f"{method} {path}")
+        response = server.signed_request(method, f"/minio/admin/{path}", b"x" if method == "PUT" else b"")
+        assert_equal((response[0], json.loads(response[2])["Code"]), (status, code), f"{method} {path}")
 
 
-def test_a_link_of_version_2_brings_its_headers_in_the_query(server):
+def test_sigv2_presigned_url_carries_headers_in_the_query(server):
     s3 = server.client(signature_version="s3")
-    at = {"Bucket": server.bucket(), "Key": "k"}
+    params = {"Bucket": server.bucket(), "Key": "k"}
     parts = urllib.parse.urlsplit(
-        s3.generate_presigned_url("put_object", {**at, "ServerSideEncryption": "aws:kms", "Metadata": {"a": "b c"}}, 60)
+        s3.generate_presigned_url(
+            "put_object", {**params, "ServerSideEncryption": "aws:kms", "Metadata": {"a": "b c"}}, 60
+        )
     )
     good = f"{parts.path}?{parts.query}"
     for target in (
@@ -226,11 +250,15 @@ def test_a_link_of_version_2_brings_its_headers_in_the_query(server):
         re.sub("&x-amz-meta-a=[^&]*", "", good),
         good + "&x-amz-tagging=a%3Db",
     ):
-        equal(code(server.plain("PUT", target, b"bytes")), (403, "SignatureDoesNotMatch"), target)
-    equal(
-        code(server.plain("PUT", good.replace("b%20c", "b%20c%09") + "&x-amz-meta-a=later", b"bytes")),
+        assert_equal(
+            status_and_code(server.raw_request("PUT", target, b"bytes")), (403, "SignatureDoesNotMatch"), target
+        )
+    assert_equal(
+        status_and_code(server.raw_request("PUT", good.replace("b%20c", "b%20c%09") + "&x-amz-meta-a=later", b"bytes")),
         (200, ""),
-        "with what does not count",
+        "with ignored changes",
     )
-    got = server.client().get_object(**at)
-    equal((got["ServerSideEncryption"], got["Metadata"], got["Body"].read()), ("aws:kms", {"a": "b c"}, b"bytes"))
+    got = server.client().get_object(**params)
+    assert_equal(
+        (got["ServerSideEncryption"], got["Metadata"], got["Body"].read()), ("aws:kms", {"a": "b c"}, b"bytes")
+    )

@@ -1,4 +1,4 @@
-"""Clients that are gone before their answer: nothing is left half done, uncounted, or unknown to the audit."""
+"""A client that disconnects before the response leaves nothing incomplete, uncounted or unaudited."""
 
 import json
 import pathlib
@@ -7,19 +7,21 @@ import socket
 import struct
 import time
 
-from harness import KIB, MIB, SECRET, Server, equal, soon
+from harness import KIB, MIB, SECRET, Server, assert_equal, wait_until
 from harness.iam import admin, new_user
-from harness.raw_http import Answer, head, wire
+from harness.raw_http import Response, raw_connection, request_head
 
-# How long after its last byte a client resets its connection: some of these meet each step of a commit.
+# Delays between the last byte and the connection reset, spread to hit each step of a commit.
 PAUSES = [0.0001 * 1.3**step for step in range(18)] + [0.1, 1]
 
 
-def hang_up(server, pause, method, path, payload=b"", **how):
-    with wire(server) as connection:
+def send_and_reset(server, pause, method, path, payload=b"", **kwargs):
+    with raw_connection(server) as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         connection.sendall(
-            head(server, method, path, {"content-length": str(len(payload))}, payload, **how) + b"\r\n" + payload
+            request_head(server, method, path, {"content-length": str(len(payload))}, payload, **kwargs)
+            + b"\r\n"
+            + payload
         )
         time.sleep(pause)
 
@@ -28,31 +30,32 @@ def keys(s3, bucket):
     return {item["Key"] for item in s3.list_objects_v2(Bucket=bucket).get("Contents", [])}
 
 
-def test_a_bucket_whose_deletion_nobody_waits_for_is_not_left_closed(server):
+def test_abandoned_bucket_deletion_does_not_block_writes(server):
     bucket = server.bucket()
-    with wire(server) as upload:
+    with raw_connection(server) as upload:
         upload.sendall(
-            head(server, "PUT", f"/{bucket}/k", {"content-length": "2", "expect": "100-continue"}, b"ab") + b"\r\n"
+            request_head(server, "PUT", f"/{bucket}/k", {"content-length": "2", "expect": "100-continue"}, b"ab")
+            + b"\r\n"
         )
-        equal(upload.recv(100), b"HTTP/1.1 100 Continue\r\n\r\n", "the upload has begun")
-        with wire(server) as deletion:
-            deletion.sendall(head(server, "DELETE", f"/{bucket}") + b"\r\n")
-            soon("the bucket is closed", lambda: server.signed("DELETE", f"/{bucket}/none")[0] == 409)
+        assert_equal(upload.recv(100), b"HTTP/1.1 100 Continue\r\n\r\n", "the upload has begun")
+        with raw_connection(server) as deletion:
+            deletion.sendall(request_head(server, "DELETE", f"/{bucket}") + b"\r\n")
+            wait_until("the bucket is closed", lambda: server.signed_request("DELETE", f"/{bucket}/none")[0] == 409)
         upload.sendall(b"ab")
-        equal(Answer(upload).status, 200, "the upload")
-    soon("it takes objects again", lambda: server.signed("PUT", f"/{bucket}/more")[0] == 200)
+        assert_equal(Response(upload).status, 200, "the upload")
+    wait_until("it takes objects again", lambda: server.signed_request("PUT", f"/{bucket}/more")[0] == 200)
 
 
-def test_what_is_stored_for_a_client_that_has_gone_counts_for_the_quota(server):
+def test_abandoned_upload_counts_toward_the_quota(server):
     s3, bucket = server.client(), server.bucket()
     admin(server).bucket_quota_set(bucket, MIB)
     for number, pause in enumerate(PAUSES[:10] * 10):
-        hang_up(server, pause, "PUT", f"/{bucket}/{number}", bytes(100 * KIB))
-    # Ten fit. A count that begins meanwhile misses what is being committed.
-    equal(len(keys(s3, bucket)) <= 12, True, "not many more than fit")
+        send_and_reset(server, pause, "PUT", f"/{bucket}/{number}", bytes(100 * KIB))
+    # Ten fit, but a concurrent usage scan can miss commits in flight.
+    assert_equal(len(keys(s3, bucket)) <= 12, True, "not many more than fit")
 
 
-def test_the_audit_names_what_a_client_deleted_that_has_gone():
+def test_abandoned_bulk_delete_is_audited():
     server = Server()
     file = server.home / "audit.log"
     server.variables = {"SARSEN_AUDIT_FILE": str(file)}
@@ -61,7 +64,7 @@ def test_the_audit_names_what_a_client_deleted_that_has_gone():
         written = {f"key-{number}" for number in range(len(PAUSES))}
         for key, pause in zip(written, PAUSES):
             s3.put_object(Bucket=bucket, Key=key, Body=b"x")
-            hang_up(
+            send_and_reset(
                 server,
                 pause,
                 "POST",
@@ -71,21 +74,19 @@ def test_the_audit_names_what_a_client_deleted_that_has_gone():
             )
         server.stop()
         server.start()
-        told = [json.loads(line)["api"] for line in file.read_bytes().splitlines()]
-        named = {
-            item["objectName"] for api in told if api["name"] == "DeleteObjects" for item in api.get("objects", [])
+        records = [json.loads(line)["api"] for line in file.read_bytes().splitlines()]
+        audited = {
+            item["objectName"] for api in records if api["name"] == "DeleteObjects" for item in api.get("objects", [])
         }
-        gone = written - keys(s3, bucket)
-        equal(
-            (bool(gone), gone - named), (True, set()), "whether some are gone, and those that the audit does not name"
-        )
+        deleted = written - keys(s3, bucket)
+        assert_equal((bool(deleted), deleted - audited), (True, set()), "any deletions, and unaudited deletions")
 
 
-def test_calls_that_derive_keys_stay_few_when_their_clients_go():
+def test_key_derivations_stay_limited_when_clients_disconnect():
     """Each takes 64 MiB, and any user may make them."""
     with Server(drives=1) as server:
         user, _ = new_user(server)
         for _ in range(60):
-            hang_up(server, 0.008, "GET", "/minio/admin/v3/list-service-accounts", user=user, secret=SECRET)
+            send_and_reset(server, 0.008, "GET", "/minio/admin/v3/list-service-accounts", user=user, secret=SECRET)
         peak = re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{server.process.pid}/status").read_text())[1]
-        equal(int(peak) * KIB < 400 * MIB, True, f"a peak of {peak} KiB")
+        assert_equal(int(peak) * KIB < 400 * MIB, True, f"a peak of {peak} KiB")

@@ -1,4 +1,4 @@
-"""Contention: conditional writes have exactly one winner, and readers read what they began."""
+"""Under contention, conditional writes have one winner and reads see one version."""
 
 import hashlib
 import threading
@@ -7,21 +7,21 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import KIB, MIB, NO_RETRIES, body, equal, refused, shard_files
+from harness import KIB, MIB, NO_RETRIES, assert_equal, assert_error, body, shard_files
 from harness.scenarios import s3 as scenarios
 
 pytestmark = [pytest.mark.smoke, pytest.mark.also_on_cluster]
 
 
-def test_one_of_many_creators_wins(server):
-    scenarios.one_of_many_creators_wins(server)
+def test_concurrent_if_none_match_has_one_winner(server):
+    scenarios.concurrent_if_none_match_has_one_winner(server)
 
 
-def test_one_of_many_swappers_wins(server):
-    scenarios.one_of_many_swappers_wins(server)
+def test_concurrent_if_match_has_one_winner(server):
+    scenarios.concurrent_if_match_has_one_winner(server)
 
 
-def test_readers_see_whole_bodies_while_writers_write(server):
+def test_reads_are_atomic_during_overwrites(server):
     s3 = server.client()
     bucket, stop, wrong = server.bucket(s3), threading.Event(), []
     bodies = [bytes([letter]) * (64 * KIB + 150 * KIB * (letter % 2)) for letter in range(8)]
@@ -49,10 +49,10 @@ def test_readers_see_whole_bodies_while_writers_write(server):
             stop.set()
         for writer in writers:
             writer.result()
-    equal(wrong, [], "mixed bodies")
+    assert_equal(wrong, [], "mixed bodies")
 
 
-def test_readers_read_to_the_end_what_is_replaced_or_deleted(server):
+def test_read_completes_after_overwrite_or_delete(server):
     s3 = server.client()
 
     def files():
@@ -60,22 +60,22 @@ def test_readers_read_to_the_end_what_is_replaced_or_deleted(server):
 
     bucket, old, new, before = server.bucket(s3), body("old", 24 * MIB), body("new", 24 * MIB), files()
     s3.put_object(Bucket=bucket, Key="k", Body=old)
-    # The connection holds a part of it, and the server the rest.
+    # The object exceeds the socket buffers, so the server is still reading it.
     readers = [s3.get_object(Bucket=bucket, Key="k")["Body"] for _ in range(4)]
     read = [reader.read(MIB) for reader in readers]
     s3.put_object(Bucket=bucket, Key="k", Body=new)
     time.sleep(1)
-    equal(read[0] + readers[0].read() == old, True, "read on after it was replaced")
+    assert_equal(read[0] + readers[0].read() == old, True, "read on after it was replaced")
     late = s3.get_object(Bucket=bucket, Key="k")["Body"]
     s3.delete_object(Bucket=bucket, Key="k")
     time.sleep(1)
     for number in (1, 2, 3):
-        equal(read[number] + readers[number].read() == old, True, f"reader {number} after both")
-    equal(late.read() == new, True, "read on after it was deleted")
-    refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
+        assert_equal(read[number] + readers[number].read() == old, True, f"reader {number} after both")
+    assert_equal(late.read() == new, True, "read on after it was deleted")
+    assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
     deadline = time.monotonic() + 20
     while files() - before:
-        equal(time.monotonic() < deadline, True, "files without row and reader are removed")
+        assert_equal(time.monotonic() < deadline, True, "unreferenced shards are removed")
         time.sleep(0.1)
 
 
@@ -99,13 +99,13 @@ def test_copies_and_reads_succeed_while_their_source_changes(server):
             for _ in range(60):
                 source = {"Bucket": bucket, "Key": "k"}
                 part = s3.upload_part_copy(Bucket=bucket, Key="copy", UploadId=upload, PartNumber=1, CopySource=source)
-                equal(part["CopyPartResult"]["ETag"] in etags, True, "a part")
-                equal(
+                assert_equal(part["CopyPartResult"]["ETag"] in etags, True, "a part")
+                assert_equal(
                     s3.copy_object(Bucket=bucket, Key="whole", CopySource=source)["CopyObjectResult"]["ETag"] in etags,
                     True,
                     "a copy",
                 )
-                equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read() in bodies, True, "a body")
+                assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read() in bodies, True, "a body")
         finally:
             stop.set()
         for writer in writers:

@@ -1,12 +1,12 @@
-"""Copies through boto3: bytes, directives, conditions and exact refusals."""
+"""CopyObject: content, directives, preconditions and error codes."""
 
 import base64
 import hashlib
 
 import pytest
 
-from harness import KIB, MIB, body, crc32, equal, refused, sha256
-from harness.s3 import FUTURE, PAST, put, switch, tags, versioned
+from harness import KIB, MIB, assert_equal, assert_error, body, crc32, sha256
+from harness.s3 import FUTURE, PAST, get_tags, put, set_versioning, versioned_bucket
 
 pytestmark = [pytest.mark.smoke, pytest.mark.also_on_cluster]
 
@@ -17,19 +17,19 @@ def test_copies_of_every_size_are_the_same_bytes(server):
     for size in (0, 1, 128 * KIB, 128 * KIB + 1, MIB, 5 * MIB + 3):
         data = body("copy", size)
         s3.put_object(Bucket=bucket, Key=f"dir/ü {size}+", Body=data)
-        done = s3.copy_object(Bucket=other, Key=f"c{size}", CopySource={"Bucket": bucket, "Key": f"dir/ü {size}+"})
-        equal(done["CopyObjectResult"]["ETag"], f'"{hashlib.md5(data).hexdigest()}"', "ETag")
-        equal("VersionId" in done or "CopySourceVersionId" in done, False, "no ids before versioning")
+        result = s3.copy_object(Bucket=other, Key=f"c{size}", CopySource={"Bucket": bucket, "Key": f"dir/ü {size}+"})
+        assert_equal(result["CopyObjectResult"]["ETag"], f'"{hashlib.md5(data).hexdigest()}"', "ETag")
+        assert_equal("VersionId" in result or "CopySourceVersionId" in result, False, "no ids before versioning")
         got = s3.get_object(Bucket=other, Key=f"c{size}")
-        equal(sha256(got["Body"].read()), sha256(data), f"{size} bytes")
-        equal(
+        assert_equal(sha256(got["Body"].read()), sha256(data), f"{size} bytes")
+        assert_equal(
             got["LastModified"].replace(microsecond=0),
-            done["CopyObjectResult"]["LastModified"].replace(microsecond=0),
+            result["CopyObjectResult"]["LastModified"].replace(microsecond=0),
             "time",
         )
 
 
-def test_directives_say_whose_headers_and_tags_a_copy_gets(server):
+def test_directives_select_metadata_and_tags(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     source = {"Bucket": bucket, "Key": "s"}
@@ -44,45 +44,51 @@ def test_directives_say_whose_headers_and_tags_a_copy_gets(server):
     )
     new = {"ContentType": "text/b", "Metadata": {"b": "2"}, "Tagging": "u=2"}
 
-    def made(**named):
-        s3.copy_object(Bucket=bucket, Key="c", CopySource=source, **named)
+    def copy_and_head(**kwargs):
+        s3.copy_object(Bucket=bucket, Key="c", CopySource=source, **kwargs)
         head = s3.head_object(Bucket=bucket, Key="c")
-        return head["ContentType"], head.get("CacheControl"), head["Metadata"], tags(s3, bucket, "c")
+        return head["ContentType"], head.get("CacheControl"), head["Metadata"], get_tags(s3, bucket, "c")
 
     old = ("text/a", "no-store", {"a": "1"}, {"t": "1"})
-    equal(made(), old, "nothing said")
-    equal(made(**new), old, "COPY is the default")
-    equal(made(MetadataDirective="COPY", TaggingDirective="COPY", **new), old, "COPY")
-    equal(made(MetadataDirective="REPLACE", **new), ("text/b", None, {"b": "2"}, {"t": "1"}), "metadata replaced")
-    equal(made(TaggingDirective="REPLACE", **new), old[:3] + ({"u": "2"},), "tags replaced")
-    equal(made(TaggingDirective="REPLACE"), old[:3] + ({},), "tags taken away")
-    equal(made(MetadataDirective="REPLACE"), ("binary/octet-stream", None, {}, {"t": "1"}), "metadata taken away")
-    refused("InvalidArgument", s3.copy_object, Bucket=bucket, Key="c", CopySource=source, MetadataDirective="KEEP")
-    refused("InvalidArgument", s3.copy_object, Bucket=bucket, Key="c", CopySource=source, TaggingDirective="KEEP")
+    assert_equal(copy_and_head(), old, "no directives")
+    assert_equal(copy_and_head(**new), old, "COPY is the default")
+    assert_equal(copy_and_head(MetadataDirective="COPY", TaggingDirective="COPY", **new), old, "COPY")
+    assert_equal(
+        copy_and_head(MetadataDirective="REPLACE", **new), ("text/b", None, {"b": "2"}, {"t": "1"}), "metadata replaced"
+    )
+    assert_equal(copy_and_head(TaggingDirective="REPLACE", **new), old[:3] + ({"u": "2"},), "tags replaced")
+    assert_equal(copy_and_head(TaggingDirective="REPLACE"), old[:3] + ({},), "tags taken away")
+    assert_equal(
+        copy_and_head(MetadataDirective="REPLACE"), ("binary/octet-stream", None, {}, {"t": "1"}), "metadata taken away"
+    )
+    assert_error("InvalidArgument", s3.copy_object, Bucket=bucket, Key="c", CopySource=source, MetadataDirective="KEEP")
+    assert_error("InvalidArgument", s3.copy_object, Bucket=bucket, Key="c", CopySource=source, TaggingDirective="KEEP")
     s3.copy_object(Bucket=bucket, Key="c", CopySource=source, StorageClass="REDUCED_REDUNDANCY")
-    equal(s3.head_object(Bucket=bucket, Key="c")["StorageClass"], "REDUCED_REDUNDANCY", "class")
+    assert_equal(s3.head_object(Bucket=bucket, Key="c")["StorageClass"], "REDUCED_REDUNDANCY", "class")
 
 
-def test_a_copy_to_itself_must_change_something(server):
+def test_copy_to_itself_must_change_something(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     source = {"Bucket": bucket, "Key": "k"}
     data = body("self", 300 * KIB)
     s3.put_object(Bucket=bucket, Key="k", Body=data, Metadata={"a": "1"})
-    for named in ({}, {"TaggingDirective": "REPLACE", "Tagging": "a=b"}, {"Metadata": {"b": "2"}}):
-        answer = refused("InvalidRequest", s3.copy_object, Bucket=bucket, Key="k", CopySource=source, **named)
-        equal(
-            answer["Error"]["Message"],
+    for params in ({}, {"TaggingDirective": "REPLACE", "Tagging": "a=b"}, {"Metadata": {"b": "2"}}):
+        response = assert_error("InvalidRequest", s3.copy_object, Bucket=bucket, Key="k", CopySource=source, **params)
+        assert_equal(
+            response["Error"]["Message"],
             "This copy request is illegal because it is trying to copy an object to itself without changing the "
             "object's metadata, storage class, website redirect location or encryption attributes.",
             "message",
         )
     s3.copy_object(Bucket=bucket, Key="k", CopySource=source, MetadataDirective="REPLACE", Metadata={"b": "2"})
     got = s3.get_object(Bucket=bucket, Key="k")
-    equal((got["Metadata"], got["Body"].read() == data), ({"b": "2"}, True), "new metadata, same bytes")
+    assert_equal((got["Metadata"], got["Body"].read() == data), ({"b": "2"}, True), "new metadata, same bytes")
     s3.copy_object(Bucket=bucket, Key="k", CopySource=source, StorageClass="REDUCED_REDUNDANCY")
     got = s3.get_object(Bucket=bucket, Key="k")
-    equal((got["StorageClass"], got["Body"].read() == data), ("REDUCED_REDUNDANCY", True), "new class, same bytes")
+    assert_equal(
+        (got["StorageClass"], got["Body"].read() == data), ("REDUCED_REDUNDANCY", True), "new class, same bytes"
+    )
 
 
 def test_conditions_of_copies_hold_on_both_sides(server):
@@ -91,49 +97,51 @@ def test_conditions_of_copies_hold_on_both_sides(server):
     source = {"Bucket": bucket, "Key": "s"}
     etag = s3.put_object(Bucket=bucket, Key="s", Body=b"x")["ETag"]
 
-    def copy(key="c", **named):
-        return s3.copy_object(Bucket=bucket, Key=key, CopySource=source, **named)
+    def copy(key="c", **params):
+        return s3.copy_object(Bucket=bucket, Key=key, CopySource=source, **params)
 
-    for named in (
+    for params in (
         {"CopySourceIfMatch": etag},
         {"CopySourceIfNoneMatch": '"0"'},
         {"CopySourceIfModifiedSince": PAST},
         {"CopySourceIfUnmodifiedSince": FUTURE},
         {"CopySourceIfMatch": etag, "CopySourceIfUnmodifiedSince": PAST},
     ):
-        copy(**named)
-    for named in (
+        copy(**params)
+    for params in (
         {"CopySourceIfMatch": '"0"'},
         {"CopySourceIfNoneMatch": etag},
         {"CopySourceIfUnmodifiedSince": PAST},
         {"CopySourceIfNoneMatch": etag, "CopySourceIfModifiedSince": PAST},
     ):
-        refused("PreconditionFailed", copy, key="never", **named)
-    refused("PreconditionFailed", copy, IfNoneMatch="*")
-    refused("PreconditionFailed", copy, IfMatch='"0"')
+        assert_error("PreconditionFailed", copy, key="never", **params)
+    assert_error("PreconditionFailed", copy, IfNoneMatch="*")
+    assert_error("PreconditionFailed", copy, IfMatch='"0"')
     copy(IfMatch=etag)
     copy(key="fresh", IfNoneMatch="*")
-    refused("NoSuchKey", copy, key="never", IfMatch=etag)
-    refused("NoSuchKey", s3.copy_object, Bucket=bucket, Key="c", CopySource={"Bucket": bucket, "Key": "never"})
-    refused("NoSuchBucket", s3.copy_object, Bucket=bucket, Key="c", CopySource={"Bucket": "never-made", "Key": "s"})
-    refused("NoSuchBucket", s3.copy_object, Bucket="never-made", Key="c", CopySource=source)
-    refused("InvalidArgument", s3.copy_object, Bucket=bucket, Key="c", CopySource="no-key")
+    assert_error("NoSuchKey", copy, key="never", IfMatch=etag)
+    assert_error("NoSuchKey", s3.copy_object, Bucket=bucket, Key="c", CopySource={"Bucket": bucket, "Key": "never"})
+    assert_error(
+        "NoSuchBucket", s3.copy_object, Bucket=bucket, Key="c", CopySource={"Bucket": "never-made", "Key": "s"}
+    )
+    assert_error("NoSuchBucket", s3.copy_object, Bucket="never-made", Key="c", CopySource=source)
+    assert_error("InvalidArgument", s3.copy_object, Bucket=bucket, Key="c", CopySource="no-key")
 
 
 def test_versions_are_copied_by_their_ids(server):
     s3 = server.client()
-    bucket, plain = versioned(server, s3), server.bucket(s3)
+    bucket, plain = versioned_bucket(server, s3), server.bucket(s3)
     old = put(s3, bucket, "k", b"old")
     new = put(s3, bucket, "k", b"new")
-    done = s3.copy_object(Bucket=plain, Key="c", CopySource={"Bucket": bucket, "Key": "k"})
-    equal((done["CopySourceVersionId"], "VersionId" in done), (new, False), "the current one")
-    done = s3.copy_object(Bucket=plain, Key="c", CopySource={"Bucket": bucket, "Key": "k", "VersionId": old})
-    equal(done["CopySourceVersionId"], old, "the old one")
-    equal(s3.get_object(Bucket=plain, Key="c")["Body"].read(), b"old", "its bytes")
+    result = s3.copy_object(Bucket=plain, Key="c", CopySource={"Bucket": bucket, "Key": "k"})
+    assert_equal((result["CopySourceVersionId"], "VersionId" in result), (new, False), "the current one")
+    result = s3.copy_object(Bucket=plain, Key="c", CopySource={"Bucket": bucket, "Key": "k", "VersionId": old})
+    assert_equal(result["CopySourceVersionId"], old, "the old one")
+    assert_equal(s3.get_object(Bucket=plain, Key="c")["Body"].read(), b"old", "its bytes")
     back = s3.copy_object(Bucket=bucket, Key="k", CopySource={"Bucket": bucket, "Key": "k", "VersionId": old})
-    equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], back["VersionId"], "made current again")
-    equal(len(s3.list_object_versions(Bucket=bucket)["Versions"]), 3, "as a new version")
-    refused(
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], back["VersionId"], "made current again")
+    assert_equal(len(s3.list_object_versions(Bucket=bucket)["Versions"]), 3, "as a new version")
+    assert_error(
         "NoSuchVersion",
         s3.copy_object,
         Bucket=plain,
@@ -141,20 +149,20 @@ def test_versions_are_copied_by_their_ids(server):
         CopySource={"Bucket": bucket, "Key": "other", "VersionId": old},
     )
     marker = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
-    refused("NoSuchKey", s3.copy_object, Bucket=plain, Key="c", CopySource={"Bucket": bucket, "Key": "k"})
-    refused(
+    assert_error("NoSuchKey", s3.copy_object, Bucket=plain, Key="c", CopySource={"Bucket": bucket, "Key": "k"})
+    assert_error(
         "InvalidRequest",
         s3.copy_object,
         Bucket=plain,
         Key="c",
         CopySource={"Bucket": bucket, "Key": "k", "VersionId": marker},
     )
-    switch(s3, bucket, "Suspended")
-    done = s3.copy_object(Bucket=bucket, Key="n", CopySource={"Bucket": plain, "Key": "c"})
-    equal((done["VersionId"], "CopySourceVersionId" in done), ("null", False), "into a suspended bucket")
+    set_versioning(s3, bucket, "Suspended")
+    result = s3.copy_object(Bucket=bucket, Key="n", CopySource={"Bucket": plain, "Key": "c"})
+    assert_equal((result["VersionId"], "CopySourceVersionId" in result), ("null", False), "into a suspended bucket")
 
 
-def test_checksums_are_kept_or_made_anew(server):
+def test_checksums_are_copied_or_recomputed(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     data = body("sums", 200 * KIB)
@@ -163,25 +171,25 @@ def test_checksums_are_kept_or_made_anew(server):
     s3.put_object(Bucket=bucket, Key="s", Body=data, ChecksumAlgorithm="CRC32")
     source = {"Bucket": bucket, "Key": "s"}
     kept = s3.copy_object(Bucket=bucket, Key="c", CopySource=source)["CopyObjectResult"]
-    equal((kept["ChecksumCRC32"], kept["ChecksumType"]), (crc, "FULL_OBJECT"), "kept")
-    made = s3.copy_object(Bucket=bucket, Key="c", CopySource=source, ChecksumAlgorithm="SHA256")["CopyObjectResult"]
-    equal((made["ChecksumSHA256"], "ChecksumCRC32" in made), (sha, False), "made anew")
+    assert_equal((kept["ChecksumCRC32"], kept["ChecksumType"]), (crc, "FULL_OBJECT"), "kept")
+    created = s3.copy_object(Bucket=bucket, Key="c", CopySource=source, ChecksumAlgorithm="SHA256")["CopyObjectResult"]
+    assert_equal((created["ChecksumSHA256"], "ChecksumCRC32" in created), (sha, False), "recomputed")
     got = s3.get_object(Bucket=bucket, Key="c", ChecksumMode="ENABLED")
-    equal((got["ChecksumSHA256"], got["Body"].read() == data), (sha, True), "of the copy")
+    assert_equal((got["ChecksumSHA256"], got["Body"].read() == data), (sha, True), "of the copy")
 
 
 def test_tools_copy_and_move_on_the_server(server):
     s3 = server.client()
     bucket, data = server.bucket(s3), body("tools", 2 * MIB + 1)
     s3.put_object(Bucket=bucket, Key="s", Body=data, Metadata={"a": "1"})
-    place = f"s3://{bucket}"
-    server.tool("aws", "s3", "cp", f"{place}/s", f"{place}/aws")
-    server.tool("aws", "s3", "mv", f"{place}/aws", f"{place}/dir/aws")
-    server.tool("s5cmd", "cp", f"{place}/s", f"{place}/s5cmd")
-    server.tool("s5cmd", "mv", f"{place}/s5cmd", f"{place}/dir/s5cmd")
+    url = f"s3://{bucket}"
+    server.tool("aws", "s3", "cp", f"{url}/s", f"{url}/aws")
+    server.tool("aws", "s3", "mv", f"{url}/aws", f"{url}/dir/aws")
+    server.tool("s5cmd", "cp", f"{url}/s", f"{url}/s5cmd")
+    server.tool("s5cmd", "mv", f"{url}/s5cmd", f"{url}/dir/s5cmd")
     server.tool("rclone", "copyto", f"s:{bucket}/s", f"s:{bucket}/rclone")
     server.tool("rclone", "moveto", f"s:{bucket}/rclone", f"s:{bucket}/dir/rclone")
     keys = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-    equal(keys, ["dir/aws", "dir/rclone", "dir/s5cmd", "s"], "keys")
+    assert_equal(keys, ["dir/aws", "dir/rclone", "dir/s5cmd", "s"], "keys")
     for key in keys:
-        equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"bytes of {key}")
+        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"bytes of {key}")

@@ -1,4 +1,4 @@
-"""The wire, byte by byte: what SDKs never send, and what their users see when something is wrong."""
+"""Raw HTTP behaviour, including requests that SDKs never send."""
 
 import base64
 import contextlib
@@ -9,149 +9,161 @@ import urllib.parse
 import zlib
 from datetime import UTC, datetime, timedelta
 
-from harness import KIB, MIB, REGION, Server, body, equal, mac, refused, sha256, sign, signing_key
-from harness.raw_http import Answer, head, wire
-from harness.s3 import SUMS
+from harness import KIB, MIB, REGION, Server, assert_equal, assert_error, body, mac, sha256, sign, signing_key
+from harness.raw_http import Response, raw_connection, request_head
+from harness.s3 import CHECKSUMS
 
 DATA = b"hello world"
 
 
-def closes(connection):
-    """Whether the server has closed its side, after what was read."""
+def is_closed(connection):
+    """Returns whether the server has closed the connection."""
     try:
         return connection.recv(1) == b""
     except (ConnectionResetError, BrokenPipeError):
         return True
 
 
-def ask(server, text, method="GET"):
-    """Sends bytes on a connection of their own: the answer, and whether it was the last."""
-    with wire(server) as connection:
+def exchange(server, text, method="GET"):
+    """Sends bytes on a new connection. Returns the response and whether the server then closed it."""
+    with raw_connection(server) as connection:
         connection.sendall(text)
-        answer = Answer(connection, method)
+        response = Response(connection, method)
         connection.settimeout(0.3)
         try:
-            return answer, closes(connection)
+            return response, is_closed(connection)
         except TimeoutError:
-            return answer, False
+            return response, False
 
 
-def test_whoever_may_not_send_is_told_before_the_body(server):
+def test_expect_continue_is_rejected_before_the_body(server):
     bucket = server.bucket()
     length = b"Content-Length: 11\r\nExpect: 100-continue\r\n\r\n"
-    with wire(server) as connection:
-        connection.sendall(head(server, "PUT", f"/{bucket}/k", payload=DATA) + length)
-        equal(connection.recv(4096), b"HTTP/1.1 100 Continue\r\n\r\n", "the server wants the body")
+    with raw_connection(server) as connection:
+        connection.sendall(request_head(server, "PUT", f"/{bucket}/k", payload=DATA) + length)
+        assert_equal(connection.recv(4096), b"HTTP/1.1 100 Continue\r\n\r\n", "the server wants the body")
         connection.sendall(DATA)
-        equal(Answer(connection).status, 200, "after the body")
+        assert_equal(Response(connection).status, 200, "after the body")
     etag = server.client().head_object(Bucket=bucket, Key="k")["ETag"]
-    answer, last = ask(
-        server, head(server, "PUT", f"/{bucket}/empty") + b"Content-Length: 0\r\nExpect: 100-continue\r\n\r\n"
+    response, closed = exchange(
+        server, request_head(server, "PUT", f"/{bucket}/empty") + b"Content-Length: 0\r\nExpect: 100-continue\r\n\r\n"
     )
-    equal(
-        (answer.status, last),
+    assert_equal(
+        (response.status, closed),
         (200, True),
-        "who has nothing to send is not told to go on, and botocore would misread the next answer",
+        "an empty body gets no 100 Continue, so the connection must close for botocore",
     )
     huge = f"Content-Length: {6 << 30}\r\nExpect: 100-continue\r\n\r\n".encode()
     table = [
         (
             "a wrong secret",
-            head(server, "PUT", f"/{bucket}/k", payload=DATA, secret="wrong") + length,
+            request_head(server, "PUT", f"/{bucket}/k", payload=DATA, secret="wrong") + length,
             403,
             "SignatureDoesNotMatch",
         ),
-        ("no such bucket", head(server, "PUT", "/not-there/k", payload=DATA) + length, 404, "NoSuchBucket"),
-        ("6 GiB", head(server, "PUT", f"/{bucket}/k", content="UNSIGNED-PAYLOAD") + huge, 400, "EntityTooLarge"),
+        ("no such bucket", request_head(server, "PUT", "/not-there/k", payload=DATA) + length, 404, "NoSuchBucket"),
+        (
+            "6 GiB",
+            request_head(server, "PUT", f"/{bucket}/k", content="UNSIGNED-PAYLOAD") + huge,
+            400,
+            "EntityTooLarge",
+        ),
     ]
-    for what, key, condition, status, code in [
+    for label, key, condition, status, code in [
         ("a key that is there", "k", {"if-none-match": "*"}, 412, "PreconditionFailed"),
         ("a version that is there", "k", {"if-none-match": etag}, 412, "PreconditionFailed"),
         ("another version", "k", {"if-match": '"0"'}, 412, "PreconditionFailed"),
         ("a key that is not there", "absent", {"if-match": "*"}, 404, "NoSuchKey"),
     ]:
-        table.append((what, head(server, "PUT", f"/{bucket}/{key}", condition, payload=DATA) + length, status, code))
-    for what, text, status, code in table:
-        answer, last = ask(server, text)
-        equal((answer.status, answer.code, last), (status, code, True), what)
+        table.append(
+            (label, request_head(server, "PUT", f"/{bucket}/{key}", condition, payload=DATA) + length, status, code)
+        )
+    for label, text, status, code in table:
+        response, closed = exchange(server, text)
+        assert_equal((response.status, response.code, closed), (status, code, True), label)
     for key, condition in (("k", {"if-match": etag}), ("fresh", {"if-none-match": "*"})):
-        with wire(server) as connection:
-            connection.sendall(head(server, "PUT", f"/{bucket}/{key}", condition, payload=DATA) + length)
-            equal(connection.recv(4096), b"HTTP/1.1 100 Continue\r\n\r\n", f"the server wants {key}")
+        with raw_connection(server) as connection:
+            connection.sendall(request_head(server, "PUT", f"/{bucket}/{key}", condition, payload=DATA) + length)
+            assert_equal(connection.recv(4096), b"HTTP/1.1 100 Continue\r\n\r\n", f"the server wants {key}")
             connection.sendall(DATA)
-            equal(Answer(connection).status, 200, f"{key} after the body")
+            assert_equal(Response(connection).status, 200, f"{key} after the body")
 
 
-def test_a_refused_upload_is_told_why_while_it_sends(server):
+def test_rejected_upload_receives_its_error_while_sending(server):
     payload, bucket = body("refused", 24 * MIB), server.bucket()
     server.client().put_object(Bucket=bucket, Key="k", Body=DATA)
     for path, headers, status, code in (
         ("/not-there/k", {}, 404, "NoSuchBucket"),
         (f"/{bucket}/k", {"if-none-match": "*"}, 412, "PreconditionFailed"),
     ):
-        with wire(server) as connection:
+        with raw_connection(server) as connection:
             connection.sendall(
-                head(server, "PUT", path, headers, content="UNSIGNED-PAYLOAD")
+                request_head(server, "PUT", path, headers, content="UNSIGNED-PAYLOAD")
                 + b"Content-Length: %d\r\n\r\n" % len(payload)
             )
             connection.sendall(payload[: 4 * MIB])
-            answer = Answer(connection)
-            equal(
-                (answer.status, answer.code, answer.headers["connection"]), (status, code, "close"), "a sixth of 24 MiB"
+            response = Response(connection)
+            assert_equal(
+                (response.status, response.code, response.headers["connection"]),
+                (status, code, "close"),
+                "a sixth of 24 MiB",
             )
             connection.sendall(payload[4 * MIB :])
 
 
-def test_a_connection_goes_on_after_errors_whose_body_was_read(server):
+def test_connection_is_reused_after_errors_with_a_consumed_body(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_object(Bucket=bucket, Key="k", Body=DATA)
-    get = head(server, "GET", f"/{bucket}/k") + b"\r\n"
+    get = request_head(server, "GET", f"/{bucket}/k") + b"\r\n"
     length = b"Content-Length: 11\r\n\r\n"
     table = [
-        ("GET", head(server, "GET", f"/{bucket}/absent") + b"\r\n", 404),
-        ("HEAD", head(server, "HEAD", f"/{bucket}/absent") + b"\r\n", 404),
+        ("GET", request_head(server, "GET", f"/{bucket}/absent") + b"\r\n", 404),
+        ("HEAD", request_head(server, "HEAD", f"/{bucket}/absent") + b"\r\n", 404),
         ("HEAD", b"HEAD /%s/k HTTP/1.1\r\nHost: a\r\n\r\n" % bucket.encode(), 403),
-        ("DELETE", head(server, "DELETE", f"/{bucket}/k", {"if-match": '"0"'}) + b"\r\n", 412),
-        ("PUT", head(server, "PUT", f"/{bucket}/k", {"if-none-match": "*"}, DATA) + length + DATA, 412),
-        ("PUT", head(server, "PUT", f"/{bucket}/k", payload=b"other") + length + DATA, 400),
-        ("GET", head(server, "GET", f"/{bucket}/k", {"if-none-match": "*"}) + b"\r\n", 304),
-        ("GET", head(server, "GET", f"/{bucket}/k", {"range": "bytes=50-"}) + b"\r\n", 416),
+        ("DELETE", request_head(server, "DELETE", f"/{bucket}/k", {"if-match": '"0"'}) + b"\r\n", 412),
+        ("PUT", request_head(server, "PUT", f"/{bucket}/k", {"if-none-match": "*"}, DATA) + length + DATA, 412),
+        ("PUT", request_head(server, "PUT", f"/{bucket}/k", payload=b"other") + length + DATA, 400),
+        ("GET", request_head(server, "GET", f"/{bucket}/k", {"if-none-match": "*"}) + b"\r\n", 304),
+        ("GET", request_head(server, "GET", f"/{bucket}/k", {"range": "bytes=50-"}) + b"\r\n", 416),
     ]
-    with wire(server) as connection:
+    with raw_connection(server) as connection:
         for method, text, status in table:
             connection.sendall(text)
-            answer = Answer(connection, method)
-            equal((answer.status, "connection" in answer.headers), (status, False), f"{text[:60]}")
+            response = Response(connection, method)
+            assert_equal((response.status, "connection" in response.headers), (status, False), f"{text[:60]}")
             if method == "HEAD" or status == 304:
-                equal(answer.body, b"", f"{method} {status}")
+                assert_equal(response.body, b"", f"{method} {status}")
             connection.sendall(get)
-            equal(Answer(connection).body, DATA, f"the next request after {method} {status}")
+            assert_equal(Response(connection).body, DATA, f"the next request after {method} {status}")
         connection.sendall(get * 5)
-        answers = b""
-        while answers.count(DATA) < 5:
-            answers += connection.recv(65536)
-        equal(answers.count(b"HTTP/1.1 200 OK\r\n"), 5, "pipelined requests")
+        responses = b""
+        while responses.count(DATA) < 5:
+            responses += connection.recv(65536)
+        assert_equal(responses.count(b"HTTP/1.1 200 OK\r\n"), 5, "pipelined requests")
 
 
 def test_errors_are_aws_documents_with_ids(server):
     bucket = server.bucket()
-    answer, _ = ask(server, head(server, "GET", f"/{bucket}/a b") + b"\r\n")
-    fields = dict(re.findall(r"<(\w+)>([^<]*)</\1>", answer.body.decode()))
+    response, _ = exchange(server, request_head(server, "GET", f"/{bucket}/a b") + b"\r\n")
+    fields = dict(re.findall(r"<(\w+)>([^<]*)</\1>", response.body.decode()))
     want = {
         "Code": "NoSuchKey",
         "Message": "The specified key does not exist.",
         "Resource": f"/{bucket}/a%20b",
-        "RequestId": answer.headers["x-amz-request-id"],
-        "HostId": answer.headers["x-amz-id-2"],
+        "RequestId": response.headers["x-amz-request-id"],
+        "HostId": response.headers["x-amz-id-2"],
     }
-    equal(fields, want, "the document")
-    equal(answer.headers["content-type"], "application/xml", "its type")
-    ids = {ask(server, head(server, "GET", f"/{bucket}") + b"\r\n")[0].headers["x-amz-request-id"] for _ in range(5)}
-    equal(len(ids), 5, "each request has an id of its own")
+    assert_equal(fields, want, "the document")
+    assert_equal(response.headers["content-type"], "application/xml", "its type")
+    ids = {
+        exchange(server, request_head(server, "GET", f"/{bucket}") + b"\r\n")[0].headers["x-amz-request-id"]
+        for _ in range(5)
+    }
+    assert_equal(len(ids), 5, "each request has an id of its own")
 
 
-def test_a_version_the_client_has_is_named_again(server):
+def test_conditional_get_returns_validators(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     etag = s3.put_object(Bucket=bucket, Key="k", Body=DATA)["ETag"]
@@ -179,47 +191,51 @@ def test_a_version_the_client_has_is_named_again(server):
     ]
     for method in ("GET", "HEAD"):
         for headers, status in table:
-            answer, _ = ask(server, head(server, method, f"/{bucket}/k", headers) + b"\r\n", method)
-            equal(answer.status, status, f"{method} {headers}")
+            response, _ = exchange(server, request_head(server, method, f"/{bucket}/k", headers) + b"\r\n", method)
+            assert_equal(response.status, status, f"{method} {headers}")
             if status != 412:
-                equal((answer.headers["etag"], answer.headers["last-modified"]), (etag, date(0)), f"{method} {headers}")
+                assert_equal(
+                    (response.headers["etag"], response.headers["last-modified"]),
+                    (etag, date(0)),
+                    f"{method} {headers}",
+                )
 
 
-def test_ranges_that_cannot_be_met_are_exact(server):
+def test_unsatisfiable_and_malformed_ranges_match_s3(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_object(Bucket=bucket, Key="k", Body=DATA)
     s3.put_object(Bucket=bucket, Key="empty", Body=b"")
-    whole, part = (200, DATA), lambda start, end: (206, DATA[start:end])
+    full, part = (200, DATA), lambda start, end: (206, DATA[start:end])
     table = [
         ("bytes=-0", (416, None)),
         ("bytes=11-", (416, None)),
-        ("bytes=0-1,3-4", whole),
-        ("bytes=5-2", whole),
-        ("bytes=x-y", whole),
-        ("items=0-1", whole),
+        ("bytes=0-1,3-4", full),
+        ("bytes=5-2", full),
+        ("bytes=x-y", full),
+        ("items=0-1", full),
         ("bytes=0-99999999999999999999999", part(0, 11)),
         ("bytes=-99999999999999999999", part(0, 11)),
         ("bytes=10-10", part(10, 11)),
         ("bytes=-1", part(10, 11)),
     ]
     for text, (status, data) in table:
-        answer, _ = ask(server, head(server, "GET", f"/{bucket}/k", {"range": text}) + b"\r\n")
-        equal(
-            (answer.status, answer.code if status == 416 else answer.body),
+        response, _ = exchange(server, request_head(server, "GET", f"/{bucket}/k", {"range": text}) + b"\r\n")
+        assert_equal(
+            (response.status, response.code if status == 416 else response.body),
             (status, "InvalidRange" if status == 416 else data),
             text,
         )
-        equal(status != 416 or answer.headers["content-range"] == "bytes */11", True, f"{text}: what there is")
+        assert_equal(status != 416 or response.headers["content-range"] == "bytes */11", True, f"{text}: Content-Range")
     for text in ("bytes=0-", "bytes=-1", "bytes=0-0"):
-        answer, _ = ask(server, head(server, "GET", f"/{bucket}/empty", {"range": text}) + b"\r\n")
-        equal((answer.status, answer.code), (416, "InvalidRange"), f"{text} of nothing")
+        response, _ = exchange(server, request_head(server, "GET", f"/{bucket}/empty", {"range": text}) + b"\r\n")
+        assert_equal((response.status, response.code), (416, "InvalidRange"), f"{text} of nothing")
 
 
-def test_requests_that_two_readers_would_read_differently_are_refused(server):
+def test_request_smuggling_is_rejected(server):
     s3 = server.client()
     bucket = server.bucket(s3)
-    put = head(server, "PUT", f"/{bucket}/smuggled", payload=DATA)
+    put = request_head(server, "PUT", f"/{bucket}/smuggled", payload=DATA)
     chunks, host = b"b\r\nhello world\r\n0\r\n\r\n", b"Host: a\r\n"
     table = [
         ("a length and chunks", put + b"Content-Length: 11\r\nTransfer-Encoding: chunked\r\n\r\n" + chunks),
@@ -238,34 +254,35 @@ def test_requests_that_two_readers_would_read_differently_are_refused(server):
         ("a head of 70 KiB", b"GET / HTTP/1.1\r\n" + host + b"X: " + b"y" * 70000 + b"\r\n\r\n"),
         ("a target of 70 KiB", b"GET /" + b"y" * 70000 + b" HTTP/1.1\r\n" + host + b"\r\n"),
     ]
-    for what, text in table:
-        answer, last = ask(server, text + b"GET /minio/health/live HTTP/1.1\r\nHost: a\r\n\r\n")
-        equal((answer.status in (400, 411, 431), last), (True, True), f"{what}: {answer.status}")
-    equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "nothing was made")
-    answer, _ = ask(
-        server, head(server, "PUT", f"/{bucket}/chunks", payload=DATA) + b"Transfer-Encoding: chunked\r\n\r\n" + chunks
+    for label, text in table:
+        response, closed = exchange(server, text + b"GET /minio/health/live HTTP/1.1\r\nHost: a\r\n\r\n")
+        assert_equal((response.status in (400, 411, 431), closed), (True, True), f"{label}: {response.status}")
+    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "nothing was made")
+    response, _ = exchange(
+        server,
+        request_head(server, "PUT", f"/{bucket}/chunks", payload=DATA) + b"Transfer-Encoding: chunked\r\n\r\n" + chunks,
     )
-    equal((answer.status, answer.code), (411, "MissingContentLength"), "chunks without a length")
+    assert_equal((response.status, response.code), (411, "MissingContentLength"), "chunks without a length")
 
 
-def test_a_body_that_breaks_off_leaves_nothing(server):
+def test_truncated_body_stores_nothing(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_object(Bucket=bucket, Key="k", Body=b"before")
     for size in (11, 3 * MIB):
         payload = body("torn", size)
-        with wire(server) as connection:
+        with raw_connection(server) as connection:
             connection.sendall(
-                head(server, "PUT", f"/{bucket}/k", payload=payload) + b"Content-Length: %d\r\n\r\n" % size
+                request_head(server, "PUT", f"/{bucket}/k", payload=payload) + b"Content-Length: %d\r\n\r\n" % size
             )
             connection.sendall(payload[: size // 2])
     deadline = time.monotonic() + 5
     while time.monotonic() < deadline:
-        equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"before", "the version before")
+        assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"before", "the version before")
         time.sleep(0.5)
 
 
-def test_keys_are_bytes_whatever_path_they_look_like(server):
+def test_keys_are_not_normalized_as_paths(server):
     s3 = server.client()
     bucket = server.bucket(s3)
 
@@ -278,7 +295,7 @@ def test_keys_are_bytes_whatever_path_they_look_like(server):
         finally:
             urllib.parse.quote = quote
         lines = "".join(f"{name}: {value}\r\n" for name, value in signed.items())
-        return ask(server, f"PUT {target} HTTP/1.1\r\n{lines}Content-Length: 11\r\n\r\n".encode() + DATA)[0]
+        return exchange(server, f"PUT {target} HTTP/1.1\r\n{lines}Content-Length: 11\r\n\r\n".encode() + DATA)[0]
 
     good = {
         "/..": "..",
@@ -295,7 +312,7 @@ def test_keys_are_bytes_whatever_path_they_look_like(server):
         "/" + "%C3%BC" * 512: "ü" * 512,
     }
     for path in good:
-        equal(put(path).status, 200, path[:40])
+        assert_equal(put(path).status, 200, path[:40])
     bad = {
         "/a%00b": "InvalidArgument",
         "/%FF": "InvalidURI",
@@ -305,15 +322,15 @@ def test_keys_are_bytes_whatever_path_they_look_like(server):
         "/" + "%C3%BC" * 513: "KeyTooLongError",
     }
     for path, code in bad.items():
-        answer = put(path)
-        equal((answer.status, answer.code), (400, code), path[:40])
+        response = put(path)
+        assert_equal((response.status, response.code), (400, code), path[:40])
     listed = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-    equal(listed, sorted(good.values(), key=str.encode), "all keys, in the order of their bytes")
+    assert_equal(listed, sorted(good.values(), key=str.encode), "all keys, in the order of their bytes")
     for key in good.values():
-        equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), DATA, f"{key[:20]!r}")
+        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), DATA, f"{key[:20]!r}")
 
 
-def test_buckets_are_hosts_below_a_domain():
+def test_virtual_hosted_style_is_supported():
     with Server(variables={"SARSEN_DOMAIN": "s3.example.org"}) as server:
         bucket = server.bucket()
         lengths = b"Content-Length: 11\r\n\r\n"
@@ -324,40 +341,44 @@ def test_buckets_are_hosts_below_a_domain():
             return f"{method} {urllib.parse.quote(path)}{'?' + query if query else ''} HTTP/1.1\r\n{lines}".encode()
 
         host = f"{bucket}.s3.example.org"
-        answer, _ = ask(server, virtual("PUT", host, "/dir/ü", DATA) + lengths + DATA)
-        equal(answer.status, 200, "PUT to a virtual host")
-        answer, _ = ask(server, virtual("GET", f"{host}:9000", "/dir/ü") + b"\r\n")
-        equal((answer.status, answer.body), (200, DATA), "GET with a port")
-        answer, _ = ask(server, virtual("GET", host, "/", query="list-type=2") + b"\r\n")
-        equal((answer.status, b"<Key>dir/\xc3\xbc</Key>" in answer.body), (200, True), "a list")
+        response, _ = exchange(server, virtual("PUT", host, "/dir/ü", DATA) + lengths + DATA)
+        assert_equal(response.status, 200, "PUT to a virtual host")
+        response, _ = exchange(server, virtual("GET", f"{host}:9000", "/dir/ü") + b"\r\n")
+        assert_equal((response.status, response.body), (200, DATA), "GET with a port")
+        response, _ = exchange(server, virtual("GET", host, "/", query="list-type=2") + b"\r\n")
+        assert_equal((response.status, b"<Key>dir/\xc3\xbc</Key>" in response.body), (200, True), "a list")
         for host in ("s3.example.org", "minio.s3.example.org"):
-            answer, _ = ask(server, virtual("GET", host, f"/{bucket}/dir/ü") + b"\r\n")
-            equal((answer.status, answer.body), (200, DATA), f"path style at {host}")
-        equal(server.client().get_object(Bucket=bucket, Key="dir/ü")["Body"].read(), DATA, "path style elsewhere")
+            response, _ = exchange(server, virtual("GET", host, f"/{bucket}/dir/ü") + b"\r\n")
+            assert_equal((response.status, response.body), (200, DATA), f"path style at {host}")
+        assert_equal(
+            server.client().get_object(Bucket=bucket, Key="dir/ü")["Body"].read(), DATA, "path style elsewhere"
+        )
 
 
-def framed(data, signed, trailer, mode, spoil=None):
-    """A body of aws-chunked under the head that was signed; `spoil` is the part that is forged."""
+def aws_chunked(data, signed, trailer, mode, forge=None):
+    """Encodes an aws-chunked body for signed headers. `forge` selects a chunk or the trailer to get
+    a wrong signature.
+    """
     stamp, previous = signed["x-amz-date"], signed["authorization"].rpartition("=")[2]
     key, scope, text = signing_key(stamp[:8]), f"{stamp[:8]}/{REGION}/s3/aws4_request", b""
     is_signed = "UNSIGNED" not in mode
 
-    def next_signature(*words):
-        return mac(key, "\n".join([words[0], stamp, scope, previous, *words[1:]])).hex()
+    def next_signature(*args):
+        return mac(key, "\n".join([args[0], stamp, scope, previous, *args[1:]])).hex()
 
-    for number, at in enumerate([*range(0, len(data), 8 * KIB), len(data)]):
-        piece = data[at : at + 8 * KIB]
+    for number, offset in enumerate([*range(0, len(data), 8 * KIB), len(data)]):
+        piece = data[offset : offset + 8 * KIB]
         if is_signed:
             previous = next_signature("AWS4-HMAC-SHA256-PAYLOAD", sha256(b""), sha256(piece))
-        shown = previous[::-1] if spoil == number else previous
-        text += b"%x" % len(piece) + (f";chunk-signature={shown}".encode() if is_signed else b"") + b"\r\n"
+        signature = previous[::-1] if forge == number else previous
+        text += b"%x" % len(piece) + (f";chunk-signature={signature}".encode() if is_signed else b"") + b"\r\n"
         text += piece + (b"\r\n" if piece or not trailer else b"")
     if trailer:
         text += trailer + b"\r\n"
         if is_signed:
             previous = next_signature("AWS4-HMAC-SHA256-TRAILER", sha256(trailer + b"\n"))
-            shown = previous[::-1] if spoil == "trailer" else previous
-            text += f"x-amz-trailer-signature:{shown}\r\n".encode()
+            signature = previous[::-1] if forge == "trailer" else previous
+            text += f"x-amz-trailer-signature:{signature}\r\n".encode()
         text += b"\r\n"
     return text
 
@@ -365,12 +386,12 @@ def framed(data, signed, trailer, mode, spoil=None):
 def test_every_checksum_is_checked_in_headers_and_trailers(server):
     s3 = server.client()
     bucket, data = server.bucket(s3), body("sums", 20 * KIB)
-    for name, compute in SUMS.items():
+    for name, compute in CHECKSUMS.items():
         right = base64.b64encode(compute(data)).decode()
         for value, status in ((right, 200), (base64.b64encode(compute(data + b"!")).decode(), 400)):
             path, field = f"/{bucket}/{name}", f"x-amz-checksum-{name}"
             headers = {field: value}
-            answers = [server.signed("PUT", path, data, headers)]
+            responses = [server.signed_request("PUT", path, data, headers)]
             for mode in ("STREAMING-UNSIGNED-PAYLOAD-TRAILER", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"):
                 headers = {
                     "content-encoding": "aws-chunked",
@@ -378,22 +399,28 @@ def test_every_checksum_is_checked_in_headers_and_trailers(server):
                     "x-amz-decoded-content-length": str(len(data)),
                 }
                 signed = sign("PUT", server.address, path, "", headers, b"", content=mode)
-                answers.append(
-                    server.plain("PUT", path, framed(data, signed, f"{field}:{value}".encode(), mode), signed)
+                responses.append(
+                    server.raw_request(
+                        "PUT", path, aws_chunked(data, signed, f"{field}:{value}".encode(), mode), signed
+                    )
                 )
-            for answer in answers:
-                equal((answer[0], b"<Code>BadDigest</Code>" in answer[2]), (status, status == 400), f"{name} {value}")
+            for response in responses:
+                assert_equal(
+                    (response[0], b"<Code>BadDigest</Code>" in response[2]), (status, status == 400), f"{name} {value}"
+                )
             if status == 400:
                 continue
-            answer = server.signed("GET", path, headers={"x-amz-checksum-mode": "ENABLED"})
-            equal(
-                (answer[1].get(field), answer[2] == data, "content-encoding" in answer[1]), (right, True, False), name
+            response = server.signed_request("GET", path, headers={"x-amz-checksum-mode": "ENABLED"})
+            assert_equal(
+                (response[1].get(field), response[2] == data, "content-encoding" in response[1]),
+                (right, True, False),
+                name,
             )
-    status, _, answer = server.signed("PUT", f"/{bucket}/none", data, {"x-amz-trailer": "x-amz-meta-a"})
-    equal((status, b"<Code>InvalidRequest</Code>" in answer), (400, True), "an unknown trailer")
+    status, _, response = server.signed_request("PUT", f"/{bucket}/none", data, {"x-amz-trailer": "x-amz-meta-a"})
+    assert_equal((status, b"<Code>InvalidRequest</Code>" in response), (400, True), "an unknown trailer")
 
 
-def test_frames_that_do_not_add_up_are_refused(server):
+def test_malformed_chunk_framing_is_rejected(server):
     bucket = server.bucket()
     right = b"x-amz-checksum-crc32:" + base64.b64encode(zlib.crc32(b"hello").to_bytes(4, "big")) + b"\r\n"
     table = [
@@ -419,13 +446,13 @@ def test_frames_that_do_not_add_up_are_refused(server):
         signed = sign(
             "PUT", server.address, f"/{bucket}/k", "", headers, b"", content="STREAMING-UNSIGNED-PAYLOAD-TRAILER"
         )
-        answer = server.plain("PUT", f"/{bucket}/k", text, signed)
-        found = re.search(rb"<Code>(.*?)</Code>", answer[2])
-        equal((answer[0], found[1].decode() if found else ""), (status, code), f"{text[:60]}")
-    equal(server.client().get_object(Bucket=bucket, Key="k")["Body"].read(), b"hello", "what was right")
+        response = server.raw_request("PUT", f"/{bucket}/k", text, signed)
+        found = re.search(rb"<Code>(.*?)</Code>", response[2])
+        assert_equal((response[0], found[1].decode() if found else ""), (status, code), f"{text[:60]}")
+    assert_equal(server.client().get_object(Bucket=bucket, Key="k")["Body"].read(), b"hello", "the valid upload")
 
 
-def test_forged_chunks_and_trailers_are_refused(server):
+def test_forged_chunks_and_trailers_are_rejected(server):
     s3 = server.client()
     bucket, data = server.bucket(s3), body("forged", 20 * KIB)
     mode, trailer = (
@@ -437,17 +464,19 @@ def test_forged_chunks_and_trailers_are_refused(server):
         "x-amz-trailer": "x-amz-checksum-crc32",
         "x-amz-decoded-content-length": str(len(data)),
     }
-    for spoil in (0, 1, 2, 3, "trailer", None):
-        path = f"/{bucket}/{spoil}"
+    for forge in (0, 1, 2, 3, "trailer", None):
+        path = f"/{bucket}/{forge}"
         signed = sign("PUT", server.address, path, "", headers, b"", content=mode)
-        status, _, answer = server.plain("PUT", path, framed(data, signed, trailer, mode, spoil), signed)
-        if spoil is None:
-            equal(
+        status, _, response = server.raw_request("PUT", path, aws_chunked(data, signed, trailer, mode, forge), signed)
+        if forge is None:
+            assert_equal(
                 (status, s3.get_object(Bucket=bucket, Key="None")["ContentEncoding"]), (200, "gzip"), "nothing forged"
             )
         else:
-            equal((status, b"<Code>SignatureDoesNotMatch</Code>" in answer), (403, True), f"{spoil}: {answer}")
-            refused("NoSuchKey", s3.get_object, Bucket=bucket, Key=f"{spoil}")
+            assert_equal(
+                (status, b"<Code>SignatureDoesNotMatch</Code>" in response), (403, True), f"{forge}: {response}"
+            )
+            assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=f"{forge}")
     signed = sign(
         "PUT",
         server.address,
@@ -457,25 +486,30 @@ def test_forged_chunks_and_trailers_are_refused(server):
         b"",
         content=mode,
     )
-    status, _, answer = server.plain("PUT", f"/{bucket}/short", framed(data, signed, trailer, mode), signed)
-    equal((status, b"<Code>IncompleteBody</Code>" in answer), (400, True), f"a byte too few: {answer}")
+    status, _, response = server.raw_request(
+        "PUT", f"/{bucket}/short", aws_chunked(data, signed, trailer, mode), signed
+    )
+    assert_equal((status, b"<Code>IncompleteBody</Code>" in response), (400, True), f"a byte too few: {response}")
 
 
-def test_a_client_that_falls_silent_does_not_keep_its_turn():
+def test_idle_client_releases_its_request_slot():
     with Server(
         flags=["--idle-timeout", "2s"],
         variables={"MINIO_API_REQUESTS_MAX": "2", "MINIO_API_REQUESTS_DEADLINE": "300ms"},
     ) as server:
         bucket = server.bucket()
-        put = head(server, "PUT", f"/{bucket}/slow", content="UNSIGNED-PAYLOAD") + b"Content-Length: 100000\r\n\r\n"
-        with wire(server) as silent, wire(server) as dribbling:
+        put = (
+            request_head(server, "PUT", f"/{bucket}/slow", content="UNSIGNED-PAYLOAD")
+            + b"Content-Length: 100000\r\n\r\n"
+        )
+        with raw_connection(server) as silent, raw_connection(server) as dribbling:
             silent.sendall(put)
             dribbling.sendall(put)
-            # Both turns are taken: the door says so, and soon they are free again.
+            # Both slots are in use, so further requests are rejected until the idle timeout.
             time.sleep(0.5)
-            answer, last = ask(server, head(server, "GET", f"/{bucket}") + b"\r\n")
-            equal((answer.status, answer.code, last), (503, "SlowDown", True), "no turn left")
-            equal(len(answer.headers["x-amz-request-id"]), 16, "it has an id as all answers")
+            response, closed = exchange(server, request_head(server, "GET", f"/{bucket}") + b"\r\n")
+            assert_equal((response.status, response.code, closed), (503, "SlowDown", True), "no free slot")
+            assert_equal(len(response.headers["x-amz-request-id"]), 16, "request ID length")
             stop = threading.Event()
 
             def dribble():
@@ -486,49 +520,54 @@ def test_a_client_that_falls_silent_does_not_keep_its_turn():
             thread = threading.Thread(target=dribble)
             thread.start()
             for connection in (silent, dribbling):
-                answer = Answer(connection)
-                equal((answer.status, answer.code), (400, "RequestTimeout"), "too slow")
+                response = Response(connection)
+                assert_equal((response.status, response.code), (400, "RequestTimeout"), "too slow")
             stop.set()
             thread.join()
-        equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "turns are free again")
+        assert_equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "the slots are free again")
 
 
-def test_memory_stays_bounded_when_everybody_comes_at_once():
+def test_memory_stays_bounded_under_a_burst_of_uploads():
     with Server(variables={"MINIO_API_REQUESTS_MAX": "8", "MINIO_API_REQUESTS_DEADLINE": "200ms"}) as server:
         bucket = server.bucket()
-        put = head(server, "PUT", f"/{bucket}/k", content="UNSIGNED-PAYLOAD") + b"Content-Length: 67108864\r\n\r\n"
+        put = (
+            request_head(server, "PUT", f"/{bucket}/k", content="UNSIGNED-PAYLOAD")
+            + b"Content-Length: 67108864\r\n\r\n"
+        )
         with contextlib.ExitStack() as stack:
-            crowd = [stack.enter_context(wire(server)) for _ in range(300)]
-            for connection in crowd:
+            connections = [stack.enter_context(raw_connection(server)) for _ in range(300)]
+            for connection in connections:
                 connection.sendall(put + b"x" * (64 * KIB))
             codes = []
             time.sleep(2)
-            for connection in crowd:
+            for connection in connections:
                 connection.settimeout(0.05)
                 with contextlib.suppress(TimeoutError):
-                    codes.append(Answer(connection).code)
-            equal(set(codes), {"SlowDown"}, "what the crowd was told")
+                    codes.append(Response(connection).code)
+            assert_equal(set(codes), {"SlowDown"}, "error codes")
             if len(codes) < 280:
-                raise AssertionError(f"only {len(codes)} of 292 were told")
+                raise AssertionError(f"only {len(codes)} of 292 uploads were rejected")
             memory = int(re.search(r"VmRSS:\s+(\d+)", open(f"/proc/{server.process.pid}/status").read())[1])
             if memory > 200 * KIB:
-                raise AssertionError(f"{memory} KiB resident with 300 uploads at the door")
+                raise AssertionError(f"{memory} KiB resident with 300 pending uploads")
 
 
-def test_presigned_urls_are_only_what_was_signed(server):
+def test_presigned_urls_cannot_be_modified(server):
     s3 = server.client(signature_version="s3v4")
     bucket, data = server.bucket(s3), body("signed", 1000)
     s3.put_object(Bucket=bucket, Key="k", Body=data)
 
-    def url(call="get_object", seconds=60, **named):
-        parts = urllib.parse.urlsplit(s3.generate_presigned_url(call, {"Bucket": bucket, "Key": "k", **named}, seconds))
+    def url(call="get_object", seconds=60, **kwargs):
+        parts = urllib.parse.urlsplit(
+            s3.generate_presigned_url(call, {"Bucket": bucket, "Key": "k", **kwargs}, seconds)
+        )
         return f"{parts.path}?{parts.query}"
 
     def code(target, method="GET", payload=None, headers=None):
-        status, _, text = server.plain(method, target, payload, headers)
+        status, _, text = server.raw_request(method, target, payload, headers)
         return status, re.search(rb"<Code>(.*?)</Code>", text)[1].decode() if status >= 400 else ""
 
-    shown = {
+    overrides = {
         "ResponseContentType": "text/x",
         "ResponseContentLanguage": "de",
         "ResponseExpires": datetime(2030, 1, 1, tzinfo=UTC),
@@ -536,9 +575,9 @@ def test_presigned_urls_are_only_what_was_signed(server):
         "ResponseContentDisposition": 'attachment; filename="a b"',
         "ResponseContentEncoding": "x",
     }
-    status, headers, got = server.plain("GET", url(**shown))
-    equal((status, got), (200, data), "all overrides")
-    equal(
+    status, headers, got = server.raw_request("GET", url(**overrides))
+    assert_equal((status, got), (200, data), "all overrides")
+    assert_equal(
         [
             headers.get(name)
             for name in ("content-type", "content-language", "cache-control", "content-disposition", "content-encoding")
@@ -546,21 +585,21 @@ def test_presigned_urls_are_only_what_was_signed(server):
         ["text/x", "de", "no-store", 'attachment; filename="a b"', "x"],
         "overridden headers",
     )
-    good = url(**shown)
-    equal(code(good.replace("text%2Fx", "text%2Fhtml"))[1], "SignatureDoesNotMatch", "another type")
-    equal(code(good + "&response-content-type=text%2Fhtml")[1], "SignatureDoesNotMatch", "a further parameter")
-    equal(code(url() + "&versionId=null")[1], "SignatureDoesNotMatch", "another version")
-    equal(code(url(seconds=604801))[0], 400, "longer than a week")
-    equal(
+    good = url(**overrides)
+    assert_equal(code(good.replace("text%2Fx", "text%2Fhtml"))[1], "SignatureDoesNotMatch", "another type")
+    assert_equal(code(good + "&response-content-type=text%2Fhtml")[1], "SignatureDoesNotMatch", "a further parameter")
+    assert_equal(code(url() + "&versionId=null")[1], "SignatureDoesNotMatch", "another version")
+    assert_equal(code(url(seconds=604801))[0], 400, "longer than a week")
+    assert_equal(
         code(url("put_object", ContentType="text/plain"), "PUT", data, {"Content-Type": "text/html"})[1],
         "SignatureDoesNotMatch",
         "another header",
     )
-    equal(
+    assert_equal(
         code(url("put_object", ContentType="text/plain"), "PUT", data, {"Content-Type": "text/plain"})[0],
         200,
         "the header that was signed",
     )
-    status, _, answer = server.signed("GET", f"/{bucket}/k", query="response-content-type=a%2Fb")
-    equal(status, 200, f"overrides need a signature, in headers too: {answer}")
-    equal(code(f"/{bucket}/k?response-content-type=a%2Fb")[1], "AccessDenied", "and nobody's request has none")
+    status, _, response = server.signed_request("GET", f"/{bucket}/k", query="response-content-type=a%2Fb")
+    assert_equal(status, 200, f"overrides need a signature, in headers too: {response}")
+    assert_equal(code(f"/{bucket}/k?response-content-type=a%2Fb")[1], "AccessDenied", "anonymous override")

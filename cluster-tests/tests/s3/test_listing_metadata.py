@@ -10,20 +10,20 @@ from minio import Minio
 
 from harness import KIB, PASSWORD, SECRET, USER
 from harness.iam import new_policy, new_user, statement
-from harness.s3 import put, versioned
+from harness.s3 import put, versioned_bucket
 
 pytestmark = pytest.mark.also_on_cluster
 
 
 def listing(server, bucket, query="list-type=2"):
-    status, _, text = server.signed("GET", f"/{bucket}", query=f"{query}&metadata=true")
+    status, _, text = server.signed_request("GET", f"/{bucket}", query=f"{query}&metadata=true")
     assert status == 200, text
     return ElementTree.fromstring(text)
 
 
 def test_objects_and_versions_have_their_own_metadata_and_tags(server):
     s3 = server.client()
-    bucket = versioned(server, s3)
+    bucket = versioned_bucket(server, s3)
     old = put(s3, bucket, "a", b"old", Metadata={"my-state": "old"})
     put(s3, bucket, "a", bytes(300 * KIB), Metadata={"my-state": "<new>"}, Tagging="keep=new", ContentType="a/b")
     s3.put_object_tagging(Bucket=bucket, Key="a", VersionId=old, Tagging={"TagSet": [{"Key": "keep", "Value": "old"}]})
@@ -31,13 +31,14 @@ def test_objects_and_versions_have_their_own_metadata_and_tags(server):
     s3.delete_object(Bucket=bucket, Key="deleted")
     client = Minio(server.address, access_key=USER, secret_key=PASSWORD, secure=False)
     objects = [
-        (one.object_name, one.tags, one.metadata.get("X-Amz-Meta-My-State"), one.metadata["content-type"])
-        for one in client.list_objects(bucket, include_user_meta=True)
+        (item.object_name, item.tags, item.metadata.get("X-Amz-Meta-My-State"), item.metadata["content-type"])
+        for item in client.list_objects(bucket, include_user_meta=True)
     ]
     assert objects == [("a", {"keep": "new"}, "<new>", "a/b"), ("b", None, None, "binary/octet-stream")]
     page = listing(server, bucket, "versions")
     versions = [
-        (one.findtext("{*}UserTags"), one.findtext(".//{*}X-Amz-Meta-My-State")) for one in page.findall("{*}Version")
+        (item.findtext("{*}UserTags"), item.findtext(".//{*}X-Amz-Meta-My-State"))
+        for item in page.findall("{*}Version")
     ]
     assert versions == [("keep=new", "<new>"), ("keep=old", "old"), (None, None)]
     assert page.findtext("{*}DeleteMarker/{*}Key") == "deleted"
@@ -74,7 +75,7 @@ def test_listing_fails_instead_of_hiding_tags_or_metadata(server):
         for kind in ("list-type=2", "versions"):
             for key in ("plain", "tagged"):
                 query = f"{kind}&metadata=true&prefix={key}"
-                status, _, text = server.signed("GET", f"/{bucket}", query=query, user=user, secret=SECRET)
+                status, _, text = server.signed_request("GET", f"/{bucket}", query=query, user=user, secret=SECRET)
                 expected = (200, True) if key in readable else (403, False)
                 assert (status, b"confidential" in text) == expected, (statements, query)
 

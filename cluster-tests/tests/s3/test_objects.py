@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from harness import KIB, MIB, body, equal, mac, refused, sha256, sign, signing_key
+from harness import KIB, MIB, assert_equal, assert_error, body, mac, sha256, sign, signing_key
 
 pytestmark = [pytest.mark.smoke, pytest.mark.also_on_cluster]
 
@@ -30,19 +30,19 @@ SIZES = [
 ]
 
 
-def test_bodies_of_every_size_come_back(server):
+def test_bodies_of_every_size_round_trip(server):
     s3, sizes = server.client(), SIZES
     bucket = server.bucket(s3)
     for size in sizes:
         data = body("size", size)
         put = s3.put_object(Bucket=bucket, Key=f"size-{size}", Body=data)
-        equal(put["ETag"], f'"{hashlib.md5(data).hexdigest()}"', f"ETag of {size} bytes")
+        assert_equal(put["ETag"], f'"{hashlib.md5(data).hexdigest()}"', f"ETag of {size} bytes")
     for size in sizes:
         got = s3.get_object(Bucket=bucket, Key=f"size-{size}")
-        equal(got["ContentLength"], size, "Content-Length")
-        equal(sha256(got["Body"].read()), sha256(body("size", size)), f"{size} bytes")
+        assert_equal(got["ContentLength"], size, "Content-Length")
+        assert_equal(sha256(got["Body"].read()), sha256(body("size", size)), f"{size} bytes")
         head = s3.head_object(Bucket=bucket, Key=f"size-{size}")
-        equal((head["ContentLength"], head["ETag"]), (size, got["ETag"]), "HEAD")
+        assert_equal((head["ContentLength"], head["ETag"]), (size, got["ETag"]), "HEAD")
 
 
 def test_headers_and_metadata_are_kept(server):
@@ -58,12 +58,12 @@ def test_headers_and_metadata_are_kept(server):
     }
     before = datetime.now(UTC) - timedelta(seconds=2)
     s3.put_object(Bucket=bucket, Key="kept", Body=b"x", **sent)
-    for answer in (s3.get_object(Bucket=bucket, Key="kept"), s3.head_object(Bucket=bucket, Key="kept")):
-        equal({name: answer.get(name) for name in sent}, sent, "kept headers")
-        if not before <= answer["LastModified"] <= datetime.now(UTC):
-            raise AssertionError(f"Last-Modified is {answer['LastModified']}")
-    answer = s3.get_object(Bucket=bucket, Key="kept", ResponseContentType="a/b", ResponseCacheControl="no-store")
-    equal((answer["ContentType"], answer["CacheControl"]), ("a/b", "no-store"), "overrides")
+    for response in (s3.get_object(Bucket=bucket, Key="kept"), s3.head_object(Bucket=bucket, Key="kept")):
+        assert_equal({name: response.get(name) for name in sent}, sent, "kept headers")
+        if not before <= response["LastModified"] <= datetime.now(UTC):
+            raise AssertionError(f"Last-Modified is {response['LastModified']}")
+    response = s3.get_object(Bucket=bucket, Key="kept", ResponseContentType="a/b", ResponseCacheControl="no-store")
+    assert_equal((response["ContentType"], response["CacheControl"]), ("a/b", "no-store"), "overrides")
 
 
 def test_ranges_are_exact(server):
@@ -89,53 +89,55 @@ def test_ranges_are_exact(server):
             ]
         for text, start, end in table:
             got = s3.get_object(Bucket=bucket, Key="r", Range=f"bytes={text}")
-            equal(got["ResponseMetadata"]["HTTPStatusCode"], 206, text)
-            equal(got["ContentRange"], f"bytes {start}-{end - 1}/{size}", text)
-            equal(sha256(got["Body"].read()), sha256(data[start:end]), f"bytes of {text}")
-        refused("InvalidRange", s3.get_object, Bucket=bucket, Key="r", Range=f"bytes={size}-")
+            assert_equal(got["ResponseMetadata"]["HTTPStatusCode"], 206, text)
+            assert_equal(got["ContentRange"], f"bytes {start}-{end - 1}/{size}", text)
+            assert_equal(sha256(got["Body"].read()), sha256(data[start:end]), f"bytes of {text}")
+        assert_error("InvalidRange", s3.get_object, Bucket=bucket, Key="r", Range=f"bytes={size}-")
 
 
-def test_conditions_of_reads_hold(server):
+def test_read_preconditions_are_enforced(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     etag = s3.put_object(Bucket=bucket, Key="c", Body=b"abc")["ETag"]
     past, future = datetime(2001, 1, 1, tzinfo=UTC), datetime(2035, 1, 1, tzinfo=UTC)
-    for named in ({"IfMatch": etag}, {"IfNoneMatch": '"0"'}, {"IfModifiedSince": past}, {"IfUnmodifiedSince": future}):
-        equal(s3.get_object(Bucket=bucket, Key="c", **named)["Body"].read(), b"abc", str(named))
-    refused("PreconditionFailed", s3.get_object, Bucket=bucket, Key="c", IfMatch='"0"')
-    refused("PreconditionFailed", s3.get_object, Bucket=bucket, Key="c", IfUnmodifiedSince=past)
-    refused("304", s3.get_object, Bucket=bucket, Key="c", IfNoneMatch=etag)
-    refused("304", s3.head_object, Bucket=bucket, Key="c", IfNoneMatch=etag)
+    for params in ({"IfMatch": etag}, {"IfNoneMatch": '"0"'}, {"IfModifiedSince": past}, {"IfUnmodifiedSince": future}):
+        assert_equal(s3.get_object(Bucket=bucket, Key="c", **params)["Body"].read(), b"abc", str(params))
+    assert_error("PreconditionFailed", s3.get_object, Bucket=bucket, Key="c", IfMatch='"0"')
+    assert_error("PreconditionFailed", s3.get_object, Bucket=bucket, Key="c", IfUnmodifiedSince=past)
+    assert_error("304", s3.get_object, Bucket=bucket, Key="c", IfNoneMatch=etag)
+    assert_error("304", s3.head_object, Bucket=bucket, Key="c", IfNoneMatch=etag)
 
 
-def test_what_is_deleted_is_gone(server):
+def test_deleted_object_is_not_found(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     for size in (10, 300 * KIB):
         s3.put_object(Bucket=bucket, Key="d", Body=body("d", size))
         s3.delete_object(Bucket=bucket, Key="d")
-        refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="d")
-        refused("404", s3.head_object, Bucket=bucket, Key="d")
+        assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="d")
+        assert_error("404", s3.head_object, Bucket=bucket, Key="d")
         s3.delete_object(Bucket=bucket, Key="d")
         s3.put_object(Bucket=bucket, Key="d", Body=b"again")
-        equal(s3.get_object(Bucket=bucket, Key="d")["Body"].read(), b"again", "written again")
+        assert_equal(s3.get_object(Bucket=bucket, Key="d")["Body"].read(), b"again", "written again")
 
 
-def test_bulk_deletes_say_what_they_did(server):
+def test_bulk_delete_reports_deleted_keys(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     keys = [f"k{number}" for number in range(300)] + ["ü &<>'\"", "x//y", "a", "a/b"]
     for key in keys:
         s3.put_object(Bucket=bucket, Key=key, Body=key.encode())
-    asked = [{"Key": key} for key in keys[1:]] + [{"Key": "never-there"}]
-    done = s3.delete_objects(Bucket=bucket, Delete={"Objects": asked})
-    equal(sorted(item["Key"] for item in done["Deleted"]), sorted(item["Key"] for item in asked), "Deleted")
-    equal(done.get("Errors"), None, "Errors")
+    requested = [{"Key": key} for key in keys[1:]] + [{"Key": "never-there"}]
+    result = s3.delete_objects(Bucket=bucket, Delete={"Objects": requested})
+    assert_equal(
+        sorted(item["Key"] for item in result["Deleted"]), sorted(item["Key"] for item in requested), "Deleted"
+    )
+    assert_equal(result.get("Errors"), None, "Errors")
     left = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-    equal(left, ["k0"], "left")
+    assert_equal(left, ["k0"], "left")
     quiet = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k0"}], "Quiet": True})
-    equal((quiet.get("Deleted"), quiet.get("Errors")), (None, None), "quiet")
-    refused(
+    assert_equal((quiet.get("Deleted"), quiet.get("Errors")), (None, None), "quiet")
+    assert_error(
         "MalformedXML",
         s3.delete_objects,
         Bucket=bucket,
@@ -143,15 +145,15 @@ def test_bulk_deletes_say_what_they_did(server):
     )
 
 
-def test_documents_of_requests_are_refused_exactly(server):
+def test_invalid_xml_bodies_get_exact_codes(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_object(Bucket=bucket, Key="a", Body=b"x")
     upload = s3.create_multipart_upload(Bucket=bucket, Key="a")["UploadId"]
 
-    def said(method, query, text, key=""):
-        status, _, answer = server.signed(method, f"/{bucket}{key}", text, query=query)
-        return status, [code.decode() for code in re.findall(rb"<Code>(.*?)</Code>", answer)]
+    def send(method, query, text, key=""):
+        status, _, response = server.signed_request(method, f"/{bucket}{key}", text, query=query)
+        return status, [code.decode() for code in re.findall(rb"<Code>(.*?)</Code>", response)]
 
     for method, query, key in (
         ("POST", "delete=", ""),
@@ -159,7 +161,7 @@ def test_documents_of_requests_are_refused_exactly(server):
         ("PUT", "tagging=", ""),
         ("PUT", "tagging=", "/a"),
     ):
-        equal(said(method, query, b"", key), (400, ["MissingRequestBodyError"]), f"nothing for {query}")
+        assert_equal(send(method, query, b"", key), (400, ["MissingRequestBodyError"]), f"nothing for {query}")
         for text in (
             b"<Other/>",
             b"<Delete>",
@@ -167,19 +169,19 @@ def test_documents_of_requests_are_refused_exactly(server):
             b"<!DOCTYPE a [<!ENTITY b 'c'>]><Delete>&b;</Delete>",
             b"<a>" * 100,
         ):
-            equal(said(method, query, text, key), (400, ["MalformedXML"]), f"{text[:40]} for {query}")
-    equal(said("POST", f"uploadId={upload}", b"", "/a"), (400, ["InvalidRequest"]), "nothing for a completion")
+            assert_equal(send(method, query, text, key), (400, ["MalformedXML"]), f"{text[:40]} for {query}")
+    assert_equal(send("POST", f"uploadId={upload}", b"", "/a"), (400, ["InvalidRequest"]), "nothing for a completion")
 
     def bulk(*objects):
-        return said(
+        return send(
             "POST",
             "delete=",
-            ("<Delete>" + "".join(f"<Object>{one}</Object>" for one in objects) + "</Delete>").encode(),
+            ("<Delete>" + "".join(f"<Object>{item}</Object>" for item in objects) + "</Delete>").encode(),
         )
 
-    equal(bulk(), (400, ["MalformedXML"]), "no objects")
-    equal(bulk("<Key>a</Key><Key>b</Key>"), (400, ["MalformedXML"]), "two keys of one object")
-    equal(
+    assert_equal(bulk(), (400, ["MalformedXML"]), "no objects")
+    assert_equal(bulk("<Key>a</Key><Key>b</Key>"), (400, ["MalformedXML"]), "two keys of one object")
+    assert_equal(
         bulk(
             "<Key>a</Key><VersionId>bad</VersionId>",
             f"<Key>{'k' * 1025}</Key>",
@@ -201,68 +203,70 @@ def test_documents_of_requests_are_refused_exactly(server):
         ),
         "each by itself",
     )
-    equal(s3.get_object(Bucket=bucket, Key="a")["Body"].read(), b"x", "what was not deleted")
+    assert_equal(s3.get_object(Bucket=bucket, Key="a")["Body"].read(), b"x", "surviving object")
 
 
-def test_buckets_are_made_once_and_leave_empty(server):
+def test_bucket_is_created_once_and_deleted_only_when_empty(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     if bucket not in [item["Name"] for item in s3.list_buckets()["Buckets"]]:
         raise AssertionError("a new bucket is not listed")
-    equal(s3.head_bucket(Bucket=bucket)["ResponseMetadata"]["HTTPStatusCode"], 200, "HEAD bucket")
-    equal(s3.get_bucket_location(Bucket=bucket)["LocationConstraint"], None, "location")
-    refused("BucketAlreadyOwnedByYou", s3.create_bucket, Bucket=bucket)
+    assert_equal(s3.head_bucket(Bucket=bucket)["ResponseMetadata"]["HTTPStatusCode"], 200, "HEAD bucket")
+    assert_equal(s3.get_bucket_location(Bucket=bucket)["LocationConstraint"], None, "location")
+    assert_error("BucketAlreadyOwnedByYou", s3.create_bucket, Bucket=bucket)
     s3.put_object(Bucket=bucket, Key="inside", Body=b"")
-    refused("BucketNotEmpty", s3.delete_bucket, Bucket=bucket)
+    assert_error("BucketNotEmpty", s3.delete_bucket, Bucket=bucket)
     s3.delete_object(Bucket=bucket, Key="inside")
     s3.delete_bucket(Bucket=bucket)
-    refused("404", s3.head_bucket, Bucket=bucket)
+    assert_error("404", s3.head_bucket, Bucket=bucket)
     for call in (s3.delete_bucket, s3.list_objects_v2, s3.list_objects):
-        refused("NoSuchBucket", call, Bucket=bucket)
-    refused("NoSuchBucket", s3.put_object, Bucket=bucket, Key="k", Body=b"x")
-    refused("NoSuchBucket", s3.get_object, Bucket=bucket, Key="k")
+        assert_error("NoSuchBucket", call, Bucket=bucket)
+    assert_error("NoSuchBucket", s3.put_object, Bucket=bucket, Key="k", Body=b"x")
+    assert_error("NoSuchBucket", s3.get_object, Bucket=bucket, Key="k")
     s3.create_bucket(Bucket=bucket)
-    equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "a bucket made anew")
+    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "recreated bucket")
 
 
 def test_wrong_requests_get_exact_codes(server):
     s3 = server.client()
     bucket = server.bucket(s3)
-    refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="absent")
-    refused("KeyTooLongError", s3.put_object, Bucket=bucket, Key="k" * 1025, Body=b"x")
-    refused("InvalidDigest", s3.put_object, Bucket=bucket, Key="k", Body=b"x", ContentMD5="nonsense")
+    assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="absent")
+    assert_error("KeyTooLongError", s3.put_object, Bucket=bucket, Key="k" * 1025, Body=b"x")
+    assert_error("InvalidDigest", s3.put_object, Bucket=bucket, Key="k", Body=b"x", ContentMD5="nonsense")
     wrong = base64.b64encode(hashlib.md5(b"y").digest()).decode()
-    refused("BadDigest", s3.put_object, Bucket=bucket, Key="k", Body=b"x", ContentMD5=wrong)
-    refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
-    status, _, answer = server.signed("PUT", "/UPPER_case")
-    equal((status, b"<Code>InvalidBucketName</Code>" in answer), (400, True), f"{answer}")
-    status, _, answer = server.signed("PUT", f"/{bucket}/k", b"body", content=sha256(b"other"))
-    equal((status, b"<Code>XAmzContentSHA256Mismatch</Code>" in answer), (400, True), f"{answer}")
+    assert_error("BadDigest", s3.put_object, Bucket=bucket, Key="k", Body=b"x", ContentMD5=wrong)
+    assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
+    status, _, response = server.signed_request("PUT", "/UPPER_case")
+    assert_equal((status, b"<Code>InvalidBucketName</Code>" in response), (400, True), f"{response}")
+    status, _, response = server.signed_request("PUT", f"/{bucket}/k", b"body", content=sha256(b"other"))
+    assert_equal((status, b"<Code>XAmzContentSHA256Mismatch</Code>" in response), (400, True), f"{response}")
 
 
 def test_checksums_in_headers_are_checked_and_shown(server):
     s3 = server.client()
     bucket, data = server.bucket(s3), body("sum", 200 * KIB)
-    sums = {
+    checksums = {
         "CRC32": zlib.crc32(data).to_bytes(4, "big"),
         "SHA1": hashlib.sha1(data).digest(),
         "SHA256": hashlib.sha256(data).digest(),
     }
-    for name, raw in sums.items():
+    for name, raw in checksums.items():
         text = base64.b64encode(raw).decode()
         put = s3.put_object(Bucket=bucket, Key=name, Body=data, **{f"Checksum{name}": text})
-        equal(put[f"Checksum{name}"], text, name)
+        assert_equal(put[f"Checksum{name}"], text, name)
         for read in (s3.get_object, s3.head_object):
-            answer = read(Bucket=bucket, Key=name, ChecksumMode="ENABLED")
-            equal(answer[f"Checksum{name}"], text, f"{read.__name__} {name}")
+            response = read(Bucket=bucket, Key=name, ChecksumMode="ENABLED")
+            assert_equal(response[f"Checksum{name}"], text, f"{read.__name__} {name}")
         wrong = base64.b64encode(bytes(len(raw))).decode()
-        refused("BadDigest", s3.put_object, Bucket=bucket, Key=f"wrong-{name}", Body=data, **{f"Checksum{name}": wrong})
-        refused("NoSuchKey", s3.get_object, Bucket=bucket, Key=f"wrong-{name}")
+        assert_error(
+            "BadDigest", s3.put_object, Bucket=bucket, Key=f"wrong-{name}", Body=data, **{f"Checksum{name}": wrong}
+        )
+        assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=f"wrong-{name}")
 
 
 def chunked(data, trailer):
     """A body in unsigned chunks of 64 KiB with one trailer."""
-    pieces = [data[at : at + 64 * KIB] for at in range(0, len(data), 64 * KIB)] + [b""]
+    pieces = [data[offset : offset + 64 * KIB] for offset in range(0, len(data), 64 * KIB)] + [b""]
     text = b"".join(b"%x\r\n%s%s" % (len(piece), piece, b"\r\n" if piece else b"") for piece in pieces)
     return text + trailer + b"\r\n\r\n"
 
@@ -279,18 +283,18 @@ def test_checksums_in_trailers_are_checked(server):
             "x-amz-trailer": "x-amz-checksum-crc32",
             "x-amz-decoded-content-length": str(len(data)),
         }
-        status, answered, answer = server.signed(
+        status, response_headers, response = server.signed_request(
             "PUT", f"/{bucket}/{name}", payload, headers, content="STREAMING-UNSIGNED-PAYLOAD-TRAILER"
         )
         if right:
-            equal(status, 200, f"{answer}")
-            equal(answered.get("x-amz-checksum-crc32"), text.decode(), "answered checksum")
+            assert_equal(status, 200, f"{response}")
+            assert_equal(response_headers.get("x-amz-checksum-crc32"), text.decode(), "checksum in the response")
             got = s3.get_object(Bucket=bucket, Key=name)
-            equal(sha256(got["Body"].read()), sha256(data), "the body without its frames")
-            equal(got.get("ContentEncoding"), None, "aws-chunked is not kept")
+            assert_equal(sha256(got["Body"].read()), sha256(data), "the body without its frames")
+            assert_equal(got.get("ContentEncoding"), None, "aws-chunked is not kept")
         else:
-            equal((status, b"<Code>BadDigest</Code>" in answer), (400, True), f"{answer}")
-            refused("NoSuchKey", s3.get_object, Bucket=bucket, Key=name)
+            assert_equal((status, b"<Code>BadDigest</Code>" in response), (400, True), f"{response}")
+            assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=name)
 
 
 def test_signed_chunks_are_checked_one_by_one(server):
@@ -303,22 +307,22 @@ def test_signed_chunks_are_checked_one_by_one(server):
         signed = sign("PUT", server.address, path, "", headers, b"", content=mode)
         stamp, previous = signed["x-amz-date"], signed["authorization"].rpartition("=")[2]
         scope, text = f"{stamp[:8]}/us-east-1/s3/aws4_request", b""
-        for at in [*range(0, len(data), 64 * KIB), len(data)]:
-            piece = data[at : at + 64 * KIB]
+        for offset in [*range(0, len(data), 64 * KIB), len(data)]:
+            piece = data[offset : offset + 64 * KIB]
             to_sign = "\n".join(["AWS4-HMAC-SHA256-PAYLOAD", stamp, scope, previous, sha256(b""), sha256(piece)])
             previous = mac(signing_key(stamp[:8]), to_sign).hex()
-            sent = bytes([piece[0] ^ 1]) + piece[1:] if flip and at == 64 * KIB else piece
+            sent = bytes([piece[0] ^ 1]) + piece[1:] if flip and offset == 64 * KIB else piece
             text += b"%x;chunk-signature=%s\r\n%s\r\n" % (len(sent), previous.encode(), sent)
-        status, _, answer = server.plain("PUT", path, text, signed)
+        status, _, response = server.raw_request("PUT", path, text, signed)
         if flip:
-            equal((status, b"<Code>SignatureDoesNotMatch</Code>" in answer), (403, True), f"{answer}")
-            refused("NoSuchKey", s3.get_object, Bucket=bucket, Key=name)
+            assert_equal((status, b"<Code>SignatureDoesNotMatch</Code>" in response), (403, True), f"{response}")
+            assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=name)
         else:
-            equal(status, 200, f"{answer}")
-            equal(sha256(s3.get_object(Bucket=bucket, Key=name)["Body"].read()), sha256(data), name)
+            assert_equal(status, 200, f"{response}")
+            assert_equal(sha256(s3.get_object(Bucket=bucket, Key=name)["Body"].read()), sha256(data), name)
 
 
-def test_what_is_not_there_yet_says_so(server):
+def test_unimplemented_operation_returns_501(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_object(Bucket=bucket, Key="k", Body=b"stays")
@@ -328,36 +332,36 @@ def test_what_is_not_there_yet_says_so(server):
             {"CORSConfiguration": {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}},
         ),
     ]
-    for call, named in table:
-        answer = refused("NotImplemented", call, Bucket=bucket, **named)
-        equal(answer["ResponseMetadata"]["HTTPStatusCode"], 501, call.__name__)
-    equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["k"], "nothing was made")
+    for call, params in table:
+        response = assert_error("NotImplemented", call, Bucket=bucket, **params)
+        assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 501, call.__name__)
+    assert_equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["k"], "nothing was made")
 
 
-def test_bulk_deletes_keep_what_has_another_etag(server):
+def test_bulk_delete_skips_objects_with_a_different_etag(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     etags = {
         key: s3.put_object(Bucket=bucket, Key=key, Body=key.encode())["ETag"]
         for key in ("any", "bare", "plain", "right", "wrong")
     }
-    asked = [
+    requested = [
         {"Key": "right", "ETag": etags["right"]},
         {"Key": "wrong", "ETag": etags["right"]},
         {"Key": "bare", "ETag": etags["bare"].strip('"')},
         {"Key": "any", "ETag": "*"},
         {"Key": "plain"},
     ]
-    for quiet, objects, deleted in ((False, asked, ["any", "bare", "plain", "right"]), (True, asked[1:2], [])):
-        done = s3.delete_objects(Bucket=bucket, Delete={"Objects": objects, "Quiet": quiet})
-        equal(sorted(item["Key"] for item in done.get("Deleted", [])), deleted, "Deleted")
-        equal(
-            [(item["Key"], item["Code"]) for item in done.get("Errors", [])],
+    for quiet, objects, deleted in ((False, requested, ["any", "bare", "plain", "right"]), (True, requested[1:2], [])):
+        result = s3.delete_objects(Bucket=bucket, Delete={"Objects": objects, "Quiet": quiet})
+        assert_equal(sorted(item["Key"] for item in result.get("Deleted", [])), deleted, "Deleted")
+        assert_equal(
+            [(item["Key"], item["Code"]) for item in result.get("Errors", [])],
             [("wrong", "PreconditionFailed")],
             "Errors",
         )
-        equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["wrong"], "left")
-    equal(s3.get_object(Bucket=bucket, Key="wrong")["Body"].read(), b"wrong", "its bytes")
-    done = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "wrong", "ETag": etags["wrong"]}]})
-    equal((done["Deleted"], done.get("Errors")), ([{"Key": "wrong"}], None), "with its own")
-    refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="wrong")
+        assert_equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["wrong"], "left")
+    assert_equal(s3.get_object(Bucket=bucket, Key="wrong")["Body"].read(), b"wrong", "its bytes")
+    result = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "wrong", "ETag": etags["wrong"]}]})
+    assert_equal((result["Deleted"], result.get("Errors")), ([{"Key": "wrong"}], None), "with its own")
+    assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="wrong")

@@ -8,7 +8,7 @@ import pytest
 import urllib3
 
 from harness import ROOT
-from harness.s3 import service_model, tags
+from harness.s3 import get_tags, service_model
 
 PAGE = (ROOT / "docs/reference/s3-request-fields.md").read_text()
 PAST, FUTURE = "Mon, 01 Jan 2001 00:00:00 GMT", "Fri, 01 Jan 2100 00:00:00 GMT"
@@ -245,7 +245,7 @@ class Probe:
         s3.put_object(Bucket=bucket, Key="k", Body=b"precious", Tagging="keep=yes")
         s3.put_object(Bucket=bucket, Key="dir/source", Body=b"source", ContentType="text/plain")
         upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
-        part = self.server.signed("PUT", f"/{bucket}/k", b"part", query=f"partNumber=1&uploadId={upload}")
+        part = self.server.signed_request("PUT", f"/{bucket}/k", b"part", query=f"partNumber=1&uploadId={upload}")
         self.values = {"bucket": bucket, "upload": upload, "etag": part[1]["etag"], "owner": self.owner}
 
     def send(self, request, field="", value="", body=None):
@@ -258,10 +258,10 @@ class Probe:
             headers = {**headers, field: value}
         headers = {name: text.format(**self.values) for name, text in headers.items()}
         payload = (body or default_body).format(**self.values).encode()
-        status, headers, text = self.server.signed(method, path, payload, headers, query)
+        status, headers, text = self.server.signed_request(method, path, payload, headers, query)
         headers = list(headers.items())
         if method != "GET":
-            _, stored, content = self.server.signed("GET", f"/{self.values['bucket']}/k")
+            _, stored, content = self.server.signed_request("GET", f"/{self.values['bucket']}/k")
             if b"<Error>" in text:
                 assert (content, stored["x-amz-tagging-count"]) == (b"precious", "1"), (request, field)
             else:
@@ -322,7 +322,7 @@ def test_form_fields_are_honoured_or_rejected(probe):
     assert post({"if-none-match": "*"}) == 412
     assert post({"x-amz-expected-bucket-owner": "123456789012"}) == 403
     assert post({"x-amz-tagging": "a=1"}) == 204
-    assert tags(probe.s3, bucket, "k") == {"a": "1"}
+    assert get_tags(probe.s3, bucket, "k") == {"a": "1"}
 
 
 def test_reference_page_matches_the_tables():
@@ -346,7 +346,7 @@ def test_tables_cover_every_field_in_the_sdk(server):
     for name in sorted(set(model.operation_names) - {"WriteGetObjectResponse"}):
         operation = model.operation_model(name)
         path, _, query = operation.http["requestUri"].replace("{Bucket}", bucket).replace("{Key+}", "k").partition("?")
-        if query and server.signed(operation.http["method"], path, query=query)[0] == 501:
+        if query and server.signed_request(operation.http["method"], path, query=query)[0] == 501:
             continue
         for member in operation.input_shape.members.values():
             location = member.serialization.get("location")

@@ -1,4 +1,4 @@
-"""Parts copied from objects: bytes, ranges, conditions, checksums and exact refusals."""
+"""UploadPartCopy: content, ranges, preconditions, checksums and error codes."""
 
 import base64
 import hashlib
@@ -6,29 +6,29 @@ from datetime import UTC, datetime, timedelta
 
 from boto3.s3.transfer import TransferConfig
 
-from harness import KIB, MIB, body, equal, refused
-from harness.multipart import PART, begin, etag_of, finish, send
-from harness.s3 import FUTURE, PAST, SUMS, put, switch, versioned
+from harness import KIB, MIB, assert_equal, assert_error, body
+from harness.multipart import PART, complete_upload, create_upload, etag_of, upload_parts
+from harness.s3 import CHECKSUMS, FUTURE, PAST, put, set_versioning, versioned_bucket
 
-NOT_WITHIN = "Range specified is not valid for source object of size: {}"
-
-
-def copy_part(s3, bucket, key, upload, number, source, **named):
-    return s3.upload_part_copy(Bucket=bucket, Key=key, UploadId=upload, PartNumber=number, CopySource=source, **named)
+RANGE_ERROR = "Range specified is not valid for source object of size: {}"
 
 
-def copied(answer, number):
-    """What completes an upload of a copied part."""
-    sums = {name: value for name, value in answer["CopyPartResult"].items() if name.startswith("Checksum")}
-    return {"PartNumber": number, "ETag": answer["CopyPartResult"]["ETag"], **sums}
+def copy_part(s3, bucket, key, upload, number, source, **kwargs):
+    return s3.upload_part_copy(Bucket=bucket, Key=key, UploadId=upload, PartNumber=number, CopySource=source, **kwargs)
+
+
+def part_entry(response, number):
+    """Returns the CompleteMultipartUpload entry for a copied part."""
+    checksums = {name: value for name, value in response["CopyPartResult"].items() if name.startswith("Checksum")}
+    return {"PartNumber": number, "ETag": response["CopyPartResult"]["ETag"], **checksums}
 
 
 def test_parts_are_copies_of_objects_of_every_kind(server):
     s3 = server.client()
     bucket, other = server.bucket(s3), server.bucket(s3)
     pieces = {1: body("p", PART), 4: body("q", MIB + 5)}
-    upload = begin(s3, bucket, "in parts")
-    finish(s3, bucket, "in parts", upload, send(s3, bucket, "in parts", upload, pieces))
+    upload = create_upload(s3, bucket, "in parts")
+    complete_upload(s3, bucket, "in parts", upload, upload_parts(s3, bucket, "in parts", upload, pieces))
     sources = {"small ü+?%2F": body("small", 100 * KIB), "large": body("large", 6 * MIB + 7), "empty": b""}
     for key, data in sources.items():
         s3.put_object(Bucket=bucket, Key=key, Body=data)
@@ -44,26 +44,26 @@ def test_parts_are_copies_of_objects_of_every_kind(server):
         ("small ü+?%2F", (99, 99)),
         ("empty", None),
     ]
-    for key, ends in table:
-        data, named = sources[key], {}
-        if ends:
-            data, named = data[ends[0] : ends[1] + 1], {"CopySourceRange": f"bytes={ends[0]}-{ends[1]}"}
-        upload = begin(s3, other, "c")
+    for key, bounds in table:
+        data, params = sources[key], {}
+        if bounds:
+            data, params = data[bounds[0] : bounds[1] + 1], {"CopySourceRange": f"bytes={bounds[0]}-{bounds[1]}"}
+        upload = create_upload(s3, other, "c")
         before = datetime.now(UTC) - timedelta(seconds=2)
-        answer = copy_part(s3, other, "c", upload, 1, {"Bucket": bucket, "Key": key}, **named)
-        what = f"{key} {ends}"
-        result = answer["CopyPartResult"]
-        equal(result["ETag"], f'"{hashlib.md5(data).hexdigest()}"', what)
-        equal(before <= result["LastModified"] <= datetime.now(UTC), True, f"{what}: {result['LastModified']}")
-        equal("CopySourceVersionId" in answer, False, f"{what}: no ids before versioning")
+        response = copy_part(s3, other, "c", upload, 1, {"Bucket": bucket, "Key": key}, **params)
+        label = f"{key} {bounds}"
+        result = response["CopyPartResult"]
+        assert_equal(result["ETag"], f'"{hashlib.md5(data).hexdigest()}"', label)
+        assert_equal(before <= result["LastModified"] <= datetime.now(UTC), True, f"{label}: {result['LastModified']}")
+        assert_equal("CopySourceVersionId" in response, False, f"{label}: no ids before versioning")
         listed = s3.list_parts(Bucket=other, Key="c", UploadId=upload)["Parts"]
-        equal(
+        assert_equal(
             [(part["PartNumber"], part["Size"], part["ETag"], part["LastModified"]) for part in listed],
             [(1, len(data), result["ETag"], result["LastModified"])],
-            f"{what}: listed",
+            f"{label}: listed",
         )
-        finish(s3, other, "c", upload, [copied(answer, 1)])
-        equal(s3.get_object(Bucket=other, Key="c")["Body"].read() == data, True, f"{what}: bytes")
+        complete_upload(s3, other, "c", upload, [part_entry(response, 1)])
+        assert_equal(s3.get_object(Bucket=other, Key="c")["Body"].read() == data, True, f"{label}: bytes")
 
 
 def test_copied_and_sent_parts_make_one_object(server):
@@ -73,24 +73,30 @@ def test_copied_and_sent_parts_make_one_object(server):
     s3.put_object(Bucket=bucket, Key="k", Body=data, Metadata={"a": "1"})
     source = {"Bucket": bucket, "Key": "k"}
     # Onto itself: the source stays what it was until the upload is complete.
-    upload = begin(s3, bucket, "k", Metadata={"b": "2"})
+    upload = create_upload(s3, bucket, "k", Metadata={"b": "2"})
     parts = {1: data[5 * MIB : 11 * MIB], 2: body("sent", PART), 3: data}
-    send(s3, bucket, "k", upload, {1: b"replaced"})
-    done = [copied(copy_part(s3, bucket, "k", upload, 1, source, CopySourceRange=f"bytes={5 * MIB}-{11 * MIB - 1}"), 1)]
-    done += send(s3, bucket, "k", upload, {2: parts[2]})
-    done += [copied(copy_part(s3, bucket, "k", upload, 3, source), 3)]
-    equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read() == data, True, "before completion")
-    equal(finish(s3, bucket, "k", upload, done)["ETag"], etag_of(parts), "ETag")
+    upload_parts(s3, bucket, "k", upload, {1: b"replaced"})
+    uploaded = [
+        part_entry(copy_part(s3, bucket, "k", upload, 1, source, CopySourceRange=f"bytes={5 * MIB}-{11 * MIB - 1}"), 1)
+    ]
+    uploaded += upload_parts(s3, bucket, "k", upload, {2: parts[2]})
+    uploaded += [part_entry(copy_part(s3, bucket, "k", upload, 3, source), 3)]
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read() == data, True, "before completion")
+    assert_equal(complete_upload(s3, bucket, "k", upload, uploaded)["ETag"], etag_of(parts), "ETag")
     got = s3.get_object(Bucket=bucket, Key="k")
-    equal((got["Metadata"], got["Body"].read() == b"".join(parts.values())), ({"b": "2"}, True), "after completion")
+    assert_equal(
+        (got["Metadata"], got["Body"].read() == b"".join(parts.values())), ({"b": "2"}, True), "after completion"
+    )
     # A part outlives its source.
-    upload = begin(s3, bucket, "heir")
-    done = [copied(copy_part(s3, bucket, "heir", upload, 1, source, CopySourceRange="bytes=1-300000"), 1)]
+    upload = create_upload(s3, bucket, "heir")
+    uploaded = [part_entry(copy_part(s3, bucket, "heir", upload, 1, source, CopySourceRange="bytes=1-300000"), 1)]
     s3.delete_object(Bucket=bucket, Key="k")
-    refused("NoSuchKey", copy_part, s3, bucket, "heir", upload, 2, source)
-    finish(s3, bucket, "heir", upload, done)
-    equal(
-        s3.get_object(Bucket=bucket, Key="heir")["Body"].read() == b"".join(parts.values())[1:300001], True, "an heir"
+    assert_error("NoSuchKey", copy_part, s3, bucket, "heir", upload, 2, source)
+    complete_upload(s3, bucket, "heir", upload, uploaded)
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="heir")["Body"].read() == b"".join(parts.values())[1:300001],
+        True,
+        "after deleting the source",
     )
 
 
@@ -99,7 +105,7 @@ def test_ranges_of_copied_parts_are_exact(server):
     bucket = server.bucket(s3)
     s3.put_object(Bucket=bucket, Key="s", Body=b"hello world")
     s3.put_object(Bucket=bucket, Key="empty", Body=b"")
-    upload = begin(s3, bucket, "k")
+    upload = create_upload(s3, bucket, "k")
     for text in (
         "0-1",
         "bytes=0-",
@@ -113,7 +119,7 @@ def test_ranges_of_copied_parts_are_exact(server):
         "lines=0-1",
         "bytes=0-18446744073709551616",
     ):
-        answer = refused(
+        response = assert_error(
             "InvalidArgument",
             copy_part,
             s3,
@@ -124,13 +130,13 @@ def test_ranges_of_copied_parts_are_exact(server):
             {"Bucket": bucket, "Key": "s"},
             CopySourceRange=text,
         )
-        error = answer["Error"]
-        equal(
+        error = response["Error"]
+        assert_equal(
             (
                 error["Message"].startswith("The x-amz-copy-source-range value must be of the form bytes=first-last"),
                 error["ArgumentName"],
                 error["ArgumentValue"],
-                answer["ResponseMetadata"]["HTTPStatusCode"],
+                response["ResponseMetadata"]["HTTPStatusCode"],
             ),
             (True, "x-amz-copy-source-range", text, 400),
             text,
@@ -141,7 +147,7 @@ def test_ranges_of_copied_parts_are_exact(server):
         ("s", "bytes=5-18446744073709551615", 11),
         ("empty", "bytes=0-0", 0),
     ):
-        answer = refused(
+        response = assert_error(
             "InvalidArgument",
             copy_part,
             s3,
@@ -152,60 +158,60 @@ def test_ranges_of_copied_parts_are_exact(server):
             {"Bucket": bucket, "Key": key},
             CopySourceRange=text,
         )
-        error = answer["Error"]
-        equal(
+        error = response["Error"]
+        assert_equal(
             (error["Message"], error["ArgumentName"], error["ArgumentValue"]),
-            (NOT_WITHIN.format(size), "x-amz-copy-source-range", text),
+            (RANGE_ERROR.format(size), "x-amz-copy-source-range", text),
             f"{key} {text}",
         )
-    equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
+    assert_equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
 
 
-def test_copied_parts_are_refused_exactly(server):
+def test_invalid_part_copies_get_exact_codes(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_object(Bucket=bucket, Key="s", Body=b"x")
-    source, upload = {"Bucket": bucket, "Key": "s"}, begin(s3, bucket, "k")
-    refused("NoSuchKey", copy_part, s3, bucket, "k", upload, 1, {"Bucket": bucket, "Key": "never"})
-    refused("NoSuchBucket", copy_part, s3, bucket, "k", upload, 1, {"Bucket": "never-made", "Key": "s"})
-    refused("NoSuchBucket", copy_part, s3, "never-made", "k", upload, 1, source)
-    refused("NoSuchUpload", copy_part, s3, bucket, "other", upload, 1, source)
+    source, upload = {"Bucket": bucket, "Key": "s"}, create_upload(s3, bucket, "k")
+    assert_error("NoSuchKey", copy_part, s3, bucket, "k", upload, 1, {"Bucket": bucket, "Key": "never"})
+    assert_error("NoSuchBucket", copy_part, s3, bucket, "k", upload, 1, {"Bucket": "never-made", "Key": "s"})
+    assert_error("NoSuchBucket", copy_part, s3, "never-made", "k", upload, 1, source)
+    assert_error("NoSuchUpload", copy_part, s3, bucket, "other", upload, 1, source)
     for bad in ("x", "null", "00000000-0000-0001-0000-000000000001"):
-        refused("NoSuchUpload", copy_part, s3, bucket, "k", bad, 1, source)
+        assert_error("NoSuchUpload", copy_part, s3, bucket, "k", bad, 1, source)
     for number in (0, 10_001):
-        refused("InvalidArgument", copy_part, s3, bucket, "k", upload, number, source)
+        assert_error("InvalidArgument", copy_part, s3, bucket, "k", upload, number, source)
     for text in ("no-key", f"{bucket}/", f"{bucket}/s?versionId=bad"):
-        refused("InvalidArgument", copy_part, s3, bucket, "k", upload, 1, text)
-    named = {"CopySourceSSECustomerAlgorithm": "AES256", "CopySourceSSECustomerKey": "k" * 32}
-    refused("InvalidRequest", copy_part, s3, bucket, "k", upload, 1, source, **named)
-    equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
+        assert_error("InvalidArgument", copy_part, s3, bucket, "k", upload, 1, text)
+    params = {"CopySourceSSECustomerAlgorithm": "AES256", "CopySourceSSECustomerKey": "k" * 32}
+    assert_error("InvalidRequest", copy_part, s3, bucket, "k", upload, 1, source, **params)
+    assert_equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
     target = f"/{bucket}/k?partNumber=1&uploadId={upload}"
-    status, _, text = server.plain("PUT", target, None, {"x-amz-copy-source": f"{bucket}/s"})
-    equal((status, b"<Code>AccessDenied</Code>" in text), (403, True), "nobody's request")
-    done = [copied(copy_part(s3, bucket, "k", upload, 10_000, source), 10_000)]
-    finish(s3, bucket, "k", upload, done)
-    refused("NoSuchUpload", copy_part, s3, bucket, "k", upload, 1, source)
-    upload = begin(s3, bucket, "k")
+    status, _, text = server.raw_request("PUT", target, None, {"x-amz-copy-source": f"{bucket}/s"})
+    assert_equal((status, b"<Code>AccessDenied</Code>" in text), (403, True), "anonymous request")
+    uploaded = [part_entry(copy_part(s3, bucket, "k", upload, 10_000, source), 10_000)]
+    complete_upload(s3, bucket, "k", upload, uploaded)
+    assert_error("NoSuchUpload", copy_part, s3, bucket, "k", upload, 1, source)
+    upload = create_upload(s3, bucket, "k")
     s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
-    refused("NoSuchUpload", copy_part, s3, bucket, "k", upload, 1, source)
+    assert_error("NoSuchUpload", copy_part, s3, bucket, "k", upload, 1, source)
 
 
 def test_conditions_on_the_source_of_a_part_hold(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     etag = s3.put_object(Bucket=bucket, Key="s", Body=b"x")["ETag"]
-    source, upload = {"Bucket": bucket, "Key": "s"}, begin(s3, bucket, "k")
-    for named in (
+    source, upload = {"Bucket": bucket, "Key": "s"}, create_upload(s3, bucket, "k")
+    for params in (
         {"CopySourceIfMatch": '"0"'},
         {"CopySourceIfNoneMatch": etag},
         {"CopySourceIfUnmodifiedSince": PAST},
         {"CopySourceIfModifiedSince": FUTURE},
         {"CopySourceIfNoneMatch": etag, "CopySourceIfModifiedSince": PAST},
     ):
-        answer = refused("PreconditionFailed", copy_part, s3, bucket, "k", upload, 1, source, **named)
-        equal(answer["ResponseMetadata"]["HTTPStatusCode"], 412, f"{named}")
-    equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
-    for number, named in enumerate(
+        response = assert_error("PreconditionFailed", copy_part, s3, bucket, "k", upload, 1, source, **params)
+        assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 412, f"{params}")
+    assert_equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
+    for number, params in enumerate(
         (
             {"CopySourceIfMatch": etag},
             {"CopySourceIfNoneMatch": '"0"'},
@@ -215,35 +221,37 @@ def test_conditions_on_the_source_of_a_part_hold(server):
         ),
         1,
     ):
-        equal(copy_part(s3, bucket, "k", upload, number, source, **named)["CopyPartResult"]["ETag"], etag, f"{named}")
+        assert_equal(
+            copy_part(s3, bucket, "k", upload, number, source, **params)["CopyPartResult"]["ETag"], etag, f"{params}"
+        )
 
 
 def test_parts_are_copies_of_versions(server):
     s3 = server.client()
-    bucket, plain = versioned(server, s3), server.bucket(s3)
+    bucket, plain = versioned_bucket(server, s3), server.bucket(s3)
     old, new = put(s3, bucket, "k", b"old"), put(s3, bucket, "k", b"newer")
-    upload, source = begin(s3, plain, "c"), {"Bucket": bucket, "Key": "k"}
+    upload, source = create_upload(s3, plain, "c"), {"Bucket": bucket, "Key": "k"}
 
-    def copy(**named):
-        answer = copy_part(s3, plain, "c", upload, 1, {**source, **named})
-        return answer.get("CopySourceVersionId"), answer["CopyPartResult"]["ETag"].strip('"')
+    def copy(**kwargs):
+        response = copy_part(s3, plain, "c", upload, 1, {**source, **kwargs})
+        return response.get("CopySourceVersionId"), response["CopyPartResult"]["ETag"].strip('"')
 
     def md5(data):
         return hashlib.md5(data).hexdigest()
 
-    equal(copy(), (new, md5(b"newer")), "the current version")
-    equal(copy(VersionId=old), (old, md5(b"old")), "the old one")
-    refused("NoSuchVersion", copy_part, s3, plain, "c", upload, 1, {**source, "Key": "other", "VersionId": old})
+    assert_equal(copy(), (new, md5(b"newer")), "the current version")
+    assert_equal(copy(VersionId=old), (old, md5(b"old")), "the old one")
+    assert_error("NoSuchVersion", copy_part, s3, plain, "c", upload, 1, {**source, "Key": "other", "VersionId": old})
     marker = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
-    refused("NoSuchKey", copy_part, s3, plain, "c", upload, 1, source)
-    refused("InvalidRequest", copy_part, s3, plain, "c", upload, 1, {**source, "VersionId": marker})
-    equal(copy(VersionId=old), (old, md5(b"old")), "below a marker")
-    switch(s3, bucket, "Suspended")
+    assert_error("NoSuchKey", copy_part, s3, plain, "c", upload, 1, source)
+    assert_error("InvalidRequest", copy_part, s3, plain, "c", upload, 1, {**source, "VersionId": marker})
+    assert_equal(copy(VersionId=old), (old, md5(b"old")), "below a marker")
+    set_versioning(s3, bucket, "Suspended")
     put(s3, bucket, "k", b"null")
-    equal(copy(), ("null", md5(b"null")), "the null version")
-    equal(copy(VersionId="null"), ("null", md5(b"null")), "the null version by name")
-    equal(
-        finish(s3, plain, "c", upload, [{"PartNumber": 1, "ETag": md5(b"null")}]).get("VersionId"),
+    assert_equal(copy(), ("null", md5(b"null")), "the null version")
+    assert_equal(copy(VersionId="null"), ("null", md5(b"null")), "the null version by name")
+    assert_equal(
+        complete_upload(s3, plain, "c", upload, [{"PartNumber": 1, "ETag": md5(b"null")}]).get("VersionId"),
         None,
         "of the object",
     )
@@ -253,24 +261,26 @@ def test_copied_parts_bring_the_checksum_of_their_upload(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     data = body("sums", 300 * KIB)
-    # The source's own checksum is of no matter.
+    # The source's own checksum is irrelevant.
     s3.put_object(Bucket=bucket, Key="s", Body=data, ChecksumAlgorithm="SHA1")
     source = {"Bucket": bucket, "Key": "s"}
-    for name, of in SUMS.items():
+    for name, checksum in CHECKSUMS.items():
         field, cut = f"Checksum{name.upper()}", data[1000:250_000]
-        upload = begin(s3, bucket, "c", ChecksumAlgorithm=name.upper())
-        answer = copy_part(s3, bucket, "c", upload, 1, source, CopySourceRange="bytes=1000-249999")
-        sums = {key: value for key, value in answer["CopyPartResult"].items() if key.startswith("Checksum")}
-        equal(sums, {field: base64.b64encode(of(cut)).decode()}, name)
+        upload = create_upload(s3, bucket, "c", ChecksumAlgorithm=name.upper())
+        response = copy_part(s3, bucket, "c", upload, 1, source, CopySourceRange="bytes=1000-249999")
+        checksums = {key: value for key, value in response["CopyPartResult"].items() if key.startswith("Checksum")}
+        assert_equal(checksums, {field: base64.b64encode(checksum(cut)).decode()}, name)
         listed = s3.list_parts(Bucket=bucket, Key="c", UploadId=upload)
-        equal(listed["Parts"][0][field], sums[field], f"{name}: listed")
-        made = finish(s3, bucket, "c", upload, [copied(answer, 1)])
-        whole = name == "crc64nvme"
-        want = of(cut) if whole else of(of(cut))
-        equal(made[field], base64.b64encode(want).decode() + ("" if whole else "-1"), f"{name}: of the object")
-    upload = begin(s3, bucket, "c")
-    answer = copy_part(s3, bucket, "c", upload, 1, source)["CopyPartResult"]
-    equal([name for name in answer if name.startswith("Checksum")], [], "none is asked for")
+        assert_equal(listed["Parts"][0][field], checksums[field], f"{name}: listed")
+        created = complete_upload(s3, bucket, "c", upload, [part_entry(response, 1)])
+        is_full_object = name == "crc64nvme"
+        want = checksum(cut) if is_full_object else checksum(checksum(cut))
+        assert_equal(
+            created[field], base64.b64encode(want).decode() + ("" if is_full_object else "-1"), f"{name}: of the object"
+        )
+    upload = create_upload(s3, bucket, "c")
+    response = copy_part(s3, bucket, "c", upload, 1, source)["CopyPartResult"]
+    assert_equal([name for name in response if name.startswith("Checksum")], [], "none is asked for")
 
 
 def test_managed_copies_go_in_parts(server):
@@ -289,32 +299,32 @@ def test_managed_copies_go_in_parts(server):
     ):
         s3.copy(source, other, name, ExtraArgs=extra, Config=config)
         got = s3.get_object(Bucket=other, Key=name, ChecksumMode="ENABLED")
-        equal(got["ETag"].endswith('-5"'), True, f"{name}: {got['ETag']}")
-        equal(got["Body"].read() == data, True, f"{name}: bytes")
-        equal(
+        assert_equal(got["ETag"].endswith('-5"'), True, f"{name}: {got['ETag']}")
+        assert_equal(got["Body"].read() == data, True, f"{name}: bytes")
+        assert_equal(
             ("ChecksumCRC32" in got, got["Metadata"]), ("ChecksumAlgorithm" in extra, extra.get("Metadata", {})), name
         )
-    equal("Uploads" in s3.list_multipart_uploads(Bucket=other), False, "uploads left open")
+    assert_equal("Uploads" in s3.list_multipart_uploads(Bucket=other), False, "uploads left open")
 
 
 def test_tools_copy_and_move_in_parts_on_the_server(server):
     s3 = server.client()
     bucket, data = server.bucket(s3), body("tools", 21 * MIB + 1)
     s3.put_object(Bucket=bucket, Key="s", Body=data, Metadata={"a": "1"}, ContentType="text/x", Tagging="t=1")
-    place = f"s3://{bucket}"
-    server.tool("aws", "s3", "cp", f"{place}/s", f"{place}/aws")
-    server.tool("aws", "s3", "mv", f"{place}/aws", f"{place}/dir/aws")
+    url = f"s3://{bucket}"
+    server.tool("aws", "s3", "cp", f"{url}/s", f"{url}/aws")
+    server.tool("aws", "s3", "mv", f"{url}/aws", f"{url}/dir/aws")
     cutoff = ("--s3-copy-cutoff", "5M")
     server.tool("rclone", "copyto", f"s:{bucket}/s", f"s:{bucket}/rclone", *cutoff)
     server.tool("rclone", "moveto", f"s:{bucket}/rclone", f"s:{bucket}/dir/rclone", *cutoff)
     keys = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-    equal(keys, ["dir/aws", "dir/rclone", "s"], "keys")
+    assert_equal(keys, ["dir/aws", "dir/rclone", "s"], "keys")
     for key in keys[:2]:
         got = s3.get_object(Bucket=bucket, Key=key)
-        equal(got["Body"].read() == data, True, f"bytes of {key}")
+        assert_equal(got["Body"].read() == data, True, f"bytes of {key}")
         # awscli of version 1 leaves metadata behind when it copies in parts.
-        equal(
+        assert_equal(
             key == "dir/aws" or (got["ContentType"], got["Metadata"]["a"]) == ("text/x", "1"), True, f"headers of {key}"
         )
-        equal("-" in got["ETag"], True, f"{key} was copied in parts: {got['ETag']}")
-    equal("Uploads" in s3.list_multipart_uploads(Bucket=bucket), False, "uploads left open")
+        assert_equal("-" in got["ETag"], True, f"{key} was copied in parts: {got['ETag']}")
+    assert_equal("Uploads" in s3.list_multipart_uploads(Bucket=bucket), False, "uploads left open")

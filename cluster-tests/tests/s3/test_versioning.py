@@ -10,8 +10,8 @@ from urllib.parse import quote, unquote_plus
 
 import pytest
 
-from harness import KIB, body, equal, refused, sign
-from harness.s3 import put, switch, versioned
+from harness import KIB, assert_equal, assert_error, body, sign
+from harness.s3 import put, set_versioning, versioned_bucket
 
 pytestmark = [pytest.mark.smoke, pytest.mark.also_on_cluster]
 
@@ -19,9 +19,9 @@ pytestmark = [pytest.mark.smoke, pytest.mark.also_on_cluster]
 NULL = "null"
 
 
-def history(s3, bucket, **named):
+def history(s3, bucket, **kwargs):
     """Every version and marker in the order of the document: (key, id, is marker, is latest)."""
-    page = s3.list_object_versions(Bucket=bucket, **named)
+    page = s3.list_object_versions(Bucket=bucket, **kwargs)
     entries = [(item["Key"], item["VersionId"], False, item["IsLatest"]) for item in page.get("Versions", [])]
     entries += [(item["Key"], item["VersionId"], True, item["IsLatest"]) for item in page.get("DeleteMarkers", [])]
     return entries
@@ -31,213 +31,219 @@ def ids(s3, bucket, key):
     return sorted(entry[1] for entry in history(s3, bucket, Prefix=key) if entry[0] == key)
 
 
-def test_versioning_is_switched_and_refused_exactly(server):
+def test_versioning_configuration_is_validated(server):
     s3 = server.client()
     bucket = server.bucket(s3)
-    equal("Status" in s3.get_bucket_versioning(Bucket=bucket), False, "never said")
+    assert_equal("Status" in s3.get_bucket_versioning(Bucket=bucket), False, "never configured")
     for status in ("Enabled", "Suspended", "Enabled"):
-        switch(s3, bucket, status)
-    refused("MalformedXML", s3.put_bucket_versioning, Bucket=bucket, VersioningConfiguration={"Status": "On"})
-    refused(
+        set_versioning(s3, bucket, status)
+    assert_error("MalformedXML", s3.put_bucket_versioning, Bucket=bucket, VersioningConfiguration={"Status": "On"})
+    assert_error(
         "IllegalVersioningConfigurationException", s3.put_bucket_versioning, Bucket=bucket, VersioningConfiguration={}
     )
-    refused(
+    assert_error(
         "NotImplemented",
         s3.put_bucket_versioning,
         Bucket=bucket,
         VersioningConfiguration={"Status": "Enabled", "MFADelete": "Enabled"},
     )
-    refused(
+    assert_error(
         "NoSuchBucket", s3.put_bucket_versioning, Bucket="never-made", VersioningConfiguration={"Status": "Enabled"}
     )
-    refused("NoSuchBucket", s3.list_object_versions, Bucket="never-made")
-    equal(s3.get_bucket_versioning(Bucket=bucket)["Status"], "Enabled", "after refusals")
+    assert_error("NoSuchBucket", s3.list_object_versions, Bucket="never-made")
+    assert_equal(s3.get_bucket_versioning(Bucket=bucket)["Status"], "Enabled", "after rejected requests")
 
 
 def test_every_version_is_kept_and_read_by_its_id(server):
     s3 = server.client()
-    bucket = versioned(server, s3)
+    bucket = versioned_bucket(server, s3)
     sizes = [0, 10, 300 * KIB]
     versions = [put(s3, bucket, "k", body("v", size)) for size in sizes]
-    equal(len(set(versions)), 3, "ids")
+    assert_equal(len(set(versions)), 3, "ids")
     for size, version in zip(sizes, versions):
         got = s3.get_object(Bucket=bucket, Key="k", VersionId=version)
-        equal((got["VersionId"], got["Body"].read() == body("v", size)), (version, True), f"{size}")
-        equal(s3.head_object(Bucket=bucket, Key="k", VersionId=version)["VersionId"], version, "HEAD")
-    equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], versions[-1], "current")
+        assert_equal((got["VersionId"], got["Body"].read() == body("v", size)), (version, True), f"{size}")
+        assert_equal(s3.head_object(Bucket=bucket, Key="k", VersionId=version)["VersionId"], version, "HEAD")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], versions[-1], "current")
     latest = [entry[1] for entry in history(s3, bucket) if entry[3]]
-    equal(latest, versions[-1:], "IsLatest")
-    equal([entry[1] for entry in history(s3, bucket)], versions[::-1], "newest first")
-    gone = s3.delete_object(Bucket=bucket, Key="k", VersionId=versions[-1])
-    equal((gone["VersionId"], "DeleteMarker" in gone), (versions[-1], False), "deleted")
-    equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], versions[1], "the one before is current")
-    answer = refused("NoSuchVersion", s3.get_object, Bucket=bucket, Key="k", VersionId=versions[-1])
-    equal(answer["ResponseMetadata"]["HTTPStatusCode"], 404, "status")
+    assert_equal(latest, versions[-1:], "IsLatest")
+    assert_equal([entry[1] for entry in history(s3, bucket)], versions[::-1], "newest first")
+    deleted = s3.delete_object(Bucket=bucket, Key="k", VersionId=versions[-1])
+    assert_equal((deleted["VersionId"], "DeleteMarker" in deleted), (versions[-1], False), "deleted")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], versions[1], "the one before is current")
+    response = assert_error("NoSuchVersion", s3.get_object, Bucket=bucket, Key="k", VersionId=versions[-1])
+    assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 404, "status")
     s3.delete_object(Bucket=bucket, Key="k", VersionId=versions[-1])
-    refused("InvalidArgument", s3.get_object, Bucket=bucket, Key="k", VersionId="no-such-id")
-    refused("InvalidArgument", s3.delete_object, Bucket=bucket, Key="k", VersionId="no-such-id")
+    assert_error("InvalidArgument", s3.get_object, Bucket=bucket, Key="k", VersionId="no-such-id")
+    assert_error("InvalidArgument", s3.delete_object, Bucket=bucket, Key="k", VersionId="no-such-id")
 
 
-def test_a_delete_marker_hides_and_says_so(server):
+def test_delete_marker_hides_the_object_and_is_reported(server):
     s3 = server.client()
-    bucket = versioned(server, s3)
+    bucket = versioned_bucket(server, s3)
     version = put(s3, bucket, "k", b"x")
-    done = s3.delete_object(Bucket=bucket, Key="k")
-    marker = done["VersionId"]
-    equal(done["DeleteMarker"], True, "x-amz-delete-marker of DELETE")
+    result = s3.delete_object(Bucket=bucket, Key="k")
+    marker = result["VersionId"]
+    assert_equal(result["DeleteMarker"], True, "x-amz-delete-marker of DELETE")
     for method in ("GET", "HEAD"):
-        status, headers, text = server.signed(method, f"/{bucket}/k")
-        equal((status, headers["x-amz-delete-marker"], headers["x-amz-version-id"]), (404, "true", marker), method)
-        equal("last-modified" in headers, False, f"Last-Modified of {method} without an id")
-        status, headers, text = server.signed(method, f"/{bucket}/k", query=f"versionId={marker}")
-        equal(
+        status, headers, text = server.signed_request(method, f"/{bucket}/k")
+        assert_equal(
+            (status, headers["x-amz-delete-marker"], headers["x-amz-version-id"]), (404, "true", marker), method
+        )
+        assert_equal("last-modified" in headers, False, f"Last-Modified of {method} without an id")
+        status, headers, text = server.signed_request(method, f"/{bucket}/k", query=f"versionId={marker}")
+        assert_equal(
             (status, headers["x-amz-delete-marker"], headers["x-amz-version-id"], headers["allow"]),
             (405, "true", marker, "DELETE"),
             f"{method} of the marker",
         )
-        equal("last-modified" in headers, True, f"Last-Modified of {method}")
+        assert_equal("last-modified" in headers, True, f"Last-Modified of {method}")
         if method == "GET":
             error = ElementTree.fromstring(text)
-            equal(
+            assert_equal(
                 [error.findtext(name) for name in ("Code", "Method", "ResourceType", "RequestId")],
                 ["MethodNotAllowed", "GET", "DeleteMarker", headers["x-amz-request-id"]],
                 "document",
             )
-    refused("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
-    equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "a list of objects")
-    equal(s3.get_object(Bucket=bucket, Key="k", VersionId=version)["Body"].read(), b"x", "the version below")
-    equal(history(s3, bucket), [("k", version, False, False), ("k", marker, True, True)], "both are listed")
-    # A marker upon a marker, and for a key that never was.
+    assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
+    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "a list of objects")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k", VersionId=version)["Body"].read(), b"x", "the version below")
+    assert_equal(history(s3, bucket), [("k", version, False, False), ("k", marker, True, True)], "both are listed")
+    # A marker on top of a marker, and one for a key that never existed.
     second = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
     s3.delete_object(Bucket=bucket, Key="never")
-    equal(len(ids(s3, bucket, "k")), 3, "two markers")
-    equal(len(ids(s3, bucket, "never")), 1, "a marker alone")
-    for named in (second, marker):
-        gone = s3.delete_object(Bucket=bucket, Key="k", VersionId=named)
-        equal((gone["DeleteMarker"], gone["VersionId"]), (True, named), "a marker is deleted")
-    equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], version, "visible again")
+    assert_equal(len(ids(s3, bucket, "k")), 3, "two markers")
+    assert_equal(len(ids(s3, bucket, "never")), 1, "a marker alone")
+    for marker_id in (second, marker):
+        deleted = s3.delete_object(Bucket=bucket, Key="k", VersionId=marker_id)
+        assert_equal((deleted["DeleteMarker"], deleted["VersionId"]), (True, marker_id), "a marker is deleted")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], version, "visible again")
 
 
 def test_null_versions_come_from_before_and_from_suspension(server):
     s3 = server.client()
     bucket = server.bucket(s3)
-    equal(put(s3, bucket, "k", b"before"), None, "no id before versioning")
-    equal("VersionId" in s3.get_object(Bucket=bucket, Key="k"), False, "nor in GET")
-    equal(history(s3, bucket), [("k", NULL, False, True)], "listed as null")
-    equal(s3.get_object(Bucket=bucket, Key="k", VersionId=NULL)["Body"].read(), b"before", "by its name")
-    switch(s3, bucket, "Enabled")
-    equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], NULL, "of a versioned bucket")
+    assert_equal(put(s3, bucket, "k", b"before"), None, "no id before versioning")
+    assert_equal("VersionId" in s3.get_object(Bucket=bucket, Key="k"), False, "nor in GET")
+    assert_equal(history(s3, bucket), [("k", NULL, False, True)], "listed as null")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k", VersionId=NULL)["Body"].read(), b"before", "by its name")
+    set_versioning(s3, bucket, "Enabled")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], NULL, "of a versioned bucket")
     first = put(s3, bucket, "k", b"first")
-    switch(s3, bucket, "Suspended")
-    equal(put(s3, bucket, "k", b"suspended"), NULL, "a put while suspended")
-    equal(sorted(ids(s3, bucket, "k")), sorted([first, NULL]), "it replaced the null version")
-    equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"suspended", "current")
-    equal(s3.get_object(Bucket=bucket, Key="k", VersionId=first)["Body"].read(), b"first", "kept")
-    done = s3.delete_object(Bucket=bucket, Key="k")
-    equal((done["DeleteMarker"], done["VersionId"]), (True, NULL), "a null marker")
-    equal(sorted(history(s3, bucket)), sorted([("k", NULL, True, True), ("k", first, False, False)]), "in its place")
-    refused("MethodNotAllowed", s3.get_object, Bucket=bucket, Key="k", VersionId=NULL)
-    equal(put(s3, bucket, "k", b"over the marker"), NULL, "a put upon the null marker")
-    equal(len(ids(s3, bucket, "k")), 2, "still two")
-    gone = s3.delete_object(Bucket=bucket, Key="k", VersionId=NULL)
-    equal((gone["VersionId"], "DeleteMarker" in gone), (NULL, False), "null is deleted by name")
-    equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], first, "first is current")
-    switch(s3, bucket, "Enabled")
+    set_versioning(s3, bucket, "Suspended")
+    assert_equal(put(s3, bucket, "k", b"suspended"), NULL, "a put while suspended")
+    assert_equal(sorted(ids(s3, bucket, "k")), sorted([first, NULL]), "it replaced the null version")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"suspended", "current")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k", VersionId=first)["Body"].read(), b"first", "kept")
+    result = s3.delete_object(Bucket=bucket, Key="k")
+    assert_equal((result["DeleteMarker"], result["VersionId"]), (True, NULL), "a null marker")
+    assert_equal(
+        sorted(history(s3, bucket)), sorted([("k", NULL, True, True), ("k", first, False, False)]), "in its place"
+    )
+    assert_error("MethodNotAllowed", s3.get_object, Bucket=bucket, Key="k", VersionId=NULL)
+    assert_equal(put(s3, bucket, "k", b"over the marker"), NULL, "a put upon the null marker")
+    assert_equal(len(ids(s3, bucket, "k")), 2, "still two")
+    deleted = s3.delete_object(Bucket=bucket, Key="k", VersionId=NULL)
+    assert_equal((deleted["VersionId"], "DeleteMarker" in deleted), (NULL, False), "null is deleted by name")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], first, "first is current")
+    set_versioning(s3, bucket, "Enabled")
     put(s3, bucket, "k", b"enabled again")
-    equal(len(ids(s3, bucket, "k")), 2, "a new version")
+    assert_equal(len(ids(s3, bucket, "k")), 2, "a new version")
 
 
 def test_bulk_deletes_name_versions_and_markers(server):
     s3 = server.client()
-    bucket = versioned(server, s3)
+    bucket = versioned_bucket(server, s3)
     versions = {key: [put(s3, bucket, key, key.encode()) for _ in range(2)] for key in ("a", "b", "ü/c")}
-    done = s3.delete_objects(
+    result = s3.delete_objects(
         Bucket=bucket, Delete={"Objects": [{"Key": "a"}, {"Key": "b", "VersionId": versions["b"][0]}, {"Key": "never"}]}
     )
-    found = {item["Key"]: item for item in done["Deleted"]}
-    equal((found["a"]["DeleteMarker"], "VersionId" in found["a"]), (True, False), "a marker is made")
+    found = {item["Key"]: item for item in result["Deleted"]}
+    assert_equal((found["a"]["DeleteMarker"], "VersionId" in found["a"]), (True, False), "a marker is made")
     marker = found["a"]["DeleteMarkerVersionId"]
-    equal((found["b"]["VersionId"], "DeleteMarker" in found["b"]), (versions["b"][0], False), "a version goes")
-    equal(found["never"]["DeleteMarker"], True, "also for what never was")
-    done = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "a", "VersionId": marker}]})["Deleted"][0]
-    equal(
-        (done["VersionId"], done["DeleteMarker"], done["DeleteMarkerVersionId"]),
+    assert_equal((found["b"]["VersionId"], "DeleteMarker" in found["b"]), (versions["b"][0], False), "a version goes")
+    assert_equal(found["never"]["DeleteMarker"], True, "marker for a missing key")
+    result = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "a", "VersionId": marker}]})["Deleted"][0]
+    assert_equal(
+        (result["VersionId"], result["DeleteMarker"], result["DeleteMarkerVersionId"]),
         (marker, True, marker),
         "a marker goes",
     )
-    equal(s3.get_object(Bucket=bucket, Key="a")["VersionId"], versions["a"][1], "visible again")
+    assert_equal(s3.get_object(Bucket=bucket, Key="a")["VersionId"], versions["a"][1], "visible again")
     errors = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "a", "VersionId": "bad"}]})["Errors"]
-    equal([item["Code"] for item in errors], ["InvalidArgument"], "a bad id")
+    assert_equal([item["Code"] for item in errors], ["InvalidArgument"], "a bad id")
     everything = [{"Key": key, "VersionId": version} for key, version, *_ in history(s3, bucket)]
-    equal(len(s3.delete_objects(Bucket=bucket, Delete={"Objects": everything})["Deleted"]), len(everything), "all")
-    equal(history(s3, bucket), [], "nothing is left")
+    assert_equal(
+        len(s3.delete_objects(Bucket=bucket, Delete={"Objects": everything})["Deleted"]), len(everything), "all"
+    )
+    assert_equal(history(s3, bucket), [], "nothing is left")
     s3.delete_bucket(Bucket=bucket)
 
 
-def test_a_bucket_with_old_versions_or_markers_stays(server):
+def test_bucket_with_versions_or_markers_cannot_be_deleted(server):
     s3 = server.client()
-    bucket = versioned(server, s3)
+    bucket = versioned_bucket(server, s3)
     version = put(s3, bucket, "k", b"x")
     marker = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
-    answer = refused("BucketNotEmpty", s3.delete_bucket, Bucket=bucket)
-    equal("all versions" in answer["Error"]["Message"], True, answer["Error"]["Message"])
+    response = assert_error("BucketNotEmpty", s3.delete_bucket, Bucket=bucket)
+    assert_equal("all versions" in response["Error"]["Message"], True, response["Error"]["Message"])
     s3.delete_object(Bucket=bucket, Key="k", VersionId=version)
-    refused("BucketNotEmpty", s3.delete_bucket, Bucket=bucket)
+    assert_error("BucketNotEmpty", s3.delete_bucket, Bucket=bucket)
     s3.delete_object(Bucket=bucket, Key="k", VersionId=marker)
     s3.delete_bucket(Bucket=bucket)
 
 
-def test_conditions_look_at_the_current_version(server):
+def test_preconditions_apply_to_the_current_version(server):
     s3 = server.client()
-    bucket = versioned(server, s3)
+    bucket = versioned_bucket(server, s3)
     old = s3.put_object(Bucket=bucket, Key="k", Body=b"old", IfNoneMatch="*")
-    refused("PreconditionFailed", s3.put_object, Bucket=bucket, Key="k", Body=b"x", IfNoneMatch="*")
+    assert_error("PreconditionFailed", s3.put_object, Bucket=bucket, Key="k", Body=b"x", IfNoneMatch="*")
     new = s3.put_object(Bucket=bucket, Key="k", Body=b"new", IfMatch=old["ETag"])
-    refused("PreconditionFailed", s3.put_object, Bucket=bucket, Key="k", Body=b"x", IfMatch=old["ETag"])
-    refused("PreconditionFailed", s3.delete_object, Bucket=bucket, Key="k", IfMatch=old["ETag"])
+    assert_error("PreconditionFailed", s3.put_object, Bucket=bucket, Key="k", Body=b"x", IfMatch=old["ETag"])
+    assert_error("PreconditionFailed", s3.delete_object, Bucket=bucket, Key="k", IfMatch=old["ETag"])
     s3.delete_object(Bucket=bucket, Key="k", IfMatch=new["ETag"])
     # The newest is a marker: as if there were nothing.
-    refused("NoSuchKey", s3.put_object, Bucket=bucket, Key="k", Body=b"x", IfMatch=new["ETag"])
-    refused("NoSuchKey", s3.delete_object, Bucket=bucket, Key="k", IfMatch="*")
+    assert_error("NoSuchKey", s3.put_object, Bucket=bucket, Key="k", Body=b"x", IfMatch=new["ETag"])
+    assert_error("NoSuchKey", s3.delete_object, Bucket=bucket, Key="k", IfMatch="*")
     s3.put_object(Bucket=bucket, Key="k", Body=b"again", IfNoneMatch="*")
-    equal(len(ids(s3, bucket, "k")), 4, "three versions and a marker")
-    equal(s3.get_object(Bucket=bucket, Key="k", VersionId=old["VersionId"])["Body"].read(), b"old", "untouched")
+    assert_equal(len(ids(s3, bucket, "k")), 4, "three versions and a marker")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k", VersionId=old["VersionId"])["Body"].read(), b"old", "untouched")
 
 
 def expected(model, prefix="", delimiter=""):
     """The whole list: (key, id) newest first, and (prefix, None)."""
-    shown = []
+    entries = []
     for key in sorted((key for key in model if key.startswith(prefix)), key=str.encode):
         rest = key[len(prefix) :]
         if delimiter and delimiter in rest:
             entry = (prefix + rest.split(delimiter, 1)[0] + delimiter, None)
-            if entry not in shown:
-                shown.append(entry)
+            if entry not in entries:
+                entries.append(entry)
         else:
-            shown += [(key, version) for version in reversed(model[key])]
-    return shown
+            entries += [(key, version) for version in reversed(model[key])]
+    return entries
 
 
 def pages(server, bucket, prefix, delimiter, size):
     """Follows a list of versions by hand, in the order of the documents."""
-    names, more, rounds = [], {}, 0
+    names, cursor, rounds = [], {}, 0
     quoted = {"prefix": prefix, "delimiter": delimiter, "max-keys": str(size), "encoding-type": "url"}
     while True:
         query = "&".join(
-            f"{name}={quote(value, safe='')}" for name, value in sorted({**quoted, **more, "versions": ""}.items())
+            f"{name}={quote(value, safe='')}" for name, value in sorted({**quoted, **cursor, "versions": ""}.items())
         )
-        status, _, text = server.signed("GET", f"/{bucket}", query=query)
-        equal(status, 200, query)
-        space = "{http://s3.amazonaws.com/doc/2006-03-01/}"
+        status, _, text = server.signed_request("GET", f"/{bucket}", query=query)
+        assert_equal(status, 200, query)
+        namespace = "{http://s3.amazonaws.com/doc/2006-03-01/}"
         page = ElementTree.fromstring(text)
         found = []
         for item in page:
-            kind = item.tag.removeprefix(space)
+            kind = item.tag.removeprefix(namespace)
             if kind in ("Version", "DeleteMarker"):
-                found.append((unquote_plus(item.findtext(f"{space}Key")), item.findtext(f"{space}VersionId")))
+                found.append((unquote_plus(item.findtext(f"{namespace}Key")), item.findtext(f"{namespace}VersionId")))
             elif kind == "CommonPrefixes":
-                found.append((unquote_plus(item.findtext(f"{space}Prefix")), None))
-        truncated = page.findtext(f"{space}IsTruncated") == "true"
+                found.append((unquote_plus(item.findtext(f"{namespace}Prefix")), None))
+        truncated = page.findtext(f"{namespace}IsTruncated") == "true"
         if len(found) > size or truncated and len(found) < size:
             raise AssertionError(f"{query}: a page of {len(found)}, truncated {truncated}")
         names += found
@@ -246,9 +252,9 @@ def pages(server, bucket, prefix, delimiter, size):
             return names
         if rounds > 5000:
             raise AssertionError(f"{query}: no end")
-        more = {"key-marker": unquote_plus(page.findtext(f"{space}NextKeyMarker"))}
-        if version := page.findtext(f"{space}NextVersionIdMarker"):
-            more["version-id-marker"] = version
+        cursor = {"key-marker": unquote_plus(page.findtext(f"{namespace}NextKeyMarker"))}
+        if version := page.findtext(f"{namespace}NextVersionIdMarker"):
+            cursor["version-id-marker"] = version
 
 
 def test_lists_of_versions_agree_with_a_model(server):
@@ -259,7 +265,7 @@ def test_lists_of_versions_agree_with_a_model(server):
     for key in keys[::2]:
         put(s3, bucket, key, b"null")
         model[key] = [NULL]
-    switch(s3, bucket, "Enabled")
+    set_versioning(s3, bucket, "Enabled")
     for number, key in enumerate(keys):
         for _ in range(number % 4):
             model.setdefault(key, []).append(put(s3, bucket, key, b"x"))
@@ -271,23 +277,23 @@ def test_lists_of_versions_agree_with_a_model(server):
             for size in (1, 2, 7, 1000):
                 got = pages(server, bucket, prefix, delimiter, size)
                 # A document shows common prefixes last; by itself each group is in order.
-                what = f"{prefix!r} {delimiter!r} {size}"
-                equal([entry for entry in got if entry[1]], [entry for entry in want if entry[1]], what)
-                equal([entry for entry in got if not entry[1]], [entry for entry in want if not entry[1]], what)
+                label = f"{prefix!r} {delimiter!r} {size}"
+                assert_equal([entry for entry in got if entry[1]], [entry for entry in want if entry[1]], label)
+                assert_equal([entry for entry in got if not entry[1]], [entry for entry in want if not entry[1]], label)
     page = s3.list_object_versions(Bucket=bucket, MaxKeys=0)
-    equal((page["IsTruncated"], "Versions" in page, page["MaxKeys"]), (False, False, 0), "max-keys=0")
-    equal(s3.list_object_versions(Bucket=bucket, MaxKeys=5000)["MaxKeys"], 1000, "max-keys beyond 1,000")
-    refused("InvalidArgument", s3.list_object_versions, Bucket=bucket, VersionIdMarker=NULL)
-    refused("InvalidArgument", s3.list_object_versions, Bucket=bucket, KeyMarker="a", VersionIdMarker="bad")
-    # Behind a version that is gone the list goes on with what is older.
+    assert_equal((page["IsTruncated"], "Versions" in page, page["MaxKeys"]), (False, False, 0), "max-keys=0")
+    assert_equal(s3.list_object_versions(Bucket=bucket, MaxKeys=5000)["MaxKeys"], 1000, "max-keys beyond 1,000")
+    assert_error("InvalidArgument", s3.list_object_versions, Bucket=bucket, VersionIdMarker=NULL)
+    assert_error("InvalidArgument", s3.list_object_versions, Bucket=bucket, KeyMarker="a", VersionIdMarker="bad")
+    # A listing can resume after a deleted version.
     key = next(key for key in keys if len(model.get(key, [])) >= 3)
     *older, last, current = model[key]
     s3.delete_object(Bucket=bucket, Key=key, VersionId=last)
     rest = history(s3, bucket, Prefix=key, KeyMarker=key, VersionIdMarker=last)
-    equal([entry[1] for entry in rest if entry[0] == key], older[::-1], "behind a version that is gone")
+    assert_equal([entry[1] for entry in rest if entry[0] == key], older[::-1], "after a deleted version")
 
 
-def test_requests_that_began_before_versioning_was_enabled_keep_what_is_history_by_their_end(server):
+def test_requests_in_flight_when_versioning_is_enabled_preserve_versions(server):
     s3 = server.client()
     bucket, keys = server.bucket(s3), ("replaced", "deleted", "matched")
     for key in keys:
@@ -305,36 +311,36 @@ def test_requests_that_began_before_versioning_was_enabled_keep_what_is_history_
         ("PUT", f"/{bucket}/matched", "", {"if-match": f'"{hashlib.md5(b"null").hexdigest()}"'}, b"slow"),
         ("PUT", f"/{bucket}/fresh", "", {"if-none-match": "*"}, b"slow"),
     ]
-    with contextlib.ExitStack() as opened:
+    with contextlib.ExitStack() as stack:
         connections = [
-            opened.enter_context(contextlib.closing(http.client.HTTPConnection(server.address, timeout=30)))
+            stack.enter_context(contextlib.closing(http.client.HTTPConnection(server.address, timeout=30)))
             for _ in requests
         ]
         for connection, (method, path, query, headers, data) in zip(connections, requests):
             headers = {**sign(method, server.address, path, query, headers, data), "Content-Length": len(data)}
             connection.request(method, f"{path}?{query}", data[:1], headers)
         time.sleep(0.5)
-        switch(s3, bucket, "Enabled")
+        set_versioning(s3, bucket, "Enabled")
         for key in (*keys, "fresh"):
             put(s3, bucket, key, b"first")
         for connection, (*_, data) in zip(connections, requests):
             connection.send(data[1:])
-        answers = [connection.getresponse() for connection in connections]
-    equal([answer.status for answer in answers], [200, 200, 412, 412], "the answers")
-    equal(
-        answers[0].getheader("x-amz-version-id"),
+        responses = [connection.getresponse() for connection in connections]
+    assert_equal([response.status for response in responses], [200, 200, 412, 412], "statuses")
+    assert_equal(
+        responses[0].getheader("x-amz-version-id"),
         history(s3, bucket, Prefix="replaced")[0][1],
         "the id of the slow version",
     )
-    equal(
+    assert_equal(
         [s3.get_object(Bucket=bucket, Key=key, VersionId=NULL)["Body"].read() for key in keys],
         [b"null"] * 3,
         "the null versions",
     )
-    equal(len(s3.list_object_versions(Bucket=bucket, Prefix="deleted")["DeleteMarkers"]), 1, "markers")
+    assert_equal(len(s3.list_object_versions(Bucket=bucket, Prefix="deleted")["DeleteMarkers"]), 1, "markers")
 
 
-def test_replicated_writes_are_refused_and_change_nothing(server):
+def test_replicated_writes_are_rejected_and_change_nothing(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
@@ -348,9 +354,9 @@ def test_replicated_writes_are_refused_and_change_nothing(server):
         ("PUT", "", {"x-minio-source-replication-request": "true"}),
         ("DELETE", foreign, {"x-minio-source-deletemarker": "true"}),
     ]:
-        status, _, response = server.signed(method, path, headers=headers, query=query)
+        status, _, response = server.signed_request(method, path, headers=headers, query=query)
         assert (status, b"NotImplemented" in response) == (501, True), (method, query, headers)
     listing = s3.list_object_versions(Bucket=bucket)
     assert [version["VersionId"] for version in listing["Versions"]] == [current]
     assert "DeleteMarkers" not in listing
-    assert server.signed("HEAD", path, headers={"x-minio-source-proxy-request": "false"})[0] == 200
+    assert server.signed_request("HEAD", path, headers={"x-minio-source-proxy-request": "false"})[0] == 200

@@ -1,57 +1,57 @@
-"""Every route and every kind of identity: who is let in, and who is not."""
+"""The authorization matrix: every route against every kind of identity."""
 
 import http.client
 import json
 import re
 
-from harness import PASSWORD, ROOT, SECRET, USER, Server, equal, refused, sign
-from harness.iam import admin, key_of, new_user
+from harness import PASSWORD, ROOT, SECRET, USER, Server, assert_equal, assert_error, sign
+from harness.iam import admin, new_service_account, new_user
 from harness.routes import ADMIN, S3, source
-from harness.sts import ROLE, assume, service
+from harness.sts import ROLE, assume, sts_client
 
-# Their answers go on until nobody reads them.
-ENDLESS = {"/minio/admin/v3/trace"}
-REFUSED = (b"AccessDenied", b"InvalidAccessKeyId")
-# What a request must say to be refused for its own sake.
+# These responses stream until the client disconnects.
+STREAMING = {"/minio/admin/v3/trace"}
+DENIED_CODES = (b"AccessDenied", b"InvalidAccessKeyId")
+# Bodies that a request needs to reach the authorization check.
 DOCUMENTS = {"DeleteObjects": b"<Delete><Object><Key>gone</Key></Object></Delete>"}
 
 
-def test_no_route_is_without_a_row():
-    """A route that is new must say here whom it is for."""
+def test_route_tables_cover_every_route():
+    """A new route must declare its permissions in `harness/routes.py`."""
     names = re.findall(r"^    (?:service|bucket|object) (\w+)\(", source("s3wire/op.rs"), re.M)
-    # A form is signed within, and permitted as a PutObject: form_checks.
-    equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "operations of S3")
-    rooms = [source(path) for path in sorted((ROOT / "src/admin").rglob("*.rs")) if path.name != "tests.rs"]
-    served = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+)"\)', "".join(rooms))
-    # Their paths go on with what is to be healed, whose sessions end, and whose users are let in.
+    # PostObject is signed in the form and authorized as PutObject; see test_post_object.py.
+    assert_equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "operations of S3")
+    sources = [source(path) for path in sorted((ROOT / "src/admin").rglob("*.rs")) if path.name != "tests.rs"]
+    served = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+)"\)', "".join(sources))
+    # These routes have path parameters.
     served += [("POST", "heal/none"), ("POST", "revoke-tokens/builtin"), ("GET", "idp-config/openid")]
     served += [(method, "idp-config/openid/none") for method in ("GET", "PUT", "POST", "DELETE")]
-    # Who knows the users of some stands before their paths.
+    # The router matches these without the identity provider prefix.
     rows = {(method, re.sub("^idp/(builtin|ldap|openid)/", "", path)) for method, path, *_ in ADMIN}
-    equal(sorted(set(served) ^ rows), [], "routes without a row, and rows without a route")
+    assert_equal(sorted(set(served) ^ rows), [], "routes without a row, and rows without a route")
 
 
-class People:
-    """One of each kind, and how they sign."""
+class Identities:
+    """One identity of each kind, with its credentials."""
 
     def __init__(self, server):
         self.server, root = server, admin(server)
-        self.signs = {"root": {"user": USER, "secret": PASSWORD}}
+        self.credentials = {"root": {"user": USER, "secret": PASSWORD}}
         for name in ("full", "powerless", "disabled", "one", "others"):
-            self.signs[name] = {"user": new_user(server)[0], "secret": SECRET}
+            self.credentials[name] = {"user": new_user(server)[0], "secret": SECRET}
         for name in ("full", "disabled"):
-            root.policy_set("consoleAdmin", user=self.signs[name]["user"])
-        root.user_disable(self.signs["disabled"]["user"])
-        full = self.signs["full"]
-        key, secret = key_of(admin(server, full["user"], SECRET))
-        self.signs["key"] = {"user": key, "secret": secret}
-        self.signs["session"] = assume(server, full["user"], SECRET)
-        # They have what a row needs and nothing else, and all but that.
-        self.give([], [])
+            root.policy_set("consoleAdmin", user=self.credentials[name]["user"])
+        root.user_disable(self.credentials["disabled"]["user"])
+        full = self.credentials["full"]
+        key, secret = new_service_account(admin(server, full["user"], SECRET))
+        self.credentials["key"] = {"user": key, "secret": secret}
+        self.credentials["session"] = assume(server, full["user"], SECRET)
+        # `one` has only the required actions; `others` has everything except them.
+        self.set_policy([], [])
         for name in ("one", "others"):
-            root.policy_set(name, user=self.signs[name]["user"])
+            root.policy_set(name, user=self.credentials[name]["user"])
 
-    def give(self, needed, denied):
+    def set_policy(self, needed, denied):
         everything = [
             {"Effect": "Allow", "Action": [f"{kind}:*"], "Resource": ["arn:aws:s3:::*"]}
             for kind in ("s3", "admin", "kms")
@@ -67,87 +67,93 @@ class People:
             ),
         ]:
             text = json.dumps({"Version": "2012-10-17", "Statement": statements}).encode()
-            status, _, told = self.server.signed("PUT", "/minio/admin/v3/add-canned-policy", text, query=f"name={name}")
-            equal(status, 200, told)
+            status, _, result = self.server.signed_request(
+                "PUT", "/minio/admin/v3/add-canned-policy", text, query=f"name={name}"
+            )
+            assert_equal(status, 200, result)
 
-    def begin(self, method, path, document, headers, query, **how):
-        """The begin of an answer that has no end."""
+    def read_first_chunk(self, method, path, document, headers, query, **identity):
+        """Returns the start of a streaming response."""
         address = self.server.address
         connection = http.client.HTTPConnection(address, timeout=30)
         connection.request(
-            method, f"{path}?{query}", document, sign(method, address, path, query, headers, document, **how)
+            method, f"{path}?{query}", document, sign(method, address, path, query, headers, document, **identity)
         )
-        answer = connection.getresponse()
-        text = answer.read1()
+        response = connection.getresponse()
+        text = response.read1()
         connection.close()
-        return answer.status, dict(answer.getheaders()), text
+        return response.status, dict(response.getheaders()), text
 
-    def let_in(self, method, path, query, headers, document=b""):
-        """Who is let do something."""
+    def allowed_identities(self, method, path, query, headers, document=b""):
+        """Returns the identities for which the request is authorized."""
         allowed = set()
-        for name, how in self.signs.items():
-            token = {"x-amz-security-token": how["token"]} if "token" in how else {}
-            signs = {"user": how["user"], "secret": how["secret"]}
-            ask = self.begin if path in ENDLESS else self.server.signed
-            answer = ask(method, path, document, {**headers, **token}, query, **signs)
-            if not is_refused(answer):
+        for name, identity in self.credentials.items():
+            token = {"x-amz-security-token": identity["token"]} if "token" in identity else {}
+            credentials = {"user": identity["user"], "secret": identity["secret"]}
+            send = self.read_first_chunk if path in STREAMING else self.server.signed_request
+            response = send(method, path, document, {**headers, **token}, query, **credentials)
+            if not is_denied(response):
                 allowed.add(name)
         target = f"{path}?{query}" if query else path
-        if not is_refused(self.server.plain(method, target, document, headers)):
+        if not is_denied(self.server.raw_request(method, target, document, headers)):
             allowed.add("anonymous")
         return allowed
 
 
-def needs(service, words):
-    """What lets somebody in, and what keeps them out if it is denied."""
-    actions = [(word.startswith("+"), word.lstrip("+")) for word in words]
-    actions = [(besides, name if ":" in name else f"{service}:{name}") for besides, name in actions]
-    either = [name for besides, name in actions if not besides]
-    return [either[0], *(name for besides, name in actions if besides)], either
+def required_actions(service, args):
+    """Returns the actions that grant access, and those whose denial blocks it."""
+    actions = [(word.startswith("+"), word.lstrip("+")) for word in args]
+    actions = [(is_extra, name if ":" in name else f"{service}:{name}") for is_extra, name in actions]
+    alternatives = [name for is_extra, name in actions if not is_extra]
+    return [alternatives[0], *(name for is_extra, name in actions if is_extra)], alternatives
 
 
-def is_refused(answer):
-    status, _, text = answer
-    return any(b"%s<" % code in text or b'"%s"' % code in text for code in REFUSED) or (status == 403 and not text)
+def is_denied(response):
+    status, _, text = response
+    return any(b"%s<" % code in text or b'"%s"' % code in text for code in DENIED_CODES) or (status == 403 and not text)
 
 
-def test_every_operation_of_s3_is_for_those_whom_a_policy_lets():
-    # One of its own: whoever may look into any bucket is shown that one.
+def test_every_s3_operation_requires_its_action():
+    # Use a private server, because access to any bucket allows ListBuckets.
     with Server() as server:
-        every_operation(server)
+        check_s3_operations(server)
 
 
-def every_operation(server):
-    people, s3, bucket = People(server), server.client(), server.bucket()
+def check_s3_operations(server):
+    identities, s3, bucket = Identities(server), server.client(), server.bucket()
     s3.put_object(Bucket=bucket, Key="k", Body=b"kept")
     for name, method, path, query, actions in S3:
-        people.give(*needs("s3", actions.split()))
+        identities.set_policy(*required_actions("s3", actions.split()))
         headers = {"x-amz-copy-source": f"/{bucket}/k"} if "Copy" in name else {}
         if name == "GetObjectAttributes":
             headers["x-amz-object-attributes"] = "ETag"
         document = DOCUMENTS.get(name, b"")
-        allowed = people.let_in(method, path.replace("B", bucket, 1), query, headers, document)
-        equal(allowed, {"root", "full", "key", "session", "one"}, f"{name} {query}")
+        allowed = identities.allowed_identities(method, path.replace("B", bucket, 1), query, headers, document)
+        assert_equal(allowed, {"root", "full", "key", "session", "one"}, f"{name} {query}")
 
 
-def test_every_route_of_the_admin_api_is_for_those_whom_a_policy_lets(server):
-    people = People(server)
+def test_every_admin_route_requires_its_action(server):
+    identities = Identities(server)
     for method, path, query, actions in ADMIN:
-        kind, *words = actions.split() if actions.split()[0].islower() else ("", *actions.split())
-        people.give(*needs("admin", words))
+        kind, *args = actions.split() if actions.split()[0].islower() else ("", *actions.split())
+        identities.set_policy(*required_actions("admin", args))
         expected = {
             "": {"root", "full", "key", "session", "one"},
             "own": {"root", "full", "key", "session", "one", "powerless"},
             "person": {"root", "full", "key", "one"},
             "root": {"root"},
         }[kind]
-        equal(people.let_in(method, f"/minio/admin/v3/{path}", query, {}), expected, f"{method} {path} {query}")
+        assert_equal(
+            identities.allowed_identities(method, f"/minio/admin/v3/{path}", query, {}),
+            expected,
+            f"{method} {path} {query}",
+        )
 
 
-def test_a_session_is_for_whoever_is_not_denied_it(server):
+def test_assume_role_is_allowed_unless_denied(server):
     name, _ = new_user(server, "readwrite")
-    service(server, name, SECRET).assume_role(**ROLE)
+    sts_client(server, name, SECRET).assume_role(**ROLE)
     deny = {"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Action": ["sts:AssumeRole"]}]}
     admin(server).policy_add("no-sessions", policy=deny)
     admin(server).policy_set("readwrite,no-sessions", user=name)
-    refused("AccessDenied", service(server, name, SECRET).assume_role, **ROLE)
+    assert_error("AccessDenied", sts_client(server, name, SECRET).assume_role, **ROLE)

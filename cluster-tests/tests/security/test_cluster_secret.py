@@ -8,10 +8,10 @@ import subprocess
 
 import pytest
 
-from harness import BINARY, PASSWORD, USER, Server, equal, soon
+from harness import BINARY, PASSWORD, USER, Server, assert_equal, wait_until
 from harness.certificates import openssl
-from harness.cluster.lab import Lab, Node, loopback, seeing
-from harness.cluster.probes import says
+from harness.cluster.lab import Lab, Node, bind_mount_prefix, loopback
+from harness.cluster.probes import wait_for_warning
 
 ROOT_VARIABLES = {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
 
@@ -24,7 +24,7 @@ def audit_records(server, event):
 
 def configure(node, arguments, shared_path):
     """Gives the node its own directory at the path that all nodes have in common."""
-    node.arguments, node.within = arguments, seeing(node.home, shared_path)
+    node.arguments, node.command_prefix = arguments, bind_mount_prefix(node.home, shared_path)
     node.variables |= {"SARSEN_STATE_DIR": str(node.home / "state"), "SARSEN_AUDIT_FILE": str(node.home / "audit")}
     node.log.touch()
 
@@ -47,11 +47,11 @@ def test_cluster_secret_goes_only_to_a_joining_node_at_its_configured_address():
             configure(impostor, arguments, lab.front.home)
             impostor.spawn()
             stolen = impostor.home / "state/cluster-secret"
-            soon("the request is denied or granted", lambda: stolen.exists() or records(), 60)
-            equal(stolen.exists(), False, "the impostor has the secret")
-            says(impostor, f"denied this node's request.*{reason}")
-            says(first, f"denied a request for the cluster secret.*{reason}")
-            equal((stolen.exists(), len(records())), (False, 1), "the secret, and records despite retries")
+            wait_until("the request is denied or granted", lambda: stolen.exists() or records(), 60)
+            assert_equal(stolen.exists(), False, "the impostor has the secret")
+            wait_for_warning(impostor, f"denied this node's request.*{reason}")
+            wait_for_warning(first, f"denied a request for the cluster secret.*{reason}")
+            assert_equal((stolen.exists(), len(records())), (False, 1), "the secret, and records despite retries")
 
     def releases():
         records = [it for node in (first, second) for it in audit_records(node, "ClusterSecretSent")]
@@ -68,11 +68,13 @@ def test_cluster_secret_goes_only_to_a_joining_node_at_its_configured_address():
         is_denied("127.0.0.2", last.port, pool, "connection back")
         _, unknown_port, _ = loopback(3)[0]
         is_denied("127.0.0.1", unknown_port, [*pool, pattern(unknown_port)], "not that of a peer")
-        equal(releases(), [], "releases before the node joins")
+        assert_equal(releases(), [], "releases before the node joins")
 
         last.start()
-        soon("the release is audited", releases)
-        equal((releases()[0]["remotehost"], releases()[0]["tags"]["authentication"]), ("127.0.0.1", "root-credential"))
+        wait_until("the release is audited", releases)
+        assert_equal(
+            (releases()[0]["remotehost"], releases()[0]["tags"]["authentication"]), ("127.0.0.1", "root-credential")
+        )
         assert "sending the cluster secret to a joining node" in first.log.read_text() + second.log.read_text()
 
 
@@ -94,7 +96,7 @@ def test_operator_command_sends_no_password_proof_to_an_impostor(tmp_path):
                 received = b""
                 with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
                     received = connection.recv(1024)
-            equal((received, command.wait(60)), (b"", 1), "what the impostor received, and the exit code")
+            assert_equal((received, command.wait(60)), (b"", 1), "what the impostor received, and the exit code")
         finally:
             command.kill()
 
@@ -105,12 +107,12 @@ def test_backup_is_audited_and_does_not_contain_the_cluster_secret():
     server.variables = {"SARSEN_CLUSTER_SECRET": secret.hex(), "SARSEN_AUDIT_FILE": str(server.home / "audit")}
     with server:
         file = server.home / "backup"
-        done = subprocess.run(
+        result = subprocess.run(
             [BINARY, "ledger", "backup", server.address, file], env=ROOT_VARIABLES, capture_output=True, check=True
         )
         for form in (secret, secret.hex().encode(), ",".join(map(str, secret)).encode()):
-            assert form not in file.read_bytes() + done.stdout
+            assert form not in file.read_bytes() + result.stdout
         subprocess.run([BINARY, "pool", "status", server.address], env=ROOT_VARIABLES, check=True)
-        soon("the commands are audited", lambda: "Pools" in str(audit_records(server, "OperatorCommand")))
+        wait_until("the commands are audited", lambda: "Pools" in str(audit_records(server, "OperatorCommand")))
         [record] = audit_records(server, "ClusterStateBackup")
-        equal((record["remotehost"], record["tags"]), ("127.0.0.1", {"authentication": "root-credential"}))
+        assert_equal((record["remotehost"], record["tags"]), ("127.0.0.1", {"authentication": "root-credential"}))

@@ -1,4 +1,4 @@
-"""Failed sign-ins are counted, logged and throttled on every path, and lock nobody out."""
+"""Authentication failures are counted, logged and throttled on every path, without locking users out."""
 
 import base64
 import contextlib
@@ -12,10 +12,10 @@ import urllib.parse
 
 import urllib3
 
-from harness import BINARY, PASSWORD, SECRET, USER, Server, equal, soon
+from harness import BINARY, PASSWORD, SECRET, USER, Server, assert_equal, wait_until
 from harness.cluster.lab import Lab
 from harness.iam import new_user
-from harness.raw_http import Answer, head, wire
+from harness.raw_http import Response, raw_connection, request_head
 
 METRICS = "/minio/v2/metrics/node"
 # Failures from one address that cause no delay, and how many more are allowed per second.
@@ -38,95 +38,104 @@ def logged(server):
 def test_every_path_counts_and_logs_a_wrong_secret():
     with Server(drives=1) as server:
         bucket, (user, _) = server.bucket(), new_user(server)
-        equal(server.plain("GET", METRICS)[0], 403, "no token")
-        equal(server.plain("GET", METRICS, headers=bearer(user, SECRET))[0], 403, "a valid token without the right")
-        equal(server.plain("GET", METRICS, headers=bearer(USER, "wrong"))[0], 403, "a forged token")
+        assert_equal(server.raw_request("GET", METRICS)[0], 403, "no token")
+        assert_equal(
+            server.raw_request("GET", METRICS, headers=bearer(user, SECRET))[0], 403, "a valid token without the right"
+        )
+        assert_equal(server.raw_request("GET", METRICS, headers=bearer(USER, "wrong"))[0], 403, "a forged token")
         for version in ("s3", "s3v4"):
             s3 = server.client(secret="wrong", signature_version=version)
             link = urllib.parse.urlsplit(s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"}))
-            equal(server.plain("GET", f"{link.path}?{link.query}")[0], 403, f"a link in {version}")
+            assert_equal(server.raw_request("GET", f"{link.path}?{link.query}")[0], 403, f"a link in {version}")
             form = s3.generate_presigned_post(bucket, "k")
             fields = {**form["fields"], "file": ("k", b"x")}
-            equal(urllib3.request("POST", form["url"], fields=fields).status, 403, f"a form in {version}")
+            assert_equal(urllib3.request("POST", form["url"], fields=fields).status, 403, f"a form in {version}")
         credential = {"HOME": str(server.home), "SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": "a wrong password"}
         command = [BINARY, "pool", "status", server.address]
-        done = subprocess.run(command, env={"PATH": os.environ["PATH"], **credential}, capture_output=True, timeout=60)
-        equal(done.returncode, 1, done.stderr)
-        soon("the handshake is logged", lambda: ("OperatorHandshake", "") in logged(server))
+        result = subprocess.run(
+            command, env={"PATH": os.environ["PATH"], **credential}, capture_output=True, timeout=60
+        )
+        assert_equal(result.returncode, 1, result.stderr)
+        wait_until("the handshake is logged", lambda: ("OperatorHandshake", "") in logged(server))
         expected = [("InvalidBearerToken", USER), *[("SignatureDoesNotMatch", USER)] * 4, ("OperatorHandshake", "")]
-        equal(logged(server), expected, "the log")
-        page = server.plain("GET", METRICS, headers=bearer(USER, PASSWORD))[2].decode()
+        assert_equal(logged(server), expected, "the log")
+        page = server.raw_request("GET", METRICS, headers=bearer(USER, PASSWORD))[2].decode()
         counts = dict(re.findall(r'sarsen_failed_sign_ins_total{reason="(\w+)".* (\d+)', page))
-        equal(counts, {"InvalidBearerToken": "1", "OperatorHandshake": "1", "SignatureDoesNotMatch": "4"}, "the counts")
+        assert_equal(
+            counts, {"InvalidBearerToken": "1", "OperatorHandshake": "1", "SignatureDoesNotMatch": "4"}, "the counts"
+        )
 
 
-def test_a_join_with_a_wrong_password_is_logged():
+def test_join_with_a_wrong_password_is_logged():
     with Lab(2, drives=2) as lab:
         node, intruder = lab.nodes
         intruder.root = {**intruder.root, "SARSEN_ROOT_PASSWORD": "another-secret"}
         node.spawn()
         intruder.spawn()
         line = re.compile('a sign-in failed from=[0-9.]+ reason="JoinHandshake"')
-        soon("the handshake is logged", lambda: any(line.search(it.log.read_text()) for it in lab.nodes), 60)
+        wait_until("the handshake is logged", lambda: any(line.search(it.log.read_text()) for it in lab.nodes), 60)
 
 
 def test_guessing_is_slowed_and_a_valid_user_at_the_same_address_gets_in():
-    with Server(drives=1, variables={"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}) as server, wire(server) as established:
+    with (
+        Server(drives=1, variables={"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}) as server,
+        raw_connection(server) as established,
+    ):
 
-        def list_buckets(connection, **how):
-            connection.sendall(head(server, "GET", "/", **how) + b"\r\n")
-            return Answer(connection).status
+        def list_buckets(connection, **kwargs):
+            connection.sendall(request_head(server, "GET", "/", **kwargs) + b"\r\n")
+            return Response(connection).status
 
         def delayed():
             return server.sample("node", "sarsen_delayed_sign_ins_total")
 
-        equal(list_buckets(established), 200, "before the attack")
-        began, guesses = time.monotonic(), ALLOWANCE + 2 * RATE + 1
+        assert_equal(list_buckets(established), 200, "before the attack")
+        started, guesses = time.monotonic(), ALLOWANCE + 2 * RATE + 1
         for _ in range(guesses):
-            equal(server.signed("GET", "/", secret="wrong")[0], 403, "a guess")
-        took = time.monotonic() - began
-        equal(took > 1.9, True, f"{guesses} guesses took {took:.1f} s")
+            assert_equal(server.signed_request("GET", "/", secret="wrong")[0], 403, "a guess")
+        took = time.monotonic() - started
+        assert_equal(took > 1.9, True, f"{guesses} guesses took {took:.1f} s")
 
         # Parallel guesses that fail together raise the delay to seconds.
         with contextlib.ExitStack() as stack:
-            connections = [stack.enter_context(wire(server)) for _ in range(30)]
+            connections = [stack.enter_context(raw_connection(server)) for _ in range(30)]
             for _ in range(10):
                 for connection in connections:
-                    connection.sendall(head(server, "GET", "/", secret="wrong") + b"\r\n")
-                equal({Answer(connection).status for connection in connections}, {403}, "parallel guesses")
+                    connection.sendall(request_head(server, "GET", "/", secret="wrong") + b"\r\n")
+                assert_equal({Response(connection).status for connection in connections}, {403}, "parallel guesses")
                 before = delayed()
-                equal(list_buckets(established), 200, "a connection that has signed in")
-                equal(server.plain("GET", "/minio/health/live")[0], 200, "a probe")
-                equal(delayed(), before, "delays of those two")
-                equal(server.signed("GET", "/")[0], 200, "a new connection")
+                assert_equal(list_buckets(established), 200, "a connection that has signed in")
+                assert_equal(server.raw_request("GET", "/minio/health/live")[0], 200, "a probe")
+                assert_equal(delayed(), before, "delays of those two")
+                assert_equal(server.signed_request("GET", "/")[0], 200, "a new connection")
                 # A right secret must wait too, or a guesser could skip the delay.
                 if delayed() > before:
                     return
         raise AssertionError("the right secret was never delayed")
 
 
-def test_a_flood_of_guesses_does_not_evict_a_delayed_valid_request():
+def test_flood_of_guesses_does_not_evict_a_delayed_valid_request():
     # This open file limit allows 100 unauthenticated connections.
     with (
         Server(drives=1, files=400, variables={"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}) as server,
         contextlib.ExitStack() as stack,
     ):
-        guess = head(server, "GET", "/", secret="wrong") + b"\r\n"
+        guess = request_head(server, "GET", "/", secret="wrong") + b"\r\n"
 
         def send(request):
-            connection = stack.enter_context(wire(server))
+            connection = stack.enter_context(raw_connection(server))
             connection.sendall(request)
             return connection
 
         def delayed():
             return server.sample("node", "sarsen_delayed_sign_ins_total")
 
-        guessers = [stack.enter_context(wire(server)) for _ in range(50)]
+        guessers = [stack.enter_context(raw_connection(server)) for _ in range(50)]
         while not delayed():
             for connection in guessers:
                 connection.sendall(guess)
-            equal({Answer(connection).status for connection in guessers}, {403}, "parallel guesses")
-        valid = send(head(server, "GET", "/") + b"\r\n")
+            assert_equal({Response(connection).status for connection in guessers}, {403}, "parallel guesses")
+        valid = send(request_head(server, "GET", "/") + b"\r\n")
         for _ in range(250):
             send(guess)
-        equal(Answer(valid).status, 200, "the valid request")
+        assert_equal(Response(valid).status, 200, "the valid request")

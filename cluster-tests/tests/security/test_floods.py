@@ -10,10 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import KIB, SECRET, Server, body, equal, sign
+from harness import KIB, SECRET, Server, assert_equal, body, sign
 from harness.floods import FORM_HEAD, TAGGING_HEAD, bulk_delete, flood, public_bucket
-from harness.iam import admin, key_of, new_user, policy, statement
-from harness.raw_http import head
+from harness.iam import admin, new_service_account, new_user, policy, statement
+from harness.raw_http import request_head
 
 pytestmark = [pytest.mark.timing, pytest.mark.release]
 
@@ -41,11 +41,11 @@ def unread_responses(server):
 def expensive_policy(server):
     """ListBuckets over 100 buckets, by a service account whose condition is slow to match."""
     for number in range(100):
-        server.signed("PUT", f"/listed-{number}")
+        server.signed_request("PUT", f"/listed-{number}")
     condition = {"StringLike": {"aws:Referer": ["*" + "?" * 1900 + letter for letter in "bc"]}}
     document = policy(statement("Allow", ["s3:*"], "*", Condition=condition))
-    key, secret = key_of(admin(server, new_user(server, "readonly")[0], SECRET), policy=document)
-    request = head(server, "GET", "/", {"referer": "a" * 4096}, user=key, secret=secret) + b"\r\n"
+    key, secret = new_service_account(admin(server, new_user(server, "readonly")[0], SECRET), policy=document)
+    request = request_head(server, "GET", "/", {"referer": "a" * 4096}, user=key, secret=secret) + b"\r\n"
     return {"request": request, "clients": 4}
 
 
@@ -65,7 +65,7 @@ def sample_gets(server, path, headers):
     seconds, succeeded, end = [], 0, time.monotonic() + SECONDS
     while (started := time.monotonic()) < end:
         with contextlib.suppress(OSError, http.client.HTTPException):
-            succeeded += server.plain("GET", path, None, headers)[0] == 200
+            succeeded += server.raw_request("GET", path, None, headers)[0] == 200
         seconds.append(time.monotonic() - started)
         time.sleep(0.05)
     return len(seconds), len(seconds) - succeeded, max(seconds)
@@ -77,7 +77,7 @@ def cpu_seconds(process):
 
 
 @pytest.mark.parametrize("name", FLOODS)
-def test_a_node_stays_usable_under_a_flood(name):
+def test_node_stays_usable_under_a_flood(name):
     with Server() as server:
         bucket, (user, _) = server.bucket(), new_user(server, "readonly")
         server.client().put_object(Bucket=bucket, Key="k", Body=body("flood", 64 * KIB))
@@ -99,6 +99,6 @@ def test_a_node_stays_usable_under_a_flood(name):
         f" {failed_probes} of {probes} probes failed, slowest {slowest_probe:.2f} s;"
         f" peak RSS {peak} MiB; server CPU {cpu:.1f} s"
     )
-    equal((failed_gets, failed_probes), (0, 0), "failed GETs and probes")
-    equal(slowest_probe <= PROBE_SECONDS_MAX, True, f"probes respond within {PROBE_SECONDS_MAX} s")
-    equal(peak < MEMORY_MIB_MAX, True, f"memory stays under {MEMORY_MIB_MAX} MiB")
+    assert_equal((failed_gets, failed_probes), (0, 0), "failed GETs and probes")
+    assert_equal(slowest_probe <= PROBE_SECONDS_MAX, True, f"probes respond within {PROBE_SECONDS_MAX} s")
+    assert_equal(peak < MEMORY_MIB_MAX, True, f"memory stays under {MEMORY_MIB_MAX} MiB")

@@ -1,4 +1,4 @@
-"""What went wrong in other stores, as far as no other check has it, and that `docs/security/threat-model.md` names a test for all of it."""
+"""Attacks known from other object stores, and test coverage of `docs/security/threat-model.md`."""
 
 import json
 import re
@@ -6,13 +6,13 @@ import re
 import pytest
 from minio.crypto import encrypt
 
-from harness import PASSWORD, ROOT, SECRET, USER, Server, equal, refused, soon
-from harness.admin_api import archive, call
-from harness.iam import admin, declined, key_of, new_policy, new_user, policy, statement
+from harness import PASSWORD, ROOT, SECRET, USER, Server, assert_equal, assert_error, wait_until
+from harness.admin_api import admin_request, build_zip
+from harness.iam import admin, assert_admin_error, new_policy, new_service_account, new_user, policy, statement
 from harness.routes import ADMIN, S3, source
-from harness.sts import ROLE, service
+from harness.sts import ROLE, sts_client
 
-# Rows that each table has at least: none is ever taken out.
+# The minimum rows per table. Rows are never removed.
 ROWS = {"MinIO": 35, "RustFS": 22, "Others": 22, "Classes of attacks": 22, "Further advisories of 2025 and 2026": 11}
 PAYLOADS = [
     None,
@@ -24,10 +24,10 @@ PAYLOADS = [
 
 
 def test_every_known_attack_has_a_test():
-    def found(pattern, folder, files):
+    def find_names(pattern, folder, files):
         return {name for path in (ROOT / folder).rglob(files) for name in re.findall(pattern, path.read_text())}
 
-    tests = found(r"#\[(?:tokio::)?test.*\s+(?:async )?fn (\w+)", "src", "*.rs") | found(
+    tests = find_names(r"#\[(?:tokio::)?test.*\s+(?:async )?fn (\w+)", "src", "*.rs") | find_names(
         r"(?m)^def test_(\w+)", "cluster-tests/tests", "*.py"
     )
     tables = dict(
@@ -35,17 +35,19 @@ def test_every_known_attack_has_a_test():
     )
     for title, count in ROWS.items():
         rows = re.findall(r"^\| (.*) \| (.*) \|$", tables[title], re.M)[1:]
-        equal(len(rows) >= count, True, f"{len(rows)} rows of {title} are at least {count}")
-        for attack, answer in rows:
-            named = set(re.findall(r"`(?:test_)?(\w+)`", answer))
-            equal(bool(named) or answer.startswith("Does not apply: "), True, f"{attack} has a test, or a reason")
-            equal(named - tests, set(), f"tests of {attack} that are not there")
+        assert_equal(len(rows) >= count, True, f"{len(rows)} rows of {title} are at least {count}")
+        for attack, coverage in rows:
+            referenced = set(re.findall(r"`(?:test_)?(\w+)`", coverage))
+            assert_equal(
+                bool(referenced) or coverage.startswith("Does not apply: "), True, f"{attack} has a test, or a reason"
+            )
+            assert_equal(referenced - tests, set(), f"tests of {attack} that are not there")
 
 
 def test_signatures_are_compared_in_constant_time():
-    """By the sources: a difference of nanoseconds cannot be measured on a machine that does other things."""
+    """Checks the source, because nanosecond differences cannot be measured on a shared machine."""
     for name in ("key.rs", "sigv2.rs", "sigv4/verify.rs", "sigv4/chunk.rs", "session.rs"):
-        equal(
+        assert_equal(
             bool(re.search(r"\.(ct_eq|verify_slice)\(", source(f"auth/{name}"))),
             True,
             f"a comparison in constant time in {name}",
@@ -54,31 +56,33 @@ def test_signatures_are_compared_in_constant_time():
 
 def test_no_private_key_is_in_the_sources():
     files = [path for path in (ROOT / "src").rglob("*.rs") if "test" not in str(path.relative_to(ROOT))]
-    equal([path for path in files if re.search(r"PRIVATE KEY-----\W+[\w+/]{40}", source(path))], [], "files with a key")
+    assert_equal(
+        [path for path in files if re.search(r"PRIVATE KEY-----\W+[\w+/]{40}", source(path))], [], "files with a key"
+    )
 
 
-def test_a_copy_takes_a_permit_for_its_source(server):
+def test_copy_requires_permission_on_its_source(server):
     s3, own, other = server.client(), server.bucket(), server.bucket()
     s3.put_object(Bucket=other, Key="k", Body=b"secret")
     _, user = new_user(server, new_policy(server, statement("Allow", ["s3:*"], own, f"{own}/*")))
     part = {"UploadId": user.create_multipart_upload(Bucket=own, Key="k")["UploadId"], "PartNumber": 1}
-    for code, named in [("AccessDenied", f"{other}/k"), ("NoSuchKey", f"{own}/../{other}/k")]:
-        refused(code, user.copy_object, Bucket=own, Key="k", CopySource=named)
-        refused(code, user.upload_part_copy, Bucket=own, Key="k", CopySource=named, **part)
+    for code, referenced in [("AccessDenied", f"{other}/k"), ("NoSuchKey", f"{own}/../{other}/k")]:
+        assert_error(code, user.copy_object, Bucket=own, Key="k", CopySource=referenced)
+        assert_error(code, user.upload_part_copy, Bucket=own, Key="k", CopySource=referenced, **part)
     user.delete_objects(Bucket=own, Delete={"Objects": [{"Key": f"../{other}/k"}]})
     s3.head_object(Bucket=other, Key="k")
 
 
-def test_strangers_set_no_headers_of_public_objects(server):
+def test_anonymous_requests_cannot_override_response_headers(server):
     s3, bucket = server.client(), server.bucket()
     s3.put_object(Bucket=bucket, Key="k", Body=b"<script>", ContentType="text/plain")
     s3.put_bucket_policy(
         Bucket=bucket, Policy=json.dumps(policy(statement("Allow", ["s3:GetObject"], f"{bucket}/*", Principal="*")))
     )
-    equal(
-        [server.plain("GET", f"/{bucket}/k{query}")[0] for query in ("", "?response-content-type=text%2Fhtml")],
+    assert_equal(
+        [server.raw_request("GET", f"/{bucket}/k{query}")[0] for query in ("", "?response-content-type=text%2Fhtml")],
         [200, 400],
-        "as it is, and as a page",
+        "without and with an override",
     )
 
 
@@ -89,7 +93,7 @@ def proxied():
         yield server
 
 
-def test_a_wrong_secret_opens_no_route_with_any_kind_of_payload(proxied):
+def test_wrong_secret_opens_no_route_with_any_kind_of_payload(proxied):
     server = proxied
     s3, bucket = server.client(), server.bucket()
     routes = [(method, path.replace("B", bucket, 1), query) for _, method, path, query, _ in S3]
@@ -104,19 +108,21 @@ def test_a_wrong_secret_opens_no_route_with_any_kind_of_payload(proxied):
         # One address per route stays below the sign-in throttle.
         client = {"x-forwarded-for": f"2001:db8:{number:x}::1"}
         for content in PAYLOADS:
-            equal(
-                server.signed(method, path, headers=client, query=query, secret="wrong", content=content)[0],
+            assert_equal(
+                server.signed_request(method, path, headers=client, query=query, secret="wrong", content=content)[0],
                 403,
                 f"{method} {path}?{query} with {content}",
             )
             for link in links:
                 headers = {**client, "x-amz-content-sha256": content} if content else client
-                status = server.plain(method, f"{path}?{link}&{query}", headers=headers)[0]
-                equal(status in (400, 403), True, f"{status} for a link to {method} {path}?{query} with {content}")
-    equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "what was written")
+                status = server.raw_request(method, f"{path}?{link}&{query}", headers=headers)[0]
+                assert_equal(
+                    status in (400, 403), True, f"{status} for a link to {method} {path}?{query} with {content}"
+                )
+    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "objects written")
 
 
-def test_strangers_learn_nothing(server):
+def test_anonymous_requests_leak_no_information(server):
     bucket = server.bucket()
     etag = server.client().put_object(Bucket=bucket, Key="k", Body=b"x")["ETag"]
     conditions = [{name: value} for name in ("if-match", "if-none-match") for value in (etag, '"other"')]
@@ -127,8 +133,12 @@ def test_strangers_learn_nothing(server):
     ]
     for headers in [*conditions, {"range": "bytes=5-"}]:
         for method, key in [("GET", "k"), ("HEAD", "k"), ("GET", "none")]:
-            status, answered, _ = server.plain(method, f"/{bucket}/{key}", headers=headers)
-            equal((status, {"etag", "last-modified"} & set(answered)), (403, set()), f"{method} {key} with {headers}")
+            status, response_headers, _ = server.raw_request(method, f"/{bucket}/{key}", headers=headers)
+            assert_equal(
+                (status, {"etag", "last-modified"} & set(response_headers)),
+                (403, set()),
+                f"{method} {key} with {headers}",
+            )
     for path in (
         "/minio/bootstrap/v1/verify",
         "/minio/storage/v1/readall",
@@ -136,13 +146,13 @@ def test_strangers_learn_nothing(server):
         "/.minio.sys/config/config.json",
     ):
         for method in ("GET", "POST"):
-            status, _, text = server.plain(method, path)
-            equal((status >= 400, PASSWORD.encode() in text), (True, False), f"{method} {path}")
+            status, _, text = server.raw_request(method, path)
+            assert_equal((status >= 400, PASSWORD.encode() in text), (True, False), f"{method} {path}")
 
 
-def test_nobody_gives_themselves_more(server):
+def test_users_cannot_escalate_their_privileges(server):
     name, user = new_user(server, new_policy(server, {"Effect": "Allow", "Action": ["admin:ImportIAM"]}))
-    signs = {"user": name, "secret": SECRET}
+    credentials = {"user": name, "secret": SECRET}
     for method, path, query, document, code in [
         (
             "PUT",
@@ -153,9 +163,9 @@ def test_nobody_gives_themselves_more(server):
         ),
         ("PUT", "add-service-account", "", {"targetUser": USER}, 403),
     ]:
-        call(server, method, path, encrypt(json.dumps(document).encode(), SECRET), query, code, **signs)
-    key, secret = key_of(admin(server), policy=policy(statement("Allow", ["s3:*"], "one-bucket/*")))
-    declined(
+        admin_request(server, method, path, encrypt(json.dumps(document).encode(), SECRET), query, code, **credentials)
+    key, secret = new_service_account(admin(server), policy=policy(statement("Allow", ["s3:*"], "one-bucket/*")))
+    assert_admin_error(
         "AccessDenied",
         admin(server, key, secret).update_service_account,
         access_key=key,
@@ -168,23 +178,23 @@ def test_nobody_gives_themselves_more(server):
         "svcaccts": {"planted": {"parent": USER, "secretKey": SECRET}},
         "user_mappings": {name: {"policy": "consoleAdmin"}},
     }
-    told = call(
+    result = admin_request(
         server,
         "PUT",
         "import-iam-v2",
-        archive({f"iam-assets/{kind}.json": document for kind, document in documents.items()}),
-        **signs,
+        build_zip({f"iam-assets/{kind}.json": document for kind, document in documents.items()}),
+        **credentials,
     )
-    equal(
-        (told["added"], len(told["failed"]), told["failed"]["userPolicies"][0]["name"]),
+    assert_equal(
+        (result["added"], len(result["failed"]), result["failed"]["userPolicies"][0]["name"]),
         ({}, len(documents), name),
-        "an import by who may nothing else",
+        "import with only ImportIAM",
     )
-    refused("AccessDenied", user.list_buckets)
-    refused("InvalidAccessKeyId", server.client(user="planted", secret=SECRET).list_buckets)
+    assert_error("AccessDenied", user.list_buckets)
+    assert_error("InvalidAccessKeyId", server.client(user="planted", secret=SECRET).list_buckets)
 
 
-def test_headers_say_nothing_that_is_the_servers_to_say(server):
+def test_clients_cannot_inject_internal_headers_or_condition_keys(server):
     bucket, keys = server.bucket(), ("username", "userid", "groups", "principaltype")
     allowed = [
         statement("Allow", ["s3:ListBucket"], bucket, Condition={"StringEquals": {f"aws:{key}": "chief"}})
@@ -192,24 +202,26 @@ def test_headers_say_nothing_that_is_the_servers_to_say(server):
     ]
     name, _ = new_user(server, new_policy(server, *allowed))
     query = "&".join(f"{prefix}{key}=chief" for key in keys for prefix in ("", "aws%3A"))
-    equal(
-        server.signed("GET", f"/{bucket}", headers=dict.fromkeys(keys, "chief"), query=query, user=name, secret=SECRET)[
-            0
-        ],
+    assert_equal(
+        server.signed_request(
+            "GET", f"/{bucket}", headers=dict.fromkeys(keys, "chief"), query=query, user=name, secret=SECRET
+        )[0],
         403,
         "keys of conditions",
     )
     internal = {f"x-minio-{kind}-server-side-encryption-sealed-key": "planted" for kind in ("internal", "replication")}
-    equal(server.signed("PUT", f"/{bucket}/k", b"plain")[0], 200, "an ordinary upload")
-    equal(server.signed("PUT", f"/{bucket}/k", b"other", internal)[0], 501, "internal headers")
-    _, headers, text = server.signed("GET", f"/{bucket}/k", query="response-content-language=a%0D%0Aplanted%3A%20b")
-    equal("planted" in headers, False, "a header from a query")
-    _, headers, text = server.signed("GET", f"/{bucket}/k", headers={"origin": "https://planted.example"})
-    equal((text, "planted" in str(headers)), (b"plain", False), f"what comes back in {headers}")
+    assert_equal(server.signed_request("PUT", f"/{bucket}/k", b"plain")[0], 200, "an ordinary upload")
+    assert_equal(server.signed_request("PUT", f"/{bucket}/k", b"other", internal)[0], 501, "internal headers")
+    _, headers, text = server.signed_request(
+        "GET", f"/{bucket}/k", query="response-content-language=a%0D%0Aplanted%3A%20b"
+    )
+    assert_equal("planted" in headers, False, "a header from a query")
+    _, headers, text = server.signed_request("GET", f"/{bucket}/k", headers={"origin": "https://planted.example"})
+    assert_equal((text, "planted" in str(headers)), (b"plain", False), f"response headers: {headers}")
 
 
-def test_features_that_failed_elsewhere_are_not_there(server):
-    """Whoever builds one of them writes the tests for its rows in `docs/security/threat-model.md`."""
+def test_features_exploited_elsewhere_are_not_implemented(server):
+    """Implementing one of these requires tests for its rows in `docs/security/threat-model.md`."""
     bucket = server.bucket()
     for method, path, query in [
         ("POST", f"/{bucket}/k", "select&select-type=2"),
@@ -217,7 +229,7 @@ def test_features_that_failed_elsewhere_are_not_there(server):
         ("PUT", f"/{bucket}", "cors"),
         ("POST", "/minio/admin/v3/update", "updateURL=%2Fetc%2Fpasswd"),
     ]:
-        equal(server.signed(method, path, query=query)[0], 501, f"{method} {path}?{query}")
+        assert_equal(server.signed_request(method, path, query=query)[0], 501, f"{method} {path}?{query}")
 
 
 def test_failed_sign_ins_are_logged_counted_and_audited_in_a_file():
@@ -229,28 +241,34 @@ def test_failed_sign_ins_are_logged_counted_and_audited_in_a_file():
     audit = server.home / "audit.log"
     server.variables["SARSEN_AUDIT_FILE"] = str(audit)
     with server:
-        equal(server.signed("GET", "/", headers={"x-forwarded-for": "192.0.2.7"}, user="mallory")[0], 403, "a stranger")
-        declined("SignatureDoesNotMatch", admin(server, secret="wrong").group_list)
-        refused("SignatureDoesNotMatch", service(server, secret="wrong").assume_role, **ROLE)
-        equal(server.plain("GET", "/")[0], 403, "somebody who does not sign in")
-        equal(server.sample("node", "minio_s3_requests_rejected_auth_total{"), 3, "all of them")
-        equal(server.sample("node", 'sarsen_failed_sign_ins_total{reason="SignatureDoesNotMatch"'), 2, "wrong secrets")
-        soon("all is audited", lambda: audit.read_text().count("\n") == 4)
+        assert_equal(
+            server.signed_request("GET", "/", headers={"x-forwarded-for": "192.0.2.7"}, user="mallory")[0],
+            403,
+            "unknown access key",
+        )
+        assert_admin_error("SignatureDoesNotMatch", admin(server, secret="wrong").group_list)
+        assert_error("SignatureDoesNotMatch", sts_client(server, secret="wrong").assume_role, **ROLE)
+        assert_equal(server.raw_request("GET", "/")[0], 403, "anonymous request")
+        assert_equal(server.sample("node", "minio_s3_requests_rejected_auth_total{"), 3, "all of them")
+        assert_equal(
+            server.sample("node", 'sarsen_failed_sign_ins_total{reason="SignatureDoesNotMatch"'), 2, "wrong secrets"
+        )
+        wait_until("all is audited", lambda: audit.read_text().count("\n") == 4)
         rotated = audit.rename(server.home / "audit.log.1")
-        equal(
+        assert_equal(
             sorted(json.loads(line).get("accessKey", "") for line in rotated.read_text().splitlines()),
             ["", USER, USER, "mallory"],
-            "who is audited",
+            "audited access keys",
         )
-        # While the file takes nothing, records wait.
+        # Records are queued while the file is unwritable.
         audit.mkdir()
         server.bucket()
-        soon("that is told", lambda: "records cannot be written" in server.log.read_text())
+        wait_until("the write failure is logged", lambda: "records cannot be written" in server.log.read_text())
         audit.rmdir()
-        soon("what waited is written", lambda: audit.exists() and "CreateBucket" in audit.read_text())
-        equal(audit.stat().st_mode & 0o777, 0o600, "who may read it")
+        wait_until("queued records are written", lambda: audit.exists() and "CreateBucket" in audit.read_text())
+        assert_equal(audit.stat().st_mode & 0o777, 0o600, "file mode")
         lines = [json.loads(line) for line in server.log.read_text().splitlines() if "a sign-in failed" in line]
-        equal(
+        assert_equal(
             [(line["from"], line["name"]) for line in lines],
             [("192.0.2.7", "mallory"), ("127.0.0.1", USER), ("127.0.0.1", USER)],
             "the log",

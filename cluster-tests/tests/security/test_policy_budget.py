@@ -4,8 +4,8 @@ import json
 import os
 import pathlib
 
-from harness import SECRET, Server, equal
-from harness.iam import admin, key_of, new_policy, new_user, policy, statement
+from harness import SECRET, Server, assert_equal
+from harness.iam import admin, new_policy, new_service_account, new_user, policy, statement
 
 REFERER = {"referer": "a" * 4096}
 # Matches no run of "a", but nearly does at every position.
@@ -13,8 +13,8 @@ EXPENSIVE = "*" + "a?" * 900 + "b*"
 OVER_BUDGET = b"too expensive to evaluate"
 
 
-def on_referer(effect, operator, patterns, *resources, **more):
-    return statement(effect, ["s3:*"], *resources, Condition={operator: {"aws:Referer": patterns}}, **more)
+def on_referer(effect, operator, patterns, *resources, **kwargs):
+    return statement(effect, ["s3:*"], *resources, Condition={operator: {"aws:Referer": patterns}}, **kwargs)
 
 
 def cpu_seconds(server):
@@ -28,15 +28,15 @@ def test_long_runs_of_question_marks_are_cheap_to_match():
             server.bucket()
         patterns = ["*" + "?" * 1900 + letter for letter in "bc"]
         owner = admin(server, new_user(server, "readonly")[0], SECRET)
-        key, secret = key_of(owner, policy=policy(on_referer("Allow", "StringLike", patterns, "*")))
+        key, secret = new_service_account(owner, policy=policy(on_referer("Allow", "StringLike", patterns, "*")))
         before = cpu_seconds(server)
-        status, _, text = server.signed("GET", "/", headers=REFERER, user=key, secret=secret)
-        equal((status, OVER_BUDGET in text), (403, False), text)
+        status, _, text = server.signed_request("GET", "/", headers=REFERER, user=key, secret=secret)
+        assert_equal((status, OVER_BUDGET in text), (403, False), text)
         used = cpu_seconds(server) - before
-        equal(used < 1, True, f"{used:.2f} CPU seconds for ListBuckets")
+        assert_equal(used < 1, True, f"{used:.2f} CPU seconds for ListBuckets")
 
 
-def test_a_policy_that_exceeds_the_budget_denies(server):
+def test_policy_that_exceeds_the_budget_denies(server):
     bucket = server.bucket()
     server.client().put_object(Bucket=bucket, Key="k", Body=b"x")
     document = b"<Delete><Object><Key>k</Key></Object></Delete>"
@@ -45,23 +45,25 @@ def test_a_policy_that_exceeds_the_budget_denies(server):
         on_referer("Allow", "StringNotLike", [EXPENSIVE], "*"),
     ):
         rest = [statement("Allow", ["s3:*"], "*")] if slow["Effect"] == "Deny" else []
-        how = {"user": new_user(server, new_policy(server, slow, *rest))[0], "secret": SECRET}
-        equal(server.signed("GET", f"/{bucket}/k", headers={"referer": "a"}, **how)[0], 200, "a short Referer")
+        options = {"user": new_user(server, new_policy(server, slow, *rest))[0], "secret": SECRET}
+        assert_equal(
+            server.signed_request("GET", f"/{bucket}/k", headers={"referer": "a"}, **options)[0], 200, "a short Referer"
+        )
         for method, path, payload, query, expected in [
             ("GET", f"/{bucket}/k", b"", "", 403),
             ("GET", "/", b"", "", 403),
             ("GET", "/minio/admin/v3/accountinfo", b"", "", 403),
             ("POST", f"/{bucket}", document, "delete", 200),
         ]:
-            status, _, text = server.signed(method, path, payload, REFERER, query, **how)
-            equal((status, OVER_BUDGET in text), (expected, True), f"{slow['Effect']}: {method} {path}: {text}")
+            status, _, text = server.signed_request(method, path, payload, REFERER, query, **options)
+            assert_equal((status, OVER_BUDGET in text), (expected, True), f"{slow['Effect']}: {method} {path}: {text}")
 
 
-def test_an_expensive_bucket_policy_hides_only_its_own_bucket():
+def test_expensive_bucket_policy_hides_only_its_own_bucket():
     with Server(drives=1) as server:
         hostile, own = server.bucket(), server.bucket()
         slow = on_referer("Allow", "StringLike", [EXPENSIVE], hostile, Principal="*")
         server.client().put_bucket_policy(Bucket=hostile, Policy=json.dumps(policy(slow)))
         name, _ = new_user(server, new_policy(server, statement("Allow", ["s3:ListBucket"], own)))
-        status, _, text = server.signed("GET", "/", headers=REFERER, user=name, secret=SECRET)
-        equal((status, own.encode() in text, hostile.encode() in text), (200, True, False), text)
+        status, _, text = server.signed_request("GET", "/", headers=REFERER, user=name, secret=SECRET)
+        assert_equal((status, own.encode() in text, hostile.encode() in text), (200, True, False), text)

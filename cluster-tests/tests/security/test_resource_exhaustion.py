@@ -1,4 +1,4 @@
-"""Clients that keep what others need: turns, buffers, connections, files."""
+"""Clients cannot exhaust request slots, buffers, connections or file descriptors."""
 
 import contextlib
 import http.client
@@ -14,12 +14,12 @@ import urllib.parse
 import pytest
 from minio.crypto import encrypt
 
-from harness import MIB, NO_RETRIES, SECRET, Server, body, equal, refused, sign, soon
+from harness import MIB, NO_RETRIES, SECRET, Server, assert_equal, assert_error, body, sign, wait_until
 from harness.floods import FORM_HEAD, TAGGING_HEAD, bulk_delete, public_bucket
 from harness.iam import admin, new_policy, new_user, statement
-from harness.raw_http import Answer, head
+from harness.raw_http import Response, request_head
 
-ANSWER_SECONDS = 15
+RESPONSE_SECONDS = 15
 # A queued request fails long before a slow client would be disconnected for it.
 FEW_SLOTS = {
     "SARSEN_API_REQUESTS_MAX": "4",
@@ -30,7 +30,7 @@ FEW_SLOTS = {
 
 @contextlib.contextmanager
 def held(server, requests):
-    """Connections on which these requests were sent, and nothing is read."""
+    """Sends each request on its own connection, without reading the responses."""
     with contextlib.ExitStack() as stack:
         connections = []
         for request in requests:
@@ -43,72 +43,72 @@ def held(server, requests):
         yield connections
 
 
-def link(server, method, bucket, key):
-    """The head of a request by a presigned link, as one gives to strangers."""
+def presigned_head(server, method, bucket, key):
+    """Returns the request head for a presigned URL."""
     client = server.client(signature_version="s3v4")
     url = urllib.parse.urlsplit(client.generate_presigned_url(method, Params={"Bucket": bucket, "Key": key}))
     verb = method.partition("_")[0].upper()
     return f"{verb} {url.path}?{url.query} HTTP/1.1\r\nHost: {url.netloc}\r\n".encode()
 
 
-def stays_usable(server, bucket):
-    """Others write and read, and wait for a moment at most."""
+def assert_usable(server, bucket):
+    """Asserts that another client can write and read promptly."""
     client = server.client(retries={"max_attempts": 0})
     data = body("others", 2 * MIB)
-    began = time.monotonic()
+    started = time.monotonic()
     client.put_object(Bucket=bucket, Key="others", Body=data)
-    equal(client.get_object(Bucket=bucket, Key="others")["Body"].read(), data, "what others wrote")
-    if time.monotonic() - began > ANSWER_SECONDS:
-        raise AssertionError(f"others waited for {time.monotonic() - began:.1f} s")
+    assert_equal(client.get_object(Bucket=bucket, Key="others")["Body"].read(), data, "content")
+    if time.monotonic() - started > RESPONSE_SECONDS:
+        raise AssertionError(f"others waited for {time.monotonic() - started:.1f} s")
 
 
-def test_uploads_that_stall_keep_nobody_from_writing(server):
+def test_stalled_uploads_do_not_block_writes(server):
     bucket = server.bucket()
     sent = f"Content-Length: {8 * MIB}\r\n\r\n".encode() + bytes(300_000)
-    with held(server, [link(server, "put_object", bucket, f"slow-{number}") + sent for number in range(80)]):
+    with held(server, [presigned_head(server, "put_object", bucket, f"slow-{number}") + sent for number in range(80)]):
         time.sleep(0.5)
-        stays_usable(server, bucket)
+        assert_usable(server, bucket)
 
 
-def test_to_delete_a_full_bucket_stops_nobody_who_writes(server):
+def test_deleting_a_non_empty_bucket_does_not_block_writes(server):
     bucket = server.bucket()
     server.client().put_object(Bucket=bucket, Key="kept", Body=b"1")
     sent = f"Content-Length: {8 * MIB}\r\n\r\n".encode()
-    with held(server, [link(server, "put_object", bucket, "slow") + sent]):
+    with held(server, [presigned_head(server, "put_object", bucket, "slow") + sent]):
         time.sleep(0.5)
-        began = time.monotonic()
-        refused("BucketNotEmpty", server.client().delete_bucket, Bucket=bucket)
-        if time.monotonic() - began > ANSWER_SECONDS:
-            raise AssertionError(f"refused after {time.monotonic() - began:.1f} s, and nobody could write meanwhile")
+        started = time.monotonic()
+        assert_error("BucketNotEmpty", server.client().delete_bucket, Bucket=bucket)
+        if time.monotonic() - started > RESPONSE_SECONDS:
+            raise AssertionError(f"rejected after blocking writes for {time.monotonic() - started:.1f} s")
 
 
-def test_slow_clients_make_way_for_those_who_wait():
+def test_slow_clients_are_evicted_for_queued_requests():
     with Server(variables={"SARSEN_API_REQUESTS_MAX": "8"}) as server:
         bucket = server.bucket()
         server.client().put_object(Bucket=bucket, Key="film", Body=body("film", 20 * MIB))
-        film = link(server, "get_object", bucket, "film") + b"\r\n"
-        slow = link(server, "put_object", bucket, "slow") + f"Content-Length: {8 * MIB}\r\n\r\n".encode()
-        with held(server, [film] * 4 + [slow] * 4):
+        download = presigned_head(server, "get_object", bucket, "film") + b"\r\n"
+        slow = presigned_head(server, "put_object", bucket, "slow") + f"Content-Length: {8 * MIB}\r\n\r\n".encode()
+        with held(server, [download] * 4 + [slow] * 4):
             time.sleep(0.5)
-            stays_usable(server, bucket)
+            assert_usable(server, bucket)
 
 
-def test_connections_leave_files_for_the_drives():
-    strangers = ssl.create_default_context()
-    strangers.check_hostname, strangers.verify_mode = False, ssl.CERT_NONE
-    strangers.set_alpn_protocols(["sarsen-operator/1"])
+def test_connections_leave_file_descriptors_for_the_drives():
+    context = ssl.create_default_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols(["sarsen-operator/1"])
     with Server(files=400, flags=["--read-header-timeout", "2s"]) as server, contextlib.ExitStack() as stack:
         bucket = server.bucket()
         for number in range(400):
             connection = stack.enter_context(socket.create_connection(("127.0.0.1", server.port)))
             if number < 100:
-                stack.enter_context(strangers.wrap_socket(connection))
-        stays_usable(server, bucket)
-        equal("Too many open files" in server.log.read_text(), False, "files ran out")
+                stack.enter_context(context.wrap_socket(connection))
+        assert_usable(server, bucket)
+        assert_equal("Too many open files" in server.log.read_text(), False, "files ran out")
 
 
-def held_back(server, name):
-    """The head of a request by which a user changes their own secret; and its body."""
+def start_secret_change(server, name):
+    """Sends the head of a user's own secret change. Returns the connection and the unsent body."""
     path, document = (
         "/minio/admin/v3/add-user",
         encrypt(json.dumps({"secretKey": SECRET, "status": "enabled"}).encode(), SECRET),
@@ -121,17 +121,17 @@ def held_back(server, name):
     return connection, document
 
 
-def test_a_user_who_holds_bodies_back_stops_no_operator_and_does_not_come_back(server):
+def test_withheld_admin_body_neither_blocks_nor_undoes_user_removal(server):
     for verb in ("user_disable", "user_remove"):
         name, s3 = new_user(server, "readwrite")
-        waiting = [held_back(server, name) for _ in range(6)]
+        waiting = [start_secret_change(server, name) for _ in range(6)]
         getattr(admin(server), verb)(name)
         for connection, document in waiting:
             connection.send(document)
-            # Had the operator waited, these would be too late by now.
-            equal(connection.getresponse().status, 403, f"a change after {verb}")
+            # These would have timed out if the administrator's request had been blocked.
+            assert_equal(connection.getresponse().status, 403, f"a change after {verb}")
             connection.close()
-        refused("InvalidAccessKeyId", s3.list_buckets)
+        assert_error("InvalidAccessKeyId", s3.list_buckets)
 
 
 @pytest.fixture(scope="module")
@@ -143,7 +143,7 @@ def small_node():
 @pytest.fixture
 def node(small_node):
     """A node with four request slots, all of them free."""
-    soon("only the scrape is in flight", lambda: small_node.metric("minio_s3_requests_inflight_total") == 1)
+    wait_until("only the scrape is in flight", lambda: small_node.metric("minio_s3_requests_inflight_total") == 1)
     return small_node
 
 
@@ -164,62 +164,64 @@ def test_unauthenticated_requests_without_their_body_take_no_slot(node):
     # An Authorization header alone does not authenticate a form.
     heads += [FORM_HEAD.replace(b"Host:", b"Authorization: AWS4-HMAC-SHA256 x\r\nHost:")] * 4
     with held(node, heads):
-        soon("the heads have arrived", lambda: node.metric("minio_s3_requests_inflight_total") >= 9)
-        equal(node.signed("GET", f"/{bucket}/k")[0], 200, "an authenticated GET")
-        equal(node.plain("GET", f"/{bucket}/k")[0], 200, "an anonymous GET")
-        soon("no slot is in use", lambda: admission(node, "used", "requests") == 0)
+        wait_until("the heads have arrived", lambda: node.metric("minio_s3_requests_inflight_total") >= 9)
+        assert_equal(node.signed_request("GET", f"/{bucket}/k")[0], 200, "an authenticated GET")
+        assert_equal(node.raw_request("GET", f"/{bucket}/k")[0], 200, "an anonymous GET")
+        wait_until("no slot is in use", lambda: admission(node, "used", "requests") == 0)
 
 
 def test_anonymous_requests_leave_half_of_the_slots_to_users(node):
     bucket = public_bucket(node, "s3:PutObject")
     upload = f"PUT /{bucket}/k HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n".encode()
     with held(node, [upload] * 4) as uploads:
-        soon("two uploads are rejected", lambda: len(select.select(uploads, [], [], 0)[0]) >= 2)
-        equal(Answer(select.select(uploads, [], [], 0)[0][0]).code, "SlowDown", "an upload beyond the share")
+        wait_until("two uploads are rejected", lambda: len(select.select(uploads, [], [], 0)[0]) >= 2)
+        assert_equal(Response(select.select(uploads, [], [], 0)[0][0]).code, "SlowDown", "an upload beyond the share")
         node.client(**NO_RETRIES).head_bucket(Bucket=bucket)
-        equal(admission(node, "used", "unauthenticated_requests"), 2, "slots of anonymous requests")
-        equal(admission(node, "rejected_total", "unauthenticated_requests"), 2, "rejected requests")
+        assert_equal(admission(node, "used", "unauthenticated_requests"), 2, "slots of anonymous requests")
+        assert_equal(admission(node, "rejected_total", "unauthenticated_requests"), 2, "rejected requests")
     lines = [line for line in node.log.read_text().splitlines() if 'limit="unauthenticated_requests"' in line]
-    equal(len(lines), 1, "log lines for two rejections")
+    assert_equal(len(lines), 1, "log lines for two rejections")
 
 
-def test_an_unread_response_keeps_its_slot(node):
+def test_unread_response_keeps_its_slot(node):
     bucket = node.bucket()
     # Invalid versions keep the drives out of it. The response of 6 MB exceeds the socket buffers.
     document = bulk_delete(['"' * 1024] * 1000, version="invalid")
-    request = head(node, "POST", f"/{bucket}", payload=document, query="delete=")
+    request = request_head(node, "POST", f"/{bucket}", payload=document, query="delete=")
     request += f"Content-Length: {len(document)}\r\n\r\n".encode() + document
     with held(node, [request] * 4) as connections:
         wait_for_responses(connections)
-        status = node.signed("HEAD", f"/{bucket}")[0]
+        status = node.signed_request("HEAD", f"/{bucket}")[0]
         complete = 0
         for connection in connections:
             with contextlib.suppress(OSError, http.client.IncompleteRead):
-                complete += len(Answer(connection).body) > 6_000_000
+                complete += len(Response(connection).body) > 6_000_000
         # On a slow machine, a stalled client has been disconnected for the request by then.
-        equal(status == 503 or complete < 4, True, f"status {status} beside {complete} unread responses")
-        soon("the slots are released", lambda: admission(node, "used", "requests") == 0)
+        assert_equal(status == 503 or complete < 4, True, f"status {status} beside {complete} unread responses")
+        wait_until("the slots are released", lambda: admission(node, "used", "requests") == 0)
 
 
 @pytest.mark.slow
-def test_unread_admin_responses_keep_their_turn_until_it_is_needed():
+def test_unread_admin_responses_keep_their_slot_until_it_is_needed():
     with Server(drives=1, variables=FEW_SLOTS) as node:
         for _ in range(8):
             new_policy(node, statement("Allow", ["s3:GetObject"], *(f"{'b' * 60}/{number}" for number in range(200))))
-        request = head(node, "GET", "/minio/admin/v3/list-canned-policies") + b"\r\n"
+        request = request_head(node, "GET", "/minio/admin/v3/list-canned-policies") + b"\r\n"
         # Pipelined responses of about 130 KB fill the socket buffers.
         with held(node, [request * 60] * 4) as connections:
             wait_for_responses(connections)
             # The count includes the four clients and the scrape.
-            soon("a stalled client is disconnected", lambda: admission(node, "used", "connections") < 5, 60)
-            equal(node.signed("GET", "/minio/admin/v3/list-canned-policies")[0], 200, "another admin request")
+            wait_until("a stalled client is disconnected", lambda: admission(node, "used", "connections") < 5, 60)
+            assert_equal(
+                node.signed_request("GET", "/minio/admin/v3/list-canned-policies")[0], 200, "another admin request"
+            )
 
 
 def test_bulk_delete_does_not_echo_an_overlong_key_or_version(node):
     document = bulk_delete(['"' * 100_000], version='"' * 100_000)
-    status, _, response = node.signed("POST", f"/{node.bucket()}", document, query="delete=")
-    equal((status, b"KeyTooLongError" in response), (200, True), "the result")
-    equal(len(response) < 10_000, True, f"a response of {len(response)} bytes is short")
+    status, _, response = node.signed_request("POST", f"/{node.bucket()}", document, query="delete=")
+    assert_equal((status, b"KeyTooLongError" in response), (200, True), "the result")
+    assert_equal(len(response) < 10_000, True, f"a response of {len(response)} bytes is short")
 
 
 def test_anonymous_documents_share_bounded_memory():
@@ -227,16 +229,18 @@ def test_anonymous_documents_share_bounded_memory():
         bucket = public_bucket(server, "s3:DeleteObject")
         start = f"POST /{bucket}?delete HTTP/1.1\r\nHost: a\r\nContent-Length: {4 * MIB}\r\n\r\n".encode()
         with held(server, [start + b" " * (3 * MIB)] * 3) as connections:
-            soon("a document is rejected", lambda: select.select(connections, [], [], 0)[0])
-            equal(Answer(select.select(connections, [], [], 0)[0][0]).code, "SlowDown", "a document beyond the limit")
+            wait_until("a document is rejected", lambda: select.select(connections, [], [], 0)[0])
+            assert_equal(
+                Response(select.select(connections, [], [], 0)[0][0]).code, "SlowDown", "a document beyond the limit"
+            )
             small = bulk_delete(["k"])
-            equal(server.plain("POST", f"/{bucket}?delete", small)[0], 200, "a small anonymous document")
-        soon("the memory is released", lambda: admission(server, "used", "unauthenticated_memory") == 0)
+            assert_equal(server.raw_request("POST", f"/{bucket}?delete", small)[0], 200, "a small anonymous document")
+        wait_until("the memory is released", lambda: admission(server, "used", "unauthenticated_memory") == 0)
 
 
-def test_a_document_that_keeps_arriving_times_out():
+def test_document_that_keeps_arriving_times_out():
     with Server(drives=1, flags=["--idle-timeout", "2s"]) as server:
-        request = head(server, "POST", f"/{server.bucket()}", query="delete=", content="UNSIGNED-PAYLOAD")
+        request = request_head(server, "POST", f"/{server.bucket()}", query="delete=", content="UNSIGNED-PAYLOAD")
         with held(server, [request + f"Content-Length: {4 * MIB}\r\n\r\n".encode()]) as connections:
             # Fast enough for an upload, but the whole document would take 50 seconds.
             for _ in range(50):
@@ -245,29 +249,31 @@ def test_a_document_that_keeps_arriving_times_out():
                     break
             else:
                 raise AssertionError("the server still reads the document after 10 seconds")
-            equal(Answer(connections[0]).code, "RequestTimeout", "a slow document")
+            assert_equal(Response(connections[0]).code, "RequestTimeout", "a slow document")
 
 
 def test_unauthenticated_connections_are_evicted_for_probes_and_users():
     flags = ["--read-header-timeout", "10m", "--idle-timeout", "10m"]
     with Server(drives=1, files=400, flags=flags, variables=FEW_SLOTS) as server:
         bucket = server.bucket()
-        upload = head(server, "PUT", f"/{bucket}/k", payload=b"data") + b"Content-Length: 4\r\n\r\n"
-        bad_signature = head(server, "GET", f"/{bucket}", secret="wrong-secret") + b"\r\n"
+        upload = request_head(server, "PUT", f"/{bucket}/k", payload=b"data") + b"Content-Length: 4\r\n\r\n"
+        bad_signature = request_head(server, "GET", f"/{bucket}", secret="wrong-secret") + b"\r\n"
         tls_handshake = b"\x16\x03\x01\x02\x00"
         flood = [bad_signature] * 5 + [b"", b"GET / HT", tls_handshake, TAGGING_HEAD] * 75
         with held(server, [upload]) as (user,):
-            soon("the upload has a slot", lambda: server.metric("minio_s3_requests_inflight_total") == 2)
+            wait_until("the upload has a slot", lambda: server.metric("minio_s3_requests_inflight_total") == 2)
             with held(server, flood) as connections:
-                equal(server.plain("GET", "/minio/health/live")[0], 200, "a probe")
+                assert_equal(server.raw_request("GET", "/minio/health/live")[0], 200, "a probe")
                 user.sendall(b"data")
-                equal(Answer(user).status, 200, "an upload that is older than the flood")
-                equal(server.signed("GET", f"/{bucket}/k")[2], b"data", "a GET on a new connection")
+                assert_equal(Response(user).status, 200, "an upload that is older than the flood")
+                assert_equal(server.signed_request("GET", f"/{bucket}/k")[2], b"data", "a GET on a new connection")
                 # Reading to the end would time out if the connection were still open.
                 with connections[0].makefile("rb") as stream:
-                    equal(b"SignatureDoesNotMatch" in stream.read(), True, "the oldest connection")
-                equal(admission(server, "used", "unauthenticated_connections") <= 101, True, "within the limit")
-        equal(admission(server, "rejected_total", "unauthenticated_connections") > 0, True, "evictions are counted")
+                    assert_equal(b"SignatureDoesNotMatch" in stream.read(), True, "the oldest connection")
+                assert_equal(admission(server, "used", "unauthenticated_connections") <= 101, True, "within the limit")
+        assert_equal(
+            admission(server, "rejected_total", "unauthenticated_connections") > 0, True, "evictions are counted"
+        )
 
 
 def test_probes_are_accepted_when_file_descriptors_run_out():
@@ -276,5 +282,5 @@ def test_probes_are_accepted_when_file_descriptors_run_out():
         limit = len(os.listdir(f"/proc/{server.process.pid}/fd")) + 20
         resource.prlimit(server.process.pid, resource.RLIMIT_NOFILE, (limit, limit))
         with held(server, [b"GET / HT"] * 60):
-            equal(server.plain("GET", "/minio/health/live")[0], 200, "a probe")
-        equal('limit="file_descriptors"' in server.log.read_text(), True, "the log names the limit")
+            assert_equal(server.raw_request("GET", "/minio/health/live")[0], 200, "a probe")
+        assert_equal('limit="file_descriptors"' in server.log.read_text(), True, "the log names the limit")

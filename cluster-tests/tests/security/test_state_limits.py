@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from harness import SECRET, Server, equal, refused
-from harness.admin_api import call
-from harness.iam import admin, declined, key_of, new_policy, new_user, policy, statement
+from harness import SECRET, Server, assert_equal, assert_error
+from harness.admin_api import admin_request
+from harness.iam import admin, assert_admin_error, new_policy, new_service_account, new_user, policy, statement
 
 TOO_LARGE = "XMinioAdminConfigTooLarge"
 PUBLIC_METRICS = {"MINIO_PROMETHEUS_AUTH_TYPE": "public"}
@@ -27,33 +27,33 @@ def gauge(server, name, limit):
     return server.sample("cluster", f'sarsen_cluster_state_{name}{{limit="{limit}",')
 
 
-def test_control_characters_are_refused(server):
+def test_control_characters_are_rejected(server):
     name, _ = new_user(server)
     user, text = admin(server, name, SECRET), "\x01" * 256
-    declined("XMinioAdminInvalidArgument", user.add_service_account, name=text)
-    declined("XMinioAdminInvalidArgument", user.add_service_account, description=text)
-    declined("XMinioAdminInvalidSecretKey", user.add_service_account, access_key="program", secret_key=text)
-    declined("XMinioAdminInvalidSecretKey", user.user_add, name, text)
-    call(server, "POST", "revoke-tokens/builtin", query=f"tokenRevokeType=%01&user={name}", code=400)
+    assert_admin_error("XMinioAdminInvalidArgument", user.add_service_account, name=text)
+    assert_admin_error("XMinioAdminInvalidArgument", user.add_service_account, description=text)
+    assert_admin_error("XMinioAdminInvalidSecretKey", user.add_service_account, access_key="program", secret_key=text)
+    assert_admin_error("XMinioAdminInvalidSecretKey", user.user_add, name, text)
+    admin_request(server, "POST", "revoke-tokens/builtin", query=f"tokenRevokeType=%01&user={name}", code=400)
 
 
-def test_a_user_shares_limits_with_their_service_accounts():
+def test_user_shares_limits_with_their_service_accounts():
     with Server(variables=PUBLIC_METRICS) as server:
         root, (name, s3) = admin(server), new_tenant(server)
         root.config_set("limits", {"user_access_keys": "1", "user_buckets": "2", "user_bucket_size": "8KiB"})
         user = admin(server, name, SECRET)
-        key, secret = key_of(user)
-        declined(TOO_LARGE, user.add_service_account)
-        program = server.client(user=key, secret=secret)
+        key, secret = new_service_account(user)
+        assert_admin_error(TOO_LARGE, user.add_service_account)
+        service_account = server.client(user=key, secret=secret)
         s3.create_bucket(Bucket="tenant-1")
-        program.create_bucket(Bucket="tenant-2")
-        for client in (s3, program):
-            refused("TooManyBuckets", client.create_bucket, Bucket="tenant-3")
-            refused("TooManyBuckets", client.put_bucket_policy, **bucket_policy("tenant-1", size=9000))
+        service_account.create_bucket(Bucket="tenant-2")
+        for client in (s3, service_account):
+            assert_error("TooManyBuckets", client.create_bucket, Bucket="tenant-3")
+            assert_error("TooManyBuckets", client.put_bucket_policy, **bucket_policy("tenant-1", size=9000))
         tags = [{"Key": str(number), "Value": "v" * 256} for number in range(50)]
-        refused("TooManyBuckets", s3.put_bucket_tagging, Bucket="tenant-1", Tagging={"TagSet": tags})
+        assert_error("TooManyBuckets", s3.put_bucket_tagging, Bucket="tenant-1", Tagging={"TagSet": tags})
         s3.put_bucket_policy(**bucket_policy("tenant-1", "Deny", 9000))
-        equal([gauge(server, name, "user_buckets") for name in ("limit", "limit_used")], [2, 2])
+        assert_equal([gauge(server, name, "user_buckets") for name in ("limit", "limit_used")], [2, 2])
 
         new_tenant(server)[1].create_bucket(Bucket="tenant-other")
         for number in range(3):
@@ -61,7 +61,7 @@ def test_a_user_shares_limits_with_their_service_accounts():
         server.stop()
         server.start()
         s3 = server.client(user=name, secret=SECRET)
-        refused("TooManyBuckets", s3.create_bucket, Bucket="tenant-3")
+        assert_error("TooManyBuckets", s3.create_bucket, Bucket="tenant-3")
         s3.delete_bucket(Bucket="tenant-1")
         s3.create_bucket(Bucket="tenant-3")
 
@@ -77,20 +77,20 @@ def test_root_works_after_tenants_have_filled_the_state():
 
         first, second = server.bucket(), server.bucket()
         s3.put_bucket_policy(**bucket_policy(first, size=19_000))
-        refused("TooManyBuckets", s3.put_bucket_policy, **bucket_policy(second, size=19_000))
+        assert_error("TooManyBuckets", s3.put_bucket_policy, **bucket_policy(second, size=19_000))
         s3.put_bucket_policy(**bucket_policy(second, "Deny", 19_000))
         assert gauge(server, "limit_used", "state_size") > gauge(server, "limit", "state_size")
 
         denial = new_policy(server, statement("Deny", ["s3:*"], "*"))
         root.attach_policy([denial], user=name)
-        refused("AccessDenied", tenant.list_objects_v2, Bucket="tenant-0")
+        assert_error("AccessDenied", tenant.list_objects_v2, Bucket="tenant-0")
         root.detach_policy([denial], user=name)
-        call(server, "POST", "revoke-tokens/builtin", query=f"tokenRevokeType=web&user={name}", code=204)
+        admin_request(server, "POST", "revoke-tokens/builtin", query=f"tokenRevokeType=web&user={name}", code=204)
         root.user_disable(name)
         root.user_remove(name)
 
 
-def test_a_tenant_stops_at_the_default_size_limit_and_root_goes_beyond_it():
+def test_tenant_stops_at_the_default_size_limit_and_root_goes_beyond_it():
     with Server(drives=1) as server:
         _, tenant = new_tenant(server)
         # About 75 KB per bucket.

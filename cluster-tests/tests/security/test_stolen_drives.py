@@ -1,27 +1,27 @@
-"""What somebody learns who has drives and not the cluster secret, and how that secret is kept."""
+"""Drives reveal nothing without the cluster secret, and the secret is stored safely."""
 
 import subprocess
 import sys
 import tarfile
 
-from harness import FIXTURES, KIB, MIB, ROOT, Server, body, equal, soon
-from harness.encryption import does_not_start, found_nowhere
-from harness.healing import PUBLIC, census, empty, healed
-from harness.pools import fill, order, same, settled
+from harness import FIXTURES, KIB, MIB, ROOT, Server, assert_equal, body, wait_until
+from harness.encryption import assert_not_on_disk, assert_start_fails
+from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
+from harness.pools import assert_bucket_contents, fill, pool_command, wait_for_migration
 
 SHARE = "sarsen.share"
 
 
-def counted(*drives):
-    """What the census says that has these drives, and nothing else."""
+def census_output(*drives):
+    """Returns the output of `scripts/census` when it has only these drives."""
     return subprocess.run(
         [sys.executable, ROOT / "scripts/census", "--all", *drives], capture_output=True, text=True
     ).stdout
 
 
-def tell_much(s3, bucket, round_):
-    """Writes each kind of row, with `telltale` wherever a client can put a word."""
-    told = {
+def write_canaries(s3, bucket, round_):
+    """Writes each kind of record, with `telltale` in every client-controlled field."""
+    params = {
         "Bucket": bucket,
         "ContentType": "text/telltale",
         "Metadata": {"telltale": "telltale"},
@@ -30,38 +30,40 @@ def tell_much(s3, bucket, round_):
     for size in (0, KIB, MIB):
         for key in (f"telltale/{round_}/kept {size}", f"telltale/{round_}/gone {size}"):
             for _ in range(2):
-                s3.put_object(Key=key, Body=body(key, size), **told)
+                s3.put_object(Key=key, Body=body(key, size), **params)
         s3.delete_object(Bucket=bucket, Key=key)
     key = f"telltale/{round_}/open"
-    upload = s3.create_multipart_upload(Key=key, **told)["UploadId"]
+    upload = s3.create_multipart_upload(Key=key, **params)["UploadId"]
     s3.upload_part(Bucket=bucket, Key=key, UploadId=upload, PartNumber=1, Body=body(key, MIB))
 
 
-def test_drives_tell_no_name_and_no_metadata():
-    with Server(variables=PUBLIC) as server:
+def test_drives_reveal_no_names_or_metadata():
+    with Server(variables=PUBLIC_METRICS) as server:
         s3 = server.client()
         s3.create_bucket(Bucket="telltale")
-        tell_much(s3, "telltale", "in runs")
-        soon("runs are written", lambda: all(any((drive / "index/runs").iterdir()) for drive in server.drives), 120)
-        tell_much(s3, "telltale", "in the log")
-        healed(server)
+        write_canaries(s3, "telltale", "in runs")
+        wait_until(
+            "runs are written", lambda: all(any((drive / "index/runs").iterdir()) for drive in server.drives), 120
+        )
+        write_canaries(s3, "telltale", "in the log")
+        wait_healed(server)
         server.kill()
-        found_nowhere(server, b"telltale", below=server.drives)
-        equal(
-            counted(server.drives[0]).splitlines()[0].endswith("its cluster secret is not at hand"),
+        assert_not_on_disk(server, b"telltale", roots=server.drives)
+        assert_equal(
+            census_output(server.drives[0]).splitlines()[0].endswith("the cluster secret is unavailable"),
             True,
             "with one drive",
         )
         for key in ("in runs/kept 1024", "in the log/open"):
-            equal(f"telltale/{key}" in counted(*server.drives[:2]), True, "with half of them")
+            assert_equal(f"telltale/{key}" in census_output(*server.drives[:2]), True, "with half of them")
 
 
-def test_the_secret_moves_off_the_drives():
-    with Server(variables=dict(PUBLIC)) as server:
+def test_secret_moves_off_the_drives():
+    with Server(variables=dict(PUBLIC_METRICS)) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 10)
         server.stop()
-        equal(
+        assert_equal(
             "any 2 of which give it away: name a SARSEN_STATE_DIR" in server.log.read_text(),
             True,
             "the warning of the first start",
@@ -69,88 +71,93 @@ def test_the_secret_moves_off_the_drives():
         state = server.home / "state"
         server.variables["SARSEN_STATE_DIR"] = str(state)
         server.start().stop()
-        equal("remove sarsen.share" in server.log.read_text(), True, "the advice")
+        assert_equal("remove sarsen.share" in server.log.read_text(), True, "the advice")
         for drive in server.drives:
             (drive / SHARE).unlink()
-        empty(server.drives[0])
+        wipe_drive(server.drives[0])
         server.start()
-        healed(server)
-        same(s3, bucket, stored, "by the state directory")
+        wait_healed(server)
+        assert_bucket_contents(s3, bucket, stored, "by the state directory")
         server.stop()
-        census(server)
+        run_census(server)
         secret = (state / "cluster-secret").read_text()
-        found_nowhere(server, bytes.fromhex(secret), secret.encode(), below=server.drives)
-        equal(counted(*server.drives).count("its cluster secret is not at hand"), 4, "with the whole rack")
+        assert_not_on_disk(server, bytes.fromhex(secret), secret.encode(), roots=server.drives)
+        assert_equal(census_output(*server.drives).count("the cluster secret is unavailable"), 4, "with the whole rack")
         del server.variables["SARSEN_STATE_DIR"]
-        does_not_start(server, "the cluster secret of this deployment is not in the shares on the drives")
+        assert_start_fails(server, "the cluster secret of this deployment is not in the shares on the drives")
         server.variables["SARSEN_CLUSTER_SECRET"] = "5a" * 32
-        does_not_start(server, "the cluster secret in SARSEN_CLUSTER_SECRET does not open the drives")
+        assert_start_fails(server, "the cluster secret in SARSEN_CLUSTER_SECRET does not open the drives")
         server.variables["SARSEN_CLUSTER_SECRET"] = secret
         server.start()
-        same(s3, bucket, stored, "by the variable")
+        assert_bucket_contents(s3, bucket, stored, "by the variable")
 
 
-def test_shares_that_are_damaged_or_foreign_are_given_again():
+def test_damaged_or_foreign_shares_are_rewritten():
     with Server() as server, Server(drives=2) as other:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 5)
         server.stop()
-        notes = [drive / SHARE for drive in server.drives]
-        kept = [note.read_bytes() for note in notes]
-        # That one alone gives a secret.
-        notes[0].write_bytes((other.drives[0] / SHARE).read_bytes())
-        notes[1].write_bytes(kept[1][:30] + bytes([kept[1][30] ^ 1]) + kept[1][31:])
-        notes[2].unlink()
-        does_not_start(server, "fewer of its shares than needed can be read")
-        notes[2].write_bytes(kept[2])
+        share_files = [drive / SHARE for drive in server.drives]
+        original = [file.read_bytes() for file in share_files]
+        # This foreign share is enough to reconstruct a wrong secret.
+        share_files[0].write_bytes((other.drives[0] / SHARE).read_bytes())
+        share_files[1].write_bytes(original[1][:30] + bytes([original[1][30] ^ 1]) + original[1][31:])
+        share_files[2].unlink()
+        assert_start_fails(server, "fewer of its shares than needed can be read")
+        share_files[2].write_bytes(original[2])
         server.start()
-        same(s3, bucket, stored, "by two shares")
-        equal([note.read_bytes() for note in notes], kept, "the shares")
+        assert_bucket_contents(s3, bucket, stored, "by two shares")
+        assert_equal([file.read_bytes() for file in share_files], original, "the shares")
 
 
-def test_the_smaller_pool_alone_has_the_secret():
-    with Server(pools=(8,), flags=["--allow-weaker-pool"], variables=PUBLIC) as server:
+def test_smaller_pool_alone_has_the_secret():
+    with Server(pools=(8,), flags=["--allow-weaker-pool"], variables=PUBLIC_METRICS) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 20)
         server.stop()
         server.add_pool(3)
         server.start()
         stolen = [*server.drives[:3], server.drives[8]]
-        equal(counted(*stolen).count("its cluster secret is not at hand"), 4, "with fewer than half of each pool")
-        order(server, "decommission", 0)
-        soon("it is empty", lambda: "empty" in order(server, "status").splitlines()[0], 120)
-        settled(server)
+        assert_equal(
+            census_output(*stolen).count("the cluster secret is unavailable"), 4, "with fewer than half of each pool"
+        )
+        pool_command(server, "decommission", 0)
+        wait_until("it is empty", lambda: "empty" in pool_command(server, "status").splitlines()[0], 120)
+        wait_for_migration(server)
         server.stop()
-        del server.named[0]
-        equal([(drive / SHARE).exists() for drive in server.drives], [False] * 8 + [True] * 3, "where shares are")
-        empty(server.drives[-1])
+        del server.drive_args[0]
+        assert_equal(
+            [(drive / SHARE).exists() for drive in server.drives], [False] * 8 + [True] * 3, "where shares are"
+        )
+        wipe_drive(server.drives[-1])
         server.start()
-        same(s3, bucket, stored, "without the larger one, and with one drive less")
+        assert_bucket_contents(s3, bucket, stored, "without the larger one, and with one drive less")
 
 
-def test_drives_of_format_1_serve_on_and_are_sealed_when_replaced():
-    """The archive has what the last build that did not seal left when it was killed."""
-    server = Server(variables=PUBLIC)
+def test_format_1_drives_still_serve_and_replacements_are_encrypted():
+    """The archive holds the drives of the last build without drive encryption, after a kill."""
+    server = Server(variables=PUBLIC_METRICS)
     with tarfile.open(FIXTURES / "format-1.tar.xz") as archive:
         archive.extractall(server.home)
     stored = {"telltale/inline": body(1, KIB), "telltale/file": bytes(MIB), "telltale/late": body(2, KIB)}
-    empty(server.drives[0])
+    wipe_drive(server.drives[0])
     server.variables = {"SARSEN_CLUSTER_SECRET": "5a" * 32}
-    # The old drives tell a wrong secret by their ledger alone, and are opened for that. The new one must not be sealed with it.
-    does_not_start(server, "does not open the drives", untouched=server.drives[:1])
-    server.variables = PUBLIC
+    # Old drives must be opened to detect a wrong secret, through the cluster state. The new drive
+    # must not be encrypted with it.
+    assert_start_fails(server, "does not open the drives", untouched=server.drives[:1])
+    server.variables = PUBLIC_METRICS
     with server:
         s3 = server.client()
-        same(s3, "old", stored, "as they were")
-        equal(server.log.read_text().count("a drive is not sealed"), 3, "warnings")
+        assert_bucket_contents(s3, "old", stored, "as they were")
+        assert_equal(server.log.read_text().count("a drive is not sealed"), 3, "warnings")
         for drive in server.drives[1:]:
             stored |= fill(s3, "old", 5)
-            healed(server)
+            wait_healed(server)
             server.stop()
-            census(server)
-            empty(drive)
+            run_census(server)
+            wipe_drive(drive)
             server.start()
-        healed(server)
-        same(s3, "old", stored, "on new drives")
+        wait_healed(server)
+        assert_bucket_contents(s3, "old", stored, "on new drives")
         server.stop()
-        found_nowhere(server, b"telltale", below=server.drives)
+        assert_not_on_disk(server, b"telltale", roots=server.drives)

@@ -12,16 +12,16 @@ from http.server import BaseHTTPRequestHandler
 
 import urllib3
 
-from harness import Server, equal, free_port, soon
-from harness.certificates import certify
-from harness.key_protocols import StandIn
-from harness.tls import EXPIRY, TlsServer, expiry, verified
+from harness import Server, assert_equal, free_port, wait_until
+from harness.certificates import create_ca
+from harness.key_protocols import FakeService
+from harness.tls import EXPIRY, TlsServer, expiry, verified_certificate
 
 EAB_KEY = "a-key_of" * 8
 FAILED = "no certificate from the ACME server"
 
 
-def listens(port):
+def is_listening(port):
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
@@ -32,14 +32,14 @@ def running(command, ports, **variables):
         command, env={"PATH": os.environ["PATH"], **variables}, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     ) as process:
         try:
-            soon(f"{command[0]} listens", lambda: all(map(listens, ports)), 60)
+            wait_until(f"{command[0]} listens", lambda: all(map(is_listening, ports)), 60)
             yield
         finally:
             process.kill()
 
 
-class Ordering(TlsServer):
-    """A server that orders from a Pebble of its own."""
+class AcmeServer(TlsServer):
+    """A server that orders certificates from its own Pebble."""
 
     def __init__(self, **variables):
         super().__init__()
@@ -47,7 +47,7 @@ class Ordering(TlsServer):
         while len(ports) < 5:
             ports |= {free_port()} - {self.port}
         self.acme, self.management, self.dns, self.dns_management, self.closed = ports
-        self.trusted, self.root = str(certify(self.home / "pebble")), None
+        self.trusted, self.root = str(create_ca(self.home / "pebble")), None
         self.variables = {
             "SARSEN_ACME_DOMAINS": "s3.test, Other.test",
             "SARSEN_ACME_DIRECTORY": f"https://127.0.0.1:{self.acme}/dir",
@@ -58,7 +58,7 @@ class Ordering(TlsServer):
 
     @contextmanager
     def pebble(self, reuse_percent=100, **settings):
-        """Pebble, which remembers nothing of earlier runs, and a name server by which every name is 127.0.0.1."""
+        """Runs a fresh Pebble, and a DNS server that resolves every name to 127.0.0.1."""
         home, dns = self.home / "pebble", f"127.0.0.1:{self.dns}"
         (home / "config").write_text(
             json.dumps(
@@ -102,41 +102,41 @@ class Ordering(TlsServer):
             )
             yield
 
-    def issued(self, name, after=None):
+    def wait_for_certificate(self, name, after=None):
         """Waits for a certificate of Pebble for a name, other than `after`."""
         seen = []
 
         def is_new():
             try:
-                seen.append(verified(self, name, cadata=self.root))
+                seen.append(verified_certificate(self, name, cadata=self.root))
             except ssl.SSLCertVerificationError:
                 return False
             return seen[-1] != after
 
-        soon(f"a certificate for {name}", is_new, 180)
+        wait_until(f"a certificate for {name}", is_new, 180)
         return seen[-1]
 
-    def failure(self, number):
-        """Waits until so many orders have failed, and no more; returns what the log says of the last."""
+    def wait_for_failure(self, number):
+        """Waits for exactly `number` failed orders. Returns the last log line."""
 
         def lines():
             return [line for line in self.log.read_text().splitlines() if FAILED in line]
 
-        soon(f"failure {number}", lambda: len(lines()) >= number, 60)
-        equal(len(lines()), number, "failures")
+        wait_until(f"failure {number}", lambda: len(lines()) >= number, 60)
+        assert_equal(len(lines()), number, "failures")
         return lines()[-1]
 
-    def kept(self):
+    def stored_files(self):
         files = sorted(self.home.glob(".sarsen/certs/acme/*/*"))
-        equal(
+        assert_equal(
             [(file.name, file.stat().st_mode & 0o777) for file in files],
             [("account.json", 0o600), ("certificate.pem", 0o600)],
         )
         return [file.read_bytes() for file in files]
 
 
-def test_acme_by_tls_alpn_issues_and_renews_unasked():
-    server = Ordering(SARSEN_ACME_EAB=f"ann:{EAB_KEY}", SARSEN_ACME_EMAIL="ann@example.com")
+def test_acme_tls_alpn_issues_and_renews_automatically():
+    server = AcmeServer(SARSEN_ACME_EAB=f"ann:{EAB_KEY}", SARSEN_ACME_EMAIL="ann@example.com")
     with (
         server.pebble(
             reuse_percent=0,
@@ -147,57 +147,63 @@ def test_acme_by_tls_alpn_issues_and_renews_unasked():
         ),
         server,
     ):
-        first = server.issued("s3.test")
-        second = server.issued("other.test", after=first)
-        equal(expiry(second) - expiry(first) >= 7, True, f"two thirds of its life had passed: {first}, {second}")
+        first = server.wait_for_certificate("s3.test")
+        second = server.wait_for_certificate("other.test", after=first)
+        assert_equal(expiry(second) - expiry(first) >= 7, True, f"two thirds of its life had passed: {first}, {second}")
 
 
 def test_acme_by_http_backs_off_and_keeps_account_and_certificate():
-    with Ordering(SARSEN_ACME_CHALLENGE="http-01") as server:
+    with AcmeServer(SARSEN_ACME_CHALLENGE="http-01") as server:
 
-        def fails(number, *words):
-            line = server.failure(number)
-            equal([word for word in words if word not in line], [], line)
+        def assert_failure(number, *fragments):
+            line = server.wait_for_failure(number)
+            assert_equal([word for word in fragments if word not in line], [], line)
 
-        fails(1, "Connection refused", "retry_s=120")
-        equal(server.sample("node", EXPIRY), 0, "the metric without a certificate")
+        assert_failure(1, "Connection refused", "retry_s=120")
+        assert_equal(server.sample("node", EXPIRY), 0, "the metric without a certificate")
         with server.pebble():
             server.process.send_signal(signal.SIGHUP)
-            fails(2, f":{server.closed}/.well-known/acme-challenge/", "retry_s=240")
+            assert_failure(2, f":{server.closed}/.well-known/acme-challenge/", "retry_s=240")
         with server.pebble(httpPort=server.port):
             server.process.send_signal(signal.SIGHUP)
-            fails(3, "accountDoesNotExist", "retry_s=480")
+            assert_failure(3, "accountDoesNotExist", "retry_s=480")
             server.process.send_signal(signal.SIGHUP)
-            first = server.issued("s3.test")
-            equal(server.sample("node", EXPIRY), expiry(first), "the metric")
+            first = server.wait_for_certificate("s3.test")
+            assert_equal(server.sample("node", EXPIRY), expiry(first), "the metric")
             for path in ("/.well-known/acme-challenge/unknown", "/minio/health/live"):
-                equal(Server.plain(server, "GET", path)[0], 400, f"{path} in plain HTTP")
-            account = server.kept()[0]
+                assert_equal(Server.raw_request(server, "GET", path)[0], 400, f"{path} in plain HTTP")
+            account = server.stored_files()[0]
             server.kill()
             server.variables["SARSEN_ACME_DOMAINS"] += ",third.test"
-            last = server.start().issued("third.test")
-            equal(server.kept()[0] == account, True, "the account is the same")
+            last = server.start().wait_for_certificate("third.test")
+            assert_equal(server.stored_files()[0] == account, True, "the account is the same")
         server.kill()
-        equal(verified(server.start(), "s3.test", cadata=server.root), last, "the certificate, with Pebble gone")
+        assert_equal(
+            verified_certificate(server.start(), "s3.test", cadata=server.root),
+            last,
+            "the certificate, with Pebble gone",
+        )
         server.stop()
-        fails(3)
+        assert_failure(3)
 
 
-class Spoiling(BaseHTTPRequestHandler):
-    """Passes requests on to Pebble, whose links name the host that was asked. Hands out `forced` for a certificate."""
+class TamperingProxy(BaseHTTPRequestHandler):
+    """A proxy for Pebble that replaces issued certificates with `forced`. Pebble builds its URLs
+    from the Host header.
+    """
 
     def relay(self):
-        way, payload = self.server, self.rfile.read(int(self.headers.get("content-length", 0)))
-        pebble = http.client.HTTPSConnection("127.0.0.1", way.to, timeout=30, context=way.trust)
+        proxy, payload = self.server, self.rfile.read(int(self.headers.get("content-length", 0)))
+        pebble = http.client.HTTPSConnection("127.0.0.1", proxy.upstream_port, timeout=30, context=proxy.trust)
         pebble.request(self.command, self.path, payload, dict(self.headers))
-        answer = pebble.getresponse()
-        text = answer.read()
-        if way.forced and text.startswith(b"-----BEGIN CERTIFICATE"):
-            text, way.spoiled = way.forced, way.spoiled + 1
-        self.send_response(answer.status)
+        response = pebble.getresponse()
+        text = response.read()
+        if proxy.forced and text.startswith(b"-----BEGIN CERTIFICATE"):
+            text, proxy.tampered = proxy.forced, proxy.tampered + 1
+        self.send_response(response.status)
         for name in ("content-type", "location", "replay-nonce"):
-            if name in answer.headers:
-                self.send_header(name, answer.headers[name])
+            if name in response.headers:
+                self.send_header(name, response.headers[name])
         self.send_header("content-length", f"{len(text)}")
         self.end_headers()
         self.wfile.write(text)
@@ -209,23 +215,25 @@ class Spoiling(BaseHTTPRequestHandler):
 
 
 def test_acme_keeps_the_good_certificate_when_the_new_one_is_unreadable():
-    """Fails if what the ACME server hands out takes the place of the certificate before it was read."""
-    server, way = Ordering(SARSEN_ACME_DOMAINS="s3.test"), StandIn("https")
+    """A new certificate must be parsed before it replaces the stored one."""
+    server, proxy = AcmeServer(SARSEN_ACME_DOMAINS="s3.test"), FakeService("https")
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(server.home / "pebble/own.crt", server.home / "pebble/own.key")
-    way.socket, way.RequestHandlerClass = tls.wrap_socket(way.socket, server_side=True), Spoiling
-    way.to, way.trust, way.spoiled = server.acme, ssl.create_default_context(cafile=server.trusted), 0
-    server.variables["SARSEN_ACME_DIRECTORY"] = f"{way.url}/dir"
-    with server.pebble(tlsPort=server.port), way, server:
-        good, kept = server.issued("s3.test"), server.kept()
+    proxy.socket, proxy.RequestHandlerClass = tls.wrap_socket(proxy.socket, server_side=True), TamperingProxy
+    proxy.upstream_port, proxy.trust, proxy.tampered = server.acme, ssl.create_default_context(cafile=server.trusted), 0
+    server.variables["SARSEN_ACME_DIRECTORY"] = f"{proxy.url}/dir"
+    with server.pebble(tlsPort=server.port), proxy, server:
+        good, original = server.wait_for_certificate("s3.test"), server.stored_files()
         server.kill()
         # One more name makes an order due.
         server.variables["SARSEN_ACME_DOMAINS"] += ",other.test"
-        way.forced = b"-----BEGIN CERTIFICATE-----\nbm8gY2VydGlmaWNhdGU=\n-----END CERTIFICATE-----\n"
-        server.start().failure(1)
-        equal(way.spoiled, 1, "unreadable certificates handed out")
-        equal(server.kept() == kept, True, "the files are as they were")
+        proxy.forced = b"-----BEGIN CERTIFICATE-----\nbm8gY2VydGlmaWNhdGU=\n-----END CERTIFICATE-----\n"
+        server.start().wait_for_failure(1)
+        assert_equal(proxy.tampered, 1, "unreadable certificates handed out")
+        assert_equal(server.stored_files() == original, True, "the files are as they were")
         server.kill()
-        way.forced = None
+        proxy.forced = None
         server.variables["SARSEN_ACME_DOMAINS"] = "s3.test"
-        equal(verified(server.start(), "s3.test", cadata=server.root), good, "the certificate after a restart")
+        assert_equal(
+            verified_certificate(server.start(), "s3.test", cadata=server.root), good, "the certificate after a restart"
+        )

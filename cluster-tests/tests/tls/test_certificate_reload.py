@@ -2,42 +2,46 @@
 
 import signal
 
-from harness import MIB, body, equal, sign, soon
-from harness.tls import TlsServer, ask, certify, fingerprint
+from harness import MIB, assert_equal, body, sign, wait_until
+from harness.tls import TlsServer, fingerprint, install_certificate, send_request
 
 
-def test_replaced_certificates_are_for_new_connections_and_drop_no_old_one():
+def test_certificate_reload_applies_to_new_connections_and_keeps_old_ones():
     server = TlsServer()
     certificates = server.home / "certs"
     server.flags = ["--certs-dir", str(certificates)]
-    first = certify(certificates, "first")
+    first = install_certificate(certificates, "first")
     with server:
-        equal(server.shown(), first, "the certificate")
-        kept, busy, data = server.connect(), server.connect(), body("tls", MIB)
-        kept.connect()
-        socket = kept.sock
-        equal(server.signed("PUT", "/bucket")[0], 200, "a bucket")
-        # An upload that is under way all the while.
+        assert_equal(server.served_fingerprint(), first, "the certificate")
+        idle, busy, data = server.connect(), server.connect(), body("tls", MIB)
+        idle.connect()
+        socket = idle.sock
+        assert_equal(server.signed_request("PUT", "/bucket")[0], 200, "a bucket")
+        # This upload stays in flight during the reload.
         busy.putrequest("PUT", "/bucket/key", skip_host=True)
         headers = sign("PUT", server.address, "/bucket/key", "", {}, data)
         for name, value in {**headers, "content-length": str(len(data))}.items():
             busy.putheader(name, value)
         busy.endheaders(data[: MIB // 2])
-        second = certify(certificates, "second")
+        second = install_certificate(certificates, "second")
         server.process.send_signal(signal.SIGHUP)
-        soon("shown to new connections", lambda: server.shown() == second)
-        equal((fingerprint(kept), ask(kept, "GET", "/minio/health/live")[0]), (first, 200), "the old connection")
-        equal(kept.sock is socket, True, "it was not opened again")
+        wait_until("shown to new connections", lambda: server.served_fingerprint() == second)
+        assert_equal(
+            (fingerprint(idle), send_request(idle, "GET", "/minio/health/live")[0]), (first, 200), "the old connection"
+        )
+        assert_equal(idle.sock is socket, True, "it was not opened again")
         busy.send(data[MIB // 2 :])
-        equal(busy.getresponse().status, 200, "the upload")
-        equal(server.signed("GET", "/bucket/key")[2] == data, True, "its bytes")
-        # What is no certificate changes nothing.
+        assert_equal(busy.getresponse().status, 200, "the upload")
+        assert_equal(server.signed_request("GET", "/bucket/key")[2] == data, True, "its bytes")
+        # An invalid certificate is ignored.
         (certificates / "public.crt").write_text("no certificate")
         server.process.send_signal(signal.SIGHUP)
-        soon("told", lambda: "a certificate was refused; the old one stays" in server.log.read_text())
-        equal(server.shown(), second, "the certificate")
-        third = certify(certificates, "third")
+        wait_until(
+            "the rejection is logged", lambda: "a certificate was refused; the old one stays" in server.log.read_text()
+        )
+        assert_equal(server.served_fingerprint(), second, "the certificate")
+        third = install_certificate(certificates, "third")
         server.process.send_signal(signal.SIGHUP)
-        soon("mended", lambda: server.shown() == third)
-        kept.close()
+        wait_until("the valid certificate is loaded", lambda: server.served_fingerprint() == third)
+        idle.close()
         busy.close()

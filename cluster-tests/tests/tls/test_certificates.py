@@ -1,4 +1,4 @@
-"""`sarsen certs`, files that OpenSSL makes, and what a server tells of its certificates."""
+"""`sarsen certs`, OpenSSL key formats and certificate expiry reporting."""
 
 import http.client
 import os
@@ -14,15 +14,15 @@ import urllib3
 from minio import Minio
 from minio.credentials import CertificateIdentityProvider
 
-from harness import BINARY, KIB, PASSWORD, USER, body, equal, sha256, soon
+from harness import BINARY, KIB, PASSWORD, USER, assert_equal, body, sha256, wait_until
 from harness.certificates import openssl
 from harness.cli import Client
-from harness.tls import EXPIRY, TlsServer, expiry, verified
+from harness.tls import EXPIRY, TlsServer, expiry, verified_certificate
 
 
 def certs(home, command, code=0, **variables):
     """Runs `sarsen certs`; returns what it printed."""
-    done = subprocess.run(
+    result = subprocess.run(
         [BINARY, "certs", *command.split()],
         cwd=home,
         env=variables,
@@ -31,26 +31,26 @@ def certs(home, command, code=0, **variables):
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
     )
-    equal(done.returncode, code, f"exit of certs {command}: {done.stdout}")
-    return done.stdout
+    assert_equal(result.returncode, code, f"exit of certs {command}: {result.stdout}")
+    return result.stdout
 
 
-def fails(why, home, command, **variables):
-    said = certs(home, command, 1, **variables)
-    equal((why in said, said.count("\n")), (True, 1), f"{why!r} in one line: {said}")
+def assert_certs_fails(reason, home, command, **variables):
+    output = certs(home, command, 1, **variables)
+    assert_equal((reason in output, output.count("\n")), (True, 1), f"{reason!r} in one line: {output}")
 
 
-class Certified(TlsServer):
+class VerifiedTlsServer(TlsServer):
     """A server with a certificate of `sarsen certs`, which every connection verifies strictly."""
 
     def __init__(self, days=30, **variables):
         super().__init__(variables={"SARSEN_PROMETHEUS_AUTH_TYPE": "public", **variables})
         certs(self.home, "ca ca")
         certs(self.home, f"node --ca ca --days {days} node 127.0.0.1 *.s3.test")
-        self.flags, self.authority = ["--certs-dir", self.home / "node"], str(self.home / "ca/sarsen-ca.crt")
+        self.flags, self.ca_file = ["--certs-dir", self.home / "node"], str(self.home / "ca/sarsen-ca.crt")
 
     def connect(self):
-        context = ssl.create_default_context(cafile=self.authority)
+        context = ssl.create_default_context(cafile=self.ca_file)
         context.verify_flags |= ssl.VERIFY_X509_STRICT
         return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=60, context=context)
 
@@ -58,12 +58,12 @@ class Certified(TlsServer):
         certs(self.home, f"renew --ca ca --days {days} node")
         new = sha256(ssl.PEM_cert_to_DER_cert((self.home / "node/public.crt").read_text()))
         self.process.send_signal(signal.SIGHUP)
-        soon("the new certificate is shown", lambda: self.shown() == new)
+        wait_until("the new certificate is shown", lambda: self.served_fingerprint() == new)
 
     def expiry(self):
-        return expiry(verified(self, "bucket.s3.test", cafile=self.authority))
+        return expiry(verified_certificate(self, "bucket.s3.test", cafile=self.ca_file))
 
-    def tells_expiry_of(self, node):
+    def reports_expiry_of(self, node):
         mc = Client(self)
         mc.variables["MC_HOST_s"] = f"https://{USER}:{PASSWORD}@{self.address}"
         line = time.strftime("Certificate: valid until %Y-%m-%dT%H:%M:%S", time.gmtime(node.expiry()))
@@ -71,79 +71,85 @@ class Certified(TlsServer):
 
 
 def test_certs_are_made_for_nodes_and_clients_and_checked():
-    with Certified(SARSEN_IDENTITY_TLS_ENABLE="on") as server:
+    with VerifiedTlsServer(SARSEN_IDENTITY_TLS_ENABLE="on") as server:
         home = server.home
         certs(home, "client --ca ca ann readwrite")
         certs(home, "renew --ca ca ann")
         credentials = CertificateIdentityProvider(
             sts_endpoint=f"https://{server.address}",
-            ca_certs=server.authority,
+            ca_certs=server.ca_file,
             cert_file=str(home / "ann/public.crt"),
             key_file=str(home / "ann/private.key"),
         )
         Minio(
-            server.address, credentials=credentials, http_client=urllib3.PoolManager(ca_certs=server.authority)
+            server.address, credentials=credentials, http_client=urllib3.PoolManager(ca_certs=server.ca_file)
         ).make_bucket("anns")
         for key in ("ca/sarsen-ca.key", "node/private.key", "ann/private.key"):
-            equal((home / key).stat().st_mode & 0o777, 0o600, key)
-        shown = certs(home, "show node")
-        equal(("127.0.0.1, *.s3.test" in shown, server.shown().upper() in shown.replace(":", "")), (True, True), shown)
+            assert_equal((home / key).stat().st_mode & 0o777, 0o600, key)
+        output = certs(home, "show node")
+        assert_equal(
+            ("127.0.0.1, *.s3.test" in output, server.served_fingerprint().upper() in output.replace(":", "")),
+            (True, True),
+            output,
+        )
         certs(home, "check node 127.0.0.1 a.s3.test")
         certs(home, "check ann")
-        fails("no certificate is for s3.test", home, "check node s3.test")
-        fails("within 31 days", home, "check node --days 31")
-        fails("exists already", home, "ca ca")
-        fails("exists already", home, "node --ca ca node a.test")
-        fails("fewer --days", home, "renew --ca ca --days 4000 node")
+        assert_certs_fails("no certificate is for s3.test", home, "check node s3.test")
+        assert_certs_fails("within 31 days", home, "check node --days 31")
+        assert_certs_fails("exists already", home, "ca ca")
+        assert_certs_fails("exists already", home, "node --ca ca node a.test")
+        assert_certs_fails("fewer --days", home, "renew --ca ca --days 4000 node")
         certs(home, "ca other")
-        fails("not issued by this authority", home, "renew --ca other node")
+        assert_certs_fails("not issued by this authority", home, "renew --ca other node")
         os.replace(home / "other/sarsen-ca.crt", home / "ann/CAs/sarsen-ca.crt")
-        fails("no chain to an authority", home, "check ann")
+        assert_certs_fails("no chain to an authority", home, "check ann")
         os.replace(home / "other/sarsen-ca.key", home / "ann/private.key")
-        fails("do not go together", home, "check ann")
+        assert_certs_fails("do not go together", home, "check ann")
 
 
 def test_certs_are_renewed_under_load_and_no_request_fails():
-    """Each request makes a handshake of its own, and none is tried again."""
+    """Each request performs its own handshake and is not retried."""
     done, counts = threading.Event(), [0] * 4
 
     def load(number):
         while not done.is_set():
             data = body(f"{number}/{counts[number]}", 64 * KIB)
-            equal(server.signed("PUT", f"/bucket/{number}", data)[0], 200, "a PUT")
-            equal(server.signed("GET", f"/bucket/{number}")[2], data, "a GET")
+            assert_equal(server.signed_request("PUT", f"/bucket/{number}", data)[0], 200, "a PUT")
+            assert_equal(server.signed_request("GET", f"/bucket/{number}")[2], data, "a GET")
             counts[number] += 1
 
-    with Certified() as server, ThreadPoolExecutor(len(counts)) as pool:
-        equal(server.signed("PUT", "/bucket")[0], 200, "a bucket")
+    with VerifiedTlsServer() as server, ThreadPoolExecutor(len(counts)) as pool:
+        assert_equal(server.signed_request("PUT", "/bucket")[0], 200, "a bucket")
         clients = [pool.submit(load, number) for number in range(len(counts))]
         try:
             for days in range(45, 50):
                 before = sum(counts)
                 server.renew(days)
-                soon("requests go on", lambda: sum(counts) > before + len(counts), 60)
+                wait_until("requests go on", lambda: sum(counts) > before + len(counts), 60)
         finally:
             done.set()
             for client in clients:
                 client.result()
-        equal(round((server.expiry() - time.time()) / 86400), 49, "days left")
-        equal(server.sample("node", EXPIRY), server.expiry(), "the metric")
-        equal(server.tells_expiry_of(server), True, "admin info")
+        assert_equal(round((server.expiry() - time.time()) / 86400), 49, "days left")
+        assert_equal(server.sample("node", EXPIRY), server.expiry(), "the metric")
+        assert_equal(server.reports_expiry_of(server), True, "admin info")
 
 
 def test_certs_of_other_nodes_are_known_by_gossip():
-    first, second = nodes = Certified(days=10), Certified(days=20)
-    first.named = second.named = [f"https://{node.address}{drive}" for node in nodes for drive in node.drives[:2]]
+    first, second = nodes = VerifiedTlsServer(days=10), VerifiedTlsServer(days=20)
+    first.drive_args = second.drive_args = [
+        f"https://{node.address}{drive}" for node in nodes for drive in node.drives[:2]
+    ]
     with ThreadPoolExecutor() as pool, ExitStack() as running:
         for node in nodes:
             running.push(node)
-        list(pool.map(Certified.start, nodes))
-        soon("the first tells of the second", lambda: first.tells_expiry_of(second), 60)
+        list(pool.map(VerifiedTlsServer.start, nodes))
+        wait_until("the first node reports the second node's expiry", lambda: first.reports_expiry_of(second), 60)
         second.renew(30)
-        soon("and of its renewal", lambda: first.tells_expiry_of(second), 60)
+        wait_until("the renewal is reported", lambda: first.reports_expiry_of(second), 60)
 
 
-# How manuals make keys. Each is written to private.key; rsa.key and ec.key lie in the directory above.
+# Common ways to generate private.key. rsa.key and ec.key are in the parent directory.
 PLAIN_KEYS = {
     "rsa-pkcs1": "rsa -in ../rsa.key -traditional",
     "rsa-pkcs8": "pkey -in ../rsa.key",
@@ -184,13 +190,13 @@ def test_certs_and_keys_of_openssl_are_served_encrypted_or_not():
             f"-addext subjectAltName=DNS:{name}.test -out public.crt",
         )
     with server:
-        verified(server, "old.test", cafile=home / "public.crt")
-        fails("has no subjectAltName", home, "check .")
+        verified_certificate(server, "old.test", cafile=home / "public.crt")
+        assert_certs_fails("has no subjectAltName", home, "check .")
         for name in keys:
-            verified(server, f"{name}.test", cafile=home / name / "public.crt")
+            verified_certificate(server, f"{name}.test", cafile=home / name / "public.crt")
         for name in ("pkcs8-aes", "legacy-aes256"):
             certs(home, f"check {name} {name}.test", SARSEN_CERT_PASSWD="sesame")
-            fails("set SARSEN_CERT_PASSWD", home, f"check {name}")
-            fails("the password is wrong", home, f"check {name}", SARSEN_CERT_PASSWD="barley")
+            assert_certs_fails("set SARSEN_CERT_PASSWD", home, f"check {name}")
+            assert_certs_fails("the password is wrong", home, f"check {name}", SARSEN_CERT_PASSWD="barley")
         openssl(home, "pkey -in rsa.key -camellia256 -passout pass:sesame -out pkcs8-aes/private.key")
-        fails("cipher is not supported", home, "check pkcs8-aes", SARSEN_CERT_PASSWD="sesame")
+        assert_certs_fails("cipher is not supported", home, "check pkcs8-aes", SARSEN_CERT_PASSWD="sesame")
