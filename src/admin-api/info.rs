@@ -129,7 +129,7 @@ impl<'a> Server<'a> {
             json!({
                 "version": report.version,
                 "uptime": report.uptime.as_secs(),
-                "ledgerAge": report.staleness.as_secs(),
+                "stateAge": report.staleness.as_secs(),
                 "network": network,
                 "certificateExpiry": report.certificate_expiry.map(|at| format_time(at.as_millis())),
             })

@@ -68,7 +68,7 @@ fn format_info(info: &Value) -> Vec<String> {
             let online = network.values().filter(|state| *state == "online").count();
             lines.push(format!("   Network: {online}/{} OK", network.len()));
         }
-        if let Some(age) = node["ledgerAge"]
+        if let Some(age) = node["stateAge"]
             .as_u64()
             .filter(|age| *age > MAX_CLUSTER_STATE_AGE_SECS)
         {
