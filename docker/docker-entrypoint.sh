@@ -4,7 +4,7 @@
 set -eu
 
 case ${1:-server} in
-    server | ledger | pool | certs | -*) set -- sarsen "$@" ;;
+    server | cluster-state | pool | certs | -*) set -- sarsen "$@" ;;
 esac
 
 # Non-root users have a different home, but often mount certificates under /root.

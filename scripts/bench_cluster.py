@@ -288,7 +288,7 @@ def measure_rebuild(options, group, large=192):
 
     seconds = seconds_until(lambda: size() >= lost * 0.999)
     cores = (group.cpu() - before) / seconds
-    quorum_seconds = seconds_until(lambda: not group.metric("sarsen_drives_joining"))
+    quorum_seconds = seconds_until(lambda: not group.metric("sarsen_drives_rebuilding"))
     speed = (lost - early) / seconds
     return [
         "",
@@ -342,7 +342,7 @@ def main(bench, args):
         help="data directory on the disk to measure",
     )
     parser.add_argument("--no-build", action="store_true", help="use the existing binaries")
-    parser.add_argument("--shards", help="the program of `cargo bench -p peer --bench shards`, if it is built already")
+    parser.add_argument("--shards", help="the program of `cargo bench -p rpc --bench shards`, if it is built already")
     parser.add_argument("--large", action="store_true", help="only the 64 MiB rows")
     options = parser.parse_args(args)
     options.bench, options.no_sarsen, options.quick, options.frames = bench, False, False, None
@@ -366,7 +366,7 @@ def frames(options):
     """Compares the CPU cost of shard transfer with HTTP/1.1 and tonic over the same TLS."""
     if not options.frames:
         command = (
-            [options.shards] if options.shards else ["cargo", "bench", "-q", "-p", "peer", "--bench", "shards", "--"]
+            [options.shards] if options.shards else ["cargo", "bench", "-q", "-p", "rpc", "--bench", "shards", "--"]
         )
         options.frames = subprocess.check_output(
             [*command, str(options.seconds / 2)], cwd=options.bench.ROOT, text=True

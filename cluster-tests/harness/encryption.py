@@ -59,7 +59,7 @@ def new_tls_server():
     return server
 
 
-# An independent implementation of src/seal/FORMAT.md.
+# An independent implementation of src/crypto/FORMAT.md.
 
 
 def hkdf(key, salt, info):
@@ -201,9 +201,11 @@ def assert_start_fails(server, message, untouched=None):
 
 def start_without_master_key(server, message):
     """Starts the server after abandoning the master key that the startup error `message` asks for."""
-    server.variables["SARSEN_KMS_GIVEN_UP"] = assert_start_fails(server, message).rpartition("SARSEN_KMS_GIVEN_UP=")[2]
+    server.variables["SARSEN_KMS_LOST_KEYS"] = assert_start_fails(server, message).rpartition("SARSEN_KMS_LOST_KEYS=")[
+        2
+    ]
     server.start()
-    del server.variables["SARSEN_KMS_GIVEN_UP"]
+    del server.variables["SARSEN_KMS_LOST_KEYS"]
 
 
 def assert_not_on_disk(server, *secrets, roots=None):

@@ -15,7 +15,7 @@ def wait_healed(server):
     """Waits until no drive is rebuilding and a heal scan has found no damage."""
     wait_until(
         "healed",
-        lambda: server.metric("sarsen_drives_joining") == 0 and server.metric("sarsen_healed") == 1,
+        lambda: server.metric("sarsen_drives_rebuilding") == 0 and server.metric("sarsen_heal_complete") == 1,
         HEAL_SECONDS,
     )
 

@@ -243,7 +243,9 @@ class Lab:
         """Returns the Raft leader, identified as the node that granted leases most recently."""
 
         def last_grant(node):
-            return max((line for line in node.log.read_text().splitlines() if "slots were granted" in line), default="")
+            return max(
+                (line for line in node.log.read_text().splitlines() if "granted slot leases" in line), default=""
+            )
 
         return max(self.nodes, key=last_grant)
 

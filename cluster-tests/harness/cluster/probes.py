@@ -59,7 +59,7 @@ def leader_of(lab):
     found = []
 
     def has_one_leader():
-        found[:] = [node for node in lab.nodes if node.metric("sarsen_ledger_leader")]
+        found[:] = [node for node in lab.nodes if node.metric("sarsen_raft_is_leader")]
         return len(found) == 1
 
     wait_until("exactly one Raft leader", has_one_leader)

@@ -1,4 +1,4 @@
-"""Runs the `sarsen ledger` commands that back up and restore cluster state."""
+"""Runs the `sarsen cluster-state` commands that back up and restore cluster state."""
 
 import os
 import re
@@ -8,7 +8,7 @@ from harness import BINARY, assert_equal
 
 
 def run_state_command(node, command, *arguments, **variables):
-    """Runs `sarsen ledger` in the node's environment. Returns stdout, or the one-line error."""
+    """Runs `sarsen cluster-state` in the node's environment. Returns stdout, or the one-line error."""
     environment = {
         "PATH": os.environ["PATH"],
         "HOME": str(node.home),
@@ -20,7 +20,7 @@ def run_state_command(node, command, *arguments, **variables):
     if command != "backup":
         arguments = [*arguments, "--address", node.address, *node.flags, *node.arguments]
     result = subprocess.run(
-        [*node.command_prefix, BINARY, "ledger", command, *arguments],
+        [*node.command_prefix, BINARY, "cluster-state", command, *arguments],
         env=environment,
         capture_output=True,
         text=True,

@@ -240,9 +240,9 @@ def quota_commands_accept_mc_syntax(server):
     mc, bucket = client(server), server.bucket()
     path = f"mycluster1/{bucket}"
     assert_equal(mc("quota", "info", path), f"`{path}` has no quota.", "no quota")
-    assert_equal(mc("quota", "set", path, "--size", "10ki"), f"`{path}` may hold 10KiB.", "a quota")
+    assert_equal(mc("quota", "set", path, "--size", "10ki"), f"`{path}` has a quota of 10KiB.", "a quota")
     assert_error(QUOTA_EXCEEDED, server.client().put_object, Bucket=bucket, Key="k", Body=bytes(11 * KIB))
-    assert_equal(mc("admin", "bucket", "quota", path), f"`{path}` may hold 10KiB.", "legacy syntax")
+    assert_equal(mc("admin", "bucket", "quota", path), f"`{path}` has a quota of 10KiB.", "legacy syntax")
     assert_equal(mc.records("quota", "clear", path)[0]["quota"], 0, "a quota that is cleared")
     mc("admin", "bucket", "quota", path, "--hard", "1MB")
     archive = server.home / "buckets.zip"

@@ -92,7 +92,7 @@ def common_mc_user_commands_work_unchanged(server):
     mc("admin", "group", "remove", "mycluster1", "staff")
     mc("admin", "user", "remove", "mycluster1", "8pu2T6NBB6")
     assert_error("InvalidAccessKeyId", user.list_buckets)
-    mc.assert_fails("`admin user list` shows", "admin", "user", "info", "mycluster1", "8pu2T6NBB6")
+    mc.assert_fails("Use `admin user list` to list users", "admin", "user", "info", "mycluster1", "8pu2T6NBB6")
 
 
 def cli_manages_policies_and_service_accounts(server):
@@ -119,7 +119,7 @@ def cli_manages_policies_and_service_accounts(server):
     assert_error("AccessDenied", user.create_bucket, Bucket="another-bucket")
     mc.assert_fails("XMinioIAMPolicyInUse", "admin", "policy", "remove", "mycluster1", "one-bucket")
     mc.assert_fails(
-        "in 15 minutes at the earliest",
+        "must be between 15 minutes and",
         "admin",
         "accesskey",
         "create",
@@ -174,7 +174,7 @@ def cli_manages_policies_and_service_accounts(server):
 
 def cli_manages_buckets_and_objects(server):
     mc, s3 = client(server, "sarsen"), server.client()
-    mc.assert_fails("no alias", "mb", "mycluster2/b")
+    mc.assert_fails("unknown alias", "mb", "mycluster2/b")
     assert_equal(mc("mb", "mycluster1/made-by-mc"), "Bucket created successfully `mycluster1/made-by-mc`.", "response")
     mc.assert_fails("BucketAlreadyOwnedByYou", "mb", "mycluster1/made-by-mc")
     mc("mb", "--ignore-existing", "--with-versioning", "mycluster1/made-by-mc")
@@ -315,12 +315,12 @@ def run_maintenance_commands(server):
         mc("admin", "cluster", label, "import", "mycluster1", file)
     assert_equal("ann-of-before" in mc("admin", "user", "list", "mycluster1"), True, "the user is back")
     assert_equal("a : b" in mc("tag", "list", f"mycluster1/{bucket}"), True, "the tags are back")
-    assert_equal(mc("admin", "heal", f"mycluster1/{bucket}").splitlines()[-1], "1 objects are whole.", "a heal")
+    assert_equal(mc("admin", "heal", f"mycluster1/{bucket}").splitlines()[-1], "1 objects are healthy.", "a heal")
     assert_equal(f"{len(server.drives)} drives online" in mc("admin", "info", "mycluster1"), True, "admin info")
     assert_equal("in use" in mc("admin", "decommission", "status", "mycluster1"), True, "its pool")
     assert_equal("Completed" in mc("admin", "rebalance", "status", "mycluster1"), True, "nothing moves")
     assert_equal("in use" in mc("admin", "pool", "status", "mycluster1", "0"), True, "its pool by number")
-    mc.assert_fails("no other one", "admin", "pool", "decommission", "mycluster1", "0")
+    mc.assert_fails("no other pool", "admin", "pool", "decommission", "mycluster1", "0")
     return mc, bucket, s3
 
 

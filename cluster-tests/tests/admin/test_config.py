@@ -63,7 +63,7 @@ def test_config_applies_immediately_and_persists():
             "config history",
         )
         exported = mc(*args, "export", "mycluster1")
-        mc.assert_fails("`admin config history` lists them", *args, "restore", "mycluster1", "1")
+        mc.assert_fails("List the revisions with `admin config history`", *args, "restore", "mycluster1", "1")
         mc(*args, "restore", "mycluster1", history[0]["restoreId"])
         assert_equal(list_status(server), 400, "a signature for another region")
         server.kill()
@@ -128,22 +128,22 @@ def test_unreachable_provider_is_rejected():
     with Server(drives=1) as server:
         mc, directory = client(server), LdapServer(server.home / "directory")
         dead = "config_url=http://127.0.0.1:1/openid", "client_id=sarsen"
-        mc.assert_fails("cannot be asked", "idp", "openid", "add", "mycluster1", *dead)
-        mc.assert_fails("cannot be asked", "admin", "config", "set", "mycluster1", "identity_openid", *dead)
+        mc.assert_fails("failed to query the", "idp", "openid", "add", "mycluster1", *dead)
+        mc.assert_fails("failed to query the", "admin", "config", "set", "mycluster1", "identity_openid", *dead)
         mc("idp", "openid", "add", "mycluster1", *dead, "enable=off")
-        mc.assert_fails("cannot be asked", "idp", "openid", "enable", "mycluster1")
+        mc.assert_fails("failed to query the", "idp", "openid", "enable", "mycluster1")
         trust_ca(server, directory.ca_file, "directory")
         with directory:
             mc("idp", "ldap", "add", "mycluster1", *ldap_args(directory))
             mc.assert_fails(
-                "cannot be asked", "idp", "ldap", "update", "mycluster1", "lookup_bind_password=a-wrong-one"
+                "failed to query the", "idp", "ldap", "update", "mycluster1", "lookup_bind_password=a-wrong-one"
             )
             mc("idp", "ldap", "policy", "attach", "mycluster1", "readwrite", "--user", "ann")
             assert_equal("token" in ldap_login(server, "ann"), True, "login with the previous configuration")
         # An unreachable provider does not block other changes.
         mc("admin", "config", "set", "mycluster1", "scanner", "speed=slow")
         mc("idp", "ldap", "disable", "mycluster1")
-        mc.assert_fails("cannot be asked", "idp", "ldap", "enable", "mycluster1")
+        mc.assert_fails("failed to query the", "idp", "ldap", "enable", "mycluster1")
 
 
 def test_new_objects_use_the_configured_parity():

@@ -239,7 +239,9 @@ def test_bucket_metadata_imports_into_another_deployment():
         )
         result = admin_request(new, "PUT", "import-bucket-metadata", build_zip(packed))["buckets"]
         result, encrypted = result[one], result["sealed"]
-        assert_equal(result.pop("error"), "lifecycle: Buckets have no such setting yet.", "the reason that mc prints")
+        assert_equal(
+            result.pop("error"), "lifecycle: This bucket setting is not supported yet.", "the reason that mc prints"
+        )
         assert_equal(
             (
                 encrypted["notification"]["isSet"],

@@ -65,7 +65,7 @@ def test_logs_are_json_and_hold_no_secret():
 
 
 def test_request_id_appears_in_log_lines():
-    with Server(flags=["--json"], variables={"SARSEN_LOG": "s3=warn"}) as server:
+    with Server(flags=["--json"], variables={"SARSEN_LOG": "s3_api=warn"}) as server:
         s3 = server.client(**NO_RETRIES)
         bucket = server.bucket(s3)
         for drive in server.drives[:2]:
@@ -77,7 +77,7 @@ def test_request_id_appears_in_log_lines():
         ]
         assert_equal(
             [line["message"] for line in matching if line["level"] == "WARN"][-1:],
-            ["a request was not served"],
+            ["object store operation failed"],
             "the line of this request",
         )
 

@@ -120,7 +120,7 @@ def test_node_replacement_is_logged_without_errors_or_early_success():
     with Lab(3, 1) as lab:
         first, _, last = lab.start().nodes
         store(first.s3, first.bucket(), "object")
-        wait_for_log(first, "healing is complete")
+        wait_for_log(first, "healing is complete on all nodes")
         mc = client(first)
         assert "Writes: 1 drive or 1 node may fail" in mc("admin", "info", "mycluster1")
         last.kill()
@@ -136,13 +136,13 @@ def test_node_replacement_is_logged_without_errors_or_early_success():
         last.wipe()
         last.start()
         wait_for_log(first, f"node {last.address} is back")
-        wait_for_log(last, "healing is complete")
-        before, _ = last.log.read_text().split("rebuilt: the drive votes", 1)
-        assert "healing is complete" not in before and "healed:" not in before
+        wait_for_log(last, "healing is complete on all nodes")
+        before, _ = last.log.read_text().split("rebuild complete; the drive counts toward quorum", 1)
+        assert "healing is complete on all nodes" not in before and "healed:" not in before
         for node in lab.nodes:
             node.stop()
         for node in lab.nodes:
-            assert not re.findall(".*(?:ERROR|dropped out of a walk).*", node.log.read_text())
+            assert not re.findall(".*(?:ERROR|drive failed during heal scan).*", node.log.read_text())
 
 
 def test_two_nodes_warn_and_point_to_recovery():
@@ -160,7 +160,7 @@ def test_two_nodes_warn_and_point_to_recovery():
         for node in lab.nodes:
             node.spawn()
         for node in lab.nodes:
-            wait_for_log(node, "sarsen ledger recover")
+            wait_for_log(node, "sarsen cluster-state recover")
         for node in lab.nodes:
             node.stop()
             assert not logged(node, "ERROR")
@@ -187,7 +187,7 @@ def test_banner_and_backup_name_the_location_of_the_secret(tmp_path):
     with Server(drives=1, variables={"SARSEN_STATE_DIR": str(tmp_path)}) as server:
         location = f"in {tmp_path}/cluster-secret (back this up"
         wait_for_log(server, f"Secret        {location}")
-        assert location in sarsen(tmp_path, "ledger", "backup", server.address, "backup").stdout
+        assert location in sarsen(tmp_path, "cluster-state", "backup", server.address, "backup").stdout
 
 
 def test_root_access_off_rejects_root_and_its_derived_credentials():
@@ -205,7 +205,7 @@ def test_root_access_off_rejects_root_and_its_derived_credentials():
         admin_request(server, "GET", "info", code=403)
         assert mc.run("admin", "prometheus", "metrics", "mycluster1")[0] != 0
         assert "root access is disabled" in sarsen(server.home, "pool", "rebalance", server.address).stderr
-        assert "on the drives" in sarsen(server.home, "ledger", "backup", server.address, "backup").stdout
+        assert "on the drives" in sarsen(server.home, "cluster-state", "backup", server.address, "backup").stdout
         server.stop()
         server.variables = {}
         server.start()
@@ -233,7 +233,7 @@ def test_metrics_v3_serves_groups_and_drive_latency():
         samples = scrape("")
         assert samples['minio_api_requests_total{name="PutObject",type="s3"}'] == 2
         assert samples['minio_cluster_erasure_set_write_health{pool_id="0",set_id="0"}'] == 1
-        assert "sarsen_healed{}" in samples
+        assert "sarsen_heal_complete{}" in samples
         assert scrape("/cluster/health")["minio_cluster_health_drives_online_count{}"] == 1
         labels = f'drive="{server.drives[0]}",api="storage.Write"'
         position = 'pool_index="0",set_index="0",drive_index="0"'

@@ -28,7 +28,7 @@ def test_aliases_use_the_mc_config_format(server):
     mc("alias", "import", "b", stdin=mc.raw("alias", "export", "a"))
     assert_equal([record["alias"] for record in mc.records("alias", "list")], ["a", "b", "local"], "the list")
     mc("alias", "remove", "b")
-    mc.assert_fails("is no alias", "alias", "remove", "b")
+    mc.assert_fails("is not in the configuration", "alias", "remove", "b")
     mc("alias", "set", "typed", server.endpoint, stdin=f"{USER}\n{PASSWORD}\n".encode())
     mc("config", "host", "add", "old", server.endpoint, USER, PASSWORD)
     mc.variables["MC_HOST_passing"] = f"http://{USER}:{PASSWORD}@{server.address}"
@@ -135,7 +135,7 @@ def test_no_key_is_written_outside_of_the_target(server):
     mc, bucket, s3 = client(server), server.bucket(), server.client()
     for key in ("../outside", "/outside", "a/../../outside", "inside"):
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
-    mc.assert_fails("cannot be a file below", "cp", "-r", f"mycluster1/{bucket}/", "target")
+    mc.assert_fails("is not a safe file path under", "cp", "-r", f"mycluster1/{bucket}/", "target")
     assert_equal(list(read_tree(mc.home / "target")), ["inside"], "objects written")
     assert_equal((mc.home / "outside").exists(), False, "a file outside")
 
@@ -217,7 +217,9 @@ def test_encrypted_export_requires_its_passphrase():
         assert_equal(b"iam-assets" in (mc.home / "sealed").read_bytes(), False, "names in the clear")
         mc("admin", "policy", "remove", "mycluster1", "long")
         mc.assert_fails("--passphrase-file", "admin", "cluster", "iam", "import", "mycluster1", "sealed")
-        mc.assert_fails("does not open", "admin", "cluster", "iam", "import", *export_args, stdin=b"open barley")
+        mc.assert_fails(
+            "is not a readable archive", "admin", "cluster", "iam", "import", *export_args, stdin=b"open barley"
+        )
         mc("admin", "cluster", "iam", "import", *export_args, stdin=b"open sesame")
         server.stop()
         server.start()

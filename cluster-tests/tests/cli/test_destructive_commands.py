@@ -33,8 +33,8 @@ def test_mirror_removes_nothing_after_an_error(server):
     mc, remote, contents = bucket_with(server, stored)
     write(mc, {"up/new": bytes(2 * MIB), "backup/kept": b"kept"})
     admin(server).bucket_quota_set(remote.partition("/")[2], MIB)
-    mc.assert_fails("not all was copied", "mirror", "--remove", "up", remote)
-    mc.assert_fails("lies in the other", "mirror", "--remove", f"{remote}/stage", remote)
+    mc.assert_fails("some copies failed", "mirror", "--remove", "up", remote)
+    mc.assert_fails("overlap: omit --remove", "mirror", "--remove", f"{remote}/stage", remote)
     mc.assert_fails("there is no", "mirror", "--remove", f"{remote}/stgae", "backup")
     assert_equal((contents(), read_tree(mc.home / "backup")), (stored, {"kept": b"kept"}))
 
@@ -53,7 +53,7 @@ def test_mirror_from_an_empty_or_missing_source_keeps_the_target(server):
     with mc.spawn("mirror", "--watch", "--remove", "unmounted", remote) as watcher:
         try:
             assert watcher.stderr in select.select([watcher.stdout, watcher.stderr], [], [], 120)[0]
-            assert b"nothing is removed" in watcher.stderr.readline()
+            assert b"nothing was removed" in watcher.stderr.readline()
         finally:
             watcher.kill()
     assert contents() == {"k": b"precious"}
@@ -89,13 +89,13 @@ def test_removal_does_not_follow_symlinks(server):
     write(mc, {"outside/precious": b"precious", "down/extra": b"x", "up/file": b"f"})
     for folder in ("down", "up"):
         (mc.home / folder / "link").symlink_to("../outside")
-    mc.assert_fails("behind a link", "mirror", "--remove", remote, "down")
+    mc.assert_fails("behind a symbolic link", "mirror", "--remove", remote, "down")
     assert_equal((mc.home / "down/extra").exists(), False, "extra file in the folder")
-    mc.assert_fails("behind a link", "mv", "--recursive", "up/", f"{remote}/moved/")
+    mc.assert_fails("behind a symbolic link", "mv", "--recursive", "up/", f"{remote}/moved/")
     assert_equal(read_tree(mc.home / "outside"), {"precious": b"precious"})
     (mc.home / "source").mkdir()
     (mc.home / "source/disk").symlink_to("../not-mounted")
-    mc.assert_fails("leads nowhere", "mirror", "--remove", "--allow-empty-source", "source", remote)
+    mc.assert_fails("dangling symbolic link", "mirror", "--remove", "--allow-empty-source", "source", remote)
     assert_equal(contents(), {"disk/a": b"a"})
 
 
@@ -111,14 +111,18 @@ def test_move_keeps_a_source_that_has_changed(server):
         s3.put_object(Bucket=bucket, Key="k", Body=b"newer")
         pipe.read()
     assert_equal(
-        (b"changed while" in move.communicate(timeout=60)[1], contents()), (True, {"k": b"newer"}), "an object"
+        (b"changed during the copy" in move.communicate(timeout=60)[1], contents()),
+        (True, {"k": b"newer"}),
+        "an object",
     )
     move = mc.spawn("mv", "--limit-upload", "4MiB", "log", f"{remote}/log")
     wait_until("the transfer has started", lambda: s3.list_multipart_uploads(Bucket=bucket).get("Uploads"))
     with open(mc.home / "log", "ab") as log:
         log.write(b"one more line")
     assert_equal(
-        (b"changed while" in move.communicate(timeout=60)[1], (mc.home / "log").exists()), (True, True), "a file"
+        (b"changed during the copy" in move.communicate(timeout=60)[1], (mc.home / "log").exists()),
+        (True, True),
+        "a file",
     )
 
 
@@ -127,10 +131,10 @@ def test_move_replaces_none_of_its_sources(server):
     mc, remote, contents = bucket_with(server, stored)
     mc.assert_fails("onto itself", "mv", "--recursive", f"{remote}/logs/", f"{remote}/logs/old/")
     mc.variables["MC_HOST_twin"] = f"http://{USER}:{PASSWORD}@localhost:{server.port}"
-    mc.assert_fails("stays", "mv", f"{remote}/x/r", f"twin/{remote.partition('/')[2]}/x/r")
+    mc.assert_fails("was not removed", "mv", f"{remote}/x/r", f"twin/{remote.partition('/')[2]}/x/r")
     mc("mv", "--older-than", "30d", f"{remote}/x/r", "old")
     assert_equal(contents(), stored)
-    mc.assert_fails("two things", "mv", f"{remote}/x/r", f"{remote}/y/r", f"{remote}/")
+    mc.assert_fails("multiple sources", "mv", f"{remote}/x/r", f"{remote}/y/r", f"{remote}/")
     assert_equal(sorted(contents().values()), sorted(stored.values()))
 
 
@@ -138,7 +142,7 @@ def test_copy_reports_everything_that_it_skips(server):
     mc, remote, contents = bucket_with(server, {"data": b"key", "data/": b"", "data/1": b"1", "odd/a/": b"bytes"})
     os.mkfifo(mc.home / "pipe")
     mc.assert_fails("use pipe", "cp", "pipe", f"{remote}/data")
-    mc.assert_fails("has bytes", "mv", "--recursive", f"{remote}/odd/", "odd")
+    mc.assert_fails("the object is not empty", "mv", "--recursive", f"{remote}/odd/", "odd")
     mc("cp", "--recursive", f"{remote}/data/", "down")
     mc("cp", "--recursive", f"{remote}/data", f"{remote}/copy/")
     assert_equal(

@@ -80,7 +80,7 @@ def test_part_size_and_concurrency_flags_apply(server):
     mc.assert_fails("invalid value", "pipe", "--concurrent", 0, f"{remote}/k")
     with open(mc.home / "holes", "wb") as file:
         file.truncate(50_001 * MIB)
-    mc.assert_fails("raise --part-size", "put", "-s", "5MiB", "holes", remote)
+    mc.assert_fails("increase or omit --part-size", "put", "-s", "5MiB", "holes", remote)
     (mc.home / "holes").unlink()
 
 
@@ -200,7 +200,7 @@ def test_rewind_selects_earlier_versions(server):
         mc.assert_fails("has no such version", "cat", rewind, f"{remote}/d/{key}")
     mc("cp", "-r", rewind, f"{remote}/d/", "back")
     assert_equal(read_tree(mc.home / "back"), {"k": b"second", "lost": b"lost"}, "the folder as it was")
-    mc.assert_fails("leave out --rewind", "ls", rewind, "back")
+    mc.assert_fails("omit --rewind", "ls", rewind, "back")
     mc.assert_fails("use cp", "mv", rewind, f"{remote}/d/k", "moved")
     mc.assert_fails("use cp", "mv", "--version-id", "null", f"{remote}/d/k", "moved")
     mc("cp", "-r", rewind, f"{remote}/d/", f"{remote}/d/")

@@ -103,9 +103,9 @@ def test_encryption_flags_apply():
         for flag, want in (("--enc-s3=s/bucket", "AES256"), ("--enc-kms=s/bucket=master", "aws:kms")):
             mc("pipe", flag, "s/bucket/k", stdin=b"x")
             assert_equal(mc.records("stat", "s/bucket/k")[0]["metadata"]["X-Amz-Server-Side-Encryption"], want, flag)
-        mc.assert_fails("is no alias", "pipe", "--enc-s3=z/bucket", "s/bucket/k")
-        mc.assert_fails("`s/bukcet` of an --enc flag fits neither", "pipe", "--enc-s3=s/bukcet", "s/bucket/k")
-        mc.assert_fails("fits neither", "cp", "--enc-s3=s/buckets", "s/bucket/k", "s/bucket")
+        mc.assert_fails("unknown alias", "pipe", "--enc-s3=z/bucket", "s/bucket/k")
+        mc.assert_fails("--enc prefix `s/bukcet` matches neither", "pipe", "--enc-s3=s/bukcet", "s/bucket/k")
+        mc.assert_fails("matches neither", "cp", "--enc-s3=s/buckets", "s/bucket/k", "s/bucket")
         mc("cp", "--enc-s3=s/bucket/below/k", "s/bucket/k", "s/bucket/below/")
 
 

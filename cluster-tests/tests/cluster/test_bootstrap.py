@@ -88,7 +88,7 @@ def test_node_with_a_different_root_credential_cannot_join(plan):
     check_join_rejected(
         plan,
         "credential",
-        "another root credential",
+        "a different root credential",
         root=lambda root: {**root, "SARSEN_ROOT_PASSWORD": "another-secret"},
     )
 
@@ -100,7 +100,7 @@ def test_node_without_the_configured_cluster_secret_cannot_join(plan):
     check_join_rejected(
         plan,
         "cluster secret",
-        "another root credential or cluster secret",
+        "a different root credential or cluster secret",
         common_env=secret,
         root=lambda root: dict(root.items() - secret.items()),
     )
@@ -123,13 +123,13 @@ def test_clock_skew_is_logged_on_both_sides(plan):
         outlier.clock.set(3 * HOUR)
         outlier.spawn()
         lab.start(*lab.others(outlier))
-        wait_for_warning(outlier, r"this node has a clock that is 10[78]\d\d s away from that of the others")
+        wait_for_warning(outlier, r"this node has a clock skew of 10[78]\d\d s")
         wait_until(
             "a peer logs the skew", lambda: peer_that_logged(lab, outlier, "node 2 has a clock"), LOG_WAIT_SECONDS
         )
         wait_for_warning(
             peer_that_logged(lab, outlier, "node 2 has a clock"),
-            r"node 2 has a clock that is 10[78]\d\d s away from that of the others: it cannot join",
+            r"node 2 has a clock skew of 10[78]\d\d s: it cannot join",
         )
         outlier.kill()
         outlier.clock.set(0)
@@ -145,7 +145,7 @@ def test_clock_skew_is_logged_on_both_sides(plan):
             outlier.log.write_text("")
             outlier.start()
         outlier.clock.set(0)
-        wait_for_warning(other, "node 2's clock is right again")
+        wait_for_warning(other, "node 2's clock is back in sync")
         assert_serving(lab, stored, "its clock is right again")
 
 
@@ -179,7 +179,7 @@ def test_node_of_another_cluster_is_logged_on_both_sides(plan):
         outlier.spawn()
         for one, two in [(outlier, other), (other, outlier)]:
             wait_for_warning(one, f"{two.address} has a certificate of another cluster")
-            wait_for_warning(one, "takes this node's for a certificate of another cluster")
+            wait_for_warning(one, "rejected this node's certificate as a certificate of another cluster")
         time.sleep(3)
         assert_equal(other.log.read_text().count("has a certificate of another cluster"), 1, "number of log lines")
         assert_equal(outlier.is_ready(), False, f"{outlier} is ready")
@@ -197,11 +197,11 @@ def test_restart_with_a_different_secret_is_logged_on_both_sides(plan):
         outlier.stop()
         outlier.root["SARSEN_CLUSTER_SECRET"] = "a5" * 32
         outlier.spawn()
-        wait_for_warning(outlier, "SARSEN_CLUSTER_SECRET does not open the drives")
-        wait_for_warning(outlier, "another root credential or cluster secret")
+        wait_for_warning(outlier, "SARSEN_CLUSTER_SECRET does not decrypt the drives")
+        wait_for_warning(outlier, "a different root credential or cluster secret")
         wait_until(
             "a peer logs the mismatch",
-            lambda: peer_that_logged(lab, outlier, "another root credential"),
+            lambda: peer_that_logged(lab, outlier, "a different root credential"),
             LOG_WAIT_SECONDS,
         )
         outlier.kill()
@@ -237,7 +237,7 @@ def test_restart_with_different_arguments_is_logged_on_both_sides(plan):
         outlier.arguments = [url.replace(last.address, f"localhost:{last.port}") for url in outlier.arguments]
         outlier.start()
         for one, two in [(outlier, other), (other, outlier)]:
-            wait_for_warning(one, f"{two} was started with other addresses or paths for pool 0")
+            wait_for_warning(one, f"{two} was started with different addresses or paths for pool 0")
         assert_serving(lab, [], f"{outlier} has another name for {last}")
 
 
@@ -251,12 +251,12 @@ def test_empty_nodes_do_not_bootstrap_beside_a_member_without_the_secret(plan):
             del node.root["SARSEN_CLUSTER_SECRET"]
         old, *blank = lab.nodes
         old.spawn()
-        wait_for_warning(old, "lost the cluster secret")
+        wait_for_warning(old, "cluster secret is not available locally")
         for node in blank:
             node.wipe()
             node.spawn()
         for node in blank:
-            wait_for_warning(node, f"{old} belongs to deployment .* no other is founded")
+            wait_for_warning(node, f"{old} belongs to deployment .* no new deployment is created while it runs")
         assert_equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
         old.kill()
         for node in blank:
@@ -274,7 +274,7 @@ def test_empty_nodes_do_not_bootstrap_beside_a_member_with_different_arguments(p
         for node in blank:
             node.spawn()
         for node in blank:
-            wait_for_warning(node, f"{old} belongs to deployment .* no other is founded")
+            wait_for_warning(node, f"{old} belongs to deployment .* no new deployment is created while it runs")
         assert_equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
 
 
@@ -313,7 +313,7 @@ def test_drive_of_another_deployment_is_rejected_and_unmodified(plan):
         before = files(drive)
         node.start()
         wait_for_warning(node, f"{drive}.*(deployment|store)")
-        wait_for_warning(lab.nodes[0], "another node has a drive that is offline.*another deployment")
+        wait_for_warning(lab.nodes[0], "remote drive is offline.*another deployment")
         assert_serving(lab, stored, f"{node} has a foreign drive")
         node.stop()
         assert_equal(files(drive) == before, True, "the foreign drive is as it was")

@@ -155,7 +155,7 @@ def test_writes_continue_without_loss_while_disks_hang(plan):
             )
             assert_equal((first < pause_max, later < PAUSE_SECONDS), (True, True), f"{label}: writes continue")
         print(f"       {load.finish()}", flush=True)
-        for text in ("drive hangs", "drive answers again"):
+        for text in ("drive is not responding", "drive is responding again"):
             assert_equal(logged(node, text), True, f"{node} logs {text!r}")
         lab.wait_healed()
         for other in lab.nodes:

@@ -217,7 +217,9 @@ def test_stale_iam_state_is_not_used(plan):
         name, _ = new_user(first, "readwrite")
         wait_until("the user is served", lambda: list_status(isolated, name) == 200)
         lab.network.partition([isolated], lab.others(isolated))
-        wait_until("the node reports stale state", lambda: isolated.metric("sarsen_ledger_age_seconds") > 10, 60)
+        wait_until(
+            "the node reports stale state", lambda: isolated.metric("sarsen_cluster_state_staleness_seconds") > 10, 60
+        )
         assert_equal(list_status(isolated, name), 503, "on a node that has been cut off for too long")
         admin(first).user_disable(name)
         lab.network.heal()

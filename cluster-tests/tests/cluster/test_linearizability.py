@@ -99,7 +99,11 @@ def test_no_request_fails_during_a_rolling_restart(lab, plan):
         for node in lab.nodes:
             print(
                 f"--- {node}",
-                *(line for line in node.log.read_text().splitlines() if "was not served" in line or "S3 API " in line),
+                *(
+                    line
+                    for line in node.log.read_text().splitlines()
+                    if "object store operation failed" in line or "S3 API " in line
+                ),
                 sep="\n",
             )
     assert_equal(failed, {}, "requests that failed")
@@ -127,7 +131,7 @@ def test_no_request_fails_when_an_operator_restarts_all_nodes(lab, plan):
     with load:
         admin(lab.nodes[1]).service_restart()
         again = lab.nodes[1].signed_request("POST", "/minio/admin/v3/service", query="action=restart&type=2")[2]
-        assert_equal(b"being restarted already" in again, True, f"a second restart meanwhile: {again}")
+        assert_equal(b"a rolling restart is already in progress" in again, True, f"a second restart meanwhile: {again}")
         wait_until(
             "all were restarted", lambda: all(now > then for now, then in zip(starts(), before)), 60 * len(lab.nodes)
         )

@@ -67,7 +67,7 @@ def test_rewrap_waits_for_an_unresponsive_node(plan):
         job_id = json_request(node, "POST", "admin/v3/kms/rewrap")["id"]
         wait_until(
             "the leader logs the reason",
-            lambda: any("may not know of it" in item.log.read_text() for item in lab.nodes),
+            lambda: any("may not know of the job" in item.log.read_text() for item in lab.nodes),
             60,
         )
         assert_equal(job_status(node, job_id)["complete"], False, "complete without that node")
@@ -108,7 +108,7 @@ def test_rewrap_fails_if_a_node_had_other_keys_for_a_while(plan):
             outlier.start()
             wait_until(
                 "the scan is blocked",
-                lambda: any("a re-wrap waits" in item.log.read_text() for item in lab.nodes),
+                lambda: any("re-wrap blocked" in item.log.read_text() for item in lab.nodes),
                 REWRAP_SECONDS,
             )
             restart_with(lab, outlier, "other")

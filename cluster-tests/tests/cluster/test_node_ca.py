@@ -75,7 +75,7 @@ def test_cluster_secret_is_rejected_after_rotation_and_absent_nodes_rejoin():
         assert "Node CA: generation 1, complete" in output and f"{absent.address}: offline" in output, output
         wait_until("the attacker's connection is closed", lambda: not connection.is_alive())
         assert_retired(impostor, [first, wiped])
-        assert_state_command_fails("another root credential", first, "backup", first.address, first.home / "after")
+        assert_state_command_fails("a different root credential", first, "backup", first.address, first.home / "after")
         assert_error("InvalidTokenId", first.client(**session).list_buckets)
         first.client(**assume(first, user, SECRET)).list_buckets()
         wait_until("it is audited", lambda: '"phase":"complete"' in (first.home / "audit").read_text())
@@ -91,7 +91,7 @@ def test_cluster_secret_is_rejected_after_rotation_and_absent_nodes_rejoin():
         wiped.wipe()
         wiped.spawn()
         assert_equal(wiped.process.wait(60), 1, "exit code of an empty node with only the cluster secret")
-        wait_for_warning(wiped, "another root credential")
+        wait_for_warning(wiped, "a different root credential")
         wiped.root = variables(NEW)
         wiped.start()
         # It has the CA before it accepts node connections, whether or not its probes succeed.
@@ -114,7 +114,7 @@ def test_empty_majority_with_a_revoked_password_creates_no_deployment_beside_an_
             node.spawn()
         for node in empty:
             wait_for_warning(node, "rejects this node's credential.*no new deployment is created")
-        assert_equal(["knows its deployment" in node.log.read_text() for node in empty], [False] * 2, "new deployments")
+        assert_equal(["joined deployment" in node.log.read_text() for node in empty], [False] * 2, "new deployments")
 
 
 def test_restore_of_an_older_backup_and_root_reset_keep_the_rotated_ca():
@@ -208,7 +208,7 @@ def test_recovery_with_replaced_peers_keeps_the_rotated_ca():
         impostor, (first, *lost) = start(lab), lab.nodes
         node_ca(first, "rotate")
         lab.kill()
-        assert "begins anew" in run_state_command(first, "recover")
+        assert "Recovered the cluster state" in run_state_command(first, "recover")
         for node in lost:
             node.wipe()
             shutil.rmtree(node.home / "state")

@@ -154,7 +154,7 @@ class Workload:
         self.end_phase("restart")
         deadline = time.monotonic() + HEAL_SECONDS
         # Both metrics cover the whole cluster. Frequent scrapes would slow the heal down.
-        while node.metric("sarsen_healed") != 1 or node.metric("sarsen_drives_joining") != 0:
+        while node.metric("sarsen_heal_complete") != 1 or node.metric("sarsen_drives_rebuilding") != 0:
             assert time.monotonic() < deadline, f"round {self.round}: {node} was not healed in {HEAL_SECONDS} s"
             time.sleep(0.3)
         self.end_phase("heal")

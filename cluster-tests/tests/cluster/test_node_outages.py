@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import re
 import shutil
 import statistics
 import threading
@@ -202,7 +203,7 @@ def test_node_with_one_of_two_drives_serves_and_accepts_a_replacement():
         shutil.rmtree(degraded.drives[1])
         stored += [fill(node, 10) for node in (other, degraded)]
         assert_equal(
-            "waits for a majority of this node's drives" in degraded.log.read_text(),
+            "blocked until a majority of this node's drives" in degraded.log.read_text(),
             True,
             "the missing majority is logged",
         )
@@ -210,7 +211,9 @@ def test_node_with_one_of_two_drives_serves_and_accepts_a_replacement():
             verify(degraded, bucket, want, "with one drive")
         degraded.drives[1].mkdir()
         wait_until(
-            "the new drive counts toward quorum", lambda: "rebuilt: the drive votes" in degraded.log.read_text(), 60
+            "the new drive counts toward quorum",
+            lambda: "rebuild complete; the drive counts toward quorum" in degraded.log.read_text(),
+            60,
         )
         lab.wait_healed()
         # With another node down, the Raft majority needs this one.
@@ -233,14 +236,18 @@ def test_reinserting_a_replaced_drive_resurrects_nothing():
         lab.wait_healed()
         drive.rename(old)
         drive.mkdir()
-        wait_until("the new drive counts toward quorum", lambda: logged(node, "rebuilt: the drive votes"), 60)
+        wait_until(
+            "the new drive counts toward quorum",
+            lambda: logged(node, "rebuild complete; the drive counts toward quorum"),
+            60,
+        )
         gone = list(want)[::2]
         delete_all(node, bucket, gone)
         want |= dict.fromkeys(gone)
         lab.wait_healed()
         drive.rename(node.home / "new")
         old.rename(drive)
-        wait_until("it is refused", lambda: logged(node, "is here instead of"), 60)
+        wait_until("it is refused", lambda: re.search(r"found drive \S+ instead of", node.log.read_text()), 60)
         verify(node, bucket, want, "with the old drive in its place")
         node.kill()
         with read_only(drive):
@@ -249,7 +256,11 @@ def test_reinserting_a_replaced_drive_resurrects_nothing():
             node.kill()
         node.start()
         verify(node, bucket, want, "after a start with the old drive")
-        wait_until("it is rebuilt", lambda: node.log.read_text().count("rebuilt: the drive votes") == 2, 60)
+        wait_until(
+            "it is rebuilt",
+            lambda: node.log.read_text().count("rebuild complete; the drive counts toward quorum") == 2,
+            60,
+        )
         lab.wait_healed()
         verify_without_node(lab, lab.nodes[1], [(bucket, want)], "with the old drive rebuilt")
         verify_drives(lab)
@@ -289,7 +300,7 @@ def lost_objects(lab, count):
     for key in keys:
         assert_error("InternalError", s3.get_object, Bucket=bucket, Key=key)
     yield lambda: all(
-        (node.metric("sarsen_healed"), node.metric("sarsen_versions_lost")) == (0, count) for node in lab.nodes
+        (node.metric("sarsen_heal_complete"), node.metric("sarsen_versions_lost")) == (0, count) for node in lab.nodes
     )
     for key in keys:
         s3.delete_object(Bucket=bucket, Key=key)

@@ -264,15 +264,15 @@ def test_new_pool_waits_for_a_drive_that_cannot_be_formatted_and_its_node_serves
             pools.restart(pools.nodes)
             new.spawn()
             for node in (old, new):
-                wait_for_warning(node, "a drive is offline.*pool1/1.*cannot be formatted")
-            wait_for_warning(old, "pool 1 begins when all its drives on these nodes are there")
+                wait_for_warning(node, "(?<!remote )drive is offline.*pool1/1.*cannot be formatted")
+            wait_for_warning(old, "pool 1 is pending until its drives on these nodes are online")
             assert_bucket_contents(retrying_client(old), bucket, stored, "while the pool waits")
             new.kill()
         new.spawn()
         pools.restart([old])
         wait_until(
             "the pool owns its share of slots",
-            lambda: "not begun" not in pool_status(old, 1) and migration_finished(pools.nodes),
+            lambda: "pending:" not in pool_status(old, 1) and migration_finished(pools.nodes),
             MOVE_SECONDS,
         )
         assert_bucket_contents(retrying_client(new.wait()), bucket, stored, "with the new pool")
@@ -290,7 +290,7 @@ def test_more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
         pools.add(nodes, 3)
         with load:
             pools.restart(nodes[:2])
-            assert_equal("not begun" in pool_status(nodes[0], 1), True, "a pool that one node does not know")
+            assert_equal("pending:" in pool_status(nodes[0], 1), True, "a pool that one node does not know")
             # Neither a restart with the old arguments nor a kill disturbs the expansion.
             pool_args, pools.drive_args = pools.drive_args, pools.drive_args[:1]
             pools.restart(nodes[1:2])
@@ -300,7 +300,7 @@ def test_more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
             nodes[0].start()
             wait_until(
                 "the new pool owns its share of slots",
-                lambda: "not begun" not in pool_status(nodes[2], 1) and migration_finished(nodes),
+                lambda: "pending:" not in pool_status(nodes[2], 1) and migration_finished(nodes),
                 MOVE_SECONDS,
             )
         assert_equal(slots(nodes[1], 1) > 300, True, pool_status(nodes[1], 1))
@@ -379,7 +379,7 @@ def test_wiped_first_pool_with_a_different_root_does_not_bootstrap():
     """Its nodes are enough to bootstrap. The second pool has no majority, and is slow to reject them."""
 
     def starts(nodes):
-        return [node.log.read_text().count("knows its deployment") for node in nodes]
+        return [node.log.read_text().count("joined deployment") for node in nodes]
 
     pools = Pools(4, ())
     blank, old = pools.nodes[:2], pools.nodes[2:]
@@ -404,7 +404,7 @@ def test_wiped_first_pool_with_a_different_root_does_not_bootstrap():
         )
         assert_equal(starts(blank), [1, 1], "deployments joined")
         for node in blank:
-            wait_for_warning(node, "another root credential or cluster secret than the others")
+            wait_for_warning(node, "a different root credential or cluster secret than its peers")
 
 
 @pytest.mark.root
@@ -424,7 +424,7 @@ def test_cluster_state_survives_a_full_restart_with_a_pool_omitted(plan):
 
         restart_all(pools.drive_args[:1])
         for node in nodes:
-            wait_for_warning(node, "a pool is left out")
+            wait_for_warning(node, "a pool was removed from the drive list")
         restart_all(pools.drive_args)
         for node in nodes:
             node.wait()
@@ -453,7 +453,7 @@ def test_recovery_can_omit_only_an_empty_pool(plan):
             node.kill()
             node.arguments = pools.drive_args[:1]
         output = run_state_command(first, "recover")
-        assert_equal("begins anew" in output, True, output)
+        assert_equal("Recovered the cluster state" in output, True, output)
         pools.start()
         for node in nodes:
             assert_bucket_contents(retrying_client(node), bucket, stored, f"recovered, through {node}")
@@ -491,7 +491,7 @@ def test_backup_restores_on_a_node_that_missed_a_migration():
     for backup in ("newer", "older"):
         with missed_migration() as pools:
             output = run_state_command(pools.nodes[-1], "restore", pools.nodes[0].home / backup)
-            assert_equal("begins anew" in output, True, output)
+            assert_equal("Restored the cluster state" in output, True, output)
 
 
 @pytest.mark.root
@@ -499,11 +499,13 @@ def test_backup_restores_on_a_node_that_missed_a_migration():
 @pytest.mark.min_nodes(3)
 def test_recovery_succeeds_on_a_node_that_missed_a_migration():
     """Covers passing the flag, and following the command's advice afterwards."""
-    for flags in (["--missed-moves"], []):
+    for flags in (["--search-both-pools"], []):
         with missed_migration() as pools:
             last = pools.nodes[-1]
             output = run_state_command(last, "recover", *flags)
-            assert_equal(("begins anew" in output, "are not found" in output), (True, not flags), output)
+            assert_equal(
+                ("Recovered the cluster state" in output, "will not be found" in output), (True, not flags), output
+            )
             if not flags:
                 pools.start()
                 run_state_command(last, "backup", last.address, last.home / "backup")
@@ -574,7 +576,7 @@ def test_new_nodes_replace_old_nodes_under_load(plan):
             # Replace a disk of a node whose ID differs from its position in the arguments.
             pools.restart(new[2:3], lambda node: wipe_drive(node.home / "pool1" / "1"))
             wait_until(
-                "healing completes", lambda: all(node.metric("sarsen_healed") == 1 for node in new), MOVE_SECONDS
+                "healing completes", lambda: all(node.metric("sarsen_heal_complete") == 1 for node in new), MOVE_SECONDS
             )
         print(f"       {load.finish()}", flush=True)
         assert_equal(
@@ -610,7 +612,7 @@ def test_enabling_versioning_fails_while_leaseholders_cannot_be_fenced():
         bucket = first.bucket()
         wait_until(
             "all hold slots",
-            lambda: any(re.search("slots were granted.* nodes=5", node.log.read_text()) for node in pools.nodes),
+            lambda: any(re.search("granted slot leases.* nodes=5", node.log.read_text()) for node in pools.nodes),
             60,
         )
         for node in offline:
@@ -618,7 +620,9 @@ def test_enabling_versioning_fails_while_leaseholders_cannot_be_fenced():
         wait_until("Raft accepts changes", lambda: first.signed_request("PUT", "/later")[0] in (200, 409))
         status, result = enable()
         assert_equal(
-            (status, "may not have heard" in result.get("error", "")), (503, True), f"without the pool: {result}"
+            (status, "not all leaseholders confirmed" in result.get("error", "")),
+            (503, True),
+            f"without the pool: {result}",
         )
         for node in offline:
             node.spawn()
@@ -728,7 +732,7 @@ def test_pool_with_half_of_the_nodes_is_abandoned(lost):
         pools.kill()
         pools.nodes = halves[1 - lost]
         if lost == 0:
-            assert "begins anew" in run_state_command(first, "recover")
+            assert "Recovered the cluster state" in run_state_command(first, "recover")
         pools.start()
         kept = surviving_objects(first, bucket, stored)
         pool_command(first, "abandon", lost, "--yes")

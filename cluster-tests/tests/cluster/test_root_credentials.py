@@ -41,7 +41,7 @@ def test_root_rotation_applies_immediately_on_all_nodes(plan):
         node.kill()
         node.wipe()
         node.spawn()
-        wait_for_warning(node, "another root credential")
+        wait_for_warning(node, "a different root credential")
         node.kill()
         node.root = variables(old)
         node.start()
@@ -74,7 +74,7 @@ def test_starting_node_does_not_send_the_secret_for_a_revoked_root():
             time.sleep(4)
             second.resume()
             first.wait()
-            assert_equal("knows its deployment" in intruder.log.read_text()[offset:], False, "it got the secret")
+            assert_equal("joined deployment" in intruder.log.read_text()[offset:], False, "it got the secret")
             intruder.kill()
             old = new
 

@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import itertools
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -61,7 +62,7 @@ def test_replaced_node_that_resumes_serves_no_stale_data():
             for node, key in itertools.product((second, old), ("key", "fresh")):
                 got = read(node, bucket, key)
                 assert_equal(got in (key.encode(), 503, None), True, f"{key} through {node}: {got}")
-        assert_equal(logged(old, "another drive was admitted to its seat"), True, "the old node logs the reason")
+        assert_equal(logged(old, "another drive was admitted to this position"), True, "the old node logs the reason")
         old.kill()
         first.start()
         for key in ("key", "fresh"):
@@ -86,7 +87,7 @@ def test_upload_fails_if_its_bucket_was_deleted_while_the_node_was_paused():
         time.sleep(0.5)
         sleeper.pause()
         wait_until("the bucket is deleted", lambda: deleter.signed_request("DELETE", f"/{bucket}")[0] == 204, 60)
-        grants = lambda: sum(node.log.read_text().count("slots were granted") for node in lab.nodes)  # noqa: E731
+        grants = lambda: sum(node.log.read_text().count("granted slot leases") for node in lab.nodes)  # noqa: E731
         before, sent = grants(), 1
         sleeper.resume()
         # Trickle the bodies until the resumed node holds leases again.
@@ -203,11 +204,18 @@ def test_rolled_back_drive_is_detected_on_a_full_restart(plan):
                 )
             lab.clear_faults()
             assert_equal(
-                "knows less than its peers remember" in rolled_back.log.read_text()[position:],
+                "drive has lost acknowledged writes" in rolled_back.log.read_text()[position:],
                 True,
                 "the rollback is detected",
             )
-        assert_equal([logged(node, "knows less") for node in lab.others(rolled_back)], [False] * 3, "false detections")
+        assert_equal(
+            [
+                bool(re.search("lost acknowledged writes|log is behind the position", node.log.read_text()))
+                for node in lab.others(rolled_back)
+            ],
+            [False] * 3,
+            "false detections",
+        )
 
 
 def restore_staggered_copies(lab, parts, change):
@@ -241,7 +249,9 @@ def check_stale_drive_recovery(lab, parts, fail_to_start):
     restore_staggered_copies(lab, parts, change)
     fail_to_start(bucket, "k00")
     assert_equal(
-        "all drives vote as they are" in run_state_command(last, "recover", "--trust-drives"), True, "command output"
+        "accepted all drives as they are" in run_state_command(last, "recover", "--accept-stale-drives"),
+        True,
+        "command output",
     )
     for when in ("trusted", "started again"):
         lab.start()
@@ -266,12 +276,12 @@ def test_staggered_drive_copies_serve_once_accepted():
     def fail_to_start(*_):
         node.spawn()
         assert_equal(node.process.wait(30), 1, "the exit code")
-        assert_equal(logged(node, "recover --trust-drives"), True, "the error names the remedy")
+        assert_equal(logged(node, "recover --accept-stale-drives"), True, "the error names the remedy")
 
     def restore(*_):
         fail_to_start()
         assert_equal(
-            "recover --trust-drives" in run_state_command(node, "restore", node.home / "backup"),
+            "recover --accept-stale-drives" in run_state_command(node, "restore", node.home / "backup"),
             True,
             "the error names the remedy",
         )
@@ -294,7 +304,7 @@ def test_staggered_node_copies_serve_once_accepted_and_later_rollbacks_are_detec
                 node.spawn()
             for node in lab.others(last):
                 wait_until(
-                    f"{node} detects the rollback", lambda: logged(node, "knows less than its peers remember"), 30
+                    f"{node} detects the rollback", lambda: logged(node, "drive has lost acknowledged writes"), 30
                 )
             assert_equal(read(last, bucket, key) in (503, None), True, "nothing is read")
             lab.kill()
@@ -302,7 +312,7 @@ def test_staggered_node_copies_serve_once_accepted_and_later_rollbacks_are_detec
             run_state_command(last, "recover")
             for node in lab.nodes:
                 node.spawn()
-            wait_until("the log names the remedy", lambda: logged(last, "recover --trust-drives"), 60)
+            wait_until("the log names the remedy", lambda: logged(last, "recover --accept-stale-drives"), 60)
             wait_until("the node responds", lambda: read(last, bucket, key) is not None, 60)
             assert_equal(read(last, bucket, key), 503, "still nothing is read")
             lab.kill()
@@ -315,9 +325,11 @@ def test_staggered_node_copies_serve_once_accepted_and_later_rollbacks_are_detec
             write_until_success(last.s3, bucket, f"later{number}", time.monotonic())
             time.sleep(0.5)
         first.kill()
-        assert_state_command_fails(r"node \d runs: stop all nodes", first, "recover", "--trust-drives")
+        assert_state_command_fails(r"node \d is running: stop all nodes", first, "recover", "--accept-stale-drives")
         shutil.rmtree(drive)
         copy.rename(drive)
         position = len(first.log.read_text())
         first.start()
-        assert_equal("a drive takes a seat" in first.log.read_text()[position:], True, "it is rebuilt")
+        assert_equal(
+            "drive; it counts toward quorum after a rebuild" in first.log.read_text()[position:], True, "it is rebuilt"
+        )

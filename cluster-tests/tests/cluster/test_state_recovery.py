@@ -28,7 +28,7 @@ def test_backup_of_serving_nodes_is_restored(plan):
         first = next(iter(lab.others(last)), last)
         stored, backup = [fill(first, 20)], first.home / "ledger.backup"
         assert_state_command_fails(
-            "another root credential", first, "backup", first.address, backup, SARSEN_ROOT_PASSWORD=PASSWORD + "x"
+            "a different root credential", first, "backup", first.address, backup, SARSEN_ROOT_PASSWORD=PASSWORD + "x"
         )
         assert_equal(backup.exists(), False, "a file without a backup")
         params, tags = {"Bucket": stored[0][0]}, [{"Key": "in", "Value": "the backup"}]
@@ -42,13 +42,13 @@ def test_backup_of_serving_nodes_is_restored(plan):
         assert_state_command_fails("in use by another process", first, "restore", backup)
         first.stop()
         if len(lab.nodes) > 1:
-            assert_state_command_fails(r"node \d runs: stop all nodes", first, "restore", backup)
+            assert_state_command_fails(r"node \d is running: stop all nodes", first, "restore", backup)
         lab.kill()
         before = files(first)
         for wrong, reason in [
             (intact[:-1], "damaged"),
             (flip_bit(intact, 99), "damaged"),
-            (b"PK", "no backup of a ledger"),
+            (b"PK", "not a cluster state backup"),
         ]:
             backup.write_bytes(wrong)
             assert_state_command_fails(reason, first, "restore", backup)
@@ -61,8 +61,8 @@ def test_backup_of_serving_nodes_is_restored(plan):
         lab.clear_faults()
         for node in lab.others(first):
             assert_equal(
-                re.findall("this one learns it|S3 API: ready", node.log.read_text())[1],
-                "this one learns it",
+                re.findall("restored on another node; resynchronising|S3 API: ready", node.log.read_text())[1],
+                "restored on another node; resynchronising",
                 f"first event on {node}",
             )
         assert_serving(lab, stored, "restored")
@@ -78,8 +78,8 @@ def force_recovery(*survivors):
         node.kill()
         output = run_state_command(node, "recover")
         print(f"       {node}: {output.strip()}", flush=True)
-        if "knows more" not in output:
-            assert_equal("begins anew" in output, True, output)
+        if "has a more recent Raft log" not in output:
+            assert_equal("Recovered the cluster state" in output, True, output)
             return node.start()
         node.spawn()
     raise AssertionError("each node reports that the other is more recent")
@@ -101,7 +101,7 @@ def test_forced_recovery_after_losing_half_of_the_nodes(plan):
             lab.wait_healed()
             first, second, *lost = rng.sample(lab.nodes, 4)
             first.stop()
-            assert_state_command_fails("a majority of the ledger's nodes is there", first, "recover")
+            assert_state_command_fails("the running nodes form a Raft quorum", first, "recover")
             first.start()
             lab.wait_healed()
             for node in lost:

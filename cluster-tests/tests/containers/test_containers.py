@@ -289,7 +289,7 @@ def test_slow_downloads_stay_within_the_memory_of_the_container():
 
 
 def test_entrypoint_accepts_every_subcommand():
-    for word in ("server", "ledger", "pool", "certs"):
+    for word in ("server", "cluster-state", "pool", "certs"):
         run("docker", "run", "--rm", "sarsen", word, "--help")
 
 

@@ -23,8 +23,8 @@ prints() {
 
 # Succeeds if all drives are online and rebuilt, and the last heal scan found nothing to repair.
 is_healed() {
-    local expected='^(sarsen_drives_joining|minio_cluster_drive_offline_total)\S* 0$'
-    expected+='|^sarsen_healed\S* 1$'
+    local expected='^(sarsen_drives_rebuilding|minio_cluster_drive_offline_total)\S* 0$'
+    expected+='|^sarsen_heal_complete\S* 1$'
     [[ $(sarsen admin prometheus metrics mystore | grep -cE "$expected") == 3 ]]
 }
 

@@ -199,13 +199,13 @@ def known_names():
     names = set(re.findall(r"(?:SARSEN|sarsen)_\w+", "".join(file.read_text() for file in files)))
     # The server lists its variables without their prefix.
     config = ROOT / "src/server/config"
-    table, families = (config / "names.rs").read_text().split("const FAMILIES")
+    table, families = (config / "names.rs").read_text().split("const NAME_PREFIXES")
     names.update(f"SARSEN_{name}" for name in re.findall(r'\("(\w+)", \w+\)', table + families))
     key_servers = (config / "key_servers.rs").read_text()
     common = re.search(r'COMMON: &str = "(.*)"', key_servers)[1]
     for vendor, own in re.findall(r'prefix: "(\w+)",\s*names: "([^"]*)"', key_servers):
         names.update(f"SARSEN_{vendor}{name}" for name in re.findall(r"\w+", f"{common} {own}"))
-    prefixes = re.findall(r'\("(\w+)", (?:Read|Moot)\)', families)
+    prefixes = re.findall(r'\("(\w+)", (?:Supported|Ignored)\)', families)
     return names, tuple(f"SARSEN_{prefix}" for prefix in prefixes)
 
 

@@ -41,7 +41,7 @@ def wait_for_damage(server, bucket, state):
     assert server.signed_request("GET", f"/{bucket}", query="list-type=2&metadata=true")[0] == 200
     wait_until(
         f"one {state} version",
-        lambda: (server.metric("sarsen_drives_joining"), server.metric(f"sarsen_versions_{state}")) == (0, 1),
+        lambda: (server.metric("sarsen_drives_rebuilding"), server.metric(f"sarsen_versions_{state}")) == (0, 1),
         HEAL_SECONDS,
     )
     code, output, _ = mc.run("admin", "heal", "-r", ALIAS)

@@ -32,7 +32,9 @@ def check_read_only(server, bucket, want):
         assert_equal(server.signed_request(method, path)[0], 503, f"{method} {path}")
     probes = [server.raw_request("GET", f"/minio/health/{probe}")[0] for probe in ("cluster/read", "cluster")]
     assert_equal(probes, [200, 503], "read and write probes")
-    assert_equal((server.metric("sarsen_cluster_state_degraded"), server.metric("sarsen_healed")), (1, 0), "metrics")
+    assert_equal(
+        (server.metric("sarsen_cluster_state_degraded"), server.metric("sarsen_heal_complete")), (1, 0), "metrics"
+    )
 
 
 def wait_for_full_service(server):

@@ -175,10 +175,10 @@ def test_drive_that_hangs_at_the_start_is_offline():
             try:
                 server.start()
                 assert_readable(server.client(), bucket, keys, "one drive hangs")
-                assert_equal(logged(server, "it does not answer"), True, "the failure is reported")
+                assert_equal(logged(server, "timed out opening the drive"), True, "the failure is reported")
             finally:
                 run(f"xfs_freeze -u {server.drives[0]}")
-            wait_until("the drive is reattached", lambda: logged(server, "a drive is taken back"), 60)
+            wait_until("the drive is reattached", lambda: logged(server, "reattached drive"), 60)
 
 
 @pytest.mark.root
@@ -249,7 +249,7 @@ def test_read_only_drive_serves_reads():
         server.stop()
         run(f"mount -o remount,ro {server.drives[0]}")
         server.start()
-        assert_equal(logged(server, "a drive is read-only"), True, "the failure is reported")
+        assert_equal(logged(server, "drive is read-only path="), True, "the failure is reported")
         s3 = server.client()
         after = store(s3, bucket, "after")
         assert_readable(s3, bucket, {**keys, **after}, "one drive is read-only")
@@ -267,7 +267,7 @@ def test_missing_mount_is_detected_among_plain_directories():
         server.start()
         keys |= store(server.client(), bucket, "without")
         assert_equal(
-            (logged(server, "its mount is missing"), os.listdir(unmounted)),
+            (logged(server, "mount is missing: the directory is empty"), os.listdir(unmounted)),
             (True, []),
             "log message and contents of the mount point",
         )
@@ -289,7 +289,9 @@ def test_mount_that_is_missing_or_hidden_is_never_written_through():
         s3 = server.client()
         keys |= store(s3, bucket, "without")
         assert_equal(
-            (os.listdir(unmounted), logged(server, "its mount is missing")), ([], True), "the directory below it"
+            (os.listdir(unmounted), logged(server, "mount is missing: the directory is empty")),
+            ([], True),
+            "the directory below it",
         )
         assert_readable(s3, bucket, keys, "a mount is missing")
         server.stop()
@@ -298,7 +300,7 @@ def test_mount_that_is_missing_or_hidden_is_never_written_through():
         s3, hidden, other = server.client(), server.drives[1], server.home / "other"
         run(f"mkdir {other}; mount --bind {other} {hidden}")
         keys |= store(s3, bucket, "hidden")
-        wait_until("the failure is reported", lambda: logged(server, "the path leads to another directory now"))
+        wait_until("the failure is reported", lambda: logged(server, "the path now refers to a different directory"))
         assert_equal(os.listdir(other), [], "contents of the covering mount")
         assert_readable(s3, bucket, keys, "a mount is hidden")
         run(f"umount {hidden}")
@@ -325,7 +327,9 @@ def test_swapped_drives_are_recognized_and_a_clone_is_rejected():
         mount(second)
         server.start()
         assert_equal(
-            logged(server, f"{second} holds the drive of its seat"), True, "the clone is the one that is refused"
+            logged(server, f"{second} already occupies this drive position"),
+            True,
+            "the clone is the one that is refused",
         )
         assert_readable(server.client(), bucket, keys, "a drive is cloned over another")
 
@@ -370,11 +374,13 @@ def test_keys_migrate_out_of_a_full_pool_only_if_they_fit():
             for key, data in keys.items():
                 s3.put_object(Bucket=bucket, Key=key, Body=data)
             wait_until("all is counted", lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys), 40)
-            assert_equal((slots(), logged(server, "slots move to other pools")), (512, False), "while both have room")
+            assert_equal(
+                (slots(), logged(server, "migrating slots to other pools")), (512, False), "while both have room"
+            )
             fill_nearly(second)
             wait_until("slots leave it", lambda: slots() > 800, 60)
             client(server).assert_fails(
-                "the other pools have room for", "admin", "decommission", "start", "mycluster1", "0"
+                "the other pools have only", "admin", "decommission", "start", "mycluster1", "0"
             )
             wait_for_migration(server)
             assert_readable(s3, bucket, keys, "moved")
@@ -404,7 +410,7 @@ def test_migration_reverses_when_the_target_pool_fills_up():
         server.start()
         wait_until("slots move", lambda: "512 of 1024" in pool_command(server, "status"), 60)
         fill_nearly(second)
-        wait_until("some turn back", lambda: logged(server, "slots turn back"), 60)
+        wait_until("some turn back", lambda: logged(server, "reversing slot migrations"), 60)
         wait_until(
             "more leave it", lambda: int(re.search(r"(\d+) of 1024", pool_command(server, "status"))[1]) > 800, 90
         )

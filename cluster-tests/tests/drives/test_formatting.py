@@ -18,7 +18,7 @@ def test_first_start_rejects_a_foreign_directory_and_writes_nothing():
             server.log.write_text("")
             before = [path.stat().st_mtime_ns for path in drives]
             assert_start_fails(server, "photo")
-            line = f'sarsen: {drive}: not empty and not a drive of sarsen: it holds "photo"'
+            line = f'sarsen: {drive}: not empty and not a Sarsen drive: contains "photo"'
             assert_equal((server.process.returncode, server.log.read_text()), (1, f"{line}\n"), "exit code and output")
             assert_equal(
                 ([path.stat().st_mtime_ns for path in drives], photo.read_bytes()),
@@ -35,7 +35,7 @@ def test_empty_directories_become_buckets_once():
         first, last = server.drives[0], server.drives[-1]
         for invalid, name in ((first / "No_Bucket", "No_Bucket"), (first / "full/of", "full")):
             invalid.mkdir(parents=True)
-            assert_start_fails(server, f'it holds "{name}"')
+            assert_start_fails(server, f'contains "{name}"')
             shutil.rmtree(first / name)
         for directory in (first / "photos", last / "photos", last / "logs"):
             directory.mkdir()

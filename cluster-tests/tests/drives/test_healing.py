@@ -60,10 +60,10 @@ def test_lost_object_does_not_block_a_rebuild():
             server.start()
             wait_until(
                 "all drives are rebuilt",
-                lambda: (server.metric("sarsen_drives_joining"), server.metric("sarsen_versions_lost")) == (0, 2),
+                lambda: (server.metric("sarsen_drives_rebuilding"), server.metric("sarsen_versions_lost")) == (0, 2),
                 HEAL_SECONDS,
             )
-            assert_equal(server.metric("sarsen_healed"), 0, "healed")
+            assert_equal(server.metric("sarsen_heal_complete"), 0, "healed")
         for size in KIB, 300 * KIB:
             server.client().delete_object(Bucket=bucket, Key=f"reduced-{size}")
         verify(server, bucket, want, "all drives replaced")
@@ -104,7 +104,7 @@ def test_rolled_back_drive_is_excluded_from_quorum_until_rebuilt():
         shutil.rmtree(drive)
         copy.rename(drive)
         server.start()
-        if "knows less than its peers remember" not in server.log.read_text():
+        if "drive has lost acknowledged writes" not in server.log.read_text():
             raise AssertionError("the rolled-back drive was not recognised")
         verify(server, bucket, want, "with a drive rolled back")
         wait_healed(server)
@@ -129,7 +129,7 @@ def test_start_fails_and_names_drives_when_rollbacks_exceed_parity():
         with contextlib.suppress(AssertionError):
             server.start()
         assert_equal(server.process.poll(), 1, "exit code")
-        lines = [line for line in server.log.read_text().splitlines() if "knows less than its peers remember" in line]
+        lines = [line for line in server.log.read_text().splitlines() if "drive has lost acknowledged writes" in line]
         assert_equal(
             [any(str(drive) in line for line in lines) for drive in server.drives],
             [True, True, True, False],

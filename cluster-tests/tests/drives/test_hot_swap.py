@@ -28,7 +28,7 @@ def wait_online(server, label):
 
 def reattachments(server):
     """Returns how often each drive was reattached or replaced."""
-    return [server.drive_metric("sarsen_node_drive_returns_total", drive) for drive in server.drives]
+    return [server.drive_metric("sarsen_node_drive_reattachments_total", drive) for drive in server.drives]
 
 
 def try_unmount(drive):
@@ -48,7 +48,9 @@ def test_failed_file_system_is_reattached_after_a_remount():
             wait_offline(server)
             wait_until("the server releases the mount", lambda: try_unmount(drive), RETURN_SECONDS)
             keys |= store(s3, bucket, "unmounted")
-            wait_until("the missing mount is logged", lambda: logged(server, "its mount is missing"))
+            wait_until(
+                "the missing mount is logged", lambda: logged(server, "mount is missing: the directory is empty")
+            )
             assert_equal(os.listdir(drive), [], "contents of the mount point")
             assert_equal(reattachments(server), [0, 0, 0, 0], "reattachments before")
             mount(drive)
@@ -121,11 +123,9 @@ def test_failing_disk_stays_offline_until_writes_succeed():
         disk.fail_writes(active_segment(server.drives[0]))
         keys |= store(s3, bucket, "failed")
         wait_offline(server)
-        wait_until("reattachment fails", lambda: logged(server, "a drive is offline"), RETURN_SECONDS)
+        wait_until("reattachment fails", lambda: logged(server, "drive is offline"), RETURN_SECONDS)
         keys |= store(s3, bucket, "offline")
-        assert_equal(
-            (online_drives(server), logged(server, "a drive is taken back")), (3, False), "the drive stays offline"
-        )
+        assert_equal((online_drives(server), logged(server, "reattached drive")), (3, False), "the drive stays offline")
         disk.set(NO_FAULT)
         wait_online(server, "the disk has recovered")
         keys |= store(s3, bucket, "after")
@@ -149,17 +149,18 @@ def test_returning_drive_reports_heal_progress():
         while True:
             page = server.raw_request("GET", "/minio/v2/metrics/cluster")[2].decode()
             metrics = {
-                name: float(value) for name, value in re.findall(r"^sarsen_(healed|recount_\w+){.*} (.*)$", page, re.M)
+                name: float(value)
+                for name, value in re.findall(r"^sarsen_(heal_complete|heal_scan_\w+){.*} (.*)$", page, re.M)
             }
-            if metrics["healed"]:
+            if metrics["heal_complete"]:
                 break
             midway |= (
-                0 < metrics["recount_objects"] < 1500 <= metrics["recount_objects_expected"]
-                and "recount_seconds_left" in metrics
+                0 < metrics["heal_scan_objects"] < 1500 <= metrics["heal_scan_objects_expected"]
+                and "heal_scan_seconds_left" in metrics
             )
             assert_equal(time.monotonic() < deadline, True, "healed before the deadline")
         assert_equal(
-            (midway, metrics["recount_objects"], metrics["recount_seconds_left"]),
+            (midway, metrics["heal_scan_objects"], metrics["heal_scan_seconds_left"]),
             (True, 1500, 0),
             "intermediate and final progress",
         )

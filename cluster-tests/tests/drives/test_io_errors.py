@@ -5,6 +5,7 @@ server. Requires root.
 import contextlib
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import time
@@ -78,13 +79,21 @@ def test_transient_index_read_error_does_not_trigger_a_rebuild():
         def hits_fault():
             drop_cache(run)
             assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 300 + len(keys), "the list")
-            return "cannot be read for now" in server.log.read_text()
+            return "failed to recover an index block; will retry" in server.log.read_text()
 
         wait_until("the drive has met the fault", hits_fault)
         time.sleep(2)
         disk.set(NO_FAULT)
         assert_equal(
-            ("does not vote" in server.log.read_text(), server.metric("sarsen_drives_joining")),
+            (
+                bool(
+                    re.search(
+                        "excluded from the read quorum|does not count toward quorum|failed to activate rebuilt drive",
+                        server.log.read_text(),
+                    )
+                ),
+                server.metric("sarsen_drives_rebuilding"),
+            ),
             (False, 0),
             "rebuild triggered",
         )
@@ -131,7 +140,7 @@ def test_hung_disk_blocks_no_request_and_is_healed():
         if threads > 100:
             raise AssertionError(f"{threads} threads")
         disk.resume()
-        wait_until("it is back", lambda: online_drives(server) == 4 and logged(server, "drive answers again"))
+        wait_until("it is back", lambda: online_drives(server) == 4 and logged(server, "drive is responding again"))
         assert_fully_healed(server, bucket, keys, "the disk is back")
 
 
@@ -184,13 +193,13 @@ def test_file_system_that_turns_read_only_still_serves_reads():
             # Makes ext4 remount read-only although files are open for writing.
             pathlib.Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("as told")
             later = store(s3, bucket, "read-only")
-            wait_until("the failure is reported", lambda: logged(server, "drive is read-only now"))
+            wait_until("the failure is reported", lambda: logged(server, "drive became read-only"))
             assert_equal(status_of(s3.delete_object, Bucket=bucket, Key="before/0"), 204, "a deletion")
             del keys["before/0"]
             assert_readable(s3, bucket, keys | later, "one file system is read-only")
             server.stop()
             server.start()
-            assert_equal(logged(server, "a drive is read-only"), True, "known at the start too")
+            assert_equal(logged(server, "drive is read-only path="), True, "known at the start too")
             # With two other drives offline, half of the shards come from this one.
             others = [(other, other.with_suffix(".away")) for other in server.drives[2:]]
             for other, moved in others:

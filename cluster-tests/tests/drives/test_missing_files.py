@@ -82,6 +82,6 @@ def test_lost_object_is_reported_by_heal_and_after_a_restart():
         before = counts()
         server.start()
         wait_until("the first scan after a restart reports the loss", lambda: counts() > before)
-        assert_equal(server.metric("sarsen_healed"), 0, "healed")
+        assert_equal(server.metric("sarsen_heal_complete"), 0, "healed")
         s3.delete_object(Bucket=bucket, Key="key")
         wait_healed(server)

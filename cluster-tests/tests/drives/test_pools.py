@@ -199,7 +199,11 @@ def test_decommission_names_the_dead_drive_that_it_waits_for():
         stored = fill(s3, bucket)
         shutil.rmtree(dead)
         pool_command(server, "decommission", 0)
-        wait_until("the status names the drive", lambda: f"they wait for {dead}" in pool_command(server, "status"), 60)
+        wait_until(
+            "the status names the drive",
+            lambda: f"waiting for offline drive {dead}" in pool_command(server, "status"),
+            60,
+        )
         dead.mkdir()
         wait_until("the pool is empty", lambda: pool_command(server, "status").splitlines()[0].endswith("empty"), 120)
         assert_bucket_contents(s3, bucket, stored, "moved")

@@ -197,14 +197,19 @@ def test_unreadable_block_stays_local(plan):
 
 
 def run_state_command(server, *arguments, typed=None):
-    """Runs `sarsen ledger`, on a terminal if there is input. Returns the exit status and the output."""
+    """Runs `sarsen cluster-state`, on a terminal if there is input. Returns the exit status and the output."""
     environment = {"HOME": server.home, "SARSEN_DEV": "on", "SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
     keyboard, terminal = pty.openpty()
     try:
         os.write(keyboard, f"{typed}\n".encode())
         stdin = terminal if typed else subprocess.DEVNULL
         result = subprocess.run(
-            [BINARY, "ledger", *arguments], env=environment, stdin=stdin, capture_output=True, text=True, timeout=300
+            [BINARY, "cluster-state", *arguments],
+            env=environment,
+            stdin=stdin,
+            capture_output=True,
+            text=True,
+            timeout=300,
         )
     finally:
         os.close(keyboard)
@@ -229,7 +234,7 @@ def test_recovery_lists_lost_objects_and_asks_when_both_copies_are_damaged():
         server.start()
         assert_equal({server.signed_request("GET", f"/{name}")[0] // 100 for name in names}, {2, 5}, "status classes")
         server.stop()
-        before, recover = read_runs(drive), ("recover", "--trust-drives", drive)
+        before, recover = read_runs(drive), ("recover", "--accept-stale-drives", drive)
         for typed in (None, "no"):
             status, output = run_state_command(server, *recover, typed=typed)
             assert (status, "--accept-data-loss" in output, read_runs(drive) == before) == (1, True, True), output
@@ -264,7 +269,7 @@ def test_damaged_block_in_a_snapshot_chunk_is_repaired():
             run = max(drive.glob("index/runs/*.run"), key=used_bytes)
             damage(run, used_bytes(run) - 512 * KIB)
             if recovers:
-                status, output = run_state_command(server, "recover", "--trust-drives", drive)
+                status, output = run_state_command(server, "recover", "--accept-stale-drives", drive)
                 assert_equal(status, 0, output[-500:])
             server.start()
             for bucket, expected in tags.items():
@@ -287,10 +292,10 @@ def test_restore_lists_the_objects_of_buckets_that_the_backup_lacks():
         for path in state_runs:
             damage(path, 0, bit=0)
         for command, expected_status, message in [
-            (("recover", "--trust-drives"), 1, "every bucket may be lost"),
+            (("recover", "--accept-stale-drives"), 1, "every bucket may be lost"),
             (("restore", backup), 1, "--accept-data-loss"),
             (("restore", "--accept-data-loss", backup), 0, "/orphaned"),
-            (("recover", "--trust-drives", "--accept-data-loss"), 0, "Buckets: 1"),
+            (("recover", "--accept-stale-drives", "--accept-data-loss"), 0, "Buckets: 1"),
         ]:
             status, output = run_state_command(server, *command, drive)
             assert (status, message in output, "/kept" in output) == (expected_status, True, False), output

@@ -69,7 +69,7 @@ def test_objects_are_encrypted_by_default():
     secret, data = b"s" * 32, CANARY * 30_000
     with Server(variables={"SARSEN_CLUSTER_SECRET": secret.hex()}) as server:
         s3, bucket, mc = server.client(), server.bucket(), client(server)
-        assert_equal("a key server is safer" in mc("admin", "info", ALIAS), True, "the advice")
+        assert_equal("A key server is safer" in mc("admin", "info", ALIAS), True, "the advice")
         s3.put_object(Bucket=bucket, Key="before", Body=data)
         assert_equal(rewrap(mc), (0, 0, {"built-in/sarsen-default": 1}), "with nothing to rewrap")
         slow, path = http.client.HTTPConnection(server.address), f"/{bucket}/after"
@@ -259,8 +259,15 @@ def test_batch_job_rewraps_only_matching_objects():
             )
             return job_counts(mc.records("batch", "status", ALIAS, name)[0]["metric"])[:2]
 
-        mc.assert_fails("no key of this name", "batch", "start", ALIAS, "/dev/stdin", stdin=definition.encode())
-        mc.assert_fails("do not replicate", "batch", "start", ALIAS, "/dev/stdin", stdin=b"expire: {apiVersion: v1}")
+        mc.assert_fails("master key does not exist", "batch", "start", ALIAS, "/dev/stdin", stdin=definition.encode())
+        mc.assert_fails(
+            "replicate and expire are not supported",
+            "batch",
+            "start",
+            ALIAS,
+            "/dev/stdin",
+            stdin=b"expire: {apiVersion: v1}",
+        )
         mc.assert_fails("does not exist", "batch", "cancel", ALIAS, "keyrotate-1")
         mc("admin", "kms", "key", "create", ALIAS, "tenant")
         assert_equal(run(definition), (1, 0), "re-wrapped and failed")
@@ -413,7 +420,7 @@ def cancelled_job(count):
         kes.blocking = True
         node.use(node.variables)
         name = start_batch(node, node.name, "main")
-        wait_until("it waits for the key server", lambda: "a re-wrap waits" in node.log.read_text())
+        wait_until("it waits for the key server", lambda: "re-wrap blocked" in node.log.read_text())
         assert_equal(job_flags(node, name), [], "while it waits")
         node.mc("batch", "cancel", ALIAS, name)
         assert_equal(job_flags(node, name), ["failed", "cancelled"], "once it is cancelled")
@@ -458,7 +465,7 @@ def test_policies_restrict_master_key_administration():
             mc("admin", "kms", "key", word, "team", "team-a")
             mc.assert_fails("Access Denied", "admin", "kms", "key", word, "team", "others")
         mc.assert_fails("Access Denied", "admin", "kms", "key", "rotate", "team")
-        mc.assert_fails("There is a key of this name", "admin", "kms", "key", "create", "team", "team-a")
+        mc.assert_fails("A master key with this name already exists", "admin", "kms", "key", "create", "team", "team-a")
         mc.assert_fails("letters, digits", "admin", "kms", "key", "create", "team", "team-/../others")
         mc.assert_fails("does not exist", "admin", "kms", "key", "status", "team", "team-b")
         assert_equal(mc("admin", "kms", "key", "list", "team").split(), ["team-a"], "the team's list")

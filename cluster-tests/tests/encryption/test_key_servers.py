@@ -47,7 +47,7 @@ def test_key_server_vault_transit_fails_closed_and_recovers():
         bao.process.send_signal(signal.SIGSTOP)
         time.sleep(1)
         slow.send(b"slow")
-        node.wait_failing(UNAVAILABLE, "no answer within")
+        node.wait_failing(UNAVAILABLE, "no response within")
         assert_equal(slow.getresponse().status, 503, "write that spans a rotation and cannot get the new key")
         slow.close()
         bao.kill()
@@ -120,7 +120,7 @@ def test_key_server_vault_kv_keeps_all_versions_and_hands_over_to_transit():
         node.variables = {}
         assert_start_fails(
             node,
-            "objects need the master key vault-transit/main, and no key server of the kind vault-transit is configured",
+            "objects need the master key vault-transit/main, but no key server of the kind vault-transit is configured",
         )
         node.use(settings(TOKEN=bao.token()))
         node.wait_working()

@@ -490,7 +490,7 @@ def test_static_master_keys_are_added_and_removed():
         s3.put_object(Bucket=bucket, Key="new", Body=data)
         server.stop()
         del server.variables["SARSEN_KMS_SECRET_KEY"]
-        assert_start_fails(server, ", and SARSEN_KMS_SECRET_KEY is not set: give it until")
+        assert_start_fails(server, ", but SARSEN_KMS_SECRET_KEY is not set; configure the key until")
         server.variables["SARSEN_KMS_SECRET_KEY"] = keys("b")
         start_without_master_key(server, "objects need the master key static/a#")
         assert_not_on_disk(server, b"static/", roots=server.drives)

@@ -73,7 +73,9 @@ def test_ldap_user_gets_the_policies_of_its_dn():
             assert_equal(ldap_login(server, name, password), "AccessDenied", f"{name!r} with {password!r}")
         root.detach_policy_ldap(["readwrite"], user=ANN)
         assert_error("AccessDenied", session.get_object, Bucket=bucket, Key="k")
-        wait_until("failures are logged", lambda: re.search('a sign-in failed .*name="ann"', server.log.read_text()))
+        wait_until(
+            "failures are logged", lambda: re.search('authentication failed .*name="ann"', server.log.read_text())
+        )
         assert_equal(ldap_login(server, "ann"), "AccessDenied", "user whose policy was detached")
         assert_equal("secret of ann" in server.log.read_text(), False, "a password in the log")
 
@@ -109,7 +111,7 @@ def test_disconnect_is_not_logged_as_a_failed_sign_in():
                 return re.search('from=127.0.0.1 .*name="ann"', server.log.read_text())
 
             wait_until("the disconnect is logged", is_logged)
-            assert_equal("a sign-in failed" in server.log.read_text(), False, "a line that fail2ban matches")
+            assert_equal("authentication failed" in server.log.read_text(), False, "a line that fail2ban matches")
 
 
 def test_username_variable_cannot_be_spoofed_through_the_dn():

@@ -184,7 +184,7 @@ def test_cli_recovers_the_new_root_secret_after_lost_responses():
                 "after a lost response",
             )
             proxy.break_after_rotation = True
-            mc.assert_fails("give the command again", "admin", "root", "rotate", "far")
+            mc.assert_fails("run the command again", "admin", "root", "rotate", "far")
             assert_equal((proxy.dropped, is_valid_root(server, keys("far"))), (2, False), "while the proxy is down")
             proxy.break_after_rotation = proxy.broken = False
             mc("admin", "root", "rotate", "far")
@@ -192,7 +192,7 @@ def test_cli_recovers_the_new_root_secret_after_lost_responses():
         mc("alias", "set", "program", server.endpoint, *new_service_account(admin(server, *keys("far"))))
         mc.assert_fails("AccessDenied", "admin", "root", "rotate", "program")
         mc.variables["MC_HOST_passing"] = f"http://{':'.join(keys('far'))}@{server.address}"
-        mc.assert_fails("a variable has the keys", "admin", "root", "rotate", "passing")
+        mc.assert_fails("comes from an environment variable", "admin", "root", "rotate", "passing")
         proxy.shutdown()
 
 
@@ -271,7 +271,7 @@ def test_single_node_rolls_back_a_typo_but_never_to_a_revoked_password():
 @pytest.mark.parametrize("variable", ["SARSEN_STATE_DIR", "SARSEN_VOLUMES"])
 def test_backup_with_a_revoked_password_works_only_with_the_cluster_secret(variable):
     def back_up(**variables):
-        command = [BINARY, "ledger", "backup", server.address, server.home / "backup"]
+        command = [BINARY, "cluster-state", "backup", server.address, server.home / "backup"]
         environment = {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD, **variables}
         return subprocess.run(command, env=environment).returncode
 

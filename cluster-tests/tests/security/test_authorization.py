@@ -18,10 +18,10 @@ DOCUMENTS = {"DeleteObjects": b"<Delete><Object><Key>gone</Key></Object></Delete
 
 def test_route_tables_cover_every_route():
     """A new route must declare its permissions in `harness/routes.py`."""
-    names = re.findall(r"^    (?:service|bucket|object) (\w+)\(", source("s3wire/op.rs"), re.M)
+    names = re.findall(r"^    (?:service|bucket|object) (\w+)\(", source("s3-types/op.rs"), re.M)
     # PostObject is signed in the form and authorized as PutObject; see test_post_object.py.
     assert_equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "operations of S3")
-    sources = [source(path) for path in sorted((ROOT / "src/admin").rglob("*.rs")) if path.name != "tests.rs"]
+    sources = [source(path) for path in sorted((ROOT / "src/admin-api").rglob("*.rs")) if path.name != "tests.rs"]
     served = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+)"\)', "".join(sources))
     # These routes have path parameters.
     served += [("POST", "heal/none"), ("POST", "revoke-tokens/builtin"), ("GET", "idp-config/openid")]

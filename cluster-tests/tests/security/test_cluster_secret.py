@@ -79,7 +79,7 @@ def test_cluster_secret_goes_only_to_a_joining_node_at_its_configured_address():
 
 
 def test_operator_command_sends_no_password_proof_to_an_impostor(tmp_path):
-    """`peer::join::handshake` tests what the command sends once the impostor has made its offer."""
+    """`rpc::join::handshake` tests what the command sends once the impostor has made its offer."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_alpn_protocols(["sarsen-operator/1"])
     openssl(tmp_path, "req -x509 -newkey ed25519 -nodes -subj /CN=impostor -keyout key -out certificate")
@@ -108,7 +108,10 @@ def test_backup_is_audited_and_does_not_contain_the_cluster_secret():
     with server:
         file = server.home / "backup"
         result = subprocess.run(
-            [BINARY, "ledger", "backup", server.address, file], env=ROOT_VARIABLES, capture_output=True, check=True
+            [BINARY, "cluster-state", "backup", server.address, file],
+            env=ROOT_VARIABLES,
+            capture_output=True,
+            check=True,
         )
         for form in (secret, secret.hex().encode(), ",".join(map(str, secret)).encode()):
             assert form not in file.read_bytes() + result.stdout

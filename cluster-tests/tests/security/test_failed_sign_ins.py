@@ -32,7 +32,7 @@ def bearer(user, secret):
 
 
 def logged(server):
-    return re.findall(r'a sign-in failed from=127.0.0.1 reason="(\w+)" name="(.*)"', server.log.read_text())
+    return re.findall(r'authentication failed from=127.0.0.1 reason="(\w+)" name="(.*)"', server.log.read_text())
 
 
 def test_every_path_counts_and_logs_a_wrong_secret():
@@ -60,7 +60,7 @@ def test_every_path_counts_and_logs_a_wrong_secret():
         expected = [("InvalidBearerToken", USER), *[("SignatureDoesNotMatch", USER)] * 4, ("OperatorHandshake", "")]
         assert_equal(logged(server), expected, "the log")
         page = server.raw_request("GET", METRICS, headers=bearer(USER, PASSWORD))[2].decode()
-        counts = dict(re.findall(r'sarsen_failed_sign_ins_total{reason="(\w+)".* (\d+)', page))
+        counts = dict(re.findall(r'sarsen_auth_failures_total{reason="(\w+)".* (\d+)', page))
         assert_equal(
             counts, {"InvalidBearerToken": "1", "OperatorHandshake": "1", "SignatureDoesNotMatch": "4"}, "the counts"
         )
@@ -72,7 +72,7 @@ def test_join_with_a_wrong_password_is_logged():
         intruder.root = {**intruder.root, "SARSEN_ROOT_PASSWORD": "another-secret"}
         node.spawn()
         intruder.spawn()
-        line = re.compile('a sign-in failed from=[0-9.]+ reason="JoinHandshake"')
+        line = re.compile('authentication failed from=[0-9.]+ reason="JoinHandshake"')
         wait_until("the handshake is logged", lambda: any(line.search(it.log.read_text()) for it in lab.nodes), 60)
 
 
@@ -87,7 +87,7 @@ def test_guessing_is_slowed_and_a_valid_user_at_the_same_address_gets_in():
             return Response(connection).status
 
         def delayed():
-            return server.sample("node", "sarsen_delayed_sign_ins_total")
+            return server.sample("node", "sarsen_auth_delayed_total")
 
         assert_equal(list_buckets(established), 200, "before the attack")
         started, guesses = time.monotonic(), ALLOWANCE + 2 * RATE + 1
@@ -128,7 +128,7 @@ def test_flood_of_guesses_does_not_evict_a_delayed_valid_request():
             return connection
 
         def delayed():
-            return server.sample("node", "sarsen_delayed_sign_ins_total")
+            return server.sample("node", "sarsen_auth_delayed_total")
 
         guessers = [stack.enter_context(raw_connection(server)) for _ in range(50)]
         while not delayed():

@@ -251,7 +251,7 @@ def test_failed_sign_ins_are_logged_counted_and_audited_in_a_file():
         assert_equal(server.raw_request("GET", "/")[0], 403, "anonymous request")
         assert_equal(server.sample("node", "minio_s3_requests_rejected_auth_total{"), 3, "all of them")
         assert_equal(
-            server.sample("node", 'sarsen_failed_sign_ins_total{reason="SignatureDoesNotMatch"'), 2, "wrong secrets"
+            server.sample("node", 'sarsen_auth_failures_total{reason="SignatureDoesNotMatch"'), 2, "wrong secrets"
         )
         wait_until("all is audited", lambda: audit.read_text().count("\n") == 4)
         rotated = audit.rename(server.home / "audit.log.1")
@@ -263,11 +263,11 @@ def test_failed_sign_ins_are_logged_counted_and_audited_in_a_file():
         # Records are queued while the file is unwritable.
         audit.mkdir()
         server.bucket()
-        wait_until("the write failure is logged", lambda: "records cannot be written" in server.log.read_text())
+        wait_until("the write failure is logged", lambda: "failed to write records to file" in server.log.read_text())
         audit.rmdir()
         wait_until("queued records are written", lambda: audit.exists() and "CreateBucket" in audit.read_text())
         assert_equal(audit.stat().st_mode & 0o777, 0o600, "file mode")
-        lines = [json.loads(line) for line in server.log.read_text().splitlines() if "a sign-in failed" in line]
+        lines = [json.loads(line) for line in server.log.read_text().splitlines() if "authentication failed" in line]
         assert_equal(
             [(line["from"], line["name"]) for line in lines],
             [("192.0.2.7", "mallory"), ("127.0.0.1", USER), ("127.0.0.1", USER)],

@@ -64,7 +64,7 @@ def test_secret_moves_off_the_drives():
         stored = fill(s3, bucket, 10)
         server.stop()
         assert_equal(
-            "any 2 of which give it away: name a SARSEN_STATE_DIR" in server.log.read_text(),
+            "any 2 of which reveal it; set SARSEN_STATE_DIR" in server.log.read_text(),
             True,
             "the warning of the first start",
         )
@@ -86,7 +86,7 @@ def test_secret_moves_off_the_drives():
         del server.variables["SARSEN_STATE_DIR"]
         assert_start_fails(server, "the cluster secret of this deployment is not in the shares on the drives")
         server.variables["SARSEN_CLUSTER_SECRET"] = "5a" * 32
-        assert_start_fails(server, "the cluster secret in SARSEN_CLUSTER_SECRET does not open the drives")
+        assert_start_fails(server, "the cluster secret in SARSEN_CLUSTER_SECRET does not decrypt the drives")
         server.variables["SARSEN_CLUSTER_SECRET"] = secret
         server.start()
         assert_bucket_contents(s3, bucket, stored, "by the variable")
@@ -103,7 +103,7 @@ def test_damaged_or_foreign_shares_are_rewritten():
         share_files[0].write_bytes((other.drives[0] / SHARE).read_bytes())
         share_files[1].write_bytes(original[1][:30] + bytes([original[1][30] ^ 1]) + original[1][31:])
         share_files[2].unlink()
-        assert_start_fails(server, "fewer of its shares than needed can be read")
+        assert_start_fails(server, "too few shares on the drives are readable")
         share_files[2].write_bytes(original[2])
         server.start()
         assert_bucket_contents(s3, bucket, stored, "by two shares")
@@ -144,12 +144,12 @@ def test_format_1_drives_still_serve_and_replacements_are_encrypted():
     server.variables = {"SARSEN_CLUSTER_SECRET": "5a" * 32}
     # Old drives must be opened to detect a wrong secret, through the cluster state. The new drive
     # must not be encrypted with it.
-    assert_start_fails(server, "does not open the drives", untouched=server.drives[:1])
+    assert_start_fails(server, "does not decrypt the drives", untouched=server.drives[:1])
     server.variables = PUBLIC_METRICS
     with server:
         s3 = server.client()
         assert_bucket_contents(s3, "old", stored, "as they were")
-        assert_equal(server.log.read_text().count("a drive is not sealed"), 3, "warnings")
+        assert_equal(server.log.read_text().count("drive uses the unencrypted format"), 3, "warnings")
         for drive in server.drives[1:]:
             stored |= fill(s3, "old", 5)
             wait_healed(server)

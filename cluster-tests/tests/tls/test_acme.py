@@ -18,7 +18,7 @@ from harness.key_protocols import FakeService
 from harness.tls import EXPIRY, TlsServer, expiry, verified_certificate
 
 EAB_KEY = "a-key_of" * 8
-FAILED = "no certificate from the ACME server"
+FAILED = "failed to obtain a certificate from the ACME server"
 
 
 def is_listening(port):

@@ -37,7 +37,8 @@ def test_certificate_reload_applies_to_new_connections_and_keeps_old_ones():
         (certificates / "public.crt").write_text("no certificate")
         server.process.send_signal(signal.SIGHUP)
         wait_until(
-            "the rejection is logged", lambda: "a certificate was refused; the old one stays" in server.log.read_text()
+            "the rejection is logged",
+            lambda: "failed to reload a certificate; keeping the previous one" in server.log.read_text(),
         )
         assert_equal(server.served_fingerprint(), second, "the certificate")
         third = install_certificate(certificates, "third")
