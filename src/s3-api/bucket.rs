@@ -1,5 +1,7 @@
 //! Bucket operations. Buckets and their configuration are part of the cluster state.
 
+pub(crate) mod policy;
+
 use auth::{Action, Resource};
 use cluster_state::{Command, Versioning};
 use http::StatusCode;
@@ -12,7 +14,8 @@ use s3_types::{
 use types::{BucketId, BucketName, Epoch, Timestamp};
 
 use crate::error::{map_propose_error, map_store_error};
-use crate::handler::{S3Handler, S3Request};
+use crate::handler::S3Handler;
+use crate::request::S3Request;
 use crate::response::S3Response;
 use crate::sse;
 
@@ -223,7 +226,7 @@ fn tags_command(op: &BucketTarget, tags: &TagSet) -> Command {
 
 /// Changes a setting of the bucket that the request was authorized for, and of no later bucket
 /// with the same name.
-pub(crate) async fn configure(
+async fn configure(
     handler: &S3Handler,
     op: &BucketTarget,
     req: &S3Request,
@@ -305,4 +308,16 @@ pub(crate) fn get_unset_config(
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     Ok(S3Response::xml(StatusCode::OK, op.kind.response()?))
+}
+
+/// Handles `PutBucketAcl`. Accepts only the existing private ACL, and changes nothing.
+pub(crate) async fn put_acl(
+    handler: &S3Handler,
+    op: BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    req.bucket(&op.bucket)?;
+    let (_, document) = req.read_document(handler).await?;
+    s3_types::parse_acl(&document, &handler.owner)?;
+    Ok(S3Response::empty(StatusCode::OK))
 }

@@ -12,18 +12,14 @@ use s3_types::{
 use store::{ObjectMetadata, PutParams, PutPartParams, WriteError};
 use types::{ByteRange, RecordHeader, VersionId};
 
-use crate::body::{from_stored_kind, to_stored_checksum};
 use crate::error::map_store_error;
-use crate::handler::{S3Handler, S3Request};
-use crate::multipart::{
-    PART_MAX, checksum_spec, find_upload, part_checksum, to_part_number, upload_sse,
-};
-use crate::object::{
-    ObjectBytes, ReadStarter, from_stored_checksum, new_metadata, preconditions, store_versioning,
-    with_version,
-};
-use crate::policy::authorize_copied_tags;
-use crate::response::S3Response;
+use crate::handler::{S3Handler, find_upload};
+use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum};
+use crate::multipart::{PART_MAX, checksum_spec, part_checksum, to_part_number, upload_sse};
+use crate::object::{ReadStarter, new_metadata, preconditions, store_versioning, with_version};
+use crate::request::S3Request;
+use crate::request::authorization::authorize_copied_tags;
+use crate::response::{ObjectBytes, S3Response};
 use crate::sse::{self, EncryptingBody, SseMode};
 
 /// Maximum size of a source that is copied in one request (S3 API Reference, `CopyObject`).

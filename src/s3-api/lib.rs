@@ -29,35 +29,25 @@
 //! }
 //! ```
 
-mod attributes;
-mod body;
 mod bucket;
-mod complete;
-mod condition_keys;
+mod clock;
 mod copy;
-mod decrypt;
 mod error;
-mod form;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod handler;
-mod keep_alive;
 mod list;
+mod metadata;
 mod multipart;
 mod object;
-mod policy;
 mod quota;
-mod reauthorize;
+mod request;
 mod response;
-mod route;
-mod slow_client;
+mod router;
 mod sse;
-mod stale;
-mod tagging;
 mod upload_id;
-mod uploads;
 
 pub use handler::{S3Handler, S3HandlerConfig};
 pub use quota::{Quotas, ScannedUsage, UsageSource};
+pub use request::slow_client::SlowClientDetector;
 pub use response::ResponseBody;
-pub use slow_client::SlowClientDetector;

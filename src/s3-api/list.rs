@@ -11,7 +11,8 @@ use store::{ListItem, ListRequest, ListedVersion, VersionsRequest};
 use types::{BucketId, BucketName, RecordHeader, RecordKind, VersionId};
 
 use crate::error::map_store_error;
-use crate::handler::{S3Handler, S3Request};
+use crate::handler::S3Handler;
+use crate::request::S3Request;
 use crate::response::S3Response;
 use crate::sse;
 

@@ -1,29 +1,29 @@
 //! Multipart uploads.
 
+mod complete;
+
 use http::StatusCode;
 use http::header::ETAG;
 use s3_types::{
     AbortMultipartUpload, Checksum, ChecksumSpec, ChecksumType, CompleteMultipartUpload,
-    CompleteUploadResult, CompletedPart, CreateMultipartUpload, ErrorCode, ListParts, ListedPart,
-    S3Error, UploadDescription, UploadPart,
+    CompleteUploadResult, CompletedPart, CreateMultipartUpload, ErrorCode, ListMultipartUploads,
+    ListParts, ListedPart, Page, S3Error, UploadDescription, UploadPart,
 };
 use store::{
-    ChecksumForm, ChecksumRequirement, CompleteParams, Extent, NewUpload, ObjectMetadata, Part,
-    PutOutput, PutPartParams, Upload, WriteError,
+    ChecksumForm, ChecksumRequirement, CompleteParams, Extent, ListedUpload, NewUpload,
+    ObjectMetadata, Part, PutOutput, PutPartParams, Upload, UploadsRequest, WriteError,
 };
 use types::{BucketId, Etag, ObjectKey, SequenceNumber, Timestamp};
 
-use crate::body::{from_stored_kind, to_stored_checksum, to_stored_kind};
-use crate::complete::{expected_etag, validate_completion};
+use self::complete::{expected_etag, validate_completion};
 use crate::error::map_store_error;
-use crate::handler::{S3Handler, S3Request};
-use crate::object::{
-    from_stored_checksum, new_metadata, preconditions, store_versioning, with_version,
-};
-use crate::reauthorize::ReauthorizedBody;
+use crate::handler::{S3Handler, find_upload};
+use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum, to_stored_kind};
+use crate::object::{new_metadata, preconditions, store_versioning, with_version};
+use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::S3Response;
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode, SseTarget};
-use crate::upload_id::UploadId;
+use crate::upload_id::{UploadId, parse_position};
 
 /// The largest part (S3 User Guide, "Multipart upload limits").
 pub(crate) const PART_MAX: u64 = 5 << 30;
@@ -162,20 +162,6 @@ pub(crate) async fn upload_sse(
         ),
         _ => error,
     })
-}
-
-/// Verifies an upload ID and loads the upload.
-pub(crate) async fn find_upload(
-    handler: &S3Handler,
-    bucket: BucketId,
-    key: &ObjectKey,
-    id: &str,
-) -> Result<(SequenceNumber, Upload), S3Error> {
-    let id = handler.upload_ids.parse(bucket, key.as_str(), id)?;
-    let upload = handler.store.find_upload(bucket, key, id.seq).await;
-    let upload = upload.map_err(|error| map_store_error(&error))?;
-    id.check(&upload.metadata)?;
-    Ok((id.seq, upload))
 }
 
 pub(crate) async fn upload_part(
@@ -478,4 +464,73 @@ pub(crate) async fn abort(
         .await;
     aborted.map_err(|error| map_store_error(&error))?;
     Ok(S3Response::empty(StatusCode::NO_CONTENT))
+}
+
+pub(crate) async fn list_uploads(
+    handler: &S3Handler,
+    op: &ListMultipartUploads,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let request = uploads_request(req.bucket(&op.bucket)?.id(), op)?;
+    let page = handler.store.list_uploads(&request).await;
+    let page = page.map_err(|error| map_store_error(&error))?;
+    let (mut prefixes, mut uploads) = (Vec::new(), Vec::new());
+    for entry in &page.entries {
+        match entry {
+            ListedUpload::Upload(key, seq, upload) => {
+                let (seq, is_tagged) = (*seq, upload.metadata.has_tagged_id);
+                let id =
+                    handler
+                        .upload_ids
+                        .format(request.bucket, key, UploadId { seq, is_tagged });
+                uploads.push((key, id, upload));
+            }
+            ListedUpload::Prefix(prefix) => prefixes.push(prefix.clone()),
+        }
+    }
+    let listed = uploads
+        .iter()
+        .map(|(key, id, upload)| s3_types::ListedUpload {
+            key,
+            upload_id: id,
+            initiated: upload.header.modified,
+            storage_class: upload.header.class,
+            checksum: checksum_spec(upload),
+        });
+    let listed: Vec<_> = listed.collect();
+    let last = page.entries.last().filter(|_| page.truncated);
+    let next = last.map(|last| match last {
+        ListedUpload::Upload(key, ..) => {
+            let id = uploads.last().map(|(_, id, _)| id.as_str());
+            (key.as_str(), id)
+        }
+        ListedUpload::Prefix(prefix) => (prefix.as_str(), None),
+    });
+    let page = Page {
+        entries: &listed,
+        prefixes: &prefixes,
+        next,
+    };
+    Ok(S3Response::xml(
+        StatusCode::OK,
+        s3_types::upload_list(op, &page, &handler.owner),
+    ))
+}
+
+fn uploads_request(bucket: BucketId, op: &ListMultipartUploads) -> Result<UploadsRequest, S3Error> {
+    let marker = op.upload_id_marker.as_deref().map(parse_upload_marker);
+    let after = (!op.key_marker.is_empty()).then(|| op.key_marker.clone());
+    let upload = marker.transpose()?;
+    Ok(UploadsRequest {
+        bucket,
+        prefix: op.scope.prefix.clone(),
+        after: after.map(|key| (key, upload)),
+        delimiter: op.scope.delimiter.clone(),
+        max_entries: usize::try_from(op.scope.keys_max).unwrap_or(1000).min(1000),
+    })
+}
+
+fn parse_upload_marker(text: &str) -> Result<SequenceNumber, S3Error> {
+    let invalid = || S3Error::new(ErrorCode::InvalidArgument, "Invalid uploadId marker");
+    parse_position(text).ok_or_else(invalid)
 }

@@ -1,9 +1,11 @@
 //! Objects: put, get, head, delete.
 
+pub(crate) mod attributes;
+pub(crate) mod form;
+pub(crate) mod tagging;
+
 use auth::Action;
-use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::stream::BoxStream;
 use http::StatusCode;
 use http::header::{
     ACCEPT_RANGES, ALLOW, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
@@ -11,9 +13,9 @@ use http::header::{
 };
 use iam::RequestObjects;
 use s3_types::{
-    BucketTarget, Checksum, ChecksumType, DeleteObject, DeleteOutcome, Deleted, ErrorCode,
-    EtagMatch, NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject, ResponseOverrides,
-    S3Error, WriteConditions,
+    BucketTarget, ChecksumType, DeleteObject, DeleteOutcome, Deleted, ErrorCode, EtagMatch,
+    NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject, ResponseOverrides, S3Error,
+    WriteConditions,
 };
 use store::{
     DeleteParams, EtagPattern, Extent, ObjectMetadata, Preconditions, PutParams, StoredVersion,
@@ -21,11 +23,12 @@ use store::{
 };
 use types::{BucketName, ByteRange, Etag, ObjectKey, SequenceNumber, Timestamp, VersionId};
 
-use crate::body::{RequestBody, from_stored_kind};
 use crate::error::map_store_error;
-use crate::handler::{S3Handler, S3Request};
-use crate::reauthorize::ReauthorizedBody;
-use crate::response::S3Response;
+use crate::handler::S3Handler;
+use crate::metadata::from_stored_checksum;
+use crate::request::body::RequestBody;
+use crate::request::{ReauthorizedBody, S3Request};
+use crate::response::{ObjectBytes, S3Response};
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
 
 /// Maximum size of a single PUT (S3 User Guide, "Uploading objects").
@@ -177,20 +180,6 @@ pub(crate) async fn write(
         }
     }
     Ok((response, etag))
-}
-
-/// Converts a stored checksum to its S3 representation; `None` if its length is wrong, as while it
-/// is encrypted.
-pub(crate) fn from_stored_checksum(stored: &store::Checksum) -> Option<ObjectChecksum> {
-    let checksum = Checksum::from_bytes(from_stored_kind(stored.kind), &stored.sum)?;
-    Some(match stored.composite {
-        None => ObjectChecksum::full_object(checksum),
-        Some(parts) => ObjectChecksum {
-            checksum,
-            kind: ChecksumType::Composite,
-            parts: u32::from(parts),
-        },
-    })
 }
 
 /// The version, range and status that a GET or HEAD will return.
@@ -496,9 +485,6 @@ pub(crate) async fn get(
 
 /// Maximum lookups of a key whose data keeps being replaced between lookup and read.
 const READ_ATTEMPTS_MAX: usize = 4;
-
-/// A stream of object data.
-pub(crate) type ObjectBytes = BoxStream<'static, Result<Bytes, store::Error>>;
 
 /// Reads the first bytes before a response starts, so that corruption produces an error response
 /// rather than a truncated body.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
 use types::{BucketId, Timestamp};
 
-use crate::handler::now;
+use crate::clock::now;
 
 /// Writes are summed per interval of this length, to bound memory during a usage scan, which can
 /// take hours.

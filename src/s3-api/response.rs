@@ -11,6 +11,9 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use tracing::Span;
 
+/// A stream of object data.
+pub(crate) type ObjectBytes = BoxStream<'static, Result<Bytes, store::Error>>;
+
 /// An error while streaming a body. It aborts the connection, so that the client cannot mistake a
 /// partial body for a complete one.
 pub(crate) type BodyError = Box<dyn std::error::Error + Send + Sync>;

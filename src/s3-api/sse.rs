@@ -4,6 +4,7 @@
 //! with the client's key (SSE-C) or a bucket key (SSE-S3 and SSE-KMS).
 
 mod body;
+mod decrypt;
 mod plaintext;
 
 use auth::Action;
@@ -17,16 +18,14 @@ use store::{Checksum, Extent, ObjectMetadata, StoredVersion};
 use types::{BucketId, ByteRange, Etag, ObjectKey};
 use zeroize::Zeroizing;
 
-use crate::decrypt::decrypt_range;
-use crate::handler::{S3Handler, S3Request};
-use crate::object::ObjectBytes;
-use crate::response::S3Response;
+use self::decrypt::decrypt_range;
+use crate::handler::S3Handler;
+use crate::metadata::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
+use crate::request::S3Request;
+use crate::response::{ObjectBytes, S3Response};
 
 pub(crate) use body::EncryptingBody;
 
-pub(crate) const SSE_HEADER: HeaderName = HeaderName::from_static("x-amz-server-side-encryption");
-pub(crate) const KEY_ID_HEADER: HeaderName =
-    HeaderName::from_static("x-amz-server-side-encryption-aws-kms-key-id");
 const CONTEXT_HEADER: HeaderName = HeaderName::from_static("x-amz-server-side-encryption-context");
 const SSE_C_ALGORITHM_HEADER: HeaderName =
     HeaderName::from_static("x-amz-server-side-encryption-customer-algorithm");
@@ -314,12 +313,6 @@ pub(crate) async fn for_existing(
 /// Returns whether an object or upload uses SSE-C.
 pub(crate) fn is_sse_c(metadata: &ObjectMetadata) -> bool {
     envelope_kind(metadata) == Some(EnvelopeKind::SseC)
-}
-
-/// Returns the kind of an object's envelope; `None` if it has none or it is invalid.
-pub(crate) fn envelope_kind(metadata: &ObjectMetadata) -> Option<EnvelopeKind> {
-    let envelope = Envelope::from_bytes(metadata.envelope.as_deref()?).ok()?;
-    Some(envelope.kind().clone())
 }
 
 /// Returns the ETag that clients see, decrypting it if it is stored encrypted.

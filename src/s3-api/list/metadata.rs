@@ -12,9 +12,10 @@ use store::StoredVersion;
 use types::{BucketName, ObjectKey, StorageClass};
 
 use super::Entry;
-use crate::handler::{S3Handler, S3Request};
-use crate::policy::{LISTING_KEYS, authorize_version, look_up};
-use crate::sse::envelope_kind;
+use crate::handler::S3Handler;
+use crate::metadata::envelope_kind;
+use crate::request::S3Request;
+use crate::request::authorization::{LISTING_KEYS, authorize_version, look_up};
 
 /// How many objects of one page are read concurrently.
 const CONCURRENT_READS: usize = 16;

@@ -10,8 +10,9 @@ use types::{BucketId, Etag, Timestamp, VersionId};
 
 use super::plaintext::PlaintextBuffer;
 use super::{ObjectRef, SseMode, random, split_salts};
+use crate::clock::now;
 use crate::error::map_store_error;
-use crate::handler::{S3Handler, now};
+use crate::handler::S3Handler;
 
 /// A body that is encrypted if the object has a data key, and passed through otherwise.
 pub(crate) struct EncryptingBody<'a, B> {

@@ -1,20 +1,17 @@
-//! S3-specific authorisation rules, and the bucket policy operations.
+//! S3-specific authorisation rules.
 
-use auth::{Action, ConditionValues, Identity, Permit, Policy, PolicySet, Resource};
-use cluster_state::{Command, State};
+use auth::{Action, ConditionValues, Identity, Permit, PolicySet, Resource};
+use cluster_state::State;
 use crypto::EnvelopeKind;
-use http::StatusCode;
 use iam::RequestContext;
-use s3_types::{BucketTarget, CopyObject, Directive, ErrorCode, Op, S3Error, TagSet, key_arn};
+use s3_types::{CopyObject, Directive, ErrorCode, Op, S3Error, TagSet, key_arn};
 use store::StoredVersion;
 use types::{BucketId, BucketName, ObjectKey, VersionId};
 
-use crate::bucket::configure;
 use crate::error::map_store_error;
-use crate::handler::{S3Handler, S3Request};
-use crate::multipart::find_upload;
-use crate::response::S3Response;
-use crate::sse::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
+use crate::handler::{S3Handler, find_upload};
+use crate::metadata::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
+use crate::request::S3Request;
 
 /// The condition keys that only listings have.
 pub(crate) const LISTING_KEYS: [&str; 3] = ["s3:prefix", "s3:max-keys", "s3:delimiter"];
@@ -336,58 +333,4 @@ pub(crate) fn new_tags(op: &Op) -> Option<&TagSet> {
         Op::CopyObject(op) if op.tagging == Directive::Replace => Some(&op.new.tags),
         _ => None,
     }
-}
-
-pub(crate) fn get(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
-    let policy = req.bucket(&op.bucket)?.policy;
-    Ok(S3Response::json(
-        policy.ok_or(ErrorCode::NoSuchBucketPolicy)?,
-    ))
-}
-
-pub(crate) fn status(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
-    let policy = req.bucket(&op.bucket)?.policy;
-    let policy = policy.ok_or(ErrorCode::NoSuchBucketPolicy)?;
-    let public =
-        Policy::parse_for_bucket(&policy, &op.bucket).is_ok_and(|policy| policy.is_public());
-    Ok(S3Response::xml(
-        StatusCode::OK,
-        s3_types::policy_status(public),
-    ))
-}
-
-pub(crate) async fn put(
-    handler: &S3Handler,
-    op: BucketTarget,
-    req: S3Request,
-) -> Result<S3Response, S3Error> {
-    req.bucket(&op.bucket)?;
-    let (req, text) = req.read_document(handler).await?;
-    if text.len() > Policy::LEN_MAX {
-        return Err(ErrorCode::PolicyTooLarge.into());
-    }
-    let text = String::from_utf8_lossy(&text).into_owned();
-    let malformed =
-        |error: auth::MalformedPolicy| S3Error::new(ErrorCode::MalformedPolicy, error.to_string());
-    Policy::validate_for_bucket(&text, &op.bucket).map_err(malformed)?;
-    set(handler, &op, &req, Some(text)).await
-}
-
-pub(crate) async fn delete(
-    handler: &S3Handler,
-    op: &BucketTarget,
-    req: &S3Request,
-) -> Result<S3Response, S3Error> {
-    set(handler, op, req, None).await
-}
-
-async fn set(
-    handler: &S3Handler,
-    op: &BucketTarget,
-    req: &S3Request,
-    policy: Option<String>,
-) -> Result<S3Response, S3Error> {
-    let name = op.bucket.as_str().to_owned();
-    configure(handler, op, req, Command::SetBucketPolicy { name, policy }).await?;
-    Ok(S3Response::empty(StatusCode::NO_CONTENT))
 }

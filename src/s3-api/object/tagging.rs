@@ -1,19 +1,14 @@
 //! Object tagging operations.
 
 use http::StatusCode;
-use hyper::body::Incoming;
-use s3_types::{BodyHeaders, ErrorCode, ObjectTarget, S3Error, TagSet, TagTarget};
-use store::ObjectMetadata;
+use s3_types::{ErrorCode, ObjectTarget, S3Error, TagSet, TagTarget};
 use types::VersionId;
 
-use crate::body::{BodyState, PayloadAuth, RequestBody};
 use crate::error::map_store_error;
-use crate::handler::{S3Handler, S3Request};
+use crate::handler::S3Handler;
 use crate::object::{delete_marker_error, find, with_version};
+use crate::request::S3Request;
 use crate::response::S3Response;
-
-/// Maximum body size, enough for ten maximum-length tags with every character escaped.
-const TAGS_LEN_MAX: u64 = 64 << 10;
 
 pub(crate) async fn get(
     handler: &S3Handler,
@@ -25,27 +20,6 @@ pub(crate) async fn get(
     let tags = TagSet::new(found.metadata.tags, TagTarget::Object)?;
     let response = S3Response::xml(StatusCode::OK, s3_types::tagging(&tags));
     Ok(with_version(response, versioned, found.header.version))
-}
-
-/// Reads the body of `PutObjectTagging`. Policies can test the tags, so this runs before
-/// authorisation and needs a tight size limit.
-pub(crate) async fn read_tags(
-    incoming: Incoming,
-    headers: &BodyHeaders,
-    payload_auth: Result<PayloadAuth, S3Error>,
-    body_state: BodyState,
-) -> Result<TagSet, S3Error> {
-    let body = RequestBody::new(
-        incoming,
-        headers,
-        payload_auth?,
-        body_state,
-        ObjectMetadata::default(),
-    )?;
-    if body.size() > TAGS_LEN_MAX {
-        return Err(ErrorCode::EntityTooLarge.into());
-    }
-    s3_types::parse_tagging(&body.read_document().await?, TagTarget::Object)
 }
 
 pub(crate) async fn put(

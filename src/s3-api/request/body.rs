@@ -12,14 +12,19 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use iam::{Admission, map_auth_error};
 use s3_types::{
-    BodyChecksum, BodyHeaders, Checksum, ChecksumAlgorithm, ChecksumType, Checksummer, ChunkEvent,
-    ChunkedDecoder, ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, Trailers,
+    BodyChecksum, BodyHeaders, Checksum, ChecksumAlgorithm, Checksummer, ChunkEvent,
+    ChunkedDecoder, ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, TagSet, TagTarget,
+    Trailers,
 };
 use sha2::{Digest, Sha256};
 use store::{INLINE_MAX, ObjectMetadata};
 use tokio::time::{Instant, timeout_at};
 
-use crate::slow_client::SlowClientDetector;
+use crate::metadata::to_stored_checksum;
+use crate::request::slow_client::SlowClientDetector;
+
+/// Maximum body size, enough for ten maximum-length tags with every character escaped.
+const TAGS_LEN_MAX: u64 = 64 << 10;
 
 /// Maximum size of an XML or JSON body. Enough for `DeleteObjects` with 1,000 keys of 1 KiB.
 const DOCUMENT_MAX: usize = 4 << 20;
@@ -496,38 +501,23 @@ impl store::Body for RequestBody {
     }
 }
 
-/// Converts a checksum to the store's representation.
-pub(crate) fn to_stored_checksum(checksum: &ObjectChecksum) -> store::Checksum {
-    store::Checksum {
-        kind: to_stored_kind(checksum.checksum.algorithm()),
-        composite: match checksum.kind {
-            ChecksumType::FullObject => None,
-            ChecksumType::Composite => u16::try_from(checksum.parts).ok(),
-        },
-        sum: checksum.checksum.as_bytes().to_vec(),
+/// Reads the body of `PutObjectTagging`. Policies can test the tags, so this runs before
+/// authorisation and needs a tight size limit.
+pub(crate) async fn read_tags(
+    incoming: Incoming,
+    headers: &BodyHeaders,
+    payload_auth: Result<PayloadAuth, S3Error>,
+    body_state: BodyState,
+) -> Result<TagSet, S3Error> {
+    let body = RequestBody::new(
+        incoming,
+        headers,
+        payload_auth?,
+        body_state,
+        ObjectMetadata::default(),
+    )?;
+    if body.size() > TAGS_LEN_MAX {
+        return Err(ErrorCode::EntityTooLarge.into());
     }
-}
-
-/// Converts a checksum algorithm to the store's representation.
-pub(crate) fn to_stored_kind(algorithm: ChecksumAlgorithm) -> store::ChecksumKind {
-    use store::ChecksumKind;
-    match algorithm {
-        ChecksumAlgorithm::Crc32 => ChecksumKind::Crc32,
-        ChecksumAlgorithm::Crc32c => ChecksumKind::Crc32c,
-        ChecksumAlgorithm::Sha1 => ChecksumKind::Sha1,
-        ChecksumAlgorithm::Sha256 => ChecksumKind::Sha256,
-        ChecksumAlgorithm::Crc64Nvme => ChecksumKind::Crc64Nvme,
-    }
-}
-
-/// Converts the store's checksum kind to an S3 algorithm.
-pub(crate) fn from_stored_kind(kind: store::ChecksumKind) -> ChecksumAlgorithm {
-    use store::ChecksumKind;
-    match kind {
-        ChecksumKind::Crc32 => ChecksumAlgorithm::Crc32,
-        ChecksumKind::Crc32c => ChecksumAlgorithm::Crc32c,
-        ChecksumKind::Sha1 => ChecksumAlgorithm::Sha1,
-        ChecksumKind::Sha256 => ChecksumAlgorithm::Sha256,
-        ChecksumKind::Crc64Nvme => ChecksumAlgorithm::Crc64Nvme,
-    }
+    s3_types::parse_tagging(&body.read_document().await?, TagTarget::Object)
 }

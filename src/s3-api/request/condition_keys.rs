@@ -10,8 +10,8 @@ use s3_types::{
     storage_class_name,
 };
 
-use crate::policy::{new_tags, set_request_tags};
-use crate::sse::{KEY_ID_HEADER, SSE_HEADER};
+use crate::metadata::{KEY_ID_HEADER, SSE_HEADER};
+use crate::request::authorization::{new_tags, set_request_tags};
 
 /// Adds the condition keys of an operation. `tags` is the document of PutObjectTagging.
 pub(crate) fn describe(

@@ -1,14 +1,14 @@
-//! `GetObjectAttributes` and the ACL operations.
+//! `GetObjectAttributes` and the object ACL operations.
 
 use http::StatusCode;
 use http::header::LAST_MODIFIED;
-use s3_types::{
-    BucketTarget, GetObjectAttributes, ListedPart, ObjectAttributes, ObjectTarget, S3Error,
-};
+use s3_types::{GetObjectAttributes, ListedPart, ObjectAttributes, ObjectTarget, S3Error};
 use types::Etag;
 
-use crate::handler::{S3Handler, S3Request};
-use crate::object::{find, from_stored_checksum, load_sse, with_version};
+use crate::handler::S3Handler;
+use crate::metadata::from_stored_checksum;
+use crate::object::{find, load_sse, with_version};
+use crate::request::S3Request;
 use crate::response::S3Response;
 use crate::sse::decrypt_part_digests;
 
@@ -84,16 +84,4 @@ pub(crate) async fn put_acl(
     let (found, versioned) = find(handler, &req, target, "PUT").await?;
     let response = S3Response::empty(StatusCode::OK);
     Ok(with_version(response, versioned, found.header.version))
-}
-
-/// Handles `PutBucketAcl`. Accepts only the existing private ACL, and changes nothing.
-pub(crate) async fn put_bucket_acl(
-    handler: &S3Handler,
-    op: BucketTarget,
-    req: S3Request,
-) -> Result<S3Response, S3Error> {
-    req.bucket(&op.bucket)?;
-    let (_, document) = req.read_document(handler).await?;
-    s3_types::parse_acl(&document, &handler.owner)?;
-    Ok(S3Response::empty(StatusCode::OK))
 }

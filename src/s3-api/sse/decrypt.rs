@@ -12,7 +12,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use store::{Error, Extent, StoredVersion, Verification};
 use types::ByteRange;
 
-use crate::object::ObjectBytes;
+use crate::response::ObjectBytes;
 
 /// The state of a streaming read.
 struct DecryptingReader {

@@ -17,16 +17,16 @@ use store::{Body, ObjectMetadata};
 use tokio::sync::SemaphorePermit;
 use types::{BucketName, Etag};
 
-use crate::body::{BodyState, PayloadAuth, RequestBody};
-use crate::handler::{S3Handler, now, request_url};
+use crate::clock::now;
+use crate::handler::S3Handler;
 use crate::object;
+use crate::request::body::{BodyState, PayloadAuth, RequestBody};
+use crate::request::request_url;
 use crate::response::S3Response;
 
 /// Forms up to this size are buffered entirely, so that fields such as a submit button may follow
 /// the file.
 const BUFFERED_FORM_MAX: u32 = 16 << 20;
-/// Maximum total size of all buffered forms, in bytes.
-pub(crate) const BUFFER_BUDGET: usize = 128 << 20;
 
 pub(crate) async fn post(
     handler: &S3Handler,

@@ -1,0 +1,304 @@
+//! Authorised requests. Only [`S3Handler::authorize_request`] creates an [`S3Request`].
+//!
+//! A request is authorised again once its body has arrived, because the client decides how long
+//! that takes. Meanwhile its credential may be revoked, its policies changed, or its bucket
+//! replaced. Handlers therefore read documents with [`S3Request::read_document`] and object data
+//! through [`ReauthorizedBody`].
+
+mod actions;
+pub(crate) mod authorization;
+pub(crate) mod body;
+mod condition_keys;
+pub(crate) mod slow_client;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use auth::{Action, ConditionValues, Identity, Resource};
+use bytes::Bytes;
+use cluster_state::{Bucket, State};
+use http::Method;
+use http::header::HOST;
+use http::request::Parts;
+use hyper::body::Incoming;
+use iam::{AuthenticatedRequest, ClientConnection, RequestContext, RequestInfo, RequestInfoSlot};
+use s3_types::{
+    BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Op, S3Error, TagSet,
+};
+use store::{Body, ObjectMetadata, StoredVersion};
+use types::{BucketName, Timestamp, VersionId};
+
+use self::actions::required_action;
+use self::authorization::{Grant, VersionTarget};
+use self::body::{BodyState, PayloadAuth, RequestBody, read_tags};
+use crate::clock::now;
+use crate::handler::S3Handler;
+
+/// How long an authorization is reused while the cluster state is unchanged, in milliseconds.
+const AUTHORIZATION_TTL_MS: u64 = 1000;
+
+/// The result of authorizing a request against the current cluster state.
+struct Authorization {
+    ctx: RequestContext,
+    state: Arc<State>,
+    grant: Option<Grant>,
+}
+
+/// An authorised request, as passed to an operation's handler.
+pub(crate) struct S3Request {
+    /// The request's authorisation. `None` for `DeleteObjects`, whose entries are authorised
+    /// individually.
+    pub(crate) grant: Option<Grant>,
+    /// The operation of a PUT or POST, kept to authorize it again after its body.
+    pub(crate) write_op: Option<Box<Op>>,
+    /// The caller and condition values.
+    pub(crate) ctx: Arc<RequestContext>,
+    /// The time at which the request was authenticated.
+    pub(crate) now: Timestamp,
+    /// The cluster state that the request was authorised against.
+    pub(crate) state: Arc<State>,
+    body: BodyHeaders,
+    /// The request's SSE-C keys.
+    pub(crate) keys: CustomerKeys,
+    /// The requested SSE-S3 or SSE-KMS encryption.
+    pub(crate) encryption: Option<Encryption>,
+    incoming: Option<(Incoming, Result<PayloadAuth, S3Error>)>,
+    body_state: BodyState,
+    /// The body of `PutObjectTagging`, which is read before authorisation.
+    pub(crate) tags: Option<TagSet>,
+    /// Receives details for the audit log and traces, if they are enabled.
+    pub(crate) info_slot: Option<RequestInfoSlot>,
+}
+
+impl S3Request {
+    /// Splits the body from the request. See the module documentation for how to read it.
+    pub(crate) fn take_body(
+        mut self,
+        metadata: ObjectMetadata,
+    ) -> Result<(Self, RequestBody), S3Error> {
+        let (incoming, payload_auth) = self.incoming.take().ok_or(ErrorCode::InternalError)?;
+        let body = RequestBody::new(
+            incoming,
+            &self.body,
+            payload_auth?,
+            self.body_state.clone(),
+            metadata,
+        )?;
+        Ok((self, body))
+    }
+
+    /// Returns a flag that is set once the entire body has been received.
+    pub(crate) fn body_complete(&self) -> &AtomicBool {
+        self.body_state.complete_flag()
+    }
+
+    /// Returns the checksum declared for the body.
+    pub(crate) fn checksum(&self) -> Option<BodyChecksum> {
+        self.body.checksum
+    }
+
+    /// Authorises an action on another object, such as a copy source or a bulk delete entry.
+    pub(crate) async fn authorize(
+        &self,
+        handler: &S3Handler,
+        action: Action,
+        version: VersionTarget<'_>,
+    ) -> Result<Grant, S3Error> {
+        authorization::authorize_version(handler, &self.ctx, &self.state, action, version).await
+    }
+
+    /// Authorises the request again for the version actually found, if policies depend on its tags.
+    pub(crate) fn recheck_tags(
+        &self,
+        version: Option<VersionId>,
+        found: &StoredVersion,
+    ) -> Result<(), S3Error> {
+        let grant = self.grant.as_ref().ok_or(ErrorCode::AccessDenied)?;
+        grant.recheck_tags(&self.ctx, version, found)
+    }
+
+    /// Checks that the caller may use a master key for SSE-KMS. MinIO policies never grant this, so
+    /// it is allowed unless explicitly denied.
+    pub(crate) fn authorize_master_key(&self, action: Action, master: &str) -> Result<(), S3Error> {
+        let key = Resource::Key(master.to_owned());
+        let policy_set = self.ctx.policy_set(&self.state, &key)?;
+        self.ctx
+            .check_not_denied_by(&policy_set, action, &key, &ConditionValues::default())
+    }
+
+    /// Returns whether `ListBuckets` includes this bucket for the caller.
+    pub(crate) fn can_see_bucket(&self, name: &BucketName) -> bool {
+        let action = self.grant.as_ref().map(Grant::action);
+        action == Some(Action::ListAllMyBuckets)
+            || authorization::authorize_bucket_visibility(&self.ctx, &self.state, name).is_ok()
+    }
+
+    /// Looks up a bucket in the request's cluster state, or fails with `NoSuchBucket`.
+    pub(crate) fn bucket(&self, name: &BucketName) -> Result<Bucket, S3Error> {
+        let bucket = self.state.buckets.get(name.as_str());
+        Ok(bucket.ok_or(ErrorCode::NoSuchBucket)?.clone())
+    }
+
+    /// Reads the request's XML or JSON body, then authorises the request again.
+    pub(crate) async fn read_document(self, handler: &S3Handler) -> Result<(Self, Bytes), S3Error> {
+        let (mut req, body) = self.take_body(ObjectMetadata::default())?;
+        let document = body.read_document().await?;
+        req.reauthorize(handler).await?;
+        Ok((req, document))
+    }
+
+    /// Authorizes the request again, and makes later checks use the current cluster state.
+    pub(crate) async fn reauthorize(&mut self, handler: &S3Handler) -> Result<(), S3Error> {
+        if self.is_authorization_current(handler) {
+            return Ok(());
+        }
+        let current = Box::pin(self.authorize_now(handler)).await?;
+        self.ctx = Arc::new(current.ctx);
+        self.state = current.state;
+        self.grant = current.grant;
+        Ok(())
+    }
+
+    fn is_authorization_current(&self, handler: &S3Handler) -> bool {
+        now().as_millis().abs_diff(self.now.as_millis()) < AUTHORIZATION_TTL_MS
+            && Arc::ptr_eq(&self.state, &handler.cluster_state.view())
+    }
+
+    /// Fails as a new request would, or with `NoSuchBucket` if the bucket was replaced.
+    async fn authorize_now(&self, handler: &S3Handler) -> Result<Authorization, S3Error> {
+        let op = self.write_op.as_deref().ok_or(ErrorCode::InternalError)?;
+        let action = required_action(op).ok_or(ErrorCode::InternalError)?;
+        let (ctx, state) = handler.iam.reauthenticate(&self.ctx, now()).await?;
+        let grant = authorization::authorize_op(handler, &ctx, &state, op, action).await?;
+        if let Some(name) = op.bucket().filter(|_| !matches!(op, Op::CreateBucket(_))) {
+            let id = |state: &State| state.buckets.get(name.as_str()).map(|bucket| bucket.id());
+            if id(&self.state) != id(&state) {
+                return Err(ErrorCode::NoSuchBucket.into());
+            }
+        }
+        Ok(Authorization { ctx, state, grant })
+    }
+}
+
+/// Object data that fails at its end, before the commit, if the request is no longer authorized.
+pub(crate) struct ReauthorizedBody<'a> {
+    pub(crate) handler: &'a S3Handler,
+    pub(crate) req: &'a S3Request,
+    pub(crate) body: RequestBody,
+}
+
+impl Body for ReauthorizedBody<'_> {
+    type Error = S3Error;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
+        let piece = self.body.next().await?;
+        if piece.is_none() && !self.req.is_authorization_current(self.handler) {
+            Box::pin(self.req.authorize_now(self.handler)).await?;
+        }
+        Ok(piece)
+    }
+
+    fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, S3Error> {
+        self.body.finish(md5)
+    }
+}
+
+impl S3Handler {
+    /// Authorises a parsed request and prepares it for dispatch.
+    pub(crate) async fn authorize_request(
+        &self,
+        (head, request): (&Parts, s3_types::Request),
+        mut authenticated: AuthenticatedRequest,
+        (client, now): (ClientConnection, Timestamp),
+        (mut incoming, body_state): (Option<Incoming>, &BodyState),
+        info: &mut RequestInfo,
+    ) -> Result<(Op, S3Request), S3Error> {
+        let Some(action) = required_action(&request.op) else {
+            return match authenticated.identity {
+                Identity::Anonymous => Err(ErrorCode::AccessDenied.into()),
+                _ => Err(S3Error::not_implemented(request.op.name())),
+            };
+        };
+        self.refresh_if_bucket_unknown(&request.op, &mut authenticated)
+            .await?;
+        let op = &request.op;
+        // Policies can test the new tags, so they are read first. Errors in them are reported only
+        // after authorisation.
+        let mut tags = None;
+        if let Some(incoming) = incoming.take_if(|_| matches!(op, Op::PutObjectTagging(_))) {
+            let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
+            let read = read_tags(incoming, &request.body, payload_auth, body_state.clone());
+            tags = Some(read.await);
+            // The request is authorized again below, which covers a wait for the slot.
+            body_state.admission.acquire_slot().await?;
+        }
+        let ctx = self.iam.request_context(&authenticated, || {
+            let tags = tags.as_ref().and_then(|tags| tags.as_ref().ok());
+            let mut keys = iam::base_conditions(&head.headers, client, now);
+            if let Some(verified) = &authenticated.verified {
+                verified.set_condition_keys(&mut keys, now);
+            }
+            condition_keys::describe(&mut keys, &request, tags, self.region());
+            keys
+        });
+        let ctx = Arc::new(ctx);
+        info.ctx = Some(Arc::clone(&ctx));
+        let state = authenticated.state;
+        let grant = authorization::authorize_op(self, &ctx, &state, op, action).await?;
+        request.check_requirements(&self.owner)?;
+        if !client.secure && !request.keys.is_empty() {
+            return Err(S3Error::invalid_request(
+                "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
+            ));
+        }
+        let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
+        let is_write = matches!(head.method, Method::PUT | Method::POST);
+        let mut req = S3Request {
+            grant,
+            write_op: is_write.then(|| Box::new(op.clone())),
+            ctx,
+            now,
+            state,
+            body: request.body,
+            keys: request.keys,
+            encryption: request.encryption,
+            incoming: incoming.zip(Some(payload_auth)),
+            body_state: body_state.clone(),
+            tags: tags.transpose()?,
+            info_slot: RequestInfoSlot::publish(head, info),
+        };
+        if req.tags.is_some() {
+            req.reauthorize(self).await?;
+        }
+        tracing::trace!(grant = ?req.grant, "request authorized");
+        Ok((request.op, req))
+    }
+
+    /// Waits for a read barrier if the request's bucket is unknown: it may just have been created
+    /// through another node, with a policy that denies the request. Anonymous requests use the
+    /// local state.
+    async fn refresh_if_bucket_unknown(
+        &self,
+        op: &Op,
+        authenticated: &mut AuthenticatedRequest,
+    ) -> Result<(), S3Error> {
+        let known = |name: &BucketName| authenticated.state.buckets.contains_key(name.as_str());
+        let is_anonymous = authenticated.identity == Identity::Anonymous;
+        if is_anonymous || matches!(op, Op::CreateBucket(_)) || op.bucket().is_none_or(known) {
+            return Ok(());
+        }
+        if let Err(error) = self.cluster_state.barrier().await {
+            tracing::warn!(%error, "failed to refresh cluster state for an unknown bucket");
+            return Err(ErrorCode::ServiceUnavailable.into());
+        }
+        authenticated.state = self.cluster_state.view();
+        Ok(())
+    }
+}
+
+/// Returns the request's URL as the client sent it, without the query.
+pub(crate) fn request_url(head: &Parts, client: ClientConnection) -> String {
+    let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
+    let scheme = if client.secure { "https" } else { "http" };
+    format!("{scheme}://{}{}", host.unwrap_or_default(), head.uri.path())
+}

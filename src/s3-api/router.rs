@@ -1,0 +1,239 @@
+//! The entry point of the S3 API: authenticates, parses, authorises and dispatches each request.
+
+mod keep_alive;
+mod stale;
+
+use std::sync::Arc;
+
+use auth::{Identity, RequestView};
+use futures_util::future::BoxFuture;
+use http::header::{CONNECTION, EXPECT, HeaderName, SERVER, X_CONTENT_TYPE_OPTIONS};
+use http::request::Parts;
+use http::{Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use iam::{
+    ClientConnection, REQUEST_ID, RequestInfo, admission_of, new_request_id, request_span,
+    run_to_completion,
+};
+use s3_types::{ErrorCode, Op, S3Error};
+use tracing::Instrument;
+
+use self::keep_alive::with_keep_alive;
+use self::stale::{StaleBucketCheck, is_stale};
+use crate::clock::now;
+use crate::handler::S3Handler;
+use crate::object::{self, attributes, form, tagging};
+use crate::request::body::BodyState;
+use crate::request::{S3Request, authorization, request_url};
+use crate::response::{ResponseBody, S3Response};
+use crate::{bucket, copy, list, multipart};
+
+const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
+
+impl S3Handler {
+    /// Serves one request.
+    ///
+    /// Dropping the future cancels a write that has no sequence number yet. A commit that has
+    /// started runs to completion.
+    pub fn call<'d>(
+        self: &'d Arc<Self>,
+        request: Request<Incoming>,
+        client: ClientConnection,
+    ) -> BoxFuture<'d, Response<ResponseBody>> {
+        // Boxed so that this future, which contains every operation, is compiled here and not again
+        // in the calling crate.
+        Box::pin(self.serve(request, client))
+    }
+
+    async fn serve(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        client: ClientConnection,
+    ) -> Response<ResponseBody> {
+        let (head, incoming) = request.into_parts();
+        let id = new_request_id();
+        let (request_id, span) = (id.to_string(), request_span(id));
+        let body_state = match admission_of(&head) {
+            Ok(admission) => BodyState::new(&incoming, self.body_idle_timeout, admission),
+            Err(error) => return self.error_response(&error, &head, &request_id).finish(),
+        };
+        // An empty body with `Preconditions` gets no `100 Continue`. awscli and boto3 then misread
+        // the next response on the connection, so it must be closed.
+        let skipped_continue = body_state.is_complete() && head.headers.contains_key(EXPECT);
+        let mut info = RequestInfo {
+            operation: Some("Unknown"),
+            ..RequestInfo::default()
+        };
+        let result = self.handle(&head, client, (incoming, &body_state), &mut info);
+        let result = result.instrument(span).await;
+        info.record_error(result.as_ref().err(), &head);
+        // Unread body bytes would be parsed as the next request.
+        let close = skipped_continue || (result.is_err() && !body_state.is_complete());
+        let mut builder =
+            result.unwrap_or_else(|error| self.error_response(&error, &head, &request_id));
+        if close {
+            builder = builder.with_header(CONNECTION, "close");
+        }
+        builder = builder
+            .with_header(REQUEST_ID, &request_id)
+            .with_header(HOST_ID, &self.owner.id)
+            .with_header(X_CONTENT_TYPE_OPTIONS, "nosniff")
+            .with_header(SERVER, "Sarsen");
+        let mut response = builder.finish();
+        tracing::debug!(
+            request_id,
+            operation = info.operation,
+            status = response.status().as_u16(),
+            "request completed"
+        );
+        response.extensions_mut().insert(info);
+        response
+    }
+
+    async fn handle(
+        self: &Arc<Self>,
+        head: &Parts,
+        client: ClientConnection,
+        (incoming, body_state): (Incoming, &BodyState),
+        info: &mut RequestInfo,
+    ) -> Result<S3Response, S3Error> {
+        let mut now = now();
+        let path = head.uri.path();
+        let query = head.uri.query().unwrap_or_default();
+        let view = RequestView {
+            method: &head.method,
+            path,
+            query,
+            headers: &head.headers,
+        };
+        let authenticate = |now| {
+            self.iam
+                .authenticate(&view, &self.domains, self.endpoint(), now)
+        };
+        let mut is_stale = is_stale(&self.cluster_state);
+        let mut authenticated = authenticate(now).await?;
+        body_state
+            .admission
+            .record_identity(&authenticated.identity);
+        let request = s3_types::parse(&head.method, path, query, &head.headers, &self.domains)?;
+        info.operation = Some(request.op.name());
+        if let Op::PostObject(op) = &request.op {
+            request.check_requirements(&self.owner)?;
+            let form_request = (head, &op.bucket, &request.body);
+            return Box::pin(form::post(
+                self,
+                form_request,
+                client,
+                (incoming, body_state),
+                info,
+            ))
+            .await;
+        }
+        // Tags are read before authorisation. Any caller could hold a slot by withholding them, so
+        // an anonymous request acquires its slot in `authorize_request`, after they have arrived.
+        let is_deferred = authenticated.identity == Identity::Anonymous
+            && matches!(request.op, Op::PutObjectTagging(_));
+        if !is_deferred && body_state.admission.acquire_slot().await? {
+            (now, is_stale) = (self::now(), stale::is_stale(&self.cluster_state));
+            authenticated = authenticate(now).await?;
+        }
+        let body = (Some(incoming), body_state);
+        let (op, req) = self
+            .authorize_request((head, request), authenticated, (client, now), body, info)
+            .await?;
+        let (ctx, state) = (Arc::clone(&req.ctx), Arc::clone(&req.state));
+        let bucket = op.bucket().cloned();
+        let stale_check = StaleBucketCheck::for_op(&op, &state, is_stale);
+        let mut result = self.dispatch(op, req, || request_url(head, client)).await;
+        if let Some(stale_check) = stale_check {
+            result = Box::pin(stale_check.verify(self, result)).await;
+        }
+        result.map_err(|error| authorization::mask_not_found(&ctx, &state, bucket, error))
+    }
+
+    async fn dispatch(
+        self: &Arc<Self>,
+        op: Op,
+        req: S3Request,
+        url: impl FnOnce() -> String,
+    ) -> Result<S3Response, S3Error> {
+        match op {
+            Op::ListBuckets(op) => bucket::list(self, &op, &req).await,
+            Op::CreateBucket(op) => bucket::create(self, op, req).await,
+            Op::HeadBucket(op) => bucket::head(self, &op, &req),
+            Op::DeleteBucket(op) => {
+                let handler = Arc::clone(self);
+                run_to_completion(async move { bucket::delete(&handler, &op, &req).await }).await
+            }
+            Op::GetBucketLocation(op) => bucket::get_location(self, &op, &req),
+            Op::GetBucketVersioning(op) => bucket::get_versioning(&op, &req),
+            Op::PutBucketVersioning(op) => bucket::put_versioning(self, op, req).await,
+            Op::GetBucketTagging(op) => bucket::get_tagging(&op, &req),
+            Op::PutBucketTagging(op) => bucket::put_tagging(self, op, req).await,
+            Op::DeleteBucketTagging(op) => bucket::delete_tagging(self, &op, &req).await,
+            Op::GetBucketPolicy(op) => bucket::policy::get(&op, &req),
+            Op::GetBucketPolicyStatus(op) => bucket::policy::status(&op, &req),
+            Op::PutBucketPolicy(op) => bucket::policy::put(self, op, req).await,
+            Op::DeleteBucketPolicy(op) => bucket::policy::delete(self, &op, &req).await,
+            Op::GetBucketEncryption(op) => bucket::get_encryption(self, &op, &req),
+            Op::PutBucketEncryption(op) => bucket::put_encryption(self, op, req).await,
+            Op::DeleteBucketEncryption(op) => bucket::delete_encryption(self, &op, &req).await,
+            Op::GetBucketAcl(op) => bucket::get_acl(self, &op, &req),
+            Op::PutBucketAcl(op) => bucket::put_acl(self, op, req).await,
+            Op::DeleteBucketWebsite(op) => bucket::delete_website(&op, &req),
+            Op::GetAbsentConfiguration(op) => bucket::get_unset_config(&op, &req),
+            Op::ListObjects(op) => list::objects(self, &op, &req).await,
+            Op::ListObjectsV2(op) => list::objects_v2(self, &op, &req).await,
+            Op::ListObjectVersions(op) => list::versions(self, &op, &req).await,
+            Op::DeleteObjects(op) => object::delete_many(self, &op, req).await,
+            // Handled before dispatch, because a form's credential is in its body.
+            Op::PostObject(_) => Err(ErrorCode::InternalError.into()),
+            Op::GetObject(op) => object::get(self, &op, &req).await,
+            Op::HeadObject(op) => object::head(self, &op, &req).await,
+            Op::PutObject(op) => object::put(self, op, req).await,
+            Op::DeleteObject(op) => object::delete(self, &op, &req).await,
+            Op::CopyObject(op) => {
+                let handler = Arc::clone(self);
+                with_keep_alive(async move { copy::object(&handler, &op, &req).await }).await
+            }
+            Op::GetObjectAttributes(op) => attributes::get(self, &op, &req).await,
+            Op::GetObjectTagging(op) => tagging::get(self, &op, &req).await,
+            Op::PutObjectTagging(op) => tagging::put(self, &op, &req).await,
+            Op::DeleteObjectTagging(op) => tagging::delete(self, &op, &req).await,
+            Op::GetObjectAcl(op) => attributes::get_acl(self, &op, &req).await,
+            Op::PutObjectAcl(op) => attributes::put_acl(self, op, req).await,
+            Op::CreateMultipartUpload(op) => multipart::create(self, op, &req).await,
+            Op::UploadPart(op) => multipart::upload_part(self, &op, req).await,
+            Op::ListParts(op) => multipart::list_parts(self, &op, &req).await,
+            Op::CompleteMultipartUpload(op) => multipart::complete(self, &op, req, &url()).await,
+            Op::ListMultipartUploads(op) => multipart::list_uploads(self, &op, &req).await,
+            Op::UploadPartCopy(op) => {
+                let handler = Arc::clone(self);
+                with_keep_alive(async move { copy::part(&handler, &op, &req).await }).await
+            }
+            Op::AbortMultipartUpload(op) => {
+                let handler = Arc::clone(self);
+                run_to_completion(async move { multipart::abort(&handler, &op, &req).await }).await
+            }
+            Op::NotImplemented(op) => Err(S3Error::not_implemented(op.name)),
+        }
+    }
+
+    /// Renders an error.
+    fn error_response(&self, error: &S3Error, head: &Parts, request_id: &str) -> S3Response {
+        let status = error.code.status();
+        let mut response = if status == StatusCode::NOT_MODIFIED {
+            S3Response::empty(status)
+        } else if head.method == Method::HEAD {
+            // MinIO's SDKs use this header to distinguish a missing bucket from a missing key.
+            S3Response::empty(status).with_header_str("x-minio-error-code", error.code.as_str())
+        } else {
+            let document = error.to_xml(head.uri.path(), request_id, &self.owner.id);
+            S3Response::xml(status, document)
+        };
+        for (name, value) in &error.headers {
+            response = response.with_header(name.clone(), value);
+        }
+        response
+    }
+}
