@@ -1,5 +1,7 @@
 //! Export and import of bucket configuration in MinIO's archive format, with one folder per bucket.
 
+pub(crate) mod quota;
+
 use std::collections::BTreeMap;
 
 use auth::{Action, Identity, Policy, Resource};
@@ -13,8 +15,8 @@ use serde_json::{Value, json};
 use types::{BucketId, BucketName};
 
 use crate::archive::{Files, pack, unpack};
-use crate::context::{AdminContext, AdminResponse, json_response, map_propose_error, zip_response};
-use crate::quota;
+use crate::context::AdminContext;
+use crate::response::{AdminResponse, json_response, map_propose_error, zip_response};
 use crate::unsupported;
 
 // File names in a bucket's folder.

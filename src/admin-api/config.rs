@@ -2,6 +2,8 @@
 //!
 //! An environment variable overrides the stored setting on the node where it is set.
 
+pub(crate) mod idp;
+
 use std::collections::BTreeSet;
 
 use cluster_state::{Command, Revision, SettingsChange};
@@ -9,7 +11,8 @@ use http::{HeaderValue, Method};
 use s3_types::{ErrorCode, Query, S3Error};
 use serde::Serialize;
 
-use crate::context::{AdminContext, AdminResponse, empty_response, format_time, json_response};
+use crate::context::AdminContext;
+use crate::response::{AdminResponse, empty_response, format_time, json_response};
 use crate::settings::{
     COMMENT, ENDPOINT_KEYS, SUBSYSTEMS, Section, SettingKey, Settings, Subsystem, config_error,
     format_line,

@@ -1,4 +1,6 @@
-//! The context passed to admin route handlers, and helpers that build responses.
+//! The context passed to admin route handlers. It holds the proof of authorisation.
+
+pub(crate) mod delegation;
 
 use std::sync::{Arc, Weak};
 
@@ -7,16 +9,10 @@ use auth::{
     encrypt_payload,
 };
 use bytes::Bytes;
-use cluster_state::{
-    ClusterState, Command, CommandError, IdentityChange, IndexKey, Limit, ProposeError,
-    ServiceAccount, State,
-};
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response, StatusCode};
-use http_body_util::{Either, Full};
+use cluster_state::{ClusterState, Command, IdentityChange, IndexKey, ServiceAccount, State};
 use iam::RequestContext;
 use kms::Keyring;
-use s3_types::{ErrorCode, S3Error, iso8601};
+use s3_types::{ErrorCode, S3Error};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
@@ -24,16 +20,11 @@ use tokio::task::spawn_blocking;
 use types::Timestamp;
 use zeroize::Zeroizing;
 
-use crate::delegation;
 use crate::deployment::Deployment;
-use crate::ldap::LdapProvider;
-use crate::op::normalize_name;
-use crate::streaming::{StreamLimiter, StreamingBody};
-
-/// An admin API response body: buffered or streamed.
-pub type ResponseBody = Either<Full<Bytes>, StreamingBody>;
-
-pub(crate) type AdminResponse = Response<ResponseBody>;
+use crate::providers::ldap::{LdapProvider, normalize_name};
+use crate::request::from_json;
+use crate::response::streaming::StreamLimiter;
+use crate::response::{AdminResponse, map_propose_error, raw_json_response, to_json};
 
 /// The per-user, self-service and global concurrency permits of a request.
 pub(crate) type ConcurrencyPermits = [Option<OwnedSemaphorePermit>; 3];
@@ -237,102 +228,4 @@ pub(crate) fn account_name<'a>(identity: &'a Identity, state: &State) -> &'a str
     });
     let key = identity.access_key().map(AccessKey::as_str);
     user.or(key).unwrap_or_default()
-}
-
-/// Builds an empty `200 OK` response.
-pub(crate) fn empty_response() -> AdminResponse {
-    Response::new(Either::Left(Full::default()))
-}
-
-/// Builds a `204 No Content` response.
-pub(crate) fn no_content_response() -> AdminResponse {
-    let mut response = empty_response();
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    response
-}
-
-/// Builds an unencrypted JSON response.
-pub(crate) fn json_response<T: Serialize>(document: &T) -> Result<AdminResponse, S3Error> {
-    to_json(document).map(raw_json_response)
-}
-
-pub(crate) fn raw_json_response(document: impl Into<Bytes>) -> AdminResponse {
-    response_with_type("application/json", document.into())
-}
-
-/// Builds a response that contains a zip archive.
-pub(crate) fn zip_response(archive: Vec<u8>) -> AdminResponse {
-    response_with_type("application/zip", archive.into())
-}
-
-pub(crate) fn response_with_type(content_type: &'static str, document: Bytes) -> AdminResponse {
-    let mut response = Response::new(Either::Left(Full::new(document)));
-    let content_type = HeaderValue::from_static(content_type);
-    response.headers_mut().insert(CONTENT_TYPE, content_type);
-    response
-}
-
-/// Formats milliseconds since the Unix epoch as ISO 8601.
-pub(crate) fn format_time(millis: u64) -> String {
-    iso8601(Timestamp::from_millis(millis))
-}
-
-pub(crate) fn from_json<T: DeserializeOwned>(document: &[u8]) -> Result<T, S3Error> {
-    // The parser's message is dropped because it may quote a secret.
-    serde_json::from_slice(document).map_err(|_| ErrorCode::XMinioAdminConfigBadJSON.into())
-}
-
-fn to_json<T: Serialize>(document: &T) -> Result<Vec<u8>, S3Error> {
-    serde_json::to_vec(document).map_err(|_| ErrorCode::InternalError.into())
-}
-
-/// Converts a failed cluster state change into an API error.
-pub(crate) fn map_propose_error(error: &ProposeError) -> S3Error {
-    let cause = match error {
-        ProposeError::Rejected(cause) => cause,
-        ProposeError::Unavailable(reason) => {
-            tracing::warn!(reason, "failed to update the cluster state");
-            return ErrorCode::ServiceUnavailable.into();
-        }
-    };
-    let code = match cause {
-        CommandError::NoSuchUser => ErrorCode::XMinioAdminNoSuchUser,
-        CommandError::NoSuchGroup => ErrorCode::XMinioAdminNoSuchGroup,
-        CommandError::NoSuchPolicy => ErrorCode::XMinioAdminNoSuchPolicy,
-        CommandError::NoSuchKey => ErrorCode::XMinioAdminNoSuchAccessKey,
-        CommandError::NoSuchJob => ErrorCode::XMinioAdminNoSuchJob,
-        CommandError::TooManyJobs => ErrorCode::SlowDown,
-        CommandError::Conflict => ErrorCode::OperationAborted,
-        CommandError::NoSuchRevision => ErrorCode::XMinioAdminInvalidArgument,
-        CommandError::NameTaken | CommandError::NameUsedByRoot => {
-            ErrorCode::XMinioInvalidIAMCredentials
-        }
-        CommandError::PolicyInUse => ErrorCode::XMinioIAMPolicyInUse,
-        CommandError::GroupNotEmpty => ErrorCode::XMinioAdminGroupNotEmpty,
-        CommandError::NoChange => ErrorCode::XMinioAdminPolicyChangeAlreadyApplied,
-        CommandError::BucketExists => ErrorCode::BucketAlreadyOwnedByYou,
-        CommandError::NoSuchBucket => ErrorCode::NoSuchBucket,
-        CommandError::BucketDeleting => ErrorCode::OperationAborted,
-        CommandError::BucketsFull => ErrorCode::TooManyBuckets,
-        CommandError::NoOtherPool => {
-            let message = "The pool does not exist, or no other pool can take its objects.";
-            return S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message);
-        }
-        CommandError::Full => {
-            let message = "The change, the settings or the built-in keyring would be too large.";
-            return S3Error::new(ErrorCode::XMinioAdminConfigTooLarge, message);
-        }
-        CommandError::Limit(exceeded) => {
-            let code = match exceeded.limit {
-                Limit::UserBuckets | Limit::UserBucketSize => ErrorCode::TooManyBuckets,
-                _ => ErrorCode::XMinioAdminConfigTooLarge,
-            };
-            return S3Error::new(code, exceeded.to_string());
-        }
-        _ => {
-            tracing::error!(%cause, "cluster state change was rejected unexpectedly");
-            ErrorCode::InternalError
-        }
-    };
-    code.into()
 }

@@ -2,6 +2,12 @@
 //!
 //! Unknown values are omitted from responses.
 
+pub(crate) mod availability;
+pub(crate) mod damage;
+pub(crate) mod diagnostics;
+pub(crate) mod heal;
+pub(crate) mod host_metrics;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
@@ -11,9 +17,9 @@ use cluster_state::CaVersion;
 use serde::{Deserialize, Serialize};
 use types::{BucketId, BucketUsage, Geometry, Timestamp};
 
-use crate::damage::DamageControl;
-use crate::diagnostics::Diagnostics;
-use crate::heal::{HealJobError, HealReport, HealRequest};
+use self::damage::DamageControl;
+use self::diagnostics::Diagnostics;
+use self::heal::{HealJobError, HealReport, HealRequest};
 use crate::settings::Settings;
 
 /// The boxed future returned by [`Deployment`] methods.

@@ -1,58 +1,104 @@
-//! The interface through which the admin API collects diagnostics from the nodes.
+//! Diagnostic operations: traces, logs, metrics, profiles and speed tests.
 
-use std::collections::BTreeMap;
+mod health_info;
+mod inspect;
+mod metrics;
+mod profile;
+pub(crate) mod speed_test;
+mod trace;
 
-use auth::Session;
-use bytes::Bytes;
-use tokio::sync::mpsc;
-use types::{BucketId, ObjectKey};
+use auth::Action;
+use http::Method;
+use s3_types::{Query, S3Error};
+use serde_json::json;
 
-use crate::availability::Availability;
-use crate::deployment::AdminFuture;
-use crate::host_metrics::HostMetricsByNode;
-use crate::profile::{Profile, ProfileRequest};
-use crate::speed_test::SpeedTestRequest;
-use crate::streaming::StreamRequest;
+use self::health_info::NodeNames;
+use self::inspect::Target;
+use self::metrics::MetricsRequest;
+use crate::context::AdminContext;
+use crate::deployment::diagnostics::{ProfileRequest, SpeedTestRequest, StreamRequest};
+use crate::response::{AdminResponse, empty_response, json_response};
 
-/// The records of a key as text, or the error that prevented reading them, by drive name.
-pub type RecordsByDrive = BTreeMap<String, Result<Vec<String>, String>>;
+/// A diagnostic operation with its parsed query parameters.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum DiagnosticOp {
+    /// Streams trace events or logs until the client disconnects.
+    Subscribe(StreamRequest),
+    /// Streams periodic samples of node metrics.
+    Metrics(MetricsRequest),
+    /// Returns a health report.
+    HealthInfo(NodeNames),
+    /// Runs an object, drive or network speed test.
+    SpeedTest(SpeedTestRequest),
+    /// Profiles the CPU and memory use of the nodes.
+    Profile(ProfileRequest),
+    /// Discards the request body, to measure the client's upload speed.
+    DevNull,
+    /// Returns the server-side overhead of that upload.
+    DevNullExtraTime,
+    /// Returns each drive's records of an object. If `None`, the body names the object.
+    Inspect(Option<Target>),
+}
 
-/// Cluster-wide diagnostics.
-pub trait Diagnostics: Send + Sync + 'static {
-    /// Streams events from all nodes as JSON lines, until the receiver is dropped or this node
-    /// stops.
-    fn subscribe(&self, request: StreamRequest) -> mpsc::Receiver<Bytes>;
+impl DiagnosticOp {
+    /// Routes a request. Returns `None` for other routes.
+    pub(crate) fn parse(
+        method: &Method,
+        path: &str,
+        query: &Query,
+    ) -> Result<Option<Self>, S3Error> {
+        let parse_test = |kind| SpeedTestRequest::parse(kind, query).map(Self::SpeedTest);
+        Ok(Some(match (method.as_str(), path) {
+            ("GET", "trace") => Self::Subscribe(StreamRequest::parse_trace(query)?),
+            ("GET", "log") => Self::Subscribe(StreamRequest::parse_logs(query)?),
+            ("GET", "metrics") => Self::Metrics(MetricsRequest::parse(query)?),
+            ("GET", "healthinfo") | ("GET", "obdinfo") => {
+                Self::HealthInfo(match query.value("anonymize") {
+                    Some("strict") => NodeNames::Anonymized,
+                    _ => NodeNames::Real,
+                })
+            }
+            ("POST", "speedtest") | ("POST", "speedtest/object") => parse_test("object")?,
+            ("POST", "speedtest/drive") => parse_test("drive")?,
+            ("POST", "speedtest/net") => parse_test("net")?,
+            ("POST", "profile") => {
+                Self::Profile(ProfileRequest::Timed(profile::requested_duration(query)?))
+            }
+            ("POST", "profiling/start") => Self::Profile(ProfileRequest::Start),
+            ("GET", "profiling/download") => Self::Profile(ProfileRequest::Stop),
+            ("POST", "speedtest/client/devnull") => Self::DevNull,
+            ("POST", "speedtest/client/devnull/extratime") => Self::DevNullExtraTime,
+            ("GET", "inspect-data") => Self::Inspect(Some(Target::parse(query)?)),
+            ("POST", "inspect-data") => Self::Inspect(None),
+            _ => return Ok(None),
+        }))
+    }
 
-    /// Runs a speed test and streams the results as JSON lines.
-    fn speed_test(&self, request: SpeedTestRequest) -> mpsc::Receiver<Bytes>;
+    /// Returns the actions of which the caller needs at least one.
+    pub(crate) fn required_actions(&self) -> &'static [Action] {
+        match self {
+            Self::Subscribe(StreamRequest::Trace { .. }) => &[Action::ServerTrace],
+            Self::Subscribe(StreamRequest::Logs { .. }) => &[Action::ConsoleLog],
+            Self::Metrics(_) => &[Action::ServerInfo],
+            Self::HealthInfo(_) | Self::SpeedTest(_) => &[Action::OBDInfo],
+            Self::Profile(_) => &[Action::Profiling],
+            Self::DevNull | Self::DevNullExtraTime => &[Action::BandwidthMonitor],
+            Self::Inspect(_) => &[Action::InspectData],
+        }
+    }
 
-    /// Returns the remaining fault tolerance and current warnings.
-    fn availability(&self) -> Availability;
-
-    /// Collects the host metrics of all nodes.
-    fn host_metrics(&self) -> AdminFuture<HostMetricsByNode>;
-
-    /// Collects a CPU and memory profile, or an error, by node address.
-    fn profile(
-        &self,
-        request: ProfileRequest,
-    ) -> AdminFuture<BTreeMap<String, Result<Profile, String>>>;
-
-    /// Returns the sessions known to live nodes, by access key. Some may have been revoked.
-    ///
-    /// `only` selects one access key, user or federated user.
-    fn sessions(&self, only: Option<String>) -> AdminFuture<BTreeMap<String, Session>>;
-
-    /// Returns each drive's records of a key.
-    fn inspect(
-        &self,
-        bucket: BucketId,
-        key: ObjectKey,
-    ) -> AdminFuture<Result<RecordsByDrive, String>>;
-
-    /// Returns whether the last delivery to each of this node's webhooks succeeded, by name.
-    fn webhooks(&self) -> BTreeMap<String, bool>;
-
-    /// Completes when this node starts to shut down.
-    fn wait_for_shutdown(&self) -> AdminFuture<()>;
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        match self {
+            Self::Subscribe(kind) => trace::subscribe(kind, ctx),
+            Self::Metrics(options) => metrics::stream(options, ctx),
+            Self::HealthInfo(names) => health_info::report(names, ctx).await,
+            Self::SpeedTest(kind) => speed_test::run(kind, ctx),
+            Self::Profile(ProfileRequest::Start) => profile::start(ctx).await,
+            Self::Profile(request) => profile::profile(request, ctx),
+            Self::DevNull => Ok(empty_response()),
+            // MinIO reports the time spent waiting for a lock. Sarsen takes none.
+            Self::DevNullExtraTime => json_response(&json!({ "dur": 0 })),
+            Self::Inspect(target) => inspect::inspect(target, ctx).await,
+        }
+    }
 }

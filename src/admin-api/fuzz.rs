@@ -5,14 +5,17 @@ use http::Method;
 use s3_types::Query;
 use serde::de::DeserializeOwned;
 
-pub use crate::batch::fuzz::batch_job;
-pub use crate::oidc::fuzz::oidc_token;
-use crate::op::Op;
+use crate::archive;
+use crate::buckets::quota;
+use crate::cluster::heal;
+use crate::iam::{groups, import, policies, root, service_accounts, users};
+use crate::request::from_json;
+use crate::router::op::Op;
 use crate::settings::Settings;
-use crate::sts_request::StsRequest;
-use crate::{
-    archive, context, groups, heal, import, policies, quota, root, service_accounts, users,
-};
+use crate::sts::request::StsRequest;
+
+pub use crate::kms::batch::fuzz::batch_job;
+pub use crate::providers::oidc::fuzz::oidc_token;
 
 /// Parses `METHOD path?query`, where the path follows the API version.
 pub fn admin_request(input: &[u8]) -> Option<()> {
@@ -23,7 +26,7 @@ pub fn admin_request(input: &[u8]) -> Option<()> {
 }
 
 fn parse_json<T: DeserializeOwned>(document: &[u8]) -> Option<()> {
-    context::from_json::<T>(document).ok().map(drop)
+    from_json::<T>(document).ok().map(drop)
 }
 
 /// Parses a decrypted JSON payload. The first byte selects its type.
@@ -35,11 +38,11 @@ pub fn admin_json(input: &[u8]) -> Option<()> {
     };
     match kind {
         b'u' => {
-            let user: users::NewUser = context::from_json(document).ok()?;
+            let user: users::NewUser = from_json(document).ok()?;
             users::check_credential(&credential(user.secret_key)).ok()
         }
         b'k' => {
-            let attributes: service_accounts::Attributes = context::from_json(document).ok()?;
+            let attributes: service_accounts::Attributes = from_json(document).ok()?;
             let mut key = service_accounts::new_account(credential(String::new()), None);
             attributes.apply_to(&mut key, 0).ok()
         }

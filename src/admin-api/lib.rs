@@ -17,77 +17,51 @@
 //! assert!(!AdminHandler::handles_path("/bucket/key"));
 //! ```
 
-mod account;
 mod archive;
-mod availability;
-mod batch;
 mod buckets;
-mod certificate;
-mod cluster_op;
+mod clock;
+mod cluster;
 mod config;
 mod context;
-mod damage;
-mod delegation;
 mod deployment;
-mod diagnostic_op;
 mod diagnostics;
-mod export;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
-mod groups;
-mod handler;
-mod heal;
-mod health_info;
-mod host_metrics;
 mod http_client;
-mod idp;
-mod import;
-mod info;
-mod inspect;
+mod iam;
 mod keyed_semaphore;
-mod ldap;
-mod master_keys;
-mod metrics;
-mod node_ca;
-mod oidc;
-mod op;
-mod plugin;
-mod policies;
-mod pools;
-mod profile;
-mod quota;
-mod root;
-mod self_service;
-mod service;
-mod service_accounts;
-mod sessions;
+mod kms;
+mod providers;
+mod request;
+mod response;
+mod router;
 mod settings;
-mod speed_test;
-mod streaming;
 mod sts;
-mod sts_request;
 mod unsupported;
-mod users;
 
-pub use availability::{Availability, FaultTolerance, Tolerance};
-pub use batch::notify_finished_jobs;
-pub use certificate::ClientCertificate;
-pub use context::ResponseBody;
-pub use damage::{DamageControl, DamagedVersion};
+pub use deployment::availability::{Availability, FaultTolerance, Tolerance};
+pub use deployment::damage::{DamageControl, DamagedVersion};
+pub use deployment::diagnostics::{
+    Diagnostics, DriveTestParams, ObjectTestParams, Profile, ProfileRequest, RecordsByDrive,
+    SpeedTestRequest, StreamRequest, TraceKind,
+};
+pub use deployment::heal::{
+    HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey,
+};
+pub use deployment::host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
 pub use deployment::{
     AdminFuture, Deployment, Drive, DriveState, LockedKey, Node, NodeState, Pool, ReportedStatus,
     ServiceAction, UsageSnapshot,
 };
-pub use diagnostics::{Diagnostics, RecordsByDrive};
-pub use handler::AdminHandler;
-pub use heal::{HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey};
-pub use host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
 pub use http_client::{connect_to, port_of};
-pub use ldap::{DistinguishedName, LdapConfig, LdapProvider, LdapSearch, LdapTransport};
-pub use oidc::{OidcConfig, OidcProvider};
-pub use plugin::{IdentityPlugin, PluginConfig};
-pub use profile::{Profile, ProfileRequest};
+pub use kms::batch::notify_finished_jobs;
+pub use providers::IdentityProviders;
+pub use providers::certificate::ClientCertificate;
+pub use providers::ldap::{DistinguishedName, LdapConfig, LdapProvider, LdapSearch, LdapTransport};
+pub use providers::oidc::{OidcConfig, OidcProvider};
+pub use providers::plugin::{IdentityPlugin, PluginConfig};
+pub use response::ResponseBody;
+pub use response::streaming::StreamingBody;
+pub use router::AdminHandler;
 pub use settings::{SUBSYSTEMS, SettingKey, Settings, Subsystem};
-pub use speed_test::{DriveTestParams, ObjectTestParams, SpeedTestRequest};
-pub use streaming::{StreamRequest, StreamingBody, TraceKind};
-pub use sts::{IdentityProviders, SESSION_DURATION_RANGE, StsHandler};
+pub use sts::{SESSION_DURATION_RANGE, StsHandler};

@@ -3,7 +3,9 @@
 //! Sessions are not stored in the cluster state. The token contains the session (`auth::Session`),
 //! so every node accepts it immediately.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(crate) mod request;
+
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,21 +21,19 @@ use http::{HeaderValue, Method, Request, Response};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use iam::{
-    ClientConnection, ExternalLogin, Iam, LDAP_PROVIDER, REQUEST_ID, RequestInfo, admission_of,
-    new_request_id, request_span,
+    ClientConnection, ExternalLogin, Iam, REQUEST_ID, RequestInfo, admission_of, new_request_id,
+    request_span,
 };
 use s3_types::{Domains, ErrorCode, GrantType, NewSession, Query, S3Error, assume_role_result};
 use sha2::{Digest, Sha256};
 use tracing::Instrument;
 use types::Timestamp;
 
-use crate::certificate;
-use crate::context::{AdminResponse, map_propose_error};
-use crate::handler::{now, read_body};
-use crate::ldap::LdapProvider;
-use crate::oidc::{self, OidcProvider};
-use crate::plugin::{self, IdentityPlugin};
-use crate::sts_request::{AuthMethod, StsRequest};
+use self::request::{AuthMethod, StsRequest};
+use crate::clock::now;
+use crate::providers::{IdentityProviders, certificate, oidc};
+use crate::request::read_body;
+use crate::response::{AdminResponse, map_propose_error};
 
 const FORM_CONTENT_TYPE: &[u8] = b"application/x-www-form-urlencoded";
 /// Maximum size of a request form including its policy, in bytes.
@@ -42,35 +42,6 @@ const FORM_MAX: usize = 16 * 1024;
 pub const SESSION_DURATION_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(900)..=Duration::from_secs(31_536_000);
 const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
-
-/// The configured external identity providers.
-#[derive(Default)]
-pub struct IdentityProviders {
-    /// The OIDC providers.
-    pub oidc: Vec<OidcProvider>,
-    /// The LDAP provider.
-    pub ldap: Option<Arc<LdapProvider>>,
-    /// The identity plugin for custom tokens.
-    pub plugin: Option<IdentityPlugin>,
-    /// Whether authentication by client certificate is enabled.
-    pub certificates: bool,
-}
-
-impl IdentityProviders {
-    /// Returns the provider names, as they appear in the names of federated users.
-    fn names(&self) -> BTreeSet<String> {
-        let singles = [
-            (LDAP_PROVIDER, self.ldap.is_some()),
-            (plugin::PROVIDER_NAME, self.plugin.is_some()),
-            (certificate::PROVIDER_NAME, self.certificates),
-        ];
-        let singles = singles.into_iter().filter(|(_, is_enabled)| *is_enabled);
-        let singles = singles.map(|(name, _)| name.to_owned());
-        singles
-            .chain(self.oidc.iter().map(OidcProvider::provider_name))
-            .collect()
-    }
-}
 
 /// The authenticated caller of an STS request.
 struct Authenticated {

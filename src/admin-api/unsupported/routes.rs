@@ -1,10 +1,10 @@
 //! Checks that every MinIO admin route is either implemented or listed as unsupported.
 
 use http::Method;
+use s3_types::ErrorCode;
 
 use super::{UNSUPPORTED_ROUTES, unknown_route_error};
-use crate::op::Op;
-use s3_types::ErrorCode;
+use crate::router::op::Op;
 
 /// Method, path and query of each route, as recent clients send them.
 const ROUTES: &[(&str, &str, &str)] = &[

@@ -53,9 +53,9 @@ const THREAD_LOCAL_FILES: [&str; 4] = [
 const NOT_IMPLEMENTED_FILES: [&str; 5] = [
     "unsupported.rs",
     "unsupported/routes.rs",
-    "oidc.rs",
+    "providers/oidc.rs",
     "sts.rs",
-    "sts_request.rs",
+    "sts/request.rs",
 ];
 /// Features that must not be enabled in a release binary.
 const TEST_FEATURES: [&str; 5] = [
@@ -468,7 +468,7 @@ const VIOLATIONS: [Case; 20] = [
     (unsafe_code, UNSAFE_FILES[0], "fn f() { unsafe { g() } }\n"),
     (
         unlisted_stubs,
-        "src/admin-api/heal.rs",
+        "src/admin-api/cluster/heal.rs",
         "fn f() { g(ErrorCode::NotImplemented) }\n",
     ),
     (banned_markers, "docs/a.md", concat!("a\nTO", "DO: b\n")),

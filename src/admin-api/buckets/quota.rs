@@ -1,0 +1,109 @@
+//! Handlers for bucket quotas.
+
+use cluster_state::Command;
+use s3_types::{ErrorCode, S3Error};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::context::AdminContext;
+use crate::request::from_json;
+use crate::response::{AdminResponse, empty_response, json_response};
+
+/// A quota request. Older clients send the limit as `quota`, newer ones as `size`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Quota {
+    quota: u64,
+    size: u64,
+    /// Bytes per second.
+    rate: u64,
+    /// Requests per second.
+    requests: u64,
+    #[serde(rename = "quotatype")]
+    kind: String,
+}
+
+/// Parses a quota into bytes. `None` removes the quota.
+pub(crate) fn parse(document: &[u8]) -> Result<Option<u64>, S3Error> {
+    let request: Quota = from_json(document)?;
+    let reject = |reason| Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
+    if !matches!(request.kind.as_str(), "" | "hard") {
+        return reject("Only hard quotas are supported.");
+    }
+    if request.rate > 0 || request.requests > 0 {
+        return reject("Only size quotas are supported, not bandwidth or request limits.");
+    }
+    let bytes = if request.size > 0 {
+        request.size
+    } else {
+        request.quota
+    };
+    Ok(Some(bytes).filter(|bytes| *bytes > 0))
+}
+
+/// Formats a quota for both old and new clients.
+pub(crate) fn quota_json(quota: Option<u64>) -> Value {
+    let (bytes, kind) = (quota.unwrap_or(0), quota.map_or("", |_| "hard"));
+    json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0, "quotatype": kind })
+}
+
+pub(crate) fn info(bucket: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let bucket = ctx.state.buckets.get(bucket);
+    json_response(&quota_json(bucket.ok_or(ErrorCode::NoSuchBucket)?.quota))
+}
+
+pub(crate) async fn set(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let quota = parse(&ctx.body)?;
+    let id = ctx
+        .state
+        .buckets
+        .get(&name)
+        .ok_or(ErrorCode::NoSuchBucket)?
+        .id();
+    let command = Command::SetBucketQuota {
+        name: name.clone(),
+        quota,
+    };
+    ctx.propose(command.for_bucket(&name, id)).await?;
+    Ok(empty_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_old_and_new_quota_formats() {
+        for (text, bytes) in [
+            (r#"{"quota":5,"quotatype":"hard"}"#, Some(5)),
+            (
+                r#"{"quota":0,"size":7,"rate":0,"requests":0,"quotatype":"hard"}"#,
+                Some(7),
+            ),
+            (r#"{"quota":0,"quotatype":""}"#, None),
+            ("{}", None),
+        ] {
+            assert_eq!(parse(text.as_bytes()), Ok(bytes), "{text}");
+        }
+        for (text, code) in [
+            (
+                r#"{"quota":5,"quotatype":"fifo"}"#,
+                ErrorCode::XMinioAdminInvalidArgument,
+            ),
+            (
+                r#"{"quota":5,"rate":9}"#,
+                ErrorCode::XMinioAdminInvalidArgument,
+            ),
+            (r#"{"quota":-1}"#, ErrorCode::XMinioAdminConfigBadJSON),
+            ("", ErrorCode::XMinioAdminConfigBadJSON),
+        ] {
+            assert_eq!(
+                parse(text.as_bytes()).map_err(|error| error.code),
+                Err(code),
+                "{text}"
+            );
+        }
+        let encoded = quota_json(Some(9)).to_string();
+        assert_eq!(parse(encoded.as_bytes()), Ok(Some(9)));
+    }
+}

@@ -1,0 +1,8 @@
+//! Handlers that report on and operate the cluster: its nodes, pools, healing and node CA.
+
+pub(crate) mod damage;
+pub(crate) mod heal;
+pub(crate) mod info;
+pub(crate) mod node_ca;
+pub(crate) mod pools;
+pub(crate) mod service;

@@ -1,0 +1,109 @@
+//! Service control (restart, stop, freeze) and the listing of key locks.
+
+use std::collections::BTreeSet;
+
+use s3_types::{ErrorCode, S3Error};
+use serde_json::{Value, json};
+
+use crate::context::AdminContext;
+use crate::deployment::{LockedKey, ServiceAction};
+use crate::response::{AdminResponse, empty_response, format_time, json_response};
+
+/// The response format of a service request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ServiceReply {
+    /// No body, as old clients expect.
+    Empty,
+    /// The result of each node.
+    PerNode,
+    /// Lists the nodes without performing the action.
+    DryRun,
+}
+
+pub(crate) async fn control(
+    action: ServiceAction,
+    reply: ServiceReply,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let results: Vec<Value> = match reply {
+        ServiceReply::DryRun => {
+            let nodes = ctx.deployment.nodes().into_iter();
+            nodes.map(|node| json!({ "host": node.address })).collect()
+        }
+        ServiceReply::Empty | ServiceReply::PerNode => {
+            let by_node = ctx.deployment.service(action).await;
+            if let Some(Err(reason)) = by_node.values().min_by_key(|result| result.is_err()) {
+                // The action failed on every node.
+                return Err(S3Error::new(ErrorCode::OperationAborted, reason.clone()));
+            }
+            let by_node = by_node.into_iter();
+            by_node
+                .map(|(node, result)| match result {
+                    Ok(()) => json!({ "host": node }),
+                    Err(reason) => json!({ "host": node, "err": reason }),
+                })
+                .collect()
+        }
+    };
+    if reply == ServiceReply::Empty {
+        return Ok(empty_response());
+    }
+    let action = match action {
+        ServiceAction::Restart => "restart",
+        ServiceAction::Stop => "stop",
+        ServiceAction::Freeze => "freeze",
+        ServiceAction::Unfreeze => "unfreeze",
+    };
+    json_response(
+        &json!({ "action": action, "dryRun": reply == ServiceReply::DryRun, "results": results }),
+    )
+}
+
+/// Returns a locked key as `bucket/key`.
+fn object_path(locked: &LockedKey, ctx: &AdminContext) -> Option<String> {
+    let (name, _) = ctx.state.buckets.by_id(locked.bucket)?;
+    Some(format!("{name}/{}", locked.key))
+}
+
+/// Succeeds if none of `paths` is locked.
+///
+/// Locks cannot go stale, because each ends with its request or its node. They are therefore never
+/// broken.
+pub(crate) async fn force_unlock(
+    paths: &BTreeSet<String>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let locked = ctx.deployment.locked_keys().await;
+    let mut locked = locked.iter().filter_map(|locked| object_path(locked, ctx));
+    match locked.find(|path| paths.contains(path)) {
+        None => Ok(empty_response()),
+        Some(path) => {
+            let reason = format!(
+                "A write to {path} is in progress. The lock is released when it completes."
+            );
+            Err(S3Error::new(ErrorCode::OperationAborted, reason))
+        }
+    }
+}
+
+/// Lists the keys that have been locked the longest.
+pub(crate) async fn top_locks(
+    count_max: usize,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let mut locked = ctx.deployment.locked_keys().await;
+    locked.sort_by_key(|locked| std::cmp::Reverse(locked.held_for));
+    let lock = |locked: &LockedKey| {
+        let held_ms = u64::try_from(locked.held_for.as_millis()).ok()?;
+        Some(json!({
+            "time": format_time(ctx.now.as_millis().saturating_sub(held_ms)),
+            "elapsed": held_ms * 1_000_000,
+            "resource": object_path(locked, ctx)?,
+            "type": "WRITE",
+            "owner": locked.node,
+            "serverlist": [locked.node],
+        }))
+    };
+    let locks = locked.iter().filter_map(lock).take(count_max);
+    json_response(&locks.collect::<Vec<_>>())
+}

@@ -1,0 +1,200 @@
+//! `mc idp`: identity provider configuration. It edits the same settings as `mc admin config`.
+
+use http::Method;
+use s3_types::{ErrorCode, S3Error};
+use serde::Serialize;
+
+use crate::config::{sections, stored_settings, update_settings};
+use crate::context::AdminContext;
+use crate::providers::ROLE_ARN_PREFIX;
+use crate::response::AdminResponse;
+use crate::settings::{
+    DEFAULT_TARGET, ENDPOINT_KEYS, SUBSYSTEMS, Section, SettingKey, Settings, Subsystem,
+    config_error,
+};
+
+/// Prefix of the names of identity provider subsystems.
+const PREFIX: &str = "identity_";
+
+/// Key of the derived role ARN, which clients specify to get a provider's role policies.
+const ROLE_KEY: &str = "roleARN";
+
+/// An operation on identity provider configuration.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum IdpOp {
+    Add(Section),
+    Update(Section),
+    Remove(Section),
+    Info(Section),
+    List(&'static Subsystem),
+}
+
+#[derive(Serialize)]
+struct ListEntry {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    name: String,
+    enabled: bool,
+    #[serde(rename = "roleARN", skip_serializing_if = "Option::is_none")]
+    role: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Info {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    name: String,
+    info: Vec<Value>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Value {
+    key: &'static str,
+    value: String,
+    is_cfg: bool,
+    is_env: bool,
+}
+
+fn kind(subsystem: &Subsystem) -> &'static str {
+    subsystem.name.trim_start_matches(PREFIX)
+}
+
+impl IdpOp {
+    /// Parses the path after `idp-config/`. Returns `None` for an unknown route.
+    pub(crate) fn parse(method: &Method, path: &str) -> Result<Option<Self>, S3Error> {
+        let (idp_type, name) = path.split_once('/').unwrap_or((path, ""));
+        let mut kinds = SUBSYSTEMS.iter();
+        let subsystem = kinds.find(|def| def.name.strip_prefix(PREFIX) == Some(idp_type));
+        let subsystem = subsystem.ok_or(ErrorCode::XMinioAdminConfigInvalidIDPType)?;
+        if name.is_empty() {
+            return Ok((*method == Method::GET).then_some(Self::List(subsystem)));
+        }
+        let section = Section::parse(&format!("{}:{name}", subsystem.name))?;
+        Ok(match method.as_str() {
+            "GET" => Some(Self::Info(section)),
+            "PUT" => Some(Self::Add(section)),
+            "POST" => Some(Self::Update(section)),
+            "DELETE" => Some(Self::Remove(section)),
+            _ => None,
+        })
+    }
+
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let settings = stored_settings(ctx);
+        let is_set = |section: &Section| settings.section(section).is_some();
+        let is_known = |section: &Section| !effective_values(section, &settings, ctx).is_empty();
+        match self {
+            Self::List(subsystem) => {
+                let sections = sections(subsystem, &settings, ctx).into_iter();
+                let entries = sections.filter_map(|section| list_entry(section, &settings, ctx));
+                ctx.encrypted_json_response(&entries.collect::<Vec<_>>())
+                    .await
+            }
+            Self::Info(section) => {
+                let info = Info {
+                    kind: kind(section.subsystem),
+                    info: effective_values(&section, &settings, ctx),
+                    name: section.target,
+                };
+                if info.info.is_empty() {
+                    return Err(ErrorCode::XMinioAdminNoSuchConfigTarget.into());
+                }
+                ctx.encrypted_json_response(&info).await
+            }
+            Self::Remove(section) if !is_set(&section) && is_known(&section) => {
+                let reason = "The provider is configured by environment variables and cannot be removed. \
+                     Disable it instead.";
+                Err(S3Error::new(ErrorCode::XMinioConfigError, reason))
+            }
+            Self::Remove(section) if !is_set(&section) => {
+                Err(ErrorCode::XMinioAdminNoSuchConfigTarget.into())
+            }
+            Self::Add(section) if is_set(&section) => {
+                Err(ErrorCode::XMinioAdminConfigIDPCfgNameAlreadyExists.into())
+            }
+            Self::Update(section) if !is_known(&section) => {
+                Err(ErrorCode::XMinioAdminConfigIDPCfgNameDoesNotExist.into())
+            }
+            Self::Remove(section) => {
+                update_settings(ctx, |settings| settings.reset(&section.to_string())).await
+            }
+            Self::Update(section) => {
+                let line = config_line(&section, ctx).await?;
+                update_settings(ctx, |settings| settings.set(&line)).await
+            }
+            Self::Add(section) => {
+                let line = config_line(&section, ctx).await?;
+                update_settings(ctx, |settings| {
+                    settings.set(&line)?;
+                    let mut keys = section.subsystem.keys.iter();
+                    let endpoint = keys.find(|key| ENDPOINT_KEYS.contains(&key.name));
+                    let values = settings.section(&section);
+                    match endpoint {
+                        Some(endpoint)
+                            if values.is_none_or(|values| !values.contains_key(endpoint)) =>
+                        {
+                            Err(config_error(format!("{section} needs {}", endpoint.name)))
+                        }
+                        _ => Ok(()),
+                    }
+                })
+                .await
+            }
+        }
+    }
+}
+
+/// Converts the request body into a settings line for `section`.
+async fn config_line(section: &Section, ctx: &AdminContext) -> Result<String, S3Error> {
+    let pairs = ctx.decrypt_text_body().await?;
+    Ok(format!("{section} {}", pairs.trim()))
+}
+
+/// Returns `None` if the provider is not configured.
+fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Option<ListEntry> {
+    let info = effective_values(&section, settings, ctx);
+    let value = |name: &str| info.iter().find(|value| value.key == name);
+    let is_off = value("enable").is_some_and(|value| {
+        let value = value.value.to_ascii_lowercase();
+        matches!(
+            &*value,
+            "off" | "false" | "0" | "no" | "disable" | "disabled"
+        )
+    });
+    Some(ListEntry {
+        role: value(ROLE_KEY).map(|value| value.value.clone()),
+        kind: kind(section.subsystem),
+        enabled: ENDPOINT_KEYS.iter().any(|name| value(name).is_some()) && !is_off,
+        name: Some(section.target).filter(|_| !info.is_empty())?,
+    })
+}
+
+/// Returns the values in effect on this node, with secrets redacted.
+fn effective_values(section: &Section, settings: &Settings, ctx: &AdminContext) -> Vec<Value> {
+    let values = settings.section(section);
+    let value = |key: &'static SettingKey| {
+        let variable = ctx.deployment.env_override(&section.env_name(key));
+        let stored = || values.and_then(|values| values.get(key)).cloned();
+        let is_env = variable.is_some();
+        let value = variable.map(|(_, value)| value).or_else(stored)?;
+        Some(Value {
+            key: key.name,
+            value: key.redact(&value).to_owned(),
+            // Configured, as opposed to derived.
+            is_cfg: true,
+            is_env,
+        })
+    };
+    let mut info: Vec<Value> = section.subsystem.keys.iter().filter_map(value).collect();
+    if info.iter().any(|value| value.key == "role_policy") {
+        let name = Some(&*section.target).filter(|name| *name != DEFAULT_TARGET);
+        info.push(Value {
+            key: ROLE_KEY,
+            value: format!("{ROLE_ARN_PREFIX}{}", name.unwrap_or_default()),
+            is_cfg: false,
+            is_env: false,
+        });
+    }
+    info
+}

@@ -1,0 +1,133 @@
+//! Object, drive and network speed tests.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use s3_types::{ErrorCode, Query, S3Error};
+use tokio::time::timeout;
+use types::parse_duration;
+
+use crate::context::AdminContext;
+use crate::deployment::diagnostics::{DriveTestParams, ObjectTestParams, SpeedTestRequest};
+use crate::response::AdminResponse;
+
+/// Allowed object and file sizes. A started transfer always completes, so its size must be bounded.
+const SIZE_RANGE: RangeInclusive<u64> = 1..=5 << 30;
+const DURATION_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(600);
+const CONCURRENCY_RANGE: RangeInclusive<usize> = 1..=256;
+const BLOCK_SIZE_RANGE: RangeInclusive<usize> = 4096..=64 << 20;
+
+impl SpeedTestRequest {
+    /// Parses a request. `kind` is the last path segment. Missing parameters get the defaults of
+    /// `mc`.
+    pub(crate) fn parse(kind: &str, query: &Query) -> Result<Self, S3Error> {
+        let value = |name: &str| query.value(name).filter(|value| !value.is_empty());
+        let number = |name: &str, default: u64| match value(name) {
+            Some(value) => value.parse().unwrap_or(u64::MAX),
+            None => default,
+        };
+        let usize_param = |name: &str, default| usize::try_from(number(name, default)).unwrap_or(0);
+        let duration = value("duration").map_or(Some(Duration::from_secs(10)), parse_duration);
+        let duration = duration.unwrap_or_default();
+        let is_set = |name: &str| value(name) == Some("true");
+        let (request, is_valid) = match kind {
+            "net" => (Self::Network(duration), DURATION_RANGE.contains(&duration)),
+            "drive" => {
+                let (size, block_size) = (
+                    number("filesize", 1 << 30),
+                    usize_param("blocksize", 4 << 20),
+                );
+                let serial = is_set("serial");
+                let files = DriveTestParams {
+                    size,
+                    block_size,
+                    serial,
+                };
+                let is_valid = SIZE_RANGE.contains(&size) && BLOCK_SIZE_RANGE.contains(&block_size);
+                (Self::Drives(files), is_valid)
+            }
+            _ => {
+                let (size, concurrency) = (number("size", 64 << 20), usize_param("concurrent", 32));
+                let autotune = is_set("autotune");
+                let params = ObjectTestParams {
+                    size,
+                    duration,
+                    concurrency,
+                    autotune,
+                };
+                let is_valid = SIZE_RANGE.contains(&size)
+                    && DURATION_RANGE.contains(&duration)
+                    && CONCURRENCY_RANGE.contains(&concurrency);
+                (Self::Objects(params), is_valid)
+            }
+        };
+        match is_valid {
+            true => Ok(request),
+            false => Err(ErrorCode::XMinioAdminInvalidArgument.into()),
+        }
+    }
+}
+
+/// Discards the body of a client upload test. The payload is not used, so it need not be signed.
+pub(crate) async fn discard_body(mut body: Incoming) -> Result<(), S3Error> {
+    let drain = async { while let Some(Ok(_)) = body.frame().await {} };
+    timeout(*DURATION_RANGE.end(), drain)
+        .await
+        .map_err(|_| ErrorCode::RequestTimeout.into())
+}
+
+/// Runs a speed test and streams its results.
+pub(crate) fn run(request: SpeedTestRequest, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    ctx.streams
+        .stream_lines(|| ctx.deployment.speed_test(request))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(kind: &str, query: &str) -> Option<SpeedTestRequest> {
+        SpeedTestRequest::parse(kind, &Query::parse(query).unwrap()).ok()
+    }
+
+    #[test]
+    fn rejects_out_of_range_parameters() {
+        let params = |size, seconds, concurrency, autotune| {
+            let duration = Duration::from_secs(seconds);
+            Some(SpeedTestRequest::Objects(ObjectTestParams {
+                size,
+                duration,
+                concurrency,
+                autotune,
+            }))
+        };
+        assert_eq!(parse("", ""), params(64 << 20, 10, 32, false));
+        let all = "size=4096&duration=1m&concurrent=8&autotune=true&bucket=";
+        assert_eq!(parse("object", all), params(4096, 60, 8, true));
+        for invalid in [
+            "size=0",
+            "size=x",
+            "size=99999999999",
+            "duration=10",
+            "duration=1ms",
+            "concurrent=1000",
+        ] {
+            assert_eq!(parse("object", invalid), None, "{invalid}");
+        }
+        let (size, block_size, serial) = (1 << 20, 4096, true);
+        let files = SpeedTestRequest::Drives(DriveTestParams {
+            size,
+            block_size,
+            serial,
+        });
+        assert_eq!(
+            parse("drive", "filesize=1048576&blocksize=4096&serial=true"),
+            Some(files)
+        );
+        assert_eq!(parse("drive", "blocksize=1"), None);
+        assert_eq!(parse("net", "duration=0"), None);
+    }
+}

@@ -1,0 +1,109 @@
+//! Account info: the caller's effective policy and accessible buckets.
+
+use auth::{Action, Owner, Resource, built_in};
+use cluster_state::{Bucket, Identities, Versioning};
+use s3_types::{ErrorCode, S3Error};
+use serde_json::{Value, json};
+use types::{BucketName, ObjectKey};
+
+use crate::buckets::quota;
+use crate::cluster::info::backend;
+use crate::context::AdminContext;
+use crate::deployment::UsageSnapshot;
+use crate::iam::policies::{policy_json, policy_text};
+use crate::response::{AdminResponse, format_time, json_response};
+
+/// Returns the buckets that the caller can read or write, and the caller's policy.
+pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let usage = ctx.deployment.usage().await;
+    let wildcard = ObjectKey::parse("*").map_err(|_| ErrorCode::InternalError)?;
+    let describe = |name: &str, bucket: &Bucket| {
+        let is_allowed = |action, resource| {
+            ctx.requester
+                .authorize(&ctx.state, action, resource)
+                .is_ok()
+        };
+        let name = BucketName::parse(name).ok()?;
+        // A policy that covers all objects also matches an object named `*`.
+        let object = || Resource::Object(name.clone(), wildcard.clone());
+        let read = is_allowed(Action::ListBucket, Resource::Bucket(name.clone()))
+            || is_allowed(Action::GetObject, object());
+        let write = is_allowed(Action::PutObject, object());
+        (read || write).then(|| bucket_json(&name, bucket, usage.as_ref(), (read, write)))
+    };
+    let mut buckets = Vec::new();
+    for (name, bucket) in &ctx.state.buckets {
+        let entry = ctx
+            .requester
+            .decide_listed(bucket, || describe(name, bucket));
+        buckets.extend(entry.await?);
+    }
+    let (nodes, pools) = (ctx.deployment.nodes(), ctx.deployment.pools());
+    json_response(&json!({
+        "AccountName": ctx.access_key(),
+        "Server": backend(&nodes, &pools),
+        "Policy": effective_policy(ctx),
+        "Buckets": buckets,
+    }))
+}
+
+fn bucket_json(
+    name: &BucketName,
+    bucket: &Bucket,
+    usage: Option<&UsageSnapshot>,
+    (read, write): (bool, bool),
+) -> Value {
+    let mut entry = json!({
+        "name": name.as_str(),
+        "created": format_time(bucket.created_ms),
+        "access": { "read": read, "write": write },
+        "details": {
+            "versioning": bucket.versioning == Versioning::Enabled,
+            "versioningSuspended": bucket.versioning == Versioning::Suspended,
+        },
+    });
+    if let Some(quota) = bucket.quota {
+        entry["details"]["quota"] = quota::quota_json(Some(quota));
+    }
+    if let Some(bucket_usage) = usage.and_then(|usage| usage.buckets.get(&bucket.id())) {
+        entry["size"] = bucket_usage.bytes.into();
+        entry["objects"] = bucket_usage.objects.into();
+    }
+    entry
+}
+
+/// Returns the caller's identity policies as one document. Bucket policies are not included.
+fn effective_policy(ctx: &AdminContext) -> Value {
+    let identities = &ctx.state.identities;
+    let key = identities.service_accounts.get(ctx.access_key());
+    if let Some(inline_policy) = key.and_then(|key| key.policy.as_deref()) {
+        return policy_json(inline_policy);
+    }
+    let identity = ctx.requester.identity();
+    match (identity.session(), identity.user()) {
+        (Some(session), _) => merged_policy(&session.owner, identities),
+        (None, user) => merged_policy(
+            &user.map_or(Owner::Root, |name| Owner::User(name.to_owned())),
+            identities,
+        ),
+    }
+}
+
+/// Merges all policies of `owner` into one document.
+pub(crate) fn merged_policy(owner: &Owner, identities: &Identities) -> Value {
+    let names = match owner {
+        Owner::Root => return policy_json(built_in("consoleAdmin").unwrap_or_default()),
+        Owner::User(name) => identities
+            .users
+            .get(name)
+            .map(|user| identities.effective_policies(user)),
+        Owner::Federated(_, names) => Some(names.iter().map(String::as_str).collect()),
+    };
+    let texts = names.into_iter().flatten();
+    let texts = texts.filter_map(|name| policy_text(identities, name));
+    let statements = texts.flat_map(|text| match policy_json(&text)["Statement"].take() {
+        Value::Array(statements) => statements,
+        statement => vec![statement],
+    });
+    json!({ "Version": "2012-10-17", "Statement": statements.collect::<Vec<_>>() })
+}

@@ -1,0 +1,90 @@
+//! Handlers for IAM groups.
+
+use std::collections::BTreeSet;
+
+use auth::Action;
+use cluster_state::IdentityChange;
+use s3_types::{ErrorCode, S3Error};
+use serde::{Deserialize, Serialize};
+
+use crate::context::AdminContext;
+use crate::iam::policies::check_name;
+use crate::iam::users::status_label;
+use crate::iam::{AccountStatus, Realm};
+use crate::response::{AdminResponse, empty_response, format_time, json_response};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UpdateGroupRequest {
+    group: String,
+    /// Go writes an empty list as `null`.
+    members: Option<BTreeSet<String>>,
+    #[serde(default)]
+    group_status: String,
+    #[serde(default)]
+    is_remove: bool,
+}
+
+/// Adds users to a group or removes them. Removing an empty list of users deletes the group.
+pub(crate) async fn update(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let request: UpdateGroupRequest = ctx.json_body()?;
+    ctx.authorize(match request.is_remove {
+        true => Action::RemoveUserFromGroup,
+        false => Action::AddUserToGroup,
+    })?;
+    let (group, users) = (request.group, request.members.unwrap_or_default());
+    check_name(&group)?;
+    // A group cannot be created disabled: it would be enabled until a second request.
+    if group.is_empty() || !request.is_remove && request.group_status == "disabled" {
+        return Err(ErrorCode::XMinioAdminInvalidArgument.into());
+    }
+    // The LDAP server manages the group memberships of its users.
+    if !request.is_remove && !users.iter().all(|name| Realm::Builtin.contains(name)) {
+        return Err(ErrorCode::XMinioAdminNoSuchUser.into());
+    }
+    ctx.change_iam(match request.is_remove {
+        false => IdentityChange::AddGroupMembers { group, users },
+        true if users.is_empty() => IdentityChange::RemoveGroup { name: group },
+        true => IdentityChange::RemoveGroupMembers { group, users },
+    })
+    .await?;
+    Ok(empty_response())
+}
+
+pub(crate) async fn set_status(
+    name: String,
+    new_status: AccountStatus,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let enabled = new_status == AccountStatus::Enabled;
+    ctx.change_iam(IdentityChange::EnableGroup { name, enabled })
+        .await?;
+    Ok(empty_response())
+}
+
+pub(crate) fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct GroupInfo<'a> {
+        name: &'a str,
+        status: &'static str,
+        members: Vec<&'a str>,
+        policy: String,
+        updated_at: String,
+    }
+    let identities = &ctx.state.identities;
+    let group = identities.groups.get(name);
+    let group = group.ok_or(ErrorCode::XMinioAdminNoSuchGroup)?;
+    let policies = group.policies.iter().map(String::as_str);
+    json_response(&GroupInfo {
+        name,
+        status: status_label(group.enabled),
+        members: identities.members(name).collect(),
+        policy: policies.collect::<Vec<_>>().join(","),
+        updated_at: format_time(group.changed_ms),
+    })
+}
+
+pub(crate) fn list(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    json_response(&ctx.state.identities.groups.keys().collect::<Vec<_>>())
+}

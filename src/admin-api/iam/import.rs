@@ -1,0 +1,311 @@
+//! Imports an IAM archive from [`super::export`] or from MinIO, and reports the result of each
+//! entry.
+//!
+//! Each entry requires the same permission as the equivalent single request. Otherwise
+//! `admin:ImportIAM` would grant full control.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use auth::Action;
+use cluster_state::{AssignMode, Credential, IdentityChange, PolicyTarget};
+use s3_types::{ErrorCode, S3Error};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::archive::{Files, unpack};
+use crate::context::{AdminContext, delegation};
+use crate::iam::Realm;
+use crate::iam::export::FOLDER;
+use crate::iam::policies::{self, check_name};
+use crate::iam::service_accounts::{self, Attributes};
+use crate::iam::users::{self, NewUser, check_credential};
+use crate::providers::ldap::normalize_name;
+use crate::request::{from_json, split_names};
+use crate::response::{AdminResponse, empty_response, json_response};
+
+const MAPPINGS_SKIPPED: &str = "No policies are attached while a policy with a Deny statement cannot be attached. Fix that \
+     error and import again.";
+
+/// The response format of an import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ImportResponse {
+    /// Success, or the first error (`import-iam`).
+    StatusOnly,
+    /// The result of each entry (`import-iam-v2`).
+    Report,
+}
+
+/// The import results, grouped by entry type.
+#[derive(Default, Serialize)]
+struct Report {
+    added: BTreeMap<&'static str, Vec<Value>>,
+    skipped: BTreeMap<&'static str, Vec<Value>>,
+    failed: BTreeMap<&'static str, Vec<Value>>,
+    #[serde(skip)]
+    first_error: Option<S3Error>,
+}
+
+impl Report {
+    fn has_failed(&self, kind: &str, name: &str) -> bool {
+        self.failed
+            .get(kind)
+            .is_some_and(|failed| failed.iter().any(|item| item["name"] == name))
+    }
+
+    /// Records the result of importing `entry`.
+    fn record(&mut self, kind: &'static str, entry: Value, result: Result<(), S3Error>) {
+        let Err(error) = result else {
+            self.added.entry(kind).or_default().push(entry);
+            return;
+        };
+        // A policy mapping is an object whose only key is the user or group name.
+        let name = entry.as_object().and_then(|mapping| mapping.keys().next());
+        let name = name.map(String::as_str).or(entry.as_str());
+        let failed = json!({ "name": name, "message": error.message });
+        self.failed.entry(kind).or_default().push(failed);
+        self.first_error.get_or_insert(error);
+    }
+}
+
+#[derive(Deserialize)]
+pub(crate) struct GroupEntry {
+    #[serde(default)]
+    status: String,
+    #[serde(default)]
+    members: Option<BTreeSet<String>>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Mapping {
+    policy: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ServiceAccountEntry {
+    parent: String,
+    secret_key: String,
+    #[serde(flatten)]
+    attributes: Attributes,
+}
+
+/// Imports an archive. Existing entries with the same name are replaced.
+pub(crate) async fn import_iam(
+    format: ImportResponse,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let files = unpack(&ctx.body)?;
+    let mut report = Report::default();
+    // Only LDAP mappings apply. Other STS users get their policies from their tokens, and MinIO's
+    // names for them have no meaning here.
+    let (ldap_users, unsupported) = parse_file::<Mapping>(&files, "stsuser_mappings")?
+        .into_iter()
+        .partition::<BTreeMap<_, _>, _>(|(name, _)| Realm::Ldap.contains(name));
+    let users = parse_file(&files, "user_mappings")?
+        .into_iter()
+        .chain(ldap_users);
+    let groups = parse_file(&files, "group_mappings")?.into_iter();
+    let users = users.map(|(name, mapping)| (PolicyTarget::User(normalize_name(&name)), mapping));
+    let groups =
+        groups.map(|(name, mapping)| (PolicyTarget::Group(normalize_name(&name)), mapping));
+    let mappings = users.chain(groups).collect();
+    let policies = parse_file::<Value>(&files, "policies")?;
+    for (name, policy) in &policies {
+        let result = self::import_policy(name, policy, ctx).await;
+        report.record("policies", name.as_str().into(), result);
+    }
+    for (name, new) in parse_file::<NewUser>(&files, "users")? {
+        let result = import_user(&name, new, ctx).await;
+        report.record("users", name.into(), result);
+    }
+    for (name, entry) in parse_file::<GroupEntry>(&files, "groups")? {
+        let result = import_group(&name, entry, ctx).await;
+        report.record("groups", name.into(), result);
+    }
+    for (name, key) in parse_file::<ServiceAccountEntry>(&files, "svcaccts")? {
+        let result = self::import_service_account(&name, key, ctx).await;
+        report.record("serviceAccounts", name.into(), result);
+    }
+    assign_all(mappings, &policies, &mut report, ctx).await;
+    let unsupported: Vec<Value> = unsupported
+        .into_iter()
+        .map(|(name, mapping)| json!({ name: split_names(&mapping.policy) }))
+        .collect();
+    if !unsupported.is_empty() {
+        report.skipped.insert("stsPolicies", unsupported);
+    }
+    match (format, report.first_error.take()) {
+        (ImportResponse::StatusOnly, Some(error)) => Err(error),
+        (ImportResponse::StatusOnly, None) => Ok(empty_response()),
+        (ImportResponse::Report, _) => json_response(&report),
+    }
+}
+
+/// Parses a file of the archive into entries by name. A missing file counts as empty.
+fn parse_file<T: DeserializeOwned>(
+    files: &Files,
+    name: &str,
+) -> Result<BTreeMap<String, T>, S3Error> {
+    match files.get(&format!("{FOLDER}{name}.json")) {
+        Some(file) => Ok(from_json::<Option<_>>(file)?.unwrap_or_default()),
+        None => Ok(BTreeMap::new()),
+    }
+}
+
+/// Attaches the policies, those with Deny statements first, and attaches no more once one of those
+/// fails.
+///
+/// Without the Deny statements, the Allow statements would grant more than on the source.
+async fn assign_all(
+    mappings: Vec<(PolicyTarget, Mapping)>,
+    policies: &BTreeMap<String, Value>,
+    report: &mut Report,
+    ctx: &AdminContext,
+) {
+    let has_effect = |effect, mapping: &Mapping| {
+        split_names(&mapping.policy)
+            .iter()
+            .any(|name| may_have_effect(effect, name, policies, ctx))
+    };
+    let (mut denying, others): (Vec<_>, Vec<_>) = mappings
+        .into_iter()
+        .partition(|(_, mapping)| has_effect("Deny", mapping));
+    // Deny-only mappings go first, because a crash can interrupt the import at any point.
+    denying.sort_by_cached_key(|(_, mapping)| has_effect("Allow", mapping));
+    let mut is_safe = denying
+        .iter()
+        .all(|(target, mapping)| can_assign(target, mapping, report, ctx));
+    let all = denying
+        .into_iter()
+        .map(|item| (item, true))
+        .chain(others.into_iter().map(|item| (item, false)));
+    for ((target, mapping), is_denying) in all {
+        let (kind, entry) = match &target {
+            PolicyTarget::User(name) => (
+                "userPolicies",
+                json!({ name: split_names(&mapping.policy) }),
+            ),
+            PolicyTarget::Group(name) => (
+                "groupPolicies",
+                json!({ name: split_names(&mapping.policy) }),
+            ),
+        };
+        let result = match is_safe {
+            true => assign(target, &mapping, ctx).await,
+            false => Err(S3Error::new(
+                ErrorCode::XMinioIAMActionNotAllowed,
+                MAPPINGS_SKIPPED,
+            )),
+        };
+        is_safe &= result.is_ok() || !is_denying;
+        report.record(kind, entry, result);
+    }
+}
+
+/// Returns whether a policy may have a statement with `effect`. The archive's version takes
+/// precedence over the stored one.
+fn may_have_effect(
+    effect: &str,
+    name: &str,
+    archive: &BTreeMap<String, Value>,
+    ctx: &AdminContext,
+) -> bool {
+    let stored = || {
+        policies::policy_text(&ctx.state.identities, name)
+            .map(|text| policies::policy_json(&text).to_string())
+    };
+    let text = archive.get(name).map(Value::to_string).or_else(stored);
+    text.is_some_and(|text| text.contains(&format!("\"{effect}\"")))
+}
+
+/// Returns whether the policies and the group that a mapping refers to were imported.
+fn can_assign(
+    target: &PolicyTarget,
+    mapping: &Mapping,
+    report: &Report,
+    ctx: &AdminContext,
+) -> bool {
+    let state = ctx.cluster_state.view();
+    let exists = |name: &String| {
+        !report.has_failed("policies", name)
+            && policies::policy_text(&state.identities, name).is_some()
+    };
+    split_names(&mapping.policy).iter().all(exists)
+        && !matches!(target, PolicyTarget::Group(name) if report.has_failed("groups", name))
+}
+
+async fn assign(
+    target: PolicyTarget,
+    mapping: &Mapping,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    ctx.authorize(Action::AttachUserOrGroupPolicy)?;
+    let (assignment, policies) = (AssignMode::Replace, split_names(&mapping.policy));
+    ctx.change_iam(IdentityChange::AssignPolicies {
+        target,
+        mode: assignment,
+        policies,
+    })
+    .await
+}
+
+async fn import_policy(name: &str, policy: &Value, ctx: &AdminContext) -> Result<(), S3Error> {
+    ctx.authorize(Action::CreatePolicy)?;
+    policies::put(name.to_owned(), policy.to_string(), ctx).await
+}
+
+async fn import_user(name: &str, new: NewUser, ctx: &AdminContext) -> Result<(), S3Error> {
+    ctx.authorize(Action::CreateUser)?;
+    let credential = Credential {
+        access_key: name.to_owned(),
+        secret_key: new.secret_key,
+    };
+    check_credential(&credential)?;
+    users::set(credential, new.status != "disabled", ctx).await
+}
+
+async fn import_group(name: &str, entry: GroupEntry, ctx: &AdminContext) -> Result<(), S3Error> {
+    ctx.authorize(Action::AddUserToGroup)?;
+    ctx.authorize(match entry.status.as_str() {
+        "disabled" => Action::DisableGroup,
+        _ => Action::EnableGroup,
+    })?;
+    check_name(name)?;
+    let (group, users) = (name.to_owned(), entry.members.unwrap_or_default());
+    ctx.change_iam(IdentityChange::AddGroupMembers { group, users })
+        .await?;
+    let (name, enabled) = (name.to_owned(), entry.status != "disabled");
+    ctx.change_iam(IdentityChange::EnableGroup { name, enabled })
+        .await
+}
+
+async fn import_service_account(
+    name: &str,
+    entry: ServiceAccountEntry,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    let credential = Credential {
+        access_key: name.to_owned(),
+        secret_key: entry.secret_key,
+    };
+    let mut key = service_accounts::new_account(credential, None);
+    entry.attributes.apply_to(&mut key, ctx.now.as_millis())?;
+    for action in [Action::CreateServiceAccount, Action::UpdateServiceAccount] {
+        service_accounts::authorize_with_lifetime(action, &key, false, ctx)?;
+    }
+    check_credential(&key.credential)?;
+    // An unknown parent is an error. Falling back to root could widen the account's access.
+    key.owner = match Realm::Ldap.contains(&entry.parent) {
+        true => {
+            let user = ctx.sync_ldap_user(&entry.parent).await?;
+            Some(user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?)
+        }
+        false => Some(entry.parent).filter(|owner| owner != ctx.root_access_key()),
+    };
+    let existing = ctx.state.identities.service_accounts.get(name);
+    delegation::check_key(existing, &key, ctx)?;
+    let (key, replaces) = (Box::new(key), existing.map(|existing| existing.revision));
+    ctx.change_iam(IdentityChange::SetServiceAccount { key, replaces })
+        .await
+}

@@ -1,0 +1,360 @@
+//! Handlers for policies and their attachment to users and groups.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use auth::{BUILT_IN, Policy, built_in};
+use cluster_state::{
+    AssignMode, Identities, IdentityChange, IndexKey, PolicyTarget, PolicyText, User,
+};
+use s3_types::{ErrorCode, S3Error};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use types::BucketName;
+
+use crate::context::AdminContext;
+use crate::iam::{EntityFilter, PolicyDetail, Realm};
+use crate::providers::ldap::DistinguishedName;
+use crate::response::{
+    AdminResponse, empty_response, format_time, json_response, raw_json_response,
+};
+
+const NAME_LEN_MAX: usize = 128;
+
+/// Validates a policy or group name. Commas are not allowed, because they separate names in lists.
+pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
+    let legal = |c: char| c != ',' && !c.is_control();
+    match name.trim() == name && name.len() <= NAME_LEN_MAX && name.chars().all(legal) {
+        true => Ok(()),
+        false => Err(ErrorCode::XMinioAdminInvalidArgument.into()),
+    }
+}
+
+/// Creates or replaces a policy.
+pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let text = String::from_utf8_lossy(&ctx.body).into_owned();
+    put(name, text, ctx).await.map(|()| empty_response())
+}
+
+pub(crate) async fn put(name: String, text: String, ctx: &AdminContext) -> Result<(), S3Error> {
+    check_name(&name)?;
+    if text.len() > Policy::LEN_MAX {
+        return Err(ErrorCode::PolicyTooLarge.into());
+    }
+    let malformed = |error: auth::MalformedPolicy| {
+        S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
+    };
+    Policy::validate_for_identity(&text).map_err(malformed)?;
+    let text = PolicyText::new(&text);
+    ctx.change_iam(IdentityChange::SetPolicy { name, text })
+        .await
+}
+
+/// Removes a policy. Removing an overridden built-in policy restores the original.
+pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let replaced = ctx.state.identities.policies.contains_key(&name);
+    if built_in(&name).is_some() && !replaced {
+        let message = "A built-in policy cannot be removed.";
+        return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
+    }
+    ctx.change_iam(IdentityChange::RemovePolicy { name })
+        .await?;
+    Ok(empty_response())
+}
+
+pub(crate) fn list(
+    bucket: Option<&BucketName>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let read = |name| {
+        Some((
+            name,
+            policy_json(&policy_text(&ctx.state.identities, name)?),
+        ))
+    };
+    json_response(
+        &names(bucket, ctx)
+            .into_iter()
+            .filter_map(read)
+            .collect::<BTreeMap<_, _>>(),
+    )
+}
+
+/// Returns the names of all policies, or of those that refer to `bucket`.
+pub(crate) fn names<'a>(bucket: Option<&BucketName>, ctx: &'a AdminContext) -> BTreeSet<&'a str> {
+    let stored = ctx.state.identities.policies.keys().map(String::as_str);
+    let all = BUILT_IN.iter().map(|(name, _)| *name).chain(stored);
+    all.filter(|name| {
+        bucket.is_none_or(|bucket| {
+            ctx.requester
+                .policy_mentions_bucket(&ctx.state, name, bucket)
+        })
+    })
+    .collect()
+}
+
+pub(crate) fn info(
+    name: &str,
+    detail: PolicyDetail,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct PolicyInfo<'a> {
+        policy_name: &'a str,
+        policy: Value,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        create_date: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        update_date: Option<String>,
+    }
+    let policy = ctx.state.identities.policies.get(name);
+    let text =
+        policy_text(&ctx.state.identities, name).ok_or(ErrorCode::XMinioAdminNoSuchPolicy)?;
+    match detail {
+        PolicyDetail::Document => Ok(raw_json_response(text.into_owned())),
+        PolicyDetail::WithDates => json_response(&PolicyInfo {
+            policy_name: name,
+            policy: policy_json(&text),
+            create_date: policy.map(|policy| format_time(policy.created_ms)),
+            update_date: policy.map(|policy| format_time(policy.changed_ms)),
+        }),
+    }
+}
+
+/// Returns the source text of a stored or built-in policy.
+pub(crate) fn policy_text<'a>(identities: &'a Identities, name: &str) -> Option<Cow<'a, str>> {
+    let policy = identities.policies.get(name);
+    let text = policy.map(|policy| policy.text.decompress());
+    text.or_else(|| built_in(name).map(Cow::from))
+}
+
+pub(crate) fn policy_json(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+/// Replaces the policies of a user or group.
+pub(crate) async fn set(
+    target: PolicyTarget,
+    policies: BTreeSet<String>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let assignment = AssignMode::Replace;
+    let target = resolve_target(target, Realm::Builtin, assignment, ctx).await?;
+    assign(target, assignment, policies, ctx).await?;
+    Ok(empty_response())
+}
+
+/// Resolves a user or group name. LDAP names are looked up on the server and returned as normalised
+/// DNs.
+async fn resolve_target(
+    entity: PolicyTarget,
+    realm: Realm,
+    assignment: AssignMode,
+    ctx: &AdminContext,
+) -> Result<PolicyTarget, S3Error> {
+    let (PolicyTarget::User(name) | PolicyTarget::Group(name)) = &entity;
+    if realm == Realm::Builtin && realm.contains(name) {
+        return Ok(entity);
+    }
+    let dn = DistinguishedName::parse(name).map(|name| name.to_string());
+    // Detaching skips the lookup, so that it works for entries that were removed from LDAP.
+    let unchecked_dn = dn.filter(|_| assignment == AssignMode::Detach);
+    Ok(match (&entity, unchecked_dn) {
+        (PolicyTarget::User(_), Some(name)) => PolicyTarget::User(name),
+        (PolicyTarget::Group(_), Some(name)) => PolicyTarget::Group(name),
+        (PolicyTarget::User(name), None) => {
+            let user = ctx.sync_ldap_user(name).await?;
+            PolicyTarget::User(user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?)
+        }
+        (PolicyTarget::Group(name), None) => {
+            let group = ctx.ldap()?.find_group(name).await?;
+            PolicyTarget::Group(group.ok_or(ErrorCode::XMinioAdminNoSuchGroup)?)
+        }
+    })
+}
+
+async fn assign(
+    target: PolicyTarget,
+    assignment: AssignMode,
+    policies: BTreeSet<String>,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    // The members of an LDAP group are not tracked until it has policies, so they must be synced
+    // now.
+    let is_new = matches!(&target, PolicyTarget::Group(name)
+        if Realm::Ldap.contains(name) && !ctx.state.identities.groups.contains_key(name));
+    ctx.change_iam(IdentityChange::AssignPolicies {
+        target,
+        mode: assignment,
+        policies,
+    })
+    .await?;
+    if let Some(ldap) = ctx.ldap.as_ref().filter(|_| is_new) {
+        ldap.request_sync();
+    }
+    Ok(())
+}
+
+#[derive(Deserialize)]
+pub(crate) struct AssociationRequest {
+    policies: BTreeSet<String>,
+    #[serde(default)]
+    user: String,
+    #[serde(default)]
+    group: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct AssociationResponse {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policies_attached: Option<BTreeSet<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policies_detached: Option<BTreeSet<String>>,
+    updated_at: String,
+}
+
+/// Attaches policies to a user or group, or detaches them.
+pub(crate) async fn attach_or_detach(
+    realm: Realm,
+    assignment: AssignMode,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let request: AssociationRequest = ctx.decrypt_json_body().await?;
+    let entity = match (request.user, request.group) {
+        (user, group) if group.is_empty() && !user.is_empty() => PolicyTarget::User(user),
+        (user, group) if user.is_empty() && !group.is_empty() => PolicyTarget::Group(group),
+        _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
+    };
+    let policies = request.policies;
+    if policies.is_empty() {
+        return Err(ErrorCode::XMinioAdminInvalidArgument.into());
+    }
+    let target = resolve_target(entity, realm, assignment, ctx).await?;
+    let identities = &ctx.state.identities;
+    let attached = match &target {
+        PolicyTarget::User(name) => identities.users.get(name).map(|user| &user.policies),
+        PolicyTarget::Group(name) => identities.groups.get(name).map(|group| &group.policies),
+    };
+    let attach = assignment == AssignMode::Attach;
+    let is_attached = |name: &&String| attached.is_some_and(|attached| attached.contains(*name));
+    let changed = policies.iter().filter(|name| is_attached(name) != attach);
+    let changed = Some(changed.cloned().collect());
+    assign(target, assignment, policies, ctx).await?;
+    let (policies_attached, policies_detached) = match attach {
+        true => (changed, None),
+        false => (None, changed),
+    };
+    let updated_at = format_time(ctx.now.as_millis());
+    let response = AssociationResponse {
+        policies_attached,
+        policies_detached,
+        updated_at,
+    };
+    ctx.encrypted_json_response(&response).await
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Mappings<'a> {
+    timestamp: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    user_mappings: Vec<UserMapping<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    group_mappings: Vec<GroupMapping<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    policy_mappings: Vec<PolicyMapping<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct UserMapping<'a> {
+    user: &'a str,
+    policies: &'a BTreeSet<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    member_of_mappings: Vec<GroupMapping<'a>>,
+}
+
+#[derive(Serialize)]
+struct GroupMapping<'a> {
+    group: &'a str,
+    policies: &'a BTreeSet<String>,
+}
+
+#[derive(Serialize)]
+struct PolicyMapping<'a> {
+    policy: &'a str,
+    users: Vec<&'a str>,
+    groups: Vec<&'a str>,
+}
+
+/// Lists the policy mappings of a realm by user, group and policy.
+pub(crate) async fn entities(
+    realm: Realm,
+    entity: &EntityFilter,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let identities = &ctx.state.identities;
+    let all = *entity == EntityFilter::default();
+    let is_selected = |names: &BTreeSet<String>, name: &str| all || names.contains(name);
+    let is_listed =
+        |names: &BTreeSet<String>, name: &str| realm.contains(name) && is_selected(names, name);
+    let groups = identities.groups.iter();
+    let groups = groups
+        .filter(|(name, group)| is_listed(&entity.groups, name) && !group.policies.is_empty());
+    let users = identities.users.iter();
+    let users = users.filter(|(name, _)| is_listed(&entity.users, name));
+    let users = users.map(|(name, user)| user_mapping(identities, name, user));
+    let has_any =
+        |user: &UserMapping<'_>| !user.policies.is_empty() || !user.member_of_mappings.is_empty();
+    let attached = identities.users.values().flat_map(|user| &user.policies);
+    let via_groups = identities.groups.values().flat_map(|group| &group.policies);
+    let policies: BTreeSet<&String> = attached.chain(via_groups).collect();
+    let policies = policies
+        .into_iter()
+        .filter(|name| is_selected(&entity.policies, name));
+    let policies = policies.map(|name| policy_mapping(identities, realm, name));
+    let mappings = Mappings {
+        timestamp: format_time(ctx.now.as_millis()),
+        user_mappings: users.filter(has_any).collect(),
+        group_mappings: groups
+            .map(|(group, entity)| GroupMapping {
+                group,
+                policies: &entity.policies,
+            })
+            .collect(),
+        policy_mappings: policies
+            .filter(|entity| !entity.users.is_empty() || !entity.groups.is_empty())
+            .collect(),
+    };
+    ctx.encrypted_json_response(&mappings).await
+}
+
+fn user_mapping<'a>(identities: &'a Identities, name: &'a str, user: &'a User) -> UserMapping<'a> {
+    let groups = user.groups.iter();
+    let groups = groups.filter_map(|group| {
+        let policies = &identities.groups.get(group)?.policies;
+        (!policies.is_empty()).then_some(GroupMapping { group, policies })
+    });
+    UserMapping {
+        user: name,
+        policies: &user.policies,
+        member_of_mappings: groups.collect(),
+    }
+}
+
+fn policy_mapping<'a>(
+    identities: &'a Identities,
+    realm: Realm,
+    policy: &'a str,
+) -> PolicyMapping<'a> {
+    let key = || IndexKey::Policy(policy.to_owned());
+    let users = identities.users.find(key()).map(|(name, _)| name.as_str());
+    let groups = identities.groups.find(key()).map(|(name, _)| name.as_str());
+    PolicyMapping {
+        policy,
+        users: users.filter(|name| realm.contains(name)).collect(),
+        groups: groups.filter(|name| realm.contains(name)).collect(),
+    }
+}

@@ -1,0 +1,392 @@
+//! Handlers for service accounts: access keys that users create for applications.
+
+use std::collections::BTreeMap;
+
+use auth::{Action, Owner, Policy, Resource};
+use cluster_state::{Credential, IdentityChange, IndexKey, ServiceAccount};
+use iam::RequestContext;
+use s3_types::{ErrorCode, S3Error, parse_iso8601};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::context::{AdminContext, delegation};
+use crate::iam::account::merged_policy;
+use crate::iam::users::check_credential;
+use crate::iam::{KeyTypes, Realm, UserFilter, sessions};
+use crate::response::{AdminResponse, format_time, no_content_response};
+
+const POLICY_MAX: usize = 4096;
+const NAME_LEN_MAX: usize = 256;
+/// Allowed lifetime of an expiring service account, in milliseconds: 15 minutes to 365 days.
+const LIFETIME_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
+/// The policy condition key for that lifetime, in seconds.
+const LIFETIME_CONDITION_KEY: &str = "svc:DurationSeconds";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AddRequest {
+    target_user: Option<String>,
+    access_key: Option<String>,
+    secret_key: Option<String>,
+    #[serde(flatten)]
+    attributes: Attributes,
+}
+
+/// The attributes of a service account other than its credential.
+#[derive(Deserialize)]
+pub(crate) struct Attributes {
+    #[serde(alias = "newPolicy", alias = "sessionPolicy")]
+    policy: Option<Value>,
+    #[serde(alias = "newName")]
+    name: Option<String>,
+    #[serde(alias = "newDescription")]
+    description: Option<String>,
+    #[serde(alias = "newExpiration")]
+    expiration: Option<String>,
+    #[serde(alias = "newStatus")]
+    status: Option<String>,
+}
+
+impl Attributes {
+    /// Validates and applies the attributes that are present, and leaves the others unchanged.
+    pub(crate) fn apply_to(self, key: &mut ServiceAccount, now_ms: u64) -> Result<(), S3Error> {
+        let invalid =
+            |reason: &str| S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason.to_owned());
+        if let Some(policy) = self.policy {
+            let text = policy.to_string();
+            if text.len() > POLICY_MAX {
+                return Err(ErrorCode::PolicyTooLarge.into());
+            }
+            let malformed = |error: auth::MalformedPolicy| {
+                S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
+            };
+            Policy::validate_for_identity(&text).map_err(malformed)?;
+            key.policy = Some(text);
+        }
+        for (new, text) in [
+            (self.name, &mut key.name),
+            (self.description, &mut key.description),
+        ] {
+            if new.as_ref().is_some_and(|new| new.len() > NAME_LEN_MAX) {
+                return Err(invalid(
+                    "A name or a description must not exceed 256 bytes.",
+                ));
+            }
+            if new
+                .as_ref()
+                .is_some_and(|new| new.contains(char::is_control))
+            {
+                return Err(invalid(
+                    "A name or a description must not contain control characters.",
+                ));
+            }
+            *text = new.unwrap_or_else(|| std::mem::take(text));
+        }
+        if let Some(expiry) = self.expiration {
+            let expiry = parse_iso8601(&expiry)
+                .ok_or_else(|| invalid("The expiration must be an ISO 8601 timestamp."))?
+                .as_millis();
+            // The Unix epoch means no expiry.
+            key.expires_ms = Some(expiry).filter(|expiry| *expiry > 0);
+            if expiry > 0 && !LIFETIME_MS.contains(&expiry.saturating_sub(now_ms)) {
+                return Err(invalid(
+                    "The expiration must be between 15 minutes and 365 days from now, or unset.",
+                ));
+            }
+        }
+        key.enabled = match self.status.as_deref() {
+            None | Some("") => key.enabled,
+            Some("on" | "enabled") => true,
+            Some("off" | "disabled") => false,
+            Some(_) => return Err(invalid("The status must be on or off.")),
+        };
+        Ok(())
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Credentials<'a> {
+    access_key: &'a str,
+    secret_key: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiration: Option<String>,
+}
+
+/// Returns a service account with all permissions of its owner and no expiry.
+pub(crate) fn new_account(credential: Credential, owner: Option<String>) -> ServiceAccount {
+    ServiceAccount {
+        credential,
+        owner,
+        policy: None,
+        enabled: true,
+        expires_ms: None,
+        name: String::new(),
+        description: String::new(),
+        revision: 0,
+    }
+}
+
+/// Creates a service account for the caller or, with permission, for another user.
+pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let new: AddRequest = ctx.decrypt_json_body().await?;
+    let non_empty = |key: Option<String>| key.filter(|key| !key.is_empty());
+    let generated = Credential::random().map_err(|_| ErrorCode::InternalError)?;
+    let credential = Credential {
+        access_key: non_empty(new.access_key).unwrap_or(generated.access_key),
+        secret_key: non_empty(new.secret_key).unwrap_or(generated.secret_key),
+    };
+    let mut key = new_account(credential, None);
+    new.attributes.apply_to(&mut key, ctx.now.as_millis())?;
+    let owner = non_empty(new.target_user).unwrap_or_else(|| ctx.parent_user().to_owned());
+    authorize_with_lifetime(
+        Action::CreateServiceAccount,
+        &key,
+        owner == ctx.account_name(),
+        ctx,
+    )?;
+    let is_known =
+        owner == ctx.root_access_key() || ctx.state.identities.users.contains_key(&owner);
+    let owner = match ctx.ldap {
+        Some(_) if !is_known => ctx.sync_ldap_user(&owner).await?,
+        _ => is_known.then_some(owner),
+    };
+    let owner = owner.ok_or(ErrorCode::XMinioAdminNoSuchUser)?;
+    check_credential(&key.credential)?;
+    key.owner = Some(owner).filter(|owner| owner != ctx.root_access_key());
+    delegation::check_key(None, &key, ctx)?;
+    let (credential, expires_ms) = (key.credential.clone(), key.expires_ms);
+    set(key, None, ctx).await?;
+    ctx.encrypted_json_response(&json!({ "credentials": Credentials {
+        access_key: &credential.access_key,
+        secret_key: &credential.secret_key,
+        expiration: expires_ms.map(format_time),
+    }}))
+    .await
+}
+
+/// Authorizes an action on a service account, with its lifetime as a condition key.
+///
+/// A self-service request needs no Allow.
+pub(crate) fn authorize_with_lifetime(
+    action: Action,
+    key: &ServiceAccount,
+    is_self_service: bool,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    let requester = with_lifetime(key, ctx);
+    let permit = match is_self_service {
+        true => requester.authorize_self_service(&ctx.state, action),
+        false => requester.authorize(&ctx.state, action, Resource::Service),
+    };
+    permit.map(drop)
+}
+
+/// Adds the lifetime of `key` to the request context, so that policies can limit it. A key without
+/// expiry exceeds every limit.
+fn with_lifetime(key: &ServiceAccount, ctx: &AdminContext) -> RequestContext {
+    let expires_ms = key.expires_ms.unwrap_or(u64::MAX);
+    let seconds = expires_ms.saturating_sub(ctx.now.as_millis()) / 1000;
+    ctx.requester
+        .with_key(LIFETIME_CONDITION_KEY, &seconds.to_string())
+}
+
+/// Adds the shortest allowed lifetime to a request context.
+pub(crate) fn with_min_lifetime(requester: &RequestContext) -> RequestContext {
+    requester.with_key(
+        LIFETIME_CONDITION_KEY,
+        &(LIFETIME_MS.start() / 1000).to_string(),
+    )
+}
+
+#[derive(Deserialize)]
+pub(crate) struct UpdateRequest {
+    #[serde(rename = "newSecretKey")]
+    secret_key: Option<String>,
+    #[serde(flatten)]
+    attributes: Attributes,
+}
+
+pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let mut changes: UpdateRequest = ctx.decrypt_json_body().await?;
+    let existing = find(name, ctx)?;
+    let (mut key, replaces) = (existing.clone(), Some(existing.revision));
+    if let Some(secret_key) = changes.secret_key.filter(|secret| !secret.is_empty()) {
+        key.credential.secret_key = secret_key;
+        check_credential(&key.credential)?;
+    }
+    // As in MinIO, a blank document removes the policy. A document with only a version allows
+    // nothing.
+    let is_blank = |policy: &mut Value| {
+        let blanks = [json!(null), json!(""), json!([])];
+        let fields = policy.as_object();
+        fields.is_some_and(|fields| fields.values().all(|value| blanks.contains(value)))
+    };
+    if changes.attributes.policy.take_if(is_blank).is_some() {
+        key.policy = None;
+    }
+    changes.attributes.apply_to(&mut key, ctx.now.as_millis())?;
+    if key.expires_ms != existing.expires_ms {
+        let (requester, action) = (with_lifetime(&key, ctx), Action::CreateServiceAccount);
+        requester.check_not_denied(&ctx.state, action, &Resource::Service)?;
+    }
+    let is_self_service = ctx.owner_of(existing) == ctx.account_name();
+    authorize_with_lifetime(Action::UpdateServiceAccount, &key, is_self_service, ctx)?;
+    delegation::check_key(Some(existing), &key, ctx)?;
+    set(key, replaces, ctx).await?;
+    Ok(no_content_response())
+}
+
+async fn set(
+    key: ServiceAccount,
+    replaces: Option<u64>,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    let key = Box::new(key);
+    ctx.change_iam(IdentityChange::SetServiceAccount { key, replaces })
+        .await
+}
+
+pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    delegation::check_owner(find(&name, ctx)?, ctx)?;
+    ctx.change_iam(IdentityChange::RemoveServiceAccount { name })
+        .await?;
+    Ok(no_content_response())
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct KeyInfo<'a> {
+    access_key: &'a str,
+    parent_user: &'a str,
+    account_status: &'static str,
+    implied_policy: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<&'a str>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    name: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    description: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiration: Option<String>,
+}
+
+impl<'a> KeyInfo<'a> {
+    fn new(key: &'a ServiceAccount, ctx: &'a AdminContext) -> Self {
+        Self {
+            access_key: &key.credential.access_key,
+            parent_user: ctx.owner_of(key),
+            account_status: if key.enabled { "on" } else { "off" },
+            implied_policy: key.policy.is_none(),
+            policy: key.policy.as_deref(),
+            name: &key.name,
+            description: &key.description,
+            expiration: key.expires_ms.map(format_time),
+        }
+    }
+}
+
+pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let key = find(name, ctx)?;
+    let mut info = json!(KeyInfo::new(key, ctx));
+    if key.policy.is_none() {
+        let owner = key.owner.clone().map_or(Owner::Root, Owner::User);
+        info["policy"] = merged_policy(&owner, &ctx.state.identities)
+            .to_string()
+            .into();
+    }
+    info["userType"] = "Service Account".into();
+    info["userProvider"] = match Realm::Ldap.contains(ctx.owner_of(key)) {
+        true => "ldap".into(),
+        false => "builtin".into(),
+    };
+    ctx.encrypted_json_response(&info).await
+}
+
+/// Lists the service accounts of one user.
+pub(crate) async fn list(user: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let accounts = accounts_of_user(user.unwrap_or(ctx.parent_user()), ctx);
+    ctx.encrypted_json_response(&json!({ "accounts": accounts }))
+        .await
+}
+
+/// Lists the service accounts and sessions of an LDAP user.
+pub(crate) async fn list_ldap(
+    user: &str,
+    key_types: KeyTypes,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let user = ctx.resolve_user_name(user);
+    ctx.encrypted_json_response(&keys_by_user(vec![user], key_types, ctx).await.get(user))
+        .await
+}
+
+/// Lists the service accounts and sessions of the selected users of a realm.
+pub(crate) async fn list_bulk(
+    realm: Realm,
+    user_filter: &UserFilter,
+    key_types: KeyTypes,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let users: Vec<&str> = match user_filter {
+        UserFilter::Only(users) if users.is_empty() => vec![ctx.parent_user()],
+        UserFilter::Only(users) if realm == Realm::Ldap => users
+            .iter()
+            .map(|name| ctx.resolve_user_name(name))
+            .collect(),
+        UserFilter::Only(users) => users.iter().map(String::as_str).collect(),
+        UserFilter::All => {
+            ctx.authorize(Action::ListServiceAccounts)?;
+            let users = ctx.state.identities.users.keys().map(String::as_str);
+            let all = users.chain([ctx.root_access_key()]);
+            all.filter(|name| realm.contains(name)).collect()
+        }
+    };
+    ctx.encrypted_json_response(&keys_by_user(users, key_types, ctx).await)
+        .await
+}
+
+async fn keys_by_user<'a>(
+    users: Vec<&'a str>,
+    key_types: KeyTypes,
+    ctx: &AdminContext,
+) -> BTreeMap<&'a str, Value> {
+    let only = match users[..] {
+        [user] if user != ctx.root_access_key() => Some(user),
+        _ => None,
+    };
+    let sessions = sessions::list_by_owner(key_types, only, ctx).await;
+    let user_entry = |user| {
+        let keys = if key_types.service_accounts {
+            accounts_of_user(user, ctx)
+        } else {
+            Vec::new()
+        };
+        let sessions = sessions.get(user).map_or(&[][..], Vec::as_slice);
+        (
+            user,
+            json!({ "serviceAccounts": keys, "stsKeys": sessions }),
+        )
+    };
+    users.into_iter().map(user_entry).collect()
+}
+
+fn accounts_of_user<'a>(user: &str, ctx: &'a AdminContext) -> Vec<KeyInfo<'a>> {
+    let owner = (user != ctx.root_access_key()).then(|| user.to_owned());
+    let keys = ctx
+        .state
+        .identities
+        .service_accounts
+        .find(IndexKey::Owner(owner));
+    // `mc` crashes if a listed key has no expiration, so the Unix epoch stands for none.
+    let to_info = |key: &'a ServiceAccount| KeyInfo {
+        expiration: Some(format_time(key.expires_ms.unwrap_or(0))),
+        ..KeyInfo::new(key, ctx)
+    };
+    keys.map(|(_, key)| to_info(key)).collect()
+}
+
+fn find<'a>(name: &str, ctx: &'a AdminContext) -> Result<&'a ServiceAccount, S3Error> {
+    let key = ctx.state.identities.service_accounts.get(name);
+    key.ok_or_else(|| ErrorCode::XMinioAdminNoSuchAccessKey.into())
+}

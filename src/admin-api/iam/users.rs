@@ -1,0 +1,206 @@
+//! Handlers for IAM users.
+
+use std::collections::BTreeMap;
+
+use auth::{AccessKey, Action};
+use cluster_state::{Credential, IdentityChange, PolicyTarget, User};
+use s3_types::{ErrorCode, S3Error};
+use serde::{Deserialize, Serialize};
+use types::BucketName;
+
+use crate::context::{AdminContext, delegation};
+use crate::iam::{AccountStatus, Realm, policies};
+use crate::request::split_names;
+use crate::response::{AdminResponse, empty_response, format_time, json_response};
+
+const NAME_LEN_MIN: usize = 3;
+const SECRET_LEN_MIN: usize = 8;
+const SECRET_LEN_MAX: usize = 256;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NewUser {
+    #[serde(default)]
+    pub(crate) secret_key: String,
+    #[serde(default)]
+    policy: String,
+    #[serde(default)]
+    pub(crate) status: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct UserInfo {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    policy_name: String,
+    status: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    member_of: Vec<String>,
+    updated_at: String,
+}
+
+impl UserInfo {
+    fn new(user: &User) -> Self {
+        let policies = user.policies.iter().map(String::as_str);
+        Self {
+            policy_name: policies.collect::<Vec<_>>().join(","),
+            status: status_label(user.enabled),
+            member_of: user.groups.iter().cloned().collect(),
+            updated_at: format_time(user.changed_ms),
+        }
+    }
+}
+
+/// Returns the API value for an account status.
+pub(crate) fn status_label(enabled: bool) -> &'static str {
+    if enabled { "enabled" } else { "disabled" }
+}
+
+/// Checks that a credential can sign requests and meets the length limits.
+pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
+    let (name, secret) = (&credential.access_key, &credential.secret_key);
+    if name.len() < NAME_LEN_MIN || AccessKey::parse(name).is_none() {
+        return Err(ErrorCode::XMinioAdminInvalidAccessKey.into());
+    }
+    if secret.contains(char::is_control) {
+        let message = "A secret key must not contain control characters.";
+        return Err(S3Error::new(
+            ErrorCode::XMinioAdminInvalidSecretKey,
+            message,
+        ));
+    }
+    match (SECRET_LEN_MIN..=SECRET_LEN_MAX).contains(&secret.len()) {
+        true => Ok(()),
+        false => Err(ErrorCode::XMinioAdminInvalidSecretKey.into()),
+    }
+}
+
+/// Creates a user, or changes the secret key of an existing one.
+pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let new: NewUser = ctx.decrypt_json_body().await?;
+    let credential = Credential {
+        access_key: name,
+        secret_key: new.secret_key,
+    };
+    check_credential(&credential)?;
+    let (user, requested) = (
+        PolicyTarget::User(credential.access_key.clone()),
+        split_names(&new.policy),
+    );
+    if !requested.is_empty() {
+        // Every user may call this route to change their own secret, so attaching policies needs a
+        // separate check.
+        ctx.authorize(Action::AttachUserOrGroupPolicy)?;
+        let known = policies::names(None, ctx);
+        if !requested.iter().all(|name| known.contains(name.as_str())) {
+            return Err(ErrorCode::XMinioAdminNoSuchPolicy.into());
+        }
+    }
+    let enabled = match new.status.as_str() {
+        "" | "enabled" => true,
+        "disabled" => false,
+        _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
+    };
+    match enabled && ctx.requester.identity().user() == Some(&credential.access_key) {
+        true => {
+            ctx.change_iam(IdentityChange::SetSecret { credential })
+                .await?
+        }
+        false => set(credential, enabled, ctx).await?,
+    }
+    match requested.is_empty() {
+        true => Ok(empty_response()),
+        false => policies::set(user, requested, ctx).await,
+    }
+}
+
+/// Creates a user, or replaces the secret key and status of an existing one.
+///
+/// Clients always request the status `enabled`. For a disabled user that requires
+/// `admin:EnableUser`, and revokes the sessions obtained with the previous secret key.
+pub(crate) async fn set(
+    credential: Credential,
+    enabled: bool,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    // A rejected request must not revoke any sessions.
+    delegation::check_may_grant(ctx)?;
+    let name = &credential.access_key;
+    if let Some(key) = ctx.state.identities.service_accounts.get(name) {
+        let message = format!(
+            "{name} is the access key of a service account of {}. Remove that service account, or \
+             choose another name.",
+            ctx.owner_of(key)
+        );
+        return Err(S3Error::new(
+            ErrorCode::XMinioInvalidIAMCredentials,
+            message,
+        ));
+    }
+    let existing = ctx.state.identities.users.get(name);
+    if !enabled && existing.is_some_and(|user| user.enabled) {
+        ctx.authorize(Action::DisableUser)?;
+    }
+    if enabled && existing.is_some_and(|user| !user.enabled) {
+        ctx.authorize(Action::EnableUser)?;
+        let owner = Some(credential.access_key.clone());
+        ctx.change_iam(IdentityChange::RevokeSessions { owner })
+            .await?;
+    }
+    ctx.change_iam(IdentityChange::SetUser {
+        credential,
+        enabled,
+    })
+    .await
+}
+
+pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    check_not_self_or_root(&name, ctx)?;
+    ctx.change_iam(IdentityChange::RemoveUser { name }).await?;
+    Ok(empty_response())
+}
+
+pub(crate) async fn set_status(
+    name: String,
+    status: AccountStatus,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    check_not_self_or_root(&name, ctx)?;
+    if Realm::Ldap.contains(&name) {
+        let message = "The status of an LDAP user is managed by the LDAP server.";
+        return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
+    }
+    let enabled = status == AccountStatus::Enabled;
+    ctx.change_iam(IdentityChange::EnableUser { name, enabled })
+        .await?;
+    Ok(empty_response())
+}
+
+/// Prevents callers from locking out themselves or root.
+fn check_not_self_or_root(name: &str, ctx: &AdminContext) -> Result<(), S3Error> {
+    if name == ctx.parent_user() || name == ctx.root_access_key() {
+        return Err(ErrorCode::XMinioIAMActionNotAllowed.into());
+    }
+    Ok(())
+}
+
+pub(crate) async fn list(
+    bucket: Option<&BucketName>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let (identities, relevant) = (&ctx.state.identities, policies::names(bucket, ctx));
+    let users = identities.users.iter().filter(|(_, user)| {
+        bucket.is_none() || !identities.effective_policies(user).is_disjoint(&relevant)
+    });
+    let users: BTreeMap<&String, UserInfo> = users
+        .map(|(name, user)| (name, UserInfo::new(user)))
+        .collect();
+    ctx.encrypted_json_response(&users).await
+}
+
+pub(crate) fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let user = ctx.state.identities.users.get(name);
+    json_response(&UserInfo::new(
+        user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?,
+    ))
+}

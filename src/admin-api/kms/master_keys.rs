@@ -1,0 +1,198 @@
+//! Master key management: MinIO's `/minio/kms/v1` API, the admin routes that older clients use
+//! instead, and key rotation.
+
+use std::collections::BTreeMap;
+
+use auth::{Action, Resource, wildcard_match};
+use cluster_state::{Command, KeysChange};
+use http::Method;
+use iam::map_kms_error;
+use kms::{BUILT_IN, Error, Keyring, NAME_LEN_MAX};
+use s3_types::{ErrorCode, Query, S3Error};
+use serde_json::{Value, json};
+
+use crate::context::AdminContext;
+use crate::response::{AdminResponse, empty_response, json_response};
+
+/// The routes that `GET apis` lists.
+const ROUTES: &str = "GET status, GET metrics, GET apis, GET version, POST key/create, POST key/rotate, GET key/list, GET key/status";
+
+/// A KMS operation and the policy actions that allow it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct KmsOp {
+    kind: KmsOpKind,
+    pub(crate) actions: &'static [Action],
+    /// `None`: the default key.
+    key: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum KmsOpKind {
+    Status,
+    Metrics,
+    Apis,
+    Version,
+    List(String),
+    Create,
+    Rotate,
+    Probe,
+}
+
+impl KmsOp {
+    pub(crate) fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
+        let value = |name| {
+            query
+                .value(name)
+                .filter(|it| !it.is_empty())
+                .map(str::to_owned)
+        };
+        let (kind, actions): (KmsOpKind, &[Action]) = match (method.as_str(), path) {
+            ("GET", "kms/v1/status") => (KmsOpKind::Status, &[Action::Status]),
+            ("GET", "kms/v1/metrics") => (KmsOpKind::Metrics, &[Action::Metrics]),
+            ("GET", "kms/v1/apis") => (KmsOpKind::Apis, &[Action::API]),
+            ("GET", "kms/v1/version") => (KmsOpKind::Version, &[Action::Version]),
+            ("GET", "kms/v1/key/list") => (
+                KmsOpKind::List(value("pattern").unwrap_or_default()),
+                &[Action::ListKeys],
+            ),
+            ("POST", "kms/v1/key/create") => (KmsOpKind::Create, &[Action::CreateKey]),
+            ("POST", "kms/v1/key/rotate") => (KmsOpKind::Rotate, &[Action::RotateKey]),
+            ("GET", "kms/v1/key/status") => (KmsOpKind::Probe, &[Action::KeyStatus]),
+            ("POST", "kms/status") => (KmsOpKind::Status, &[Action::KMSKeyStatus]),
+            ("POST", "kms/key/create") => (KmsOpKind::Create, &[Action::KMSCreateKey]),
+            ("GET", "kms/key/status") => (KmsOpKind::Probe, &[Action::KMSKeyStatus]),
+            _ => return None,
+        };
+        let key = value("key-id");
+        Some(Self { kind, actions, key })
+    }
+
+    /// Returns the resource that policies are evaluated against.
+    pub(crate) fn resource(&self, keyring: &Keyring) -> Resource {
+        match self.kind {
+            KmsOpKind::Create | KmsOpKind::Rotate | KmsOpKind::Probe => {
+                Resource::Key(self.key(keyring).to_owned())
+            }
+            _ => Resource::Service,
+        }
+    }
+
+    fn key<'a>(&'a self, keyring: &'a Keyring) -> &'a str {
+        self.key
+            .as_deref()
+            .unwrap_or(keyring.source().default_key())
+    }
+
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let keyring = &*ctx.keyring;
+        let (source, key) = (keyring.source(), self.key(keyring));
+        match &self.kind {
+            KmsOpKind::Status => json_response(&status(keyring).await),
+            KmsOpKind::Metrics => {
+                let health = keyring.health();
+                json_response(&json!({
+                    "kes_http_request_success": health.succeeded,
+                    "kes_http_request_error": health.rejected,
+                    "kes_http_request_failure": health.failed,
+                }))
+            }
+            KmsOpKind::Apis => {
+                let routes = ROUTES.split(", ").filter_map(|route| route.split_once(' '));
+                let route =
+                    |(method, path)| json!({ "Method": method, "Path": format!("/v1/{path}") });
+                json_response(&routes.map(route).collect::<Value>())
+            }
+            KmsOpKind::Version => json_response(&json!({ "version": env!("CARGO_PKG_VERSION") })),
+            KmsOpKind::List(pattern) => list(pattern, ctx).await,
+            KmsOpKind::Create => {
+                let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+                if self.key.is_some() && (key.len() > NAME_LEN_MAX || !key.chars().all(is_plain)) {
+                    let reason = "A key name must consist of at most 255 letters, digits, dots, dashes \
+                         and underscores.";
+                    return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
+                }
+                source.create(key).await.map_err(map_kms_error)?;
+                Ok(empty_response())
+            }
+            KmsOpKind::Rotate => {
+                // The permit covers the name as given, so authorise the canonical name too.
+                let canonical = source.canonical_name(key).await.map_err(map_kms_error)?;
+                ctx.requester
+                    .authorize(&ctx.state, Action::RotateKey, Resource::Key(canonical))?;
+                source.rotate(key).await.map_err(map_kms_error)?;
+                // For a built-in key, the Raft entry that adds the version also advances the key
+                // generation.
+                if source.kind() != BUILT_IN {
+                    ctx.propose(Command::Keys(KeysChange::Rotated(key.to_owned())))
+                        .await?;
+                }
+                Ok(empty_response())
+            }
+            KmsOpKind::Probe => {
+                let mut report = json!({ "key-id": key });
+                match keyring.probe(key).await {
+                    Ok(()) => {}
+                    Err(error @ Error::WrongKey(_)) => {
+                        report["decryption-error"] = error.to_string().into()
+                    }
+                    Err(error) => report["encryption-error"] = error.to_string().into(),
+                }
+                json_response(&report)
+            }
+        }
+    }
+}
+
+/// Returns the last known KMS status for server info, without contacting the key server.
+pub(crate) fn cached_status(keyring: &Keyring) -> Value {
+    let (source, last_error) = (keyring.source(), keyring.health().last_error);
+    let advice = "Keys are protected by the cluster secret, which can be recovered from half of a node's \
+         drives unless SARSEN_STATE_DIR or SARSEN_CLUSTER_SECRET is set. A key server is safer.";
+    json!({
+        "status": state_label(last_error.as_ref()),
+        "endpoint": source.endpoints().join(","),
+        "source": source.kind(),
+        "defaultKey": source.default_key(),
+        "error": last_error.map(|error| error.to_string()),
+        "advice": (source.kind() == BUILT_IN).then_some(advice),
+    })
+}
+
+async fn status(keyring: &Keyring) -> Value {
+    let source = keyring.source();
+    let state = state_label(keyring.probe(source.default_key()).await.err().as_ref());
+    let endpoints = source
+        .endpoints()
+        .into_iter()
+        .map(|endpoint| (endpoint, state));
+    json!({
+        "name": source.kind(),
+        "default-key-id": source.default_key(),
+        "endpoints": endpoints.collect::<BTreeMap<_, _>>(),
+    })
+}
+
+fn state_label(last_error: Option<&Error>) -> &'static str {
+    match last_error {
+        Some(_) => "offline",
+        None => "online",
+    }
+}
+
+/// Lists the keys that start with `pattern` and that the caller may list.
+async fn list(pattern: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let pattern = format!("{pattern}*");
+    let is_visible = |name: &String| {
+        let permit =
+            ctx.requester
+                .authorize(&ctx.state, Action::ListKeys, Resource::Key(name.clone()));
+        permit.is_ok() && wildcard_match(&pattern, name)
+    };
+    let names = ctx.keyring.source().list().await.map_err(map_kms_error)?;
+    let visible = names.into_iter().filter(is_visible);
+    json_response(
+        &visible
+            .map(|name| json!({ "name": name }))
+            .collect::<Value>(),
+    )
+}

@@ -1,0 +1,359 @@
+//! JSON Web Tokens (RFC 7519) and JSON Web Keys (RFC 7517).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use auth::JWT_CLAIMS;
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ECDSA_P521_SHA512_FIXED, ED25519,
+    RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512,
+    RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters,
+    RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
+};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use s3_types::ErrorCode;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use types::Timestamp;
+
+/// How far the provider's clock may be ahead, in seconds.
+const CLOCK_SKEW_SECS: f64 = 60.0;
+/// The default audience of Keycloak's access tokens, which is its account console.
+const KEYCLOAK_AUDIENCE: &str = "account";
+/// Maximum length of the `sub` claim, in bytes.
+const SUBJECT_MAX: usize = 255;
+
+/// A parsed but unverified JWT.
+pub(super) struct Token<'a> {
+    header: Header,
+    signed: &'a str,
+    signature: Vec<u8>,
+    claims: Claims,
+}
+
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+}
+
+/// The claims of a JWT.
+#[derive(Deserialize)]
+pub(super) struct Claims {
+    iss: String,
+    pub(super) sub: String,
+    aud: Audience,
+    azp: Option<String>,
+    exp: f64,
+    nbf: Option<f64>,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Audience {
+    One(String),
+    Many(Vec<String>),
+}
+
+/// A public key of a provider.
+#[derive(Deserialize)]
+pub(super) struct Jwk {
+    kty: String,
+    kid: Option<String>,
+    alg: Option<String>,
+    #[serde(rename = "use")]
+    purpose: Option<String>,
+    n: Option<String>,
+    e: Option<String>,
+    crv: Option<String>,
+    x: Option<String>,
+    y: Option<String>,
+}
+
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(text).ok()
+}
+
+impl<'a> Token<'a> {
+    pub(super) fn parse(text: &'a str) -> Option<Self> {
+        let (signed, signature) = text.rsplit_once('.')?;
+        let (header, claims) = signed.split_once('.')?;
+        Some(Self {
+            header: serde_json::from_slice(&decode_base64(header)?).ok()?,
+            signed,
+            signature: decode_base64(signature)?,
+            claims: serde_json::from_slice(&decode_base64(claims)?).ok()?,
+        })
+    }
+
+    /// Returns the unverified issuer.
+    pub(super) fn issuer(&self) -> &str {
+        &self.claims.iss
+    }
+
+    /// Returns whether `key` is a signing key that matches the header's key ID and algorithm.
+    pub(super) fn matches_key(&self, key: &Jwk) -> bool {
+        let Header { alg, kid } = &self.header;
+        key.purpose.as_deref() != Some("enc")
+            && key.alg.as_ref().is_none_or(|key_alg| key_alg == alg)
+            && (kid.is_none() || *kid == key.kid)
+    }
+
+    /// Verifies the signature.
+    ///
+    /// The algorithm must fit the key type, so a token cannot have a public key used as an HMAC
+    /// secret.
+    pub(super) fn is_signed_by(&self, key: &Jwk) -> bool {
+        let rsa = |algorithm| self.verify_rsa(key, algorithm);
+        let verified = match (key.kty.as_str(), self.header.alg.as_str()) {
+            ("RSA", "RS256") => rsa(&RSA_PKCS1_2048_8192_SHA256),
+            ("RSA", "RS384") => rsa(&RSA_PKCS1_2048_8192_SHA384),
+            ("RSA", "RS512") => rsa(&RSA_PKCS1_2048_8192_SHA512),
+            ("RSA", "PS256") => rsa(&RSA_PSS_2048_8192_SHA256),
+            ("RSA", "PS384") => rsa(&RSA_PSS_2048_8192_SHA384),
+            ("RSA", "PS512") => rsa(&RSA_PSS_2048_8192_SHA512),
+            ("EC", "ES256") => self.verify_curve(key, "P-256", &ECDSA_P256_SHA256_FIXED),
+            ("EC", "ES384") => self.verify_curve(key, "P-384", &ECDSA_P384_SHA384_FIXED),
+            ("EC", "ES512") => self.verify_curve(key, "P-521", &ECDSA_P521_SHA512_FIXED),
+            ("OKP", "EdDSA") => self.verify_curve(key, "Ed25519", &ED25519),
+            _ => None,
+        };
+        verified.is_some()
+    }
+
+    fn verify_rsa(&self, key: &Jwk, algorithm: &RsaParameters) -> Option<()> {
+        let number = |text: &Option<String>| {
+            let bytes = decode_base64(text.as_deref()?)?;
+            Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
+        };
+        let (n, e): (Vec<u8>, Vec<u8>) = (number(&key.n)?, number(&key.e)?);
+        let key = RsaPublicKeyComponents { n, e };
+        key.verify(algorithm, self.signed.as_bytes(), &self.signature)
+            .ok()
+    }
+
+    fn verify_curve(
+        &self,
+        key: &Jwk,
+        curve: &str,
+        algorithm: &'static dyn VerificationAlgorithm,
+    ) -> Option<()> {
+        if key.crv.as_deref() != Some(curve) {
+            return None;
+        }
+        let x = decode_base64(key.x.as_deref()?)?;
+        let point = match key.kty.as_str() {
+            "EC" => [&[4], &x[..], &decode_base64(key.y.as_deref()?)?[..]].concat(),
+            _ => x,
+        };
+        let key = UnparsedPublicKey::new(algorithm, point);
+        key.verify(self.signed.as_bytes(), &self.signature).ok()
+    }
+
+    /// Checks the issuer, audience, subject and validity period, and returns the claims.
+    pub(super) fn validate_claims(
+        self,
+        issuer: &str,
+        client: &str,
+        now: Timestamp,
+    ) -> Result<Claims, ErrorCode> {
+        let claims = self.claims;
+        let is_for_client = match &claims.aud {
+            Audience::One(name) if name == KEYCLOAK_AUDIENCE && name != client => {
+                claims.azp.as_deref() == Some(client)
+            }
+            Audience::One(name) => name == client,
+            // With several audiences, the authorised party (`azp`) must be this client.
+            Audience::Many(names) => {
+                let azp = claims.azp.as_deref();
+                names.iter().any(|name| name == client) && (names.len() == 1 || azp == Some(client))
+            }
+        };
+        let now = now.as_secs() as f64;
+        let is_active = claims.nbf.is_none_or(|nbf| nbf <= now + CLOCK_SKEW_SECS);
+        let has_subject = (1..=SUBJECT_MAX).contains(&claims.sub.len());
+        if claims.iss != issuer || !is_for_client || !is_active || !has_subject {
+            return Err(ErrorCode::InvalidIdentityToken);
+        }
+        match claims.exp > now {
+            true => Ok(claims),
+            false => Err(ErrorCode::ExpiredTokenException),
+        }
+    }
+}
+
+impl Claims {
+    /// Returns the claims that policies can use, by `jwt:` condition key.
+    pub(super) fn condition_values(&self) -> BTreeMap<String, Vec<String>> {
+        let text = |value: &Value| match value {
+            Value::String(text) => Some(text.clone()),
+            Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+            _ => None,
+        };
+        let values = |name: &str| match (name, &self.aud, self.others.get(name)) {
+            ("sub", ..) => vec![self.sub.clone()],
+            ("iss", ..) => vec![self.iss.clone()],
+            ("aud", Audience::One(name), _) => vec![name.clone()],
+            ("aud", Audience::Many(names), _) => names.clone(),
+            (_, _, Some(Value::Array(values))) => values.iter().filter_map(text).collect(),
+            (_, _, value) => value.and_then(text).into_iter().collect(),
+        };
+        let all = JWT_CLAIMS
+            .iter()
+            .map(|name| (format!("jwt:{name}"), values(name)));
+        all.filter(|(_, values)| !values.is_empty()).collect()
+    }
+
+    /// Merges a userinfo response. Returns `None` if its subject differs, in which case the claims
+    /// must be discarded (OpenID Connect Core 1.0, section 5.3.2).
+    pub(super) fn merge_userinfo(&mut self, userinfo: Map<String, Value>) -> Option<()> {
+        let is_same = userinfo.get("sub").and_then(Value::as_str) == Some(&self.sub);
+        self.others.extend(userinfo);
+        is_same.then_some(())
+    }
+
+    /// Returns the names in a claim, which is an array or a comma-separated string.
+    pub(super) fn names(&self, claim: &str) -> BTreeSet<String> {
+        match self.others.get(claim) {
+            Some(Value::String(names)) => crate::request::split_names(names),
+            Some(Value::Array(names)) => {
+                let names = names.iter().filter_map(Value::as_str);
+                names.map(str::to_owned).collect()
+            }
+            _ => BTreeSet::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aws_lc_rs::rand::SystemRandom;
+    use aws_lc_rs::signature::{
+        ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING,
+        ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair,
+    };
+    use serde_json::json;
+
+    use super::*;
+
+    const NOW: u64 = 1_800_000_000_000;
+
+    fn token(header: &Value, claims: &Value, pair: &EcdsaKeyPair) -> String {
+        let text = |part: &Value| URL_SAFE_NO_PAD.encode(part.to_string());
+        let signed = format!("{}.{}", text(header), text(claims));
+        let signature = pair.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
+    }
+
+    fn key(pair: &EcdsaKeyPair) -> Jwk {
+        let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
+        let text = |part: &[u8]| URL_SAFE_NO_PAD.encode(part);
+        let key = json!({"kty": "EC", "crv": "P-256", "kid": "a", "x": text(x), "y": text(y)});
+        serde_json::from_value(key).unwrap()
+    }
+
+    fn verify(text: &str, key: &Jwk) -> Result<String, ErrorCode> {
+        let token = Token::parse(text).ok_or(ErrorCode::InvalidIdentityToken)?;
+        if !token.matches_key(key) || !token.is_signed_by(key) {
+            return Err(ErrorCode::SignatureDoesNotMatch);
+        }
+        let claims = token.validate_claims("https://idp", "sarsen", Timestamp::from_millis(NOW))?;
+        Ok(claims.sub)
+    }
+
+    #[test]
+    fn rejects_bad_signature_issuer_audience_or_time() {
+        let pair = || EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
+        let (pair, other) = (pair(), pair());
+        let header = json!({"alg": "ES256", "kid": "a"});
+        let good =
+            json!({"iss": "https://idp", "sub": "ann", "aud": "sarsen", "exp": 1_800_000_001});
+        let key = key(&pair);
+        assert_eq!(
+            verify(&token(&header, &good, &pair), &key),
+            Ok("ann".to_owned())
+        );
+        let with = |name: &str, value: Value| {
+            let mut claims = good.clone();
+            claims[name] = value;
+            verify(&token(&header, &claims, &pair), &key)
+        };
+        let invalid = Err(ErrorCode::InvalidIdentityToken);
+        for (name, value) in [
+            ("iss", json!("https://other")),
+            ("aud", json!("another")),
+            ("aud", json!("account")),
+            ("aud", json!(["sarsen", "another"])),
+            ("nbf", json!(1_800_000_061)),
+            ("sub", json!("")),
+            ("exp", Value::Null),
+        ] {
+            assert_eq!(with(name, value), invalid, "{name}");
+        }
+        let expired = with("exp", json!(1_800_000_000));
+        assert_eq!(expired, Err(ErrorCode::ExpiredTokenException));
+        for header in [
+            json!({"alg": "none"}),
+            json!({"alg": "HS256", "kid": "a"}),
+            json!({"alg": "RS256", "kid": "a"}),
+            json!({"alg": "ES256", "kid": "b"}),
+        ] {
+            let forged = verify(&token(&header, &good, &pair), &key);
+            assert_eq!(forged, Err(ErrorCode::SignatureDoesNotMatch), "{header}");
+        }
+        let forged = verify(&token(&header, &good, &other), &key);
+        assert_eq!(forged, Err(ErrorCode::SignatureDoesNotMatch));
+    }
+
+    #[test]
+    fn accepts_all_curves_and_keycloak_access_tokens() {
+        let claims = json!({"iss": "https://idp", "sub": "ann", "aud": "account", "azp": "sarsen", "exp": 2e9});
+        let text = |part: &[u8]| URL_SAFE_NO_PAD.encode(part);
+        let is_ann = |token: String, key: Value| {
+            let key = serde_json::from_value(key).unwrap();
+            assert_eq!(verify(&token, &key), Ok("ann".to_owned()));
+        };
+        for (alg, crv, algorithm) in [
+            ("ES384", "P-384", &ECDSA_P384_SHA384_FIXED_SIGNING),
+            ("ES512", "P-521", &ECDSA_P521_SHA512_FIXED_SIGNING),
+        ] {
+            let pair = EcdsaKeyPair::generate(algorithm).unwrap();
+            let point = &pair.public_key().as_ref()[1..];
+            let (x, y) = point.split_at(point.len() / 2);
+            let key = json!({"kty": "EC", "crv": crv, "x": text(x), "y": text(y)});
+            is_ann(token(&json!({ "alg": alg }), &claims, &pair), key);
+        }
+        let pair = Ed25519KeyPair::generate().unwrap();
+        let parts = [json!({"alg": "EdDSA"}), claims];
+        let signed = parts
+            .map(|part| text(part.to_string().as_bytes()))
+            .join(".");
+        let signature = text(pair.sign(signed.as_bytes()).as_ref());
+        let key = json!({"kty": "OKP", "crv": "Ed25519", "x": text(pair.public_key().as_ref())});
+        is_ann(format!("{signed}.{signature}"), key);
+    }
+
+    #[test]
+    fn policy_claim_is_array_or_comma_separated() {
+        let claims = json!({"iss": "", "sub": "", "aud": "", "exp": 1, "a": ["b", "c"], "d": "b, c", "e": 1});
+        let claims: Claims = serde_json::from_value(claims).unwrap();
+        let both = BTreeSet::from(["b".to_owned(), "c".to_owned()]);
+        assert_eq!((claims.names("a"), claims.names("d")), (both.clone(), both));
+        assert!(claims.names("e").is_empty() && claims.names("f").is_empty());
+    }
+
+    #[test]
+    fn rejects_userinfo_for_another_subject() {
+        let claims = json!({"iss": "", "sub": "ann", "aud": "", "exp": 1, "policy": "a"});
+        let mut claims: Claims = serde_json::from_value(claims).unwrap();
+        let to_map = |value: Value| value.as_object().cloned().unwrap();
+        for other in [json!({"sub": "eve", "policy": "b"}), json!({"policy": "b"})] {
+            assert_eq!(claims.merge_userinfo(to_map(other)), None);
+        }
+        let matching = to_map(json!({"sub": "ann", "policy": "b"}));
+        assert_eq!(claims.merge_userinfo(matching), Some(()));
+        assert_eq!(claims.names("policy"), BTreeSet::from(["b".to_owned()]));
+    }
+}

@@ -1,0 +1,37 @@
+//! Reads and parses the bodies and parameters of admin and STS requests.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use s3_types::{ErrorCode, S3Error};
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+/// Timeout for receiving a request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Reads a whole body of at most `len_max` bytes within `BODY_TIMEOUT`.
+pub(crate) async fn read_body(incoming: Incoming, len_max: usize) -> Result<Bytes, S3Error> {
+    let read = timeout(BODY_TIMEOUT, Limited::new(incoming, len_max).collect()).await;
+    let read = read.map_err(|_| ErrorCode::RequestTimeout)?;
+    let body = read.map_err(|error| match error.is::<LengthLimitError>() {
+        true => ErrorCode::XMinioAdminConfigTooLarge,
+        false => ErrorCode::IncompleteBody,
+    })?;
+    Ok(body.to_bytes())
+}
+
+pub(crate) fn from_json<T: DeserializeOwned>(document: &[u8]) -> Result<T, S3Error> {
+    // The parser's message is dropped because it may quote a secret.
+    serde_json::from_slice(document).map_err(|_| ErrorCode::XMinioAdminConfigBadJSON.into())
+}
+
+/// Splits a comma-separated list of names.
+pub(crate) fn split_names(text: &str) -> BTreeSet<String> {
+    let names = text.split(',').map(str::trim);
+    let names = names.filter(|name| !name.is_empty());
+    names.map(str::to_owned).collect()
+}

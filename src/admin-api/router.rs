@@ -1,0 +1,447 @@
+//! Entry point of the admin API. A request is authenticated and authorised before its body is read.
+
+mod cluster_op;
+pub(crate) mod op;
+mod self_service;
+
+use std::iter::repeat;
+use std::sync::Arc;
+
+use auth::{Endpoint, Identity, PayloadHash, Permit, RequestView, Verified};
+use bytes::Bytes;
+use cluster_state::ClusterState;
+use futures_util::future::BoxFuture;
+use http::header::{AUTHORIZATION, CONNECTION, SERVER};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request};
+use hyper::body::{Body, Incoming};
+use iam::{
+    AuthenticatedRequest, ClientConnection, Iam, REQUEST_ID, RequestContext, RequestInfo,
+    RequestInfoSlot, admission_of, new_request_id, request_span, run_to_completion,
+};
+use kms::Keyring;
+use s3_types::{Domains, ErrorCode, S3Error};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+use tracing::Instrument;
+use types::Timestamp;
+
+use self::cluster_op::ClusterOp;
+use self::op::{BODY_MAX, Op};
+use self::self_service::SelfServiceLimiter;
+use crate::clock::now;
+use crate::cluster::node_ca;
+use crate::context::delegation::CredentialLimits;
+use crate::context::{self, AdminContext, ConcurrencyPermits};
+use crate::deployment::Deployment;
+use crate::diagnostics::{DiagnosticOp, speed_test};
+use crate::iam::sessions::{self, RevokeRequest};
+use crate::iam::{groups, policies, root, service_accounts, users};
+use crate::providers::ldap::LdapProvider;
+use crate::request::read_body;
+use crate::response::streaming::StreamLimiter;
+use crate::response::{AdminResponse, raw_json_response};
+use crate::unsupported::unknown_route_error;
+
+/// Maximum number of concurrent requests. Deriving the key of an encrypted payload takes 64 MiB.
+const CONCURRENT_REQUESTS_MAX: usize = 4;
+/// A response of more bytes than this holds its concurrency permits until it has been written.
+const UNACCOUNTED_RESPONSE_MAX: u64 = 64 << 10;
+const API_PREFIX: &str = "/minio/admin/v3/";
+
+/// HTTP handler for the admin API.
+pub struct AdminHandler {
+    iam: Arc<Iam>,
+    cluster_state: Arc<ClusterState>,
+    deployment: Arc<dyn Deployment>,
+    keyring: Arc<Keyring>,
+    ldap: Option<Arc<LdapProvider>>,
+    request_limit: Arc<Semaphore>,
+    self_service_limit: SelfServiceLimiter,
+    streams: StreamLimiter,
+}
+
+impl AdminHandler {
+    /// Creates the handler. `ldap` is the LDAP identity provider, if any.
+    pub fn new(
+        iam: Arc<Iam>,
+        cluster_state: Arc<ClusterState>,
+        deployment: Arc<dyn Deployment>,
+        keyring: Arc<Keyring>,
+        ldap: Option<Arc<LdapProvider>>,
+    ) -> Self {
+        Self {
+            iam,
+            cluster_state,
+            deployment,
+            keyring,
+            ldap,
+            request_limit: Semaphore::new(CONCURRENT_REQUESTS_MAX).into(),
+            self_service_limit: SelfServiceLimiter::new(),
+            streams: StreamLimiter::default(),
+        }
+    }
+
+    /// Returns whether `path` belongs to the admin or KMS API.
+    pub fn handles_path(path: &str) -> bool {
+        path.starts_with("/minio/admin/") || path.starts_with("/minio/kms/")
+    }
+
+    /// Handles one request.
+    pub fn call(
+        &self,
+        request: Request<Incoming>,
+        caller: ClientConnection,
+    ) -> BoxFuture<'_, AdminResponse> {
+        // Boxed so that the future is compiled in this crate and not again in the caller's.
+        Box::pin(self.serve(request, caller))
+    }
+
+    async fn serve(&self, request: Request<Incoming>, caller: ClientConnection) -> AdminResponse {
+        let (parts, incoming) = request.into_parts();
+        let has_body = !incoming.is_end_stream();
+        let id = new_request_id();
+        let request_id = id.to_string();
+        let mut served = RequestInfo::default();
+        let result = self.try_serve(&parts, incoming, caller, &mut served);
+        let result = result.instrument(request_span(id)).await;
+        let failed = result.is_err();
+        served.record_error(result.as_ref().err(), &parts);
+        let mut response =
+            result.unwrap_or_else(|error| error_response(&error, &parts, &request_id));
+        response.extensions_mut().insert(served);
+        let headers = response.headers_mut();
+        headers.insert(SERVER, HeaderValue::from_static("Sarsen"));
+        if let Ok(id) = HeaderValue::from_str(&request_id) {
+            headers.insert(REQUEST_ID, id);
+        }
+        if failed && has_body {
+            // Unread body bytes would be parsed as the next request.
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+
+    async fn try_serve(
+        &self,
+        parts: &Parts,
+        incoming: Incoming,
+        caller: ClientConnection,
+        served: &mut RequestInfo,
+    ) -> Result<AdminResponse, S3Error> {
+        let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
+        // Newer clients fall back to v3 when they receive a version mismatch error.
+        let kms_path = path
+            .strip_prefix("/minio/")
+            .filter(|path| path.starts_with("kms/v1/"));
+        let path = path.strip_prefix(API_PREFIX).or(kms_path);
+        let path = path.ok_or(ErrorCode::XMinioAdminVersionMismatch)?;
+        let now = now();
+        let identified = self.authenticate(parts, now).await?;
+        let op = Op::parse(&parts.method, path, query)?;
+        let op = op.ok_or_else(|| unknown_route_error(path))?;
+        let mut admit = |identified: &AuthenticatedRequest| {
+            let context = || iam::base_conditions(&parts.headers, caller, now);
+            let requester = Arc::new(self.iam.request_context(identified, context));
+            served.ctx = Some(Arc::clone(&requester));
+            let permit = authorize(&requester, identified, &op, &self.keyring)?;
+            Ok::<_, S3Error>((requester, permit))
+        };
+        let (requester, _) = admit(&identified)?;
+        let (body, permits) = self
+            .receive_body(incoming, &op, &requester, &identified)
+            .await?;
+        // Authorise again: access may have been revoked while the client delayed the body.
+        let identified = self.authenticate_locally(parts, now).await?;
+        let (requester, permit) = admit(&identified)?;
+        RequestInfoSlot::publish(parts, served);
+        let secret = self.iam.secret(&identified);
+        let secret = secret.ok_or(ErrorCode::AccessDenied)?;
+        let ctx = AdminContext {
+            permit,
+            requester,
+            now,
+            state: identified.state,
+            cluster_state: Arc::clone(&self.cluster_state),
+            deployment: Arc::clone(&self.deployment),
+            ldap: self.ldap.clone(),
+            keyring: Arc::clone(&self.keyring),
+            streams: self.streams.clone(),
+            secret,
+            body,
+            permits: Arc::downgrade(&permits),
+        };
+        let (access_key, action) = (ctx.access_key().to_owned(), ctx.permit.action().as_str());
+        let result = dispatch(op, ctx).await;
+        if let Ok(response) = &result {
+            hold_until_written(parts, response, permits)?;
+        }
+        if parts.method != Method::GET {
+            let error = result.as_ref().err().map(|error| error.code.as_str());
+            tracing::info!(
+                access_key,
+                action,
+                query,
+                error,
+                "admin API change requested"
+            );
+        }
+        result
+    }
+
+    /// Reads the request body and acquires the concurrency permits.
+    ///
+    /// A small body is read without a permit, so that slow clients cannot block other requests.
+    async fn receive_body(
+        &self,
+        incoming: Incoming,
+        op: &Op,
+        requester: &RequestContext,
+        identified: &AuthenticatedRequest,
+    ) -> Result<(Bytes, Arc<ConcurrencyPermits>), S3Error> {
+        let (state, verified) = (&identified.state, identified.verified.as_ref());
+        let mut permit = None;
+        let body = match op {
+            Op::Cluster(ClusterOp::Diagnostic(DiagnosticOp::DevNull)) => {
+                speed_test::discard_body(incoming).await?;
+                Bytes::new()
+            }
+            _ => {
+                if op.body_max() > BODY_MAX {
+                    permit = Arc::clone(&self.request_limit).acquire_owned().await.ok();
+                }
+                read_signed_body(incoming, verified, op.body_max()).await?
+            }
+        };
+        let is_self_service = op
+            .required_access(state, context::account_name(requester.identity(), state))
+            .is_self_service;
+        // Root has no user name, and needs no self-service permit.
+        let [user_permit, shared_permit] =
+            match requester.identity().user().filter(|_| is_self_service) {
+                Some(user) => self.self_service_limit.acquire(user).await?,
+                None => [None, None],
+            };
+        if permit.is_none() {
+            permit = Arc::clone(&self.request_limit).acquire_owned().await.ok();
+        }
+        Ok((body, Arc::new([user_permit, shared_permit, permit])))
+    }
+
+    /// Authenticates a request against the latest committed cluster state.
+    async fn authenticate(
+        &self,
+        parts: &Parts,
+        now: Timestamp,
+    ) -> Result<AuthenticatedRequest, S3Error> {
+        if !parts.headers.contains_key(AUTHORIZATION) {
+            return Err(ErrorCode::AccessDenied.into());
+        }
+        // Authenticate locally first, so that unauthenticated requests cause no Raft traffic.
+        let identity = self.authenticate_locally(parts, now).await?.identity;
+        admission_of(parts)?.record_identity(&identity);
+        if let Err(error) = self.cluster_state.barrier().await {
+            tracing::warn!(%error, "failed to confirm that users and policies are up to date");
+            // Server info must work without a Raft quorum, so that operators can diagnose the
+            // outage.
+            if !is_server_info(parts) {
+                return Err(ErrorCode::ServiceUnavailable.into());
+            }
+        }
+        self.authenticate_locally(parts, now).await
+    }
+
+    /// Authenticates a request against this node's copy of the cluster state.
+    async fn authenticate_locally(
+        &self,
+        parts: &Parts,
+        now: Timestamp,
+    ) -> Result<AuthenticatedRequest, S3Error> {
+        let view = RequestView {
+            method: &parts.method,
+            path: parts.uri.path(),
+            query: parts.uri.query().unwrap_or_default(),
+            headers: &parts.headers,
+        };
+        let domains = Domains::default();
+        let identified = self
+            .iam
+            .authenticate(&view, &domains, Endpoint::s3(None), now);
+        identified.await?.require_sigv4()
+    }
+}
+
+/// Holds the concurrency permits of a request until a large response has been written.
+///
+/// Streaming responses have a separate limit.
+fn hold_until_written(
+    parts: &Parts,
+    response: &AdminResponse,
+    permits: Arc<ConcurrencyPermits>,
+) -> Result<(), S3Error> {
+    if response.body().size_hint().lower() > UNACCOUNTED_RESPONSE_MAX {
+        let admission = admission_of(parts)?;
+        for permit in Arc::into_inner(permits).into_iter().flatten().flatten() {
+            admission.hold(permit);
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether this is a server info request (`mc admin info`).
+fn is_server_info(parts: &Parts) -> bool {
+    let path = parts.uri.path().strip_prefix(API_PREFIX);
+    parts.method == Method::GET && path == Some("info")
+}
+
+/// Checks that the caller may perform `op`, and returns the proof.
+fn authorize(
+    requester: &RequestContext,
+    identified: &AuthenticatedRequest,
+    op: &Op,
+    keyring: &Keyring,
+) -> Result<Permit, S3Error> {
+    let state = &identified.state;
+    let account = context::account_name(requester.identity(), state);
+    let mut required = op.required_access(state, account);
+    // Like a service account, a session has no self-service rights, except to read its account info
+    // and to revoke its own sessions. It must not see any secret key.
+    let is_session = requester.identity().session().is_some();
+    let is_restricted_session = is_session && requester.identity().user() != Some(account);
+    required.is_self_service &= !is_restricted_session
+        || matches!(
+            op,
+            Op::Cluster(_) | Op::RevokeSessions(RevokeRequest::OwnType)
+        );
+    let is_root = matches!(identified.identity, Identity::Root(_)) && identified.uses_primary_key();
+    let is_denied = match op {
+        Op::Cluster(ClusterOp::ExportIam) => {
+            CredentialLimits::of(requester.identity(), state).is_limited()
+        }
+        Op::RotateRoot | Op::RotateNodeCa { .. } => !is_root,
+        _ => false,
+    };
+    if is_denied {
+        return Err(ErrorCode::AccessDenied.into());
+    }
+    // The response lists users, groups and policies, so a Deny of any of them applies.
+    if matches!(op, Op::PolicyEntities(..)) {
+        for action in required.any_of {
+            requester.check_not_denied(state, *action, &op.resource(keyring))?;
+        }
+    }
+    // The requested lifetime of a service account is in the body, which is parsed later. Here it is
+    // enough that the shortest lifetime is allowed.
+    let shortest_lived = matches!(op, Op::AddServiceAccount | Op::UpdateServiceAccount(_))
+        .then(|| service_accounts::with_min_lifetime(requester));
+    let candidates = || [requester].into_iter().chain(&shortest_lived);
+    let mut last_error = ErrorCode::AccessDenied.into();
+    for (action, requester) in required
+        .any_of
+        .iter()
+        .flat_map(|action| repeat(action).zip(candidates()))
+    {
+        let result = match required.is_self_service {
+            true => requester.authorize_self_service(state, *action),
+            false => requester.authorize(state, *action, op.resource(keyring)),
+        };
+        match result {
+            Ok(permit) => return Ok(permit),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+/// Reads the whole body and verifies it against the signed SHA-256 digest.
+async fn read_signed_body(
+    incoming: Incoming,
+    verified: Option<&Verified>,
+    len_max: usize,
+) -> Result<Bytes, S3Error> {
+    let Some(PayloadHash::Sha256(signed)) = verified.map(Verified::payload) else {
+        return Err(S3Error::invalid_request("The body must be signed."));
+    };
+    let body = read_body(incoming, len_max).await?;
+    if <[u8; 32]>::from(Sha256::digest(&body)) != signed {
+        return Err(ErrorCode::XAmzContentSHA256Mismatch.into());
+    }
+    Ok(body)
+}
+
+async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
+    match op {
+        Op::AddUser(name) => users::add(name, &ctx).await,
+        Op::RemoveUser(name) => users::remove(name, &ctx).await,
+        Op::ListUsers(bucket) => users::list(bucket.as_ref(), &ctx).await,
+        Op::UserInfo(name) => users::info(&name, &ctx),
+        Op::SetUserStatus(name, status) => users::set_status(name, status, &ctx).await,
+        Op::AddPolicy(name) => policies::add(name, &ctx).await,
+        Op::RemovePolicy(name) => policies::remove(name, &ctx).await,
+        Op::ListPolicies(bucket) => policies::list(bucket.as_ref(), &ctx),
+        Op::PolicyInfo(name, detail) => policies::info(&name, detail, &ctx),
+        Op::SetPolicies(target, names) => policies::set(target, names, &ctx).await,
+        Op::ChangePolicies(realm, assignment) => {
+            policies::attach_or_detach(realm, assignment, &ctx).await
+        }
+        Op::PolicyEntities(realm, filter) => policies::entities(realm, &filter, &ctx).await,
+        Op::UpdateGroup => groups::update(&ctx).await,
+        Op::GroupInfo(name) => groups::info(&name, &ctx),
+        Op::ListGroups => groups::list(&ctx),
+        Op::SetGroupStatus(name, status) => groups::set_status(name, status, &ctx).await,
+        Op::AddServiceAccount => service_accounts::add(&ctx).await,
+        Op::UpdateServiceAccount(name) => service_accounts::update(&name, &ctx).await,
+        Op::RemoveServiceAccount(name) => service_accounts::remove(name, &ctx).await,
+        Op::ServiceAccountInfo(name) => service_accounts::info(&name, &ctx).await,
+        Op::ListServiceAccounts(user) => service_accounts::list(user.as_deref(), &ctx).await,
+        Op::AccessKeyInfo(name) if ctx.state.identities.service_accounts.contains_key(&name) => {
+            service_accounts::info(&name, &ctx).await
+        }
+        Op::AccessKeyInfo(name) | Op::SessionInfo(name) => sessions::info(&name, &ctx).await,
+        Op::RevokeSessions(revocation) => revocation.handle(&ctx).await,
+        Op::ListOidcKeys(only, user_filter, key_types) => {
+            sessions::list_oidc(only.as_deref(), &user_filter, key_types, &ctx).await
+        }
+        Op::RotateRoot => root::rotate(&ctx).await,
+        Op::RotateNodeCa { revoke_sessions } => node_ca::rotate(revoke_sessions, &ctx).await,
+        Op::NodeCaStatus => node_ca::status(&ctx),
+        Op::ListKeysBulk(realm, user_filter, key_types) => {
+            service_accounts::list_bulk(realm, &user_filter, key_types, &ctx).await
+        }
+        Op::ListLdapKeys(user, key_types) => {
+            service_accounts::list_ldap(&user, key_types, &ctx).await
+        }
+        Op::MasterKeys(op) => op.handle(&ctx).await,
+        Op::Jobs(op) => op.handle(&ctx).await,
+        Op::Cluster(
+            task @ (ClusterOp::ImportIam(_) | ClusterOp::ImportBuckets(_) | ClusterOp::Service(..)),
+        ) => {
+            let permits = ctx.permits.upgrade();
+            let work = async move {
+                let _permits = permits;
+                task.handle(&ctx).await
+            };
+            run_to_completion(work).await
+        }
+        Op::Cluster(task) => task.handle(&ctx).await,
+    }
+}
+
+fn error_response(error: &S3Error, parts: &Parts, request_id: &str) -> AdminResponse {
+    // `mc` falls back from listing all access keys to the user's own only on this exact message.
+    let message: &str = match error.code {
+        ErrorCode::AccessDenied if error.message == "Access Denied" => "Access Denied.",
+        _ => &error.message,
+    };
+    let document = json!({
+        "Code": error.code.as_str(),
+        "Message": message,
+        "Resource": parts.uri.path(),
+        "RequestId": request_id,
+        "HostId": "",
+    });
+    let mut response = raw_json_response(document.to_string());
+    *response.status_mut() = error.code.status();
+    response
+}
