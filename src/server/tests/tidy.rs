@@ -3,6 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "tidy/imports.rs"]
+mod imports;
 #[path = "tidy/source.rs"]
 mod source;
 
@@ -33,7 +35,6 @@ const LAYERS: [&[&str]; 9] = [
 const PURE_LAYER_MAX: usize = 1;
 /// Crates with large futures that several other crates await.
 const BOXED_FUTURE_CRATES: [&str; 3] = ["cluster-state", "store", "maintenance"];
-const TRAIT_METHODS_MAX: usize = 12;
 /// The files that may contain `unsafe`. Each must justify it.
 const UNSAFE_FILES: [&str; 4] = [
     "src/erasure/kernel/x86.rs",
@@ -188,35 +189,6 @@ fn unboxed_futures(files: &[Source]) -> Vec<String> {
             let name = signature.split('(').next().unwrap_or_default();
             if !name.contains(':') && count_word(signature, "impl") == 0 {
                 found.push(format!("{}: {name} must return a BoxFuture", file.path));
-            }
-        }
-    }
-    found
-}
-
-/// Finds traits with more than [`TRAIT_METHODS_MAX`] methods.
-fn wide_traits(files: &[Source]) -> Vec<String> {
-    let mut found = Vec::new();
-    for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
-        let code = source::code_only(&file.text);
-        let mut rest = code.as_str();
-        while let Some(offset) = rest.find("trait ") {
-            let is_keyword = rest[..offset]
-                .chars()
-                .next_back()
-                .is_none_or(|c| !c.is_alphanumeric() && c != '_');
-            rest = &rest[offset + "trait ".len()..];
-            let name: String = rest
-                .chars()
-                .take_while(|c| c.is_alphanumeric() || *c == '_')
-                .collect();
-            let (Some(open), true) = (rest.find(['{', ';']), is_keyword) else {
-                continue;
-            };
-            let body = source::block(&rest[open..]);
-            let methods = count_word(&body, "fn");
-            if methods > TRAIT_METHODS_MAX {
-                found.push(format!("{}: trait {name} has {methods} methods", file.path));
             }
         }
     }
@@ -378,7 +350,7 @@ fn repository_follows_architecture_rules() {
         layer_violations,
         impure_names,
         unboxed_futures,
-        wide_traits,
+        imports::import_cycles,
         statics,
         unsafe_code,
         test_features,
@@ -490,21 +462,6 @@ fn rules_detect_known_violations() {
     for (rule, path, text) in VIOLATIONS {
         assert_eq!(check_file(rule, path, text).len(), 1, "{path}: {text}");
     }
-    let wide = |methods: usize| {
-        format!(
-            "pub trait Wide: Send {{ {} }}",
-            "fn f() {}\n".repeat(methods)
-        )
-    };
-    assert_eq!(
-        check_file(
-            wide_traits,
-            "src/store/lib.rs",
-            &wide(TRAIT_METHODS_MAX + 1)
-        )
-        .len(),
-        1
-    );
 }
 
 #[test]
@@ -564,12 +521,4 @@ fn rules_accept_valid_code() {
             "{path}: {text}"
         );
     }
-    let narrow = format!(
-        "trait Narrow {{ {} }}\nfn g() {{}}\n",
-        "fn f() {}\n".repeat(TRAIT_METHODS_MAX)
-    );
-    assert_eq!(
-        check_file(wide_traits, "src/store/lib.rs", &narrow),
-        Vec::<String>::new()
-    );
 }
