@@ -234,7 +234,7 @@ async fn import_setting(
         TAGS => Action::PutBucketTagging,
         VERSIONING => Action::PutBucketVersioning,
         QUOTA => Action::SetBucketQuota,
-        _ => return Err(unsupported::not_implemented(unsupported::SETTING)),
+        _ => return Err(unsupported::feature_error(unsupported::SETTING)),
     };
     check_not_denied(action, name, ctx)?;
     let bucket = name.to_owned();
@@ -277,7 +277,7 @@ async fn import_setting(
             name: bucket,
             quota: quota::parse(file)?,
         },
-        _ => return Err(unsupported::not_implemented(unsupported::SETTING)),
+        _ => return Err(unsupported::feature_error(unsupported::SETTING)),
     };
     ctx.propose(command.for_bucket(name, id)).await
 }

@@ -27,7 +27,7 @@ pub(crate) const EVENTS: &str =
     "Replication, tiering, expiry and FTP are not supported yet and cannot be traced.";
 
 /// Returns a `NotImplemented` error with the given message.
-pub(crate) fn not_implemented(reason: &'static str) -> S3Error {
+pub(crate) fn feature_error(reason: &'static str) -> S3Error {
     S3Error::new(ErrorCode::NotImplemented, reason)
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn unknown_route_error(path: &str) -> S3Error {
         .iter()
         .find(|(prefix, _)| path.starts_with(prefix))
     {
-        Some((_, reason)) => not_implemented(reason),
+        Some((_, reason)) => feature_error(reason),
         // This error makes `mc batch generate` fall back to its built-in templates.
         None if matches!(path, "generate-job" | "list-supported-job-types") => {
             ErrorCode::XMinioAdminVersionMismatch.into()

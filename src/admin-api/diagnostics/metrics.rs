@@ -61,7 +61,7 @@ impl MetricsRequest {
         let invalid = |_| ErrorCode::XMinioAdminInvalidArgument;
         let kinds = match number("types").map_err(invalid)? {
             0 => SUPPORTED,
-            REPLICATION => return Err(unsupported::not_implemented(unsupported::EVENTS)),
+            REPLICATION => return Err(unsupported::feature_error(unsupported::EVENTS)),
             kinds => kinds & SUPPORTED,
         };
         if kinds == 0 {

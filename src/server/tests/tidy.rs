@@ -158,7 +158,7 @@ fn impure_names(files: &[Source]) -> Vec<String> {
         let Some((_, layer)) = crate_and_layer(&file.path) else {
             continue;
         };
-        let outside = ["/tests/", "/benches/", "/examples/", "/seal/recorder.rs"];
+        let outside = ["/tests/", "/benches/", "/examples/", "/crypto/recorder.rs"];
         let tested = tests.iter().any(|module| file.path.starts_with(module));
         if layer > PURE_LAYER_MAX || tested || outside.iter().any(|part| file.path.contains(part)) {
             continue;
@@ -401,7 +401,7 @@ const VIOLATIONS: [Case; 20] = [
     (
         layer_violations,
         "src/store/Cargo.toml",
-        "[dependencies]\ns3 = { path = \"../s3\" }\n",
+        "[dependencies]\ns3-api = { path = \"../s3-api\" }\n",
     ),
     (
         layer_violations,

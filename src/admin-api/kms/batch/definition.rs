@@ -99,7 +99,7 @@ pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3
     let definition: Definition =
         serde_norway::from_str(text).map_err(|error| invalid_definition(&error.to_string()))?;
     if definition.replicate.or(definition.expire).is_some() {
-        return Err(unsupported::not_implemented(unsupported::JOBS));
+        return Err(unsupported::feature_error(unsupported::JOBS));
     }
     let job = definition.keyrotate.filter(|job| job.api_version == "v1");
     let job = job.ok_or_else(|| {
