@@ -68,7 +68,7 @@ pub fn delete_bucket<'a>(
         result?;
         // Abort uploads only now: until the bucket is removed, it can be reopened and accept new
         // ones.
-        if let Err(error) = store.abort_uploads(id, now).await {
+        if let Err(error) = store.multipart().abort_all(id, now).await {
             tracing::warn!(bucket = name, %error, "failed to abort uploads of deleted bucket; they will expire");
         }
         Ok(())

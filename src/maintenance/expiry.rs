@@ -24,7 +24,7 @@ pub(crate) async fn run(
             continue;
         }
         let cutoff = expiry_cutoff(now, config_rx.current().upload_max_age);
-        match store.expire_uploads(cutoff, now).await {
+        match store.multipart().expire(cutoff, now).await {
             Ok(0) => {}
             Ok(aborted) => tracing::info!(aborted, "aborted expired multipart uploads"),
             Err(error) => tracing::warn!(%error, "failed to abort expired multipart uploads"),

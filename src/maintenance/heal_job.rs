@@ -71,8 +71,8 @@ impl<'a> HealJob<'a> {
                 (self.store, self.bucket, self.depth, self.dry_run);
             let heal = |(key, header): (ObjectKey, RecordHeader)| async move {
                 let result = match dry_run {
-                    true => store.heal_dry_run(bucket, &key, depth).await,
-                    false => store.heal(bucket, &key, depth).await,
+                    true => store.healer().dry_run(bucket, &key, depth).await,
+                    false => store.healer().heal(bucket, &key, depth).await,
                 };
                 (key, header, result)
             };

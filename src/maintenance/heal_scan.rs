@@ -86,7 +86,7 @@ pub(crate) async fn run(
     environment: Arc<dyn ClusterEnvironment>,
     up_to_date_tx: watch::Sender<Vec<VerifiedDrive>>,
 ) {
-    let persisted = store.load_unhealed().await;
+    let persisted = store.healer().load_unhealed().await;
     let scanning = scan_loop(&store, &config_rx, &stats, &*environment, &up_to_date_tx);
     join(scanning, persist_unhealed(&store, &config_rx, persisted)).await;
 }
@@ -100,7 +100,7 @@ async fn persist_unhealed(
 ) {
     loop {
         sleep(config_rx.current().poll_interval).await;
-        store.save_unhealed(&mut persisted).await;
+        store.healer().save_unhealed(&mut persisted).await;
     }
 }
 
@@ -120,16 +120,16 @@ async fn scan_loop(
             let soon = Instant::now() + stats.scan_elapsed() * 10;
             schedule.not_before = schedule.not_before.min(soon);
         }
-        let lost_hints = store.take_heal_scan_due();
+        let lost_hints = store.healer().take_scan_due();
         if schedule.should_scan(Instant::now(), store.offline_drive_count(), lost_hints) {
             stats.set_heal_complete(false);
             let (scan_stats, drives) = scan_once(store, config_rx, stats, environment).await;
-            store.queue_remote_unhealed();
+            store.healer().queue_remote_unhealed();
             up_to_date_tx.send_replace(drives);
             schedule.on_scan_finished(
                 Instant::now(),
                 &scan_stats,
-                store.all_slots_verified(),
+                store.healer().all_slots_verified(),
                 config_rx.current().max_retry_delay,
             );
             if schedule.healed {
@@ -159,7 +159,7 @@ async fn scan_loop(
                 );
             }
         }
-        stats.set_heal_complete(schedule.is_heal_complete(store.is_degraded()));
+        stats.set_heal_complete(schedule.is_heal_complete(store.healer().is_degraded()));
         sleep(config_rx.current().poll_interval).await;
     }
 }
@@ -170,7 +170,7 @@ async fn scan_once(
     stats: &MaintenanceStats,
     environment: &dyn ClusterEnvironment,
 ) -> (ScanStats, Vec<VerifiedDrive>) {
-    let mut scan = store.heal_scan(HealDepth::Records, None);
+    let mut scan = store.healer().scan(HealDepth::Records, None);
     let mut before = ScanStats::default();
     let scan_started = Instant::now();
     stats.set_scan_progress(0, Duration::ZERO);

@@ -25,7 +25,8 @@ pub fn migrate_keys<'a>(
 ) -> BoxFuture<'a, Result<bool, ProposeError>> {
     Box::pin(async move {
         let moves = store
-            .run_migration_pass(&|| !cluster_state.view().pools.is_migration_paused())
+            .migrator()
+            .run_pass(&|| !cluster_state.view().pools.is_migration_paused())
             .await;
         if moves.moved + moves.remaining > 0 {
             tracing::info!(

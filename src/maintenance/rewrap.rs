@@ -399,6 +399,7 @@ impl Rewrapper {
         };
         let damaged = self
             .store
+            .healer()
             .damaged_versions(bucket, &key, HealDepth::Records)
             .await;
         damaged.is_ok_and(|damaged| damaged.iter().any(|it| it.header.version == version))
@@ -420,7 +421,7 @@ impl Rewrapper {
                 (found.header, found.metadata)
             }
             RewrapItem::Upload(id) => {
-                let upload = store.find_upload(bucket, &key, id).await?;
+                let upload = store.multipart().find(bucket, &key, id).await?;
                 (upload.header, upload.metadata)
             }
         };
@@ -443,7 +444,12 @@ impl Rewrapper {
             {
                 return Err(Error::OpenUpload);
             }
-            RewrapItem::Upload(id) => store.rewrap_upload(bucket, &key, id, &old, &new).await?,
+            RewrapItem::Upload(id) => {
+                store
+                    .multipart()
+                    .rewrap(bucket, &key, id, &old, &new)
+                    .await?
+            }
         }
         outcome.key = new.kind().key().cloned();
         outcome.is_rewrapped = true;
@@ -501,7 +507,7 @@ impl Rewrapper {
             max_entries: UPLOADS_PER_PAGE,
         };
         loop {
-            let page = self.store.list_uploads(&request).await?;
+            let page = self.store.multipart().list(&request).await?;
             for entry in page.entries {
                 if let ListedUpload::Upload(key, id, _) = entry {
                     let outcome = self

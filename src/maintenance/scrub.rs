@@ -78,7 +78,9 @@ async fn scrub(
     progress: &mut Progress,
 ) {
     wait_for_slots(store, config_rx.current()).await;
-    let mut scan = store.heal_scan(HealDepth::Shards, Some(&progress.position));
+    let mut scan = store
+        .healer()
+        .scan(HealDepth::Shards, Some(&progress.position));
     let mut before = ScanStats::default();
     let mut last_checkpoint = Instant::now();
     let mut known_offline = 0;

@@ -95,9 +95,9 @@ async fn heal_hints(
     stats: Arc<MaintenanceStats>,
 ) {
     loop {
-        store.wait_for_heal_work().await;
+        store.healer().wait_for_work().await;
         let started = Instant::now();
-        match store.heal_next().await {
+        match store.healer().heal_next().await {
             Some(Ok(healed)) => {
                 stats.record_hint();
                 let delta = ScanStats {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     async fn is_healthy(store: &Store) -> bool {
-        let mut scan = store.heal_scan(HealDepth::Shards, None);
+        let mut scan = store.healer().scan(HealDepth::Shards, None);
         while scan.step().await {}
         scan.stats().is_healed()
     }
@@ -443,20 +443,29 @@ mod tests {
             class: StorageClass::Standard,
             now: Timestamp::from_millis(now),
         };
-        let old = store.create_upload(bucket, &key, &new(0)).await.unwrap();
-        let recent = store.create_upload(bucket, &key, &new(u64::MAX)).await;
+        let old = store
+            .multipart()
+            .create(bucket, &key, &new(0))
+            .await
+            .unwrap();
+        let recent = store.multipart().create(bucket, &key, &new(u64::MAX)).await;
         let maintenance = Maintenance::start(Arc::clone(&store), test_config());
         sleep_secs(1).await;
-        assert!(store.find_upload(bucket, &key, old).await.is_err());
+        assert!(store.multipart().find(bucket, &key, old).await.is_err());
         assert!(
             store
-                .find_upload(bucket, &key, recent.unwrap())
+                .multipart()
+                .find(bucket, &key, recent.unwrap())
                 .await
                 .is_ok()
         );
-        let later = store.create_upload(bucket, &key, &new(1)).await.unwrap();
+        let later = store
+            .multipart()
+            .create(bucket, &key, &new(1))
+            .await
+            .unwrap();
         sleep_secs(7 * 3600).await;
-        assert!(store.find_upload(bucket, &key, later).await.is_err());
+        assert!(store.multipart().find(bucket, &key, later).await.is_err());
         maintenance.stop().await;
     }
 
@@ -470,7 +479,7 @@ mod tests {
             now: Timestamp::from_millis(1),
         };
         for _ in 0..130 {
-            store.create_upload(bucket, &key, &new).await.unwrap();
+            store.multipart().create(bucket, &key, &new).await.unwrap();
         }
         let mut scan = crate::PartScan::new(bucket);
         for expected in [None, Some(0)] {
@@ -498,7 +507,7 @@ mod tests {
             class: StorageClass::Standard,
             now: Timestamp::from_millis(0),
         };
-        let upload = store.create_upload(bucket, &key, &new).await.unwrap();
+        let upload = store.multipart().create(bucket, &key, &new).await.unwrap();
         let environment = Arc::new(FakeEnvironment::default());
         let _maintenance = Maintenance::start_with_environment(
             Arc::clone(&store),
@@ -506,10 +515,10 @@ mod tests {
             environment.clone(),
         );
         sleep_secs(10).await;
-        assert!(store.find_upload(bucket, &key, upload).await.is_ok());
+        assert!(store.multipart().find(bucket, &key, upload).await.is_ok());
         environment.clock_in_sync.store(true, Ordering::Relaxed);
         sleep_secs(10).await;
-        assert!(store.find_upload(bucket, &key, upload).await.is_err());
+        assert!(store.multipart().find(bucket, &key, upload).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

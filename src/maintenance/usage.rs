@@ -76,7 +76,7 @@ impl PartScan {
             let (bucket, deadline) = (self.request.bucket, Instant::now() + budget);
             loop {
                 let started = Instant::now();
-                let page = store.list_uploads(&self.request).await?;
+                let page = store.multipart().list(&self.request).await?;
                 let mut uploads = Vec::new();
                 for entry in page.entries {
                     if let ListedUpload::Upload(key, id, _) = entry {
@@ -84,7 +84,9 @@ impl PartScan {
                     }
                 }
                 for batch in uploads.chunks(UPLOAD_CONCURRENCY) {
-                    let reads = batch.iter().map(|it| store.part_bytes(bucket, &it.0, it.1));
+                    let reads = batch
+                        .iter()
+                        .map(|it| store.multipart().part_bytes(bucket, &it.0, it.1));
                     let reads: Vec<_> = reads.collect();
                     self.bytes += try_join_all(reads).await?.iter().sum::<u64>();
                     let last = batch.last();

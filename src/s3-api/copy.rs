@@ -324,6 +324,7 @@ pub(crate) async fn part(
     };
     let part = handler
         .store
+        .multipart()
         .put_part(bucket, &op.key, id, &put, &mut body)
         .await;
     reservation.finish(part.is_ok());

@@ -90,7 +90,8 @@ pub(crate) async fn create(
     };
     let created = handler
         .store
-        .create_upload(bucket.id(), &op.key, &new)
+        .multipart()
+        .create(bucket.id(), &op.key, &new)
         .await;
     let id = created.map_err(|error| map_store_error(&error))?;
     // A concurrent re-wrap may have missed this upload, and an upload's envelope cannot be
@@ -101,7 +102,8 @@ pub(crate) async fn create(
     {
         let aborted = handler
             .store
-            .abort_upload(bucket.id(), &op.key, id, req.now)
+            .multipart()
+            .abort(bucket.id(), &op.key, id, req.now)
             .await;
         aborted.map_err(|error| map_store_error(&error))?;
         let reason = "Encryption keys were rotated during the request. Please try again.";
@@ -209,6 +211,7 @@ pub(crate) async fn upload_part(
     };
     let part = handler
         .store
+        .multipart()
         .put_part(bucket, &op.key, id, &put, &mut body)
         .await;
     reservation.finish(part.is_ok());
@@ -238,6 +241,7 @@ pub(crate) async fn list_parts(
     let max = usize::try_from(op.parts_max).unwrap_or(0);
     let parts = handler
         .store
+        .multipart()
         .list_parts(bucket, &op.key, id, after, max + 1)
         .await;
     let mut parts = parts.map_err(|error| map_store_error(&error))?;
@@ -329,7 +333,8 @@ pub(crate) async fn complete(
         };
         let result = handler
             .store
-            .complete_upload(bucket.id(), &op.key, id, &complete)
+            .multipart()
+            .complete(bucket.id(), &op.key, id, &complete)
             .await;
         match result {
             // A part was replaced, or another request completed the upload. Validate again.
@@ -379,7 +384,8 @@ async fn find_completed(
     let look_up = async |etag| {
         handler
             .store
-            .find_completed_upload(object.0, object.1, id, etag, now)
+            .multipart()
+            .find_completed(object.0, object.1, id, etag, now)
             .await
     };
     match look_up(etag).await {
@@ -414,9 +420,10 @@ async fn load_with_parts(
     key: &ObjectKey,
     id: SequenceNumber,
 ) -> Result<(Upload, Vec<Part>), store::Error> {
-    let upload = handler.store.find_upload(bucket, key, id).await?;
+    let upload = handler.store.multipart().find(bucket, key, id).await?;
     let parts = handler
         .store
+        .multipart()
         .list_parts(bucket, key, id, 0, usize::MAX)
         .await?;
     Ok((upload, parts))
@@ -452,7 +459,12 @@ pub(crate) async fn abort(
         .upload_ids
         .parse(bucket, op.key.as_str(), &op.upload_id)?;
     if !id.is_tagged {
-        match handler.store.find_upload(bucket, &op.key, id.seq).await {
+        match handler
+            .store
+            .multipart()
+            .find(bucket, &op.key, id.seq)
+            .await
+        {
             // An upload with damaged metadata is listed without a tag, and can only be aborted.
             Err(store::Error::Damaged) => {}
             upload => id.check(&upload.map_err(|error| map_store_error(&error))?.metadata)?,
@@ -460,7 +472,8 @@ pub(crate) async fn abort(
     }
     let aborted = handler
         .store
-        .abort_upload(bucket, &op.key, id.seq, req.now)
+        .multipart()
+        .abort(bucket, &op.key, id.seq, req.now)
         .await;
     aborted.map_err(|error| map_store_error(&error))?;
     Ok(S3Response::empty(StatusCode::NO_CONTENT))
@@ -472,7 +485,7 @@ pub(crate) async fn list_uploads(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     let request = uploads_request(req.bucket(&op.bucket)?.id(), op)?;
-    let page = handler.store.list_uploads(&request).await;
+    let page = handler.store.multipart().list(&request).await;
     let page = page.map_err(|error| map_store_error(&error))?;
     let (mut prefixes, mut uploads) = (Vec::new(), Vec::new());
     for entry in &page.entries {

@@ -190,6 +190,7 @@ impl TestNode {
         let (key, mut body) = (key(name), Bytes::from(bytes));
         let result = self
             .store
+            .multipart()
             .put_part(self.bucket, &key, upload, &put, &mut body);
         result.await.unwrap()
     }
@@ -203,7 +204,8 @@ impl TestNode {
         };
         let id = self
             .store
-            .create_upload(self.bucket, &key(name), &new)
+            .multipart()
+            .create(self.bucket, &key(name), &new)
             .await;
         let id = id.unwrap();
         (id, self.put_part(name, id, 1, content(PARTS[0], 1)).await)
@@ -220,7 +222,8 @@ impl TestNode {
         };
         let result = self
             .store
-            .complete_upload(self.bucket, &key(name), upload, &complete)
+            .multipart()
+            .complete(self.bucket, &key(name), upload, &complete)
             .await;
         result.unwrap();
     }
@@ -331,13 +334,14 @@ impl TestNode {
             delimiter: None,
             max_entries: 100,
         };
-        let page = self.store.list_uploads(&uploads).await;
+        let page = self.store.multipart().list(&uploads).await;
         let page = page.unwrap_or_else(|error| panic!("{context}: {error}"));
         let [ListedUpload::Upload(name, id, _)] = page.entries.as_slice() else {
             panic!("{context}: {:?}", page.entries);
         };
         let parts = self
             .store
+            .multipart()
             .list_parts(self.bucket, &key(name), *id, 0, 100)
             .await;
         let parts = parts.unwrap_or_else(|error| panic!("{context}: {error}"));
@@ -348,7 +352,7 @@ impl TestNode {
 
     /// Reads every shard, and repairs what is damaged.
     pub(crate) async fn scrub(&self) -> ScanStats {
-        let mut scrub = self.store.heal_scan(HealDepth::Shards, None);
+        let mut scrub = self.store.healer().scan(HealDepth::Shards, None);
         while scrub.step().await {}
         scrub.stats()
     }
@@ -388,7 +392,7 @@ impl TestNode {
             let target = rebuild_target(&self.topology, drive, &self.cluster_state);
             assert!(target.is_some(), "a rebuilding drive was not admitted");
         }
-        let mut scan = self.store.heal_scan(HealDepth::Records, None);
+        let mut scan = self.store.healer().scan(HealDepth::Records, None);
         while scan.step().await {}
         for drive in rebuilding_drives(&self.topology) {
             let target = rebuild_target(&self.topology, &drive, &self.cluster_state);

@@ -117,7 +117,7 @@ impl LocalNode {
     fn is_locally_healed(&self) -> bool {
         // The maintenance statistics lag slightly, so check the store too.
         self.maintenance.is_heal_complete()
-            && !self.store.is_degraded()
+            && !self.store.healer().is_degraded()
             && !self.cluster_state.is_read_only()
     }
 
@@ -312,7 +312,7 @@ impl LocalNode {
             let handle = self.topology.handle(set, index);
             handle.is_some_and(|handle| handle.node() == node)
         };
-        self.health_for(node).can_spare_node() && !self.store.depends_on_drives(is_on_node)
+        self.health_for(node).can_spare_node() && !self.store.healer().depends_on_drives(is_on_node)
     }
 
     /// Delays shutdown, for up to `wait`, until healing has written the shards that peers need to
@@ -320,7 +320,7 @@ impl LocalNode {
     pub(crate) async fn wait_until_unneeded(&self, wait: Duration) {
         let waiting = async {
             while self.health().can_spare_node()
-                && (self.store.has_under_replicated() || self.is_needed().await)
+                && (self.store.healer().has_under_replicated() || self.is_needed().await)
             {
                 sleep(HEAL_POLL_INTERVAL).await;
             }

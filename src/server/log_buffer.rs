@@ -68,10 +68,11 @@ impl LogBuffer {
 }
 
 /// Maps log targets (module paths) to trace kinds. The first matching prefix wins.
-const TRACE_KINDS: [(&str, Option<TraceKind>); 7] = [
+const TRACE_KINDS: [(&str, Option<TraceKind>); 8] = [
     ("kms", Some(TraceKind::Kms)),
     ("maintenance::rewrap", Some(TraceKind::Kms)),
-    ("store::relocate", Some(TraceKind::Rebalance)),
+    ("store::migration", Some(TraceKind::Rebalance)),
+    ("store::store::migrator", Some(TraceKind::Rebalance)),
     ("server::rebalance", Some(TraceKind::Rebalance)),
     ("server::rebuild", Some(TraceKind::Healing)),
     ("server::request_log", None),

@@ -327,7 +327,7 @@ impl RequestHandler {
             NodeRequest::KeySetup => Ok(self.node.keyring.source().config_id().into_bytes()),
             NodeRequest::CanSpare(node) => json(&self.node.can_spare(NodeId::new(node))),
             NodeRequest::CheckShardFiles(pool, set) => {
-                self.node.store.request_full_file_check(pool, set);
+                self.node.store.healer().request_full_file_check(pool, set);
                 Ok(Vec::new())
             }
             NodeRequest::HealthSummary => json(&self.node.health_summary()),

@@ -193,7 +193,7 @@ pub(crate) async fn run(
                 );
             }
         }
-        if store.is_migrating() && Instant::now() >= next {
+        if store.migrator().is_migrating() && Instant::now() >= next {
             let moved = migrate_with_progress(&cluster_state, &store).await;
             let pause = match moved {
                 Ok(true) => Duration::ZERO,

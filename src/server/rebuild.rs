@@ -83,7 +83,7 @@ async fn report_lost_files(
     let affected = affected.filter(|drive| drive.take_lost_files());
     let affected: Vec<Identity> = affected.map(|drive| drive.identity()).collect();
     for Identity { pool, set, .. } in affected {
-        store.request_full_file_check(pool, set);
+        store.healer().request_full_file_check(pool, set);
         if let Some(admin_client) = admin_client {
             admin_client
                 .broadcast(&NodeRequest::CheckShardFiles(pool, set))
@@ -100,7 +100,7 @@ async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, sto
     // An active drive must hold the cluster state, which a detached node does not store.
     let rebuilt = match rebuilding_drives(topology).is_empty() || cluster_state.is_detached() {
         true => Vec::new(),
-        false => store.verified_drives().await,
+        false => store.healer().verified_drives().await,
     };
     readmit(topology, cluster_state, store).await;
     let is_rebuilt = |drive: &&Arc<LocalDrive>| {
@@ -239,7 +239,7 @@ impl ScanProgress {
         // Scans repeat while any drive is rebuilding, even after this node's share is complete.
         // That does not apply to a drive that was only offline.
         let is_rebuilding = drives.iter().any(|drive| drive.state == "joining");
-        if store.all_slots_verified() && (is_rebuilding || !stats.is_scanning()) {
+        if store.healer().all_slots_verified() && (is_rebuilding || !stats.is_scanning()) {
             let total = stats.last_scan_keys().max(scanned);
             return Self::estimate(Duration::ZERO, total, total);
         }

@@ -1,44 +1,47 @@
 //! Commits a record: sends it to every drive of the set and acknowledges it once W drives have it.
 //! A commit is never abandoned while its lease lasts (commit rule 4).
 
+pub(crate) mod recovery;
+pub(crate) mod reencode;
+mod responses;
+pub(crate) mod rewrite;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Commit, Committed, Record, RecordKey};
+use drive::{Commit, Committed, Record, RecordKey, WatermarkUpdate};
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use quorum::{
     CommitTally, DriveMask, ProtocolRule, TallyStatus, is_rule_disabled, is_write_quorum,
 };
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::{Instant, timeout};
-use types::{
-    DataLocation, RecordHeader, RecordKind, SequenceNumber, StorageClass, VersionId, WriteSet,
-};
+use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
+use crate::commit::reencode::{needs_reencoding, reencode};
+use crate::commit::responses::{IndexedResponse, PendingResponses};
+use crate::commit::rewrite::{first_extent, rebuild_shard_files};
 use crate::error::{Cause, Error};
-use crate::heal::HealDepth;
-use crate::inline::KeyRef;
-use crate::key_locks::KeyGuard;
-use crate::leaseholder::Lease;
-use crate::reencode::{needs_reencoding, reencode};
-use crate::responses::{IndexedResponse, PendingResponses};
-use crate::rewrite::{first_extent, rebuild_shard_files};
+use crate::protocol::heal::HealDepth;
+use crate::record::version_mac::attach_mac;
 use crate::set::ErasureSet;
-use crate::version_mac::attach_mac;
-use crate::write_set::STALL_TIMEOUT;
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::Lease;
+use crate::set::write_set::STALL_TIMEOUT;
+use crate::shards::inline::KeyRef;
+
+/// How often commit watermarks are sent to the drives.
+const WATERMARK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a client waits for the write quorum before it receives 503. The commit continues.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a client waits for retries after an attempt has missed the quorum. Drives that have
 /// just failed are reported offline about a second later.
 const RETRY_WINDOW: Duration = Duration::from_secs(4);
-/// How long status changes of remote drives may take to arrive.
-const DRIVE_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-const DRIVE_STATUS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The delay before a record is resent to the drives that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -103,27 +106,6 @@ impl ErasureSet {
         Ok(header)
     }
 
-    /// Waits briefly while too few drives accept new objects, because the return of a drive may not
-    /// have been reported yet.
-    pub(crate) async fn wait_for_writable_drives(&self, class: StorageClass) {
-        self.poll_drive_status(class, || self.can_write_objects(class))
-            .await;
-    }
-
-    /// Waits briefly for `condition`, unless no change of drive status could satisfy it.
-    async fn poll_drive_status(&self, class: StorageClass, condition: impl Fn() -> bool) {
-        let deadline = Instant::now() + DRIVE_STATUS_TIMEOUT;
-        let may_succeed = || self.can_write_objects(class) || self.drives_may_return();
-        while !condition() && may_succeed() && Instant::now() < deadline {
-            tokio::time::sleep(DRIVE_STATUS_POLL_INTERVAL).await;
-        }
-    }
-
-    /// Returns whether writes may become possible because offline drives return.
-    fn drives_may_return(&self) -> bool {
-        self.offline_count() > 0 && self.write_error(RecordKind::Object) != Error::Full
-    }
-
     /// Like [`Self::check_committable`], but waits briefly for drives that the encoding node
     /// already saw.
     async fn wait_until_committable(
@@ -172,7 +154,7 @@ impl ErasureSet {
 struct CommitHandle(Option<PendingCommit>);
 
 /// The state of a commit in flight.
-pub(crate) struct PendingCommit {
+struct PendingCommit {
     set: Arc<ErasureSet>,
     lease: Lease,
     payload: CommitPayload,
@@ -189,9 +171,6 @@ pub(crate) struct PendingCommit {
     /// Held until the commit is decided.
     guard: Option<KeyGuard>,
 }
-
-/// Passes commits to the [`BackgroundCommitter`].
-pub(crate) type CommitSender = UnboundedSender<PendingCommit>;
 
 /// The outcome of one commit attempt.
 enum CommitState {
@@ -241,7 +220,7 @@ impl Drop for CommitHandle {
             let sender = pending.set.background_commits.clone();
             // The channel closes only during shutdown. The next leaseholder then decides the
             // outcome.
-            let _ = sender.send(pending);
+            let _ = sender.send(Box::pin(pending.finish()));
         }
     }
 }
@@ -636,12 +615,14 @@ impl PendingCommit {
 /// A task that finishes the commits for which no request is waiting. It ends when the set is
 /// dropped.
 pub(crate) struct BackgroundCommitter {
-    incoming: tokio::sync::mpsc::UnboundedReceiver<PendingCommit>,
-    running: FuturesUnordered<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    incoming: tokio::sync::mpsc::UnboundedReceiver<BoxFuture<'static, ()>>,
+    running: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
 impl BackgroundCommitter {
-    pub(crate) fn new(incoming: tokio::sync::mpsc::UnboundedReceiver<PendingCommit>) -> Self {
+    pub(crate) fn new(
+        incoming: tokio::sync::mpsc::UnboundedReceiver<BoxFuture<'static, ()>>,
+    ) -> Self {
         Self {
             incoming,
             running: FuturesUnordered::new(),
@@ -656,7 +637,7 @@ impl Future for BackgroundCommitter {
         let mut closed = false;
         loop {
             match self.incoming.poll_recv(context) {
-                Poll::Ready(Some(pending)) => self.running.push(Box::pin(pending.finish())),
+                Poll::Ready(Some(commit)) => self.running.push(commit),
                 Poll::Ready(None) => {
                     closed = true;
                     break;
@@ -670,5 +651,32 @@ impl Future for BackgroundCommitter {
         } else {
             Poll::Pending
         }
+    }
+}
+
+/// Sends commit watermarks periodically until the set is dropped.
+pub(crate) async fn run_watermark_loop(set: std::sync::Weak<ErasureSet>) {
+    let mut ticks = tokio::time::interval(WATERMARK_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some(set) = set.upgrade() else { return };
+        send_watermarks(&set);
+    }
+}
+
+/// Sends the commit watermarks that have advanced since the last call to all drives.
+pub(crate) fn send_watermarks(set: &ErasureSet) {
+    let watermarks = set.leaseholder.take_watermarks();
+    if watermarks.is_empty() {
+        return;
+    }
+    let settles = WatermarkUpdate {
+        watermarks,
+        floors: Vec::new(),
+        peer_positions: set.log_positions(),
+    };
+    for drive in &set.drives {
+        drive.mark_committed(settles.clone());
     }
 }

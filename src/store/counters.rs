@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use types::RecordHeader;
 
 use crate::error::Error;
-use crate::heal::KeyHealReport;
+use crate::protocol::heal::KeyHealReport;
 
 /// A finished heal attempt on one record key.
 pub struct HealEvent<'a> {

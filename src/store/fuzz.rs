@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use bytes::Bytes;
 
 use crate::error::Error;
-use crate::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
-use crate::wire::{Wire, decode_message, encode_message};
+use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
+use crate::protocol::wire::{Wire, decode_message, encode_message};
 
 /// Decodes a message, and checks that it survives encoding.
 fn decode<T: Wire + Debug + PartialEq>(input: &[u8]) -> Option<T> {

@@ -7,6 +7,12 @@
 //! records and reports a loss only while it holds the lock: a concurrently replaced version also
 //! lacks shards.
 
+pub(crate) mod coverage;
+pub(crate) mod damage;
+mod lost;
+mod parts;
+pub(crate) mod scan;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,33 +34,24 @@ use types::{
     BucketId, DataLocation, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, VersionId,
 };
 
+use crate::commit::recovery::{lacks_shards, recover_key};
 use crate::commit::replicate_record;
+use crate::commit::rewrite::{fetch_record, first_extent, rebuild_payload, recommit};
 use crate::counters::HealEvent;
-use crate::damage::{DamageKind, DamagedVersion};
 use crate::error::{Cause, Error};
-use crate::heal_parts::{VersionRepair, too_few_valid_shards};
-use crate::inline::{self, KeyRef};
-use crate::key_locks::{KeyGuard, LockPriority};
-use crate::leaseholder::{FENCED, Lease};
-use crate::lost::RepairRound;
-use crate::metadata::Extent;
-use crate::part_cleanup::{NOT_ALL_RESPOND, clean_up_orphan_part};
-use crate::recovery::{lacks_shards, recover_key};
-use crate::rewrite::{fetch_record, first_extent, rebuild_payload, recommit};
+use crate::heal::lost::RepairRound;
+use crate::heal::parts::{VersionRepair, too_few_valid_shards};
+use crate::multipart::cleanup::{NOT_ALL_RESPOND, clean_up_orphan_part};
+use crate::protocol::heal::{DamageKind, DamagedVersion, HealDepth, KeyHealReport};
+use crate::record::metadata::Extent;
+use crate::set::key_locks::{KeyGuard, LockPriority};
+use crate::set::leaseholder::{FENCED, Lease};
+use crate::set::unhealed::UnhealedState;
 use crate::set::{DriveResponses, ErasureSet};
-use crate::unhealed::UnhealedState;
+use crate::shards::inline::{self, KeyRef};
 
 /// How often heal checks whether a client is waiting for the key's lock.
 const YIELD_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How thoroughly heal checks a key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum HealDepth {
-    /// Check that every drive has the record and its shard files.
-    Records,
-    /// Read and verify every shard.
-    Shards,
-}
 
 /// Whether heal repairs what it finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,57 +61,10 @@ pub(crate) enum HealMode {
     DryRun,
 }
 
-/// The result of healing one record key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeyHealReport {
-    /// The number of versions in the last round, including tombstones.
-    pub versions: u64,
-    /// Versions that are intact on all drives.
-    pub healthy: u64,
-    /// Versions with too few valid shards, even if all offline drives return.
-    pub lost: u64,
-    /// Interrupted writes whose outcome depends on offline drives.
-    pub undecidable: u64,
-    /// Replicas that were rewritten.
-    pub repaired: u64,
-    /// Tombstones collected from all drives.
-    pub collected: u64,
-    /// Void and superseded records that were removed, counted once per drive.
-    pub discarded: u64,
-    /// The drives that were not known to have every version before the repair.
-    pub stale_before: DriveMask,
-    /// The drives that are not known to have every version, or what remains of a lost one.
-    pub stale: DriveMask,
-    /// Whether every drive responded, every version is healthy, and no drive has an uncommitted
-    /// record.
-    pub clean: bool,
-}
-
 impl KeyHealReport {
-    /// Whether a version is lost or undecidable.
-    pub fn is_damaged(&self) -> bool {
-        self.lost + self.undecidable > 0
-    }
-
     pub(crate) fn add(&mut self, repair: &VersionRepair) {
         self.repaired += repair.repaired;
         self.stale = self.stale.union(repair.stale);
-    }
-
-    /// Returns the initial report, in which all drives count as stale.
-    fn unknown(drives: usize) -> Self {
-        Self {
-            versions: 0,
-            healthy: 0,
-            lost: 0,
-            undecidable: 0,
-            repaired: 0,
-            collected: 0,
-            discarded: 0,
-            stale_before: DriveMask::all(drives),
-            stale: DriveMask::all(drives),
-            clean: false,
-        }
     }
 }
 

@@ -8,6 +8,30 @@
 //! Comments cite the rules and counterexamples of `docs/internals/commit-protocol.md` and use its
 //! notation: k data shards, write quorum W.
 //!
+//! # Modules
+//!
+//! Each module imports only those in the rows below it.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Migrator`]; routing and forwarding |
+//! | `migration` | Ownership and relocation of a key that has two sets |
+//! | `heal` | Repair of a key, heal scans and damage resolution |
+//! | `metadata_update` | Tag and envelope changes of versions and uploads |
+//! | `multipart` | Uploads and their parts within a set |
+//! | `list` | Index scans and listings |
+//! | `object` | Lookup, put and delete within a set |
+//! | `commit` | Quorum commits and recovery reads |
+//! | `shards` | Staging and reading of shards |
+//! | `set` | The drives, leases, locks and queues of an erasure set |
+//! | `counters` | Metrics |
+//! | `protocol` | Parameters, results and forwarded messages |
+//! | `record`, `encoding` | Record metadata and location; erasure coding and digests |
+//! | `error` | Error types |
+//!
+//! Two methods of `ErasureSet` are called from lower rows: `dispatch`, to reach the leaseholder,
+//! and `find`, to resume a stream whose shard files were replaced.
+//!
 //! # Invariants
 //!
 //! - Each key is linearizable and has at most one commit in flight.
@@ -27,98 +51,54 @@
 //! }
 //! ```
 
-mod active_writes;
-mod admission;
-mod block;
-mod bucket_state;
-mod buffers;
 mod commit;
-mod complete;
 mod counters;
-mod damage;
-mod data_ids;
-mod delete;
-mod digest;
-mod drain;
+mod encoding;
 mod error;
-mod forward;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
-mod get;
 mod heal;
-mod heal_parts;
-mod heal_queue;
-mod heal_scan;
-mod inline;
-mod inspect;
-mod key_locks;
-mod leaseholder;
 mod list;
-mod location;
-mod lost;
-mod md5;
-mod messages;
-mod metadata;
 mod metadata_update;
 mod migration;
-mod migration_lookup;
-mod offload;
-mod part_cleanup;
-mod parts;
-mod pools;
-mod preconditions;
-mod put;
-mod read_ahead;
-mod recovery;
-mod reencode;
-mod relocate;
-mod responses;
-mod rewrite;
-mod sample;
-mod scan;
-mod scan_coverage;
+mod multipart;
+mod object;
+mod protocol;
+mod record;
 mod set;
 mod shards;
-mod slots;
 mod store;
-mod stragglers;
-mod transport;
-mod under_replicated;
-mod unhealed;
-mod union_scan;
-mod upload;
-mod upload_listing;
-mod version_mac;
-mod versions;
-mod wire;
-mod write_set;
 
-pub use active_writes::BucketWriteGuard;
-pub use bucket_state::BucketStateSource;
-pub use complete::CompleteParams;
 pub use counters::{Counters, HealEvent};
-pub use damage::{DamageKind, DamagedVersion, Resolution};
-pub use delete::{DeleteOutput, DeleteParams};
-pub use digest::md5_of;
+pub use encoding::digest::md5_of;
 pub use error::{Cause, Error, WriteError};
-pub use forward::IncomingRequest;
-pub use get::StoredVersion;
-pub use heal::{HealDepth, KeyHealReport};
-pub use heal_scan::{HealScan, ScanStats, VerifiedDrive};
-pub use inspect::DriveInspection;
+pub use heal::scan::{HealScan, ScanStats};
+pub use list::versions::{ListedVersion, VersionsPage, VersionsRequest};
 pub use list::{ListItem, ListPage, ListRequest};
-pub use metadata::{
+pub use multipart::Upload;
+pub use protocol::heal::{
+    DamageKind, DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
+};
+pub use protocol::preconditions::{EtagPattern, Preconditions};
+pub use protocol::transport::{ForwardError, ForwardFuture, ForwardTransport, NoPeers};
+pub use protocol::write::{
+    CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, NewUpload, Part, PutOutput, PutParams,
+    PutPartParams, Versioning,
+};
+pub use record::metadata::{
     Checksum, ChecksumForm, ChecksumKind, ChecksumRequirement, Extent, ObjectMetadata,
 };
-pub use parts::{Part, PutPartParams};
-pub use pools::SlotPool;
-pub use preconditions::{EtagPattern, Preconditions};
-pub use put::{Body, INLINE_MAX, PutOutput, PutParams, Versioning};
-pub use relocate::MigrationPassStats;
 pub use set::SetConfig;
+pub use set::bucket_state::BucketStateSource;
 pub use shards::Verification;
+pub use shards::staging::Body;
+pub use shards::stream::StoredVersion;
 pub use store::Store;
-pub use transport::{ForwardError, ForwardFuture, ForwardTransport, NoPeers};
-pub use upload::{NewUpload, Upload};
-pub use upload_listing::{ListedUpload, UploadsPage, UploadsRequest};
-pub use versions::{ListedVersion, VersionsPage, VersionsRequest};
+pub use store::drain::BucketWriteGuard;
+pub use store::drives::DriveInspection;
+pub use store::forward::IncomingRequest;
+pub use store::healer::Healer;
+pub use store::migrator::{MigrationPassStats, Migrator};
+pub use store::multipart::Multipart;
+pub use store::multipart::listing::{ListedUpload, UploadsPage, UploadsRequest};
+pub use store::pools::SlotPool;

@@ -3,6 +3,10 @@
 //!
 //! A [`ListView`] determines what is returned for a key: the current object, or every version.
 
+pub(crate) mod scan;
+pub(crate) mod union_scan;
+pub(crate) mod versions;
+
 use std::sync::Arc;
 
 use drive::{KeySpace, RecordKey, Scan, VersionSelector};
@@ -11,8 +15,8 @@ use quorum::ListDecision;
 use types::{BucketId, ObjectKey, RecordHeader, Slot};
 
 use crate::error::Error;
-use crate::location::KeyLocation;
-use crate::scan::SetScan;
+use crate::list::scan::SetScan;
+use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 
 /// The parameters of an object listing.

@@ -5,6 +5,8 @@
 //! ever reveal, any version. Moving the key is such a change: all versions are copied before any is
 //! deleted. After a crash, the set with more versions is therefore authoritative.
 
+pub(crate) mod relocate;
+
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -14,31 +16,14 @@ use types::{
     BucketId, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, Timestamp, VersionId,
 };
 
-use crate::error::{Cause, Error};
-use crate::key_locks::{KeyGuard, LockPriority};
-use crate::leaseholder::NOT_LEASEHOLDER;
-use crate::list::{CurrentView, KeyLocator};
-use crate::location::KeyLocation;
-use crate::metadata::ObjectMetadata;
-use crate::pools::{KeySets, LeasePin, SlotPool};
-use crate::recovery::{RecoveredKey, UNDECIDABLE, WaitFor, recover_key_presuming};
-use crate::scan::SetScan;
+use crate::commit::recovery::{RecoveredKey, UNDECIDABLE, WaitFor, recover_key_presuming};
+use crate::error::Error;
+use crate::list::CurrentView;
+use crate::list::scan::SetScan;
+use crate::record::location::KeyLocation;
+use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
-use crate::store::Store;
-
-const NO_SET: Error = Error::Unavailable(Cause::NoSuchSet);
-
-/// Allows this process to change a key whose slot is not migrating.
-pub(crate) struct LocalWritePermit {
-    _pin: Option<LeasePin>,
-}
-
-/// Allows this process to change a key in the set that owns it.
-pub(crate) struct KeyWritePermit {
-    pub(crate) set: Arc<ErasureSet>,
-    _pins: Vec<LeasePin>,
-    _guard: Option<KeyGuard>,
-}
+use crate::set::key_locks::KeyGuard;
 
 /// A migrating key with its source and target sets.
 #[derive(Clone)]
@@ -50,161 +35,11 @@ pub(crate) struct KeyMigration {
     pub(crate) location: placement::Location,
 }
 
-impl Store {
-    /// Returns the sets that may contain a key, in lookup order. The second is the target of a
-    /// migration.
-    pub(crate) fn candidate_sets(
-        &self,
-        location: &placement::Location,
-    ) -> Result<(&Arc<ErasureSet>, Option<&Arc<ErasureSet>>), Error> {
-        let set = |number: usize| self.sets.get(number).ok_or(NO_SET);
-        match self.pools.key_sets(location).ok_or(NO_SET)? {
-            KeySets::Stable(owner) => Ok((set(owner)?, None)),
-            KeySets::Migrating { source, target } => Ok((set(source)?, Some(set(target)?))),
-        }
-    }
-
-    /// Returns the set that probably owns a key. During a migration, the leaseholder makes the
-    /// final choice.
-    pub(crate) async fn probable_set(
-        &self,
-        bucket: BucketId,
-        key: &ObjectKey,
-        location: placement::Location,
-    ) -> Result<&Arc<ErasureSet>, Error> {
-        let (source, target) = self.candidate_sets(&location)?;
-        let Some(target) = target else {
-            return Ok(source);
-        };
-        let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-        let is_in_source = Box::pin(async {
-            if source.listed_current(&loc).await?.is_some() {
-                return Ok::<_, Error>(true);
-            }
-            // Mirror the leaseholder's choice, because it rejects shards that were staged in the
-            // other set.
-            Ok(
-                is_pinned_by_upload(source, target, bucket, key, loc.slot).await?
-                    && target.listed_current(&loc).await?.is_none(),
-            )
-        });
-        Ok(if is_in_source.await? { source } else { target })
-    }
-
-    /// Returns a permit if this process holds the slot, and the slot belongs to the pool of `set`
-    /// and is not migrating.
-    pub(crate) fn try_local_write(
-        &self,
-        set: &Arc<ErasureSet>,
-        slot: Slot,
-    ) -> Option<LocalWritePermit> {
-        if self.pools.is_single() {
-            return set
-                .leaseholder
-                .holds(slot)
-                .then_some(LocalWritePermit { _pin: None });
-        }
-        let pin = LeasePin::new(set, slot).ok()?;
-        let owner = SlotPool {
-            pool: set.pool,
-            migrating_from: None,
-        };
-        // A new pool assignment is applied before its grant, and the pin keeps that grant from
-        // taking effect.
-        (self.pools.slot_pool(slot) == owner).then_some(LocalWritePermit { _pin: Some(pin) })
-    }
-
-    /// Determines the set that owns a key and returns a permit to change it. This process must be
-    /// the leaseholder.
-    pub(crate) async fn acquire_write_permit(
-        &self,
-        bucket: BucketId,
-        key: &ObjectKey,
-        location: placement::Location,
-    ) -> Result<KeyWritePermit, Error> {
-        let (set, target) = self.candidate_sets(&location)?;
-        let Some(target) = target else {
-            let permit = self
-                .try_local_write(set, location.slot)
-                .ok_or(NOT_LEASEHOLDER)?;
-            return Ok(KeyWritePermit {
-                set: Arc::clone(set),
-                _pins: permit._pin.into_iter().collect(),
-                _guard: None,
-            });
-        };
-        let migration = KeyMigration {
-            source: Arc::clone(set),
-            target: Arc::clone(target),
-            bucket,
-            key: key.clone(),
-            location,
-        };
-        Box::pin(async {
-            let (guard, pins) = self.lock_migration(&migration).await?;
-            let set = migration.resolve_owner().await?;
-            Ok(KeyWritePermit {
-                set: Arc::clone(set),
-                _pins: pins,
-                _guard: Some(guard),
-            })
-        })
-        .await
-    }
-
-    /// Locks a migrating key and pins the lease in both sets.
-    pub(crate) async fn lock_migration(
-        &self,
-        migration: &KeyMigration,
-    ) -> Result<(KeyGuard, Vec<LeasePin>), Error> {
-        let (source, target, slot) = (
-            &migration.source,
-            &migration.target,
-            migration.location.slot,
-        );
-        let guard = self
-            .migration_locks
-            .lock(&migration.key_location().record_key, LockPriority::Client)
-            .await?;
-        let pins = vec![LeasePin::new(source, slot)?, LeasePin::new(target, slot)?];
-        let owner = SlotPool {
-            pool: target.pool,
-            migrating_from: Some(source.pool),
-        };
-        match self.pools.slot_pool(slot) == owner {
-            true => Ok((guard, pins)),
-            false => Err(NOT_LEASEHOLDER),
-        }
-    }
-
-    /// Returns the locator for a listing of `bucket`.
-    pub(crate) fn key_locator(&self, bucket: BucketId) -> KeyLocator {
-        let deployment = self.deployment;
-        let sets = self.pools.is_migrating().then(|| self.sets.clone());
-        let migration_sets = sets.map(|sets| {
-            let map = self.pools.snapshot();
-            Arc::new(move |key: &ObjectKey| {
-                let location = placement::locate(deployment, bucket, key);
-                match map.key_sets(&location)? {
-                    KeySets::Migrating { source, target } => {
-                        Some([sets.get(source)?, sets.get(target)?].map(Arc::clone))
-                    }
-                    KeySets::Stable(_) => None,
-                }
-            }) as Arc<crate::list::MigrationSetsFn>
-        });
-        KeyLocator {
-            slot_of: Arc::new(move |key| placement::locate(deployment, bucket, key).slot),
-            migration_sets,
-        }
-    }
-}
-
 /// Returns whether the key's newest open upload is in the source set.
 ///
 /// An interrupted upload creation can appear at any time, even after the key has moved. Any upload
 /// created in the other set since then is newer.
-async fn is_pinned_by_upload(
+pub(crate) async fn is_pinned_by_upload(
     source: &Arc<ErasureSet>,
     target: &Arc<ErasureSet>,
     bucket: BucketId,
@@ -267,7 +102,7 @@ impl KeyMigration {
 
     /// Ensures that only one set has, or can later reveal, versions of the key, and returns that
     /// set.
-    async fn resolve_owner(&self) -> Result<&Arc<ErasureSet>, Error> {
+    pub(crate) async fn resolve_owner(&self) -> Result<&Arc<ErasureSet>, Error> {
         let loc = self.key_location();
         let (source, target) = self.read_both(&loc).await?;
         self.choose_owner(&source, &target).await

@@ -1,4 +1,17 @@
-//! An erasure set, and hedged quorum reads from its drives.
+//! An erasure set: its drives, its in-memory state, and hedged quorum reads.
+//!
+//! The submodules track leases, key locks, slow drives and the keys that need healing.
+
+pub(crate) mod bucket_state;
+pub(crate) mod fences;
+pub(crate) mod file_check;
+pub(crate) mod heal_queue;
+pub(crate) mod key_locks;
+pub(crate) mod leaseholder;
+pub(crate) mod stragglers;
+mod under_replicated;
+pub(crate) mod unhealed;
+pub(crate) mod write_set;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -8,37 +21,39 @@ use std::time::Duration;
 use crypto::VersionMac;
 use drive::{Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, VersionSelector};
 use erasure::Codec;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
 use placement::StorageClasses;
 use quorum::{
     DriveMask, ProtocolRule, QuorumResponses, ReplicaRecord, ShardHealth, is_rule_disabled,
 };
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 use types::{DeploymentId, Epoch, Geometry, NodeId, RecordHeader, RecordKind, Slot};
 
-use crate::bucket_state::BucketStateSource;
-use crate::buffers::BufferPool;
-use crate::commit::CommitSender;
 use crate::counters::Counters;
-use crate::data_ids::DataIdGenerator;
+use crate::encoding::buffers::BufferPool;
+use crate::encoding::md5::Md5Pool;
 use crate::error::{Cause, Error};
-use crate::heal_queue::HealQueue;
-use crate::leaseholder::{FENCED, Lease, Leaseholder};
-use crate::lost::strip_substitute;
-use crate::md5::Md5Pool;
-use crate::read_ahead::BufferBudget;
-use crate::sample::FullFileCheck;
-use crate::shards::shard_state_from_error;
-use crate::slots::SlotMask;
-use crate::stragglers::Stragglers;
-use crate::transport::ForwardTransport;
-use crate::under_replicated::UnderReplicated;
-use crate::unhealed::UnhealedKeys;
-use crate::write_set::{Exclusions, group_by_node};
+use crate::protocol::transport::ForwardTransport;
+use crate::record::data_ids::DataIdGenerator;
+use crate::record::location::SlotMask;
+use crate::record::strip_substitute;
+use crate::set::bucket_state::BucketStateSource;
+use crate::set::file_check::FullFileCheck;
+use crate::set::heal_queue::HealQueue;
+use crate::set::leaseholder::{FENCED, Lease, Leaseholder, is_lease_error};
+use crate::set::stragglers::Stragglers;
+use crate::set::under_replicated::UnderReplicated;
+use crate::set::unhealed::UnhealedKeys;
+use crate::set::write_set::{Exclusions, group_by_node};
 
 /// How long a read waits for any response before it queries an additional drive.
 pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(80);
+/// How many read-ahead windows a [`BufferBudget`] allows in memory.
+const MAX_READ_AHEAD_WINDOWS: usize = 32;
 
 /// The configuration of an erasure set.
 pub struct SetConfig {
@@ -503,5 +518,33 @@ impl ErasureSet {
                 || self.leaseholder.is_committed(slot, response.header.seq),
         };
         records.iter().map(replica).collect()
+    }
+
+    /// Returns whether the result of a local attempt is final. It is not if the lease moved before
+    /// anything was sequenced: the request must then be forwarded (rule 9).
+    pub(crate) fn is_final_result<T>(&self, slot: Slot, result: &Result<T, Error>) -> bool {
+        let not_sequenced = result.as_ref().err().is_some_and(is_lease_error);
+        !not_sequenced || self.leaseholder.holds(slot)
+    }
+}
+
+/// Passes commits to the `BackgroundCommitter`.
+pub(crate) type CommitSender = UnboundedSender<BoxFuture<'static, ()>>;
+
+/// Classifies a read error. A shard is bad only if it is definitely missing or corrupt.
+pub(crate) fn shard_state_from_error(error: &drive::Error) -> ShardHealth {
+    match error {
+        _ if is_rule_disabled(ProtocolRule::RepairCorruption) => ShardHealth::Unknown,
+        drive::Error::Missing | drive::Error::Corrupt(_) => ShardHealth::Bad,
+        _ => ShardHealth::Unknown,
+    }
+}
+
+/// Limits the memory used for read-ahead.
+pub(crate) struct BufferBudget(pub(crate) Arc<Semaphore>);
+
+impl BufferBudget {
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(MAX_READ_AHEAD_WINDOWS)))
     }
 }

@@ -1,4 +1,12 @@
 //! Reads an extent from its shard files, and reconstructs missing or corrupt shards.
+//!
+//! The submodules stage the shards of a write, read inline shards and stream whole versions.
+
+pub(crate) mod inline;
+mod offload;
+mod read_ahead;
+pub(crate) mod staging;
+pub(crate) mod stream;
 
 use std::sync::Arc;
 
@@ -7,11 +15,11 @@ use drive::{RecordKey, ShardRead, ShardReader};
 use erasure::{Codec, FRAME_HEADER_LEN, FrameId, Layout, ShardKey, StripeSpan};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quorum::{DriveMask, ProtocolRule, ShardHealth, is_rule_disabled};
+use quorum::{DriveMask, ShardHealth};
 use types::{DataId, Geometry, Slot};
 
 use crate::error::{Cause, Error};
-use crate::set::{ErasureSet, HEDGE_DELAY};
+use crate::set::{ErasureSet, HEDGE_DELAY, shard_state_from_error};
 
 /// Reads and verifies the shards of one extent.
 #[derive(Clone)]
@@ -291,15 +299,6 @@ pub(crate) fn rebuild(
         }
     }
     Ok(())
-}
-
-/// Classifies a read error. A shard is bad only if it is definitely missing or corrupt.
-pub(crate) fn shard_state_from_error(error: &drive::Error) -> ShardHealth {
-    match error {
-        _ if is_rule_disabled(ProtocolRule::RepairCorruption) => ShardHealth::Unknown,
-        drive::Error::Missing | drive::Error::Corrupt(_) => ShardHealth::Bad,
-        _ => ShardHealth::Unknown,
-    }
 }
 
 /// Returns the error for too few valid shards. If the state of any shard is `unknown`, the data is

@@ -1,45 +1,55 @@
 //! [`Store`]: the erasure sets of all pools, and the entry points for object operations.
+//!
+//! The submodules route each operation to its set and leaseholder.
+
+pub(crate) mod drain;
+pub(crate) mod drives;
+pub(crate) mod forward;
+pub(crate) mod healer;
+pub(crate) mod migrator;
+pub(crate) mod multipart;
+pub(crate) mod pools;
+mod routing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use crypto::{Envelope, VersionMac};
-use drive::{MetaWrite, RecordKey, Status, VersionSelector, WatermarkUpdate};
-use futures_util::future::{BoxFuture, join_all};
+use drive::{RecordKey, VersionSelector};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
-use types::{BucketId, DeploymentId, Epoch, ObjectKey, SequenceNumber, Slot, VersionId};
+use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, VersionId};
 
-use crate::active_writes::{ActiveWrites, BucketWriteGuard};
-use crate::buffers::BufferPool;
-use crate::commit::BackgroundCommitter;
+use crate::commit::rewrite::fetch_record;
+use crate::commit::{BackgroundCommitter, run_watermark_loop};
 use crate::counters::Counters;
-use crate::delete::{DeleteOutput, DeleteParams};
+use crate::encoding::buffers::BufferPool;
+use crate::encoding::md5::Md5Pool;
 use crate::error::{Error, WriteError};
-use crate::forward::UNEXPECTED_MESSAGE;
-use crate::get::StoredVersion;
-use crate::heal::{HealDepth, HealMode, KeyHealReport, heal};
-use crate::heal_queue::QueuedHeal;
-use crate::heal_scan::HealScan;
-use crate::key_locks::KeyLocks;
+use crate::heal::coverage::ScanCoverage;
+use crate::list::versions::{VersionsPage, VersionsRequest, list_versions};
 use crate::list::{ListPage, ListRequest, list};
-use crate::location::{KeyLocation, locate_record};
-use crate::md5::Md5Pool;
-use crate::messages::{ForwardedResponse, KeyOp, StagedVersion};
-use crate::metadata_update::MetadataUpdate;
-use crate::pools::{Pools, SlotPool};
-use crate::preconditions::Preconditions;
-use crate::put::{Body, PutOutput, PutParams, WriteParams};
-use crate::scan_coverage::ScanCoverage;
+use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::transport::ForwardTransport;
+use crate::protocol::write::{
+    DeleteOutput, DeleteParams, MetadataUpdate, PutOutput, PutParams, WriteParams,
+};
+use crate::record::location::{KeyLocation, locate_record};
+use crate::record::metadata::ObjectMetadata;
+use crate::set::bucket_state::BucketStateSource;
+use crate::set::key_locks::KeyLocks;
 use crate::set::{ErasureSet, SetConfig, SharedResources};
-use crate::transport::ForwardTransport;
-use crate::versions::{VersionsPage, VersionsRequest, list_versions};
-
-/// How long heal waits before it retries a key whose leaseholder was unreachable.
-const HEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How often commit watermarks are sent to the drives.
-const WATERMARK_INTERVAL: Duration = Duration::from_millis(100);
+use crate::shards::inline::KeyRef;
+use crate::shards::staging::Body;
+use crate::shards::stream::StoredVersion;
+use crate::store::drain::ActiveWrites;
+use crate::store::healer::Healer;
+use crate::store::migrator::Migrator;
+use crate::store::multipart::Multipart;
+use crate::store::pools::{Pools, SlotPool};
 
 /// The object store of a node.
 pub struct Store {
@@ -153,6 +163,21 @@ impl Store {
         }
     }
 
+    /// Returns the handle for multipart uploads.
+    pub fn multipart(&self) -> Multipart<'_> {
+        Multipart { store: self }
+    }
+
+    /// Returns the handle for heal operations.
+    pub fn healer(&self) -> Healer<'_> {
+        Healer { store: self }
+    }
+
+    /// Returns the handle for migration between pools.
+    pub fn migrator(&self) -> Migrator<'_> {
+        Migrator { store: self }
+    }
+
     /// Returns the deployment ID.
     pub fn deployment(&self) -> DeploymentId {
         self.deployment
@@ -169,29 +194,6 @@ impl Store {
     /// Returns the store's counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
-    }
-
-    /// Returns the number of keys that are queued for heal or being healed.
-    pub fn heal_queue_len(&self) -> usize {
-        self.sets.iter().map(|set| set.heal_queue.len()).sum()
-    }
-
-    /// Returns whether heal work is pending, a drive is offline or a slot is unverified, regardless
-    /// of the result of the last heal scan.
-    pub fn is_degraded(&self) -> bool {
-        let is_degraded =
-            |set: &Arc<ErasureSet>| set.heal_queue.has_pending_work() || set.offline_count() > 0;
-        self.pools.sets_in_use(&self.sets).iter().any(is_degraded) || !self.all_slots_verified()
-    }
-
-    /// Returns whether a heal scan has found every slot healthy since it was granted to this
-    /// process.
-    ///
-    /// Until then, keys that the previous leaseholder had queued for heal or was committing may be
-    /// degraded.
-    pub fn all_slots_verified(&self) -> bool {
-        let used = self.pools.sets_in_use(&self.sets);
-        used.iter().all(|set| set.leaseholder.all_slots_verified())
     }
 
     /// Returns whether a pool can contain data. Pending and decommissioned pools do not affect
@@ -225,26 +227,6 @@ impl Store {
                 .sets_in_use(&self.sets)
                 .iter()
                 .all(accepts_writes)
-    }
-
-    /// Returns an object's location and its probable set. During a migration, the leaseholder makes
-    /// the final choice.
-    pub(crate) async fn locate_object(
-        &self,
-        bucket: BucketId,
-        key: &ObjectKey,
-    ) -> Result<(KeyLocation, &Arc<ErasureSet>), Error> {
-        let location = placement::locate(self.deployment, bucket, key);
-        let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-        Ok((loc, self.probable_set(bucket, key, location).await?))
-    }
-
-    /// Registers a write to a bucket, so that bucket deletion waits for it.
-    ///
-    /// The caller must then check that the bucket still exists, and keep the guard until the write
-    /// has finished.
-    pub fn start_bucket_write(&self, bucket: BucketId) -> BucketWriteGuard {
-        self.active_writes.start(bucket)
     }
 
     /// Checks a write's preconditions early, to avoid receiving a body that would be rejected.
@@ -407,23 +389,6 @@ impl Store {
         })
     }
 
-    /// Like [`Self::rewrap`], for an open multipart upload. The completed object gets the new
-    /// envelope.
-    pub fn rewrap_upload<'a>(
-        &'a self,
-        bucket: BucketId,
-        key: &'a ObjectKey,
-        upload: SequenceNumber,
-        old: &'a Envelope,
-        new: &'a Envelope,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
-            let op = KeyOp::UpdateMetadata(None, MetadataUpdate::envelope(old, new));
-            self.dispatch(set, &upload_loc.upload, op).await.map(drop)
-        })
-    }
-
     async fn update_metadata(
         &self,
         bucket: BucketId,
@@ -478,113 +443,6 @@ impl Store {
         })
     }
 
-    /// Heals all versions of one object.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unavailable`] if the leaseholder or a read quorum is unreachable, or if heal
-    /// yielded to a client.
-    pub fn heal<'a>(
-        &'a self,
-        bucket: BucketId,
-        key: &'a ObjectKey,
-        depth: HealDepth,
-    ) -> BoxFuture<'a, Result<KeyHealReport, Error>> {
-        Box::pin(async move {
-            let (loc, set) = self.locate_object(bucket, key).await?;
-            heal_on_leaseholder(set, &loc, depth, HealMode::Repair).await
-        })
-    }
-
-    /// Reports what [`Self::heal`] would find, without repairing it.
-    pub fn heal_dry_run<'a>(
-        &'a self,
-        bucket: BucketId,
-        key: &'a ObjectKey,
-        depth: HealDepth,
-    ) -> BoxFuture<'a, Result<KeyHealReport, Error>> {
-        Box::pin(async move {
-            let (loc, set) = self.locate_object(bucket, key).await?;
-            heal_on_leaseholder(set, &loc, depth, HealMode::DryRun).await
-        })
-    }
-
-    /// Waits until a key is queued for heal.
-    pub fn wait_for_heal_work(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let has_work = |set: &Arc<ErasureSet>| {
-                set.heal_queue.has_queued() || set.under_replicated.any_urgent()
-            };
-            while !self.sets.iter().any(has_work) {
-                let notifications = self
-                    .sets
-                    .iter()
-                    .map(|set| Box::pin(set.heal_queue.notified()));
-                futures_util::future::select_all(notifications).await;
-            }
-        })
-    }
-
-    /// Heals the next queued key, or returns `None` if the queue is empty. A key that cannot be
-    /// fully healed now is left to a heal scan.
-    pub fn heal_next(&self) -> BoxFuture<'_, Option<Result<KeyHealReport, Error>>> {
-        Box::pin(async move {
-            for set in &self.sets {
-                if let Some((record_key, slot)) = set.under_replicated.take_urgent() {
-                    return Some(heal_queued(set, &record_key, slot, HealDepth::Records).await);
-                }
-            }
-            for set in &self.sets {
-                while let Some((hint, depth)) = set.heal_queue.pop() {
-                    let QueuedHeal {
-                        record_key, slot, ..
-                    } = &hint;
-                    // An offline drive cannot receive its missing record until it returns.
-                    if depth == HealDepth::Records && set.offline_count() > 0 {
-                        set.heal_queue.request_scan();
-                        continue;
-                    }
-                    let report = heal_queued(set, record_key, *slot, depth).await;
-                    let is_remote = !set.leaseholder.holds(*slot);
-                    if is_remote && depth == HealDepth::Shards {
-                        set.record_remote_heal_result(record_key, &report);
-                    }
-                    match &report {
-                        Ok(report) if report.clean => {}
-                        Err(error) if is_remote && *error != Error::Damaged => {
-                            // Requeue it, because the local heal scan skips the slots of other
-                            // nodes.
-                            tokio::time::sleep(HEAL_RETRY_DELAY).await;
-                            set.heal_queue.push(record_key, *slot, depth);
-                        }
-                        _ => set.heal_queue.request_scan(),
-                    }
-                    return Some(report);
-                }
-            }
-            None
-        })
-    }
-
-    /// Returns whether a heal scan is needed, and clears explicit requests for one.
-    ///
-    /// A scan is also needed after a lease grant and for as long as a drive is rebuilding.
-    pub fn take_heal_scan_due(&self) -> bool {
-        let due = self
-            .sets
-            .iter()
-            .filter(|set| set.heal_queue.take_scan_request());
-        let used = self.pools.sets_in_use(&self.sets);
-        let due = due.count() > 0 || used.iter().any(|set| set.leaseholder.is_heal_scan_due());
-        let mut drives = self.sets.iter().flat_map(|set| &set.drives);
-        due || drives.any(|drive| drive.status() == Status::Rebuilding)
-    }
-
-    /// Returns the number of offline drives.
-    pub fn offline_drive_count(&self) -> usize {
-        self.sets.iter().map(|set| set.offline_count()).sum()
-    }
-
     /// Returns the keys whose locks clients hold or await on this process, with the age of each
     /// lock.
     pub fn locked_keys(&self) -> Vec<(BucketId, ObjectKey, Duration)> {
@@ -599,136 +457,37 @@ impl Store {
         locked.filter_map(key).collect()
     }
 
-    /// Returns the wrapping sum of the log positions of all drives. While it is unchanged, nothing
-    /// was written.
-    pub fn log_position_sum(&self) -> u64 {
-        let drives = self.sets.iter().flat_map(|set| &set.drives);
-        let positions = drives.map(|drive| drive.log_positions().0);
-        positions.fold(0, u64::wrapping_add)
-    }
-
-    /// Stores a small value on the drives for use after a restart. This is best effort, so the
-    /// value may be lost.
-    pub fn save_checkpoint(&self, name: &'static str, value: Vec<u8>) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let write = MetaWrite {
-                key: Bytes::from_static(name.as_bytes()),
-                value: Some(value.into()),
-            };
-            // The remaining space of a full drive is reserved for essential data.
-            let drives = self.sets.iter().flat_map(|set| &set.drives);
-            let drives = drives.filter(|drive| drive.status() != Status::Full);
-            let replies = drives.map(|drive| drive.meta_write(vec![write.clone()]));
-            for error in join_all(replies).await.into_iter().filter_map(Result::err) {
-                tracing::debug!(name, %error, "failed to save checkpoint on drive");
-            }
-        })
-    }
-
-    /// Returns the checkpoint with this name from the first drive that has one.
-    pub fn load_checkpoint(&self, name: &'static str) -> BoxFuture<'_, Option<Vec<u8>>> {
-        Box::pin(async move {
-            let values = self.load_checkpoint_copies(name).await;
-            values.first().map(|value| value.to_vec())
-        })
-    }
-
-    /// Returns the checkpoint with this name from every local drive that has one.
-    pub(crate) async fn load_checkpoint_copies(&self, name: &'static str) -> Vec<Bytes> {
-        let mut values = Vec::new();
-        for drive in self.sets.iter().flat_map(|set| &set.drives) {
-            let found = drive.meta_scan(Bytes::from_static(name.as_bytes())).await;
-            let first = found.ok().and_then(|found| found.into_iter().next());
-            values.extend(first.map(|(_, value)| value));
-        }
-        values
-    }
-
-    /// Sends pending commit watermarks to the drives.
-    ///
-    /// Call it before the drives close: a record that is not marked committed needs a write quorum
-    /// of drives to be read.
-    pub fn flush_watermarks(&self) {
-        self.sets.iter().for_each(|set| send_watermarks(set));
-    }
-
-    /// Creates a scan that heals every key in the slots that this process holds.
-    ///
-    /// With [`HealDepth::Shards`] it is a scrub. It resumes from the `position` of an earlier scan,
-    /// if one is given.
-    pub fn heal_scan(&self, depth: HealDepth, position: Option<&[u8]>) -> HealScan {
-        let used = self.pools.sets_in_use(&self.sets);
-        let needed = used.iter().map(|set| set.number).collect();
-        HealScan::new(
-            self.deployment,
-            (&self.sets, needed),
-            &self.scan_coverage,
-            depth,
-            position,
-        )
-    }
-}
-
-/// Heals a key locally, or forwards the request to the slot's leaseholder.
-async fn heal_on_leaseholder(
-    set: &Arc<ErasureSet>,
-    loc: &KeyLocation,
-    depth: HealDepth,
-    mode: HealMode,
-) -> Result<KeyHealReport, Error> {
-    if set.leaseholder.holds(loc.slot) {
-        let result = heal(set, &loc.record_key, loc.slot, depth, mode).await;
-        if set.is_final_result(loc.slot, &result) {
-            return result;
+    /// Sets the source that the leaseholder consults before it sequences a change to an object.
+    /// Call it once, before the first request.
+    pub fn set_bucket_state_source(&self, source: impl BucketStateSource) {
+        let source: Arc<dyn BucketStateSource> = Arc::new(source);
+        for set in &self.sets {
+            set.bucket_state.get_or_init(|| Arc::clone(&source));
         }
     }
-    let op = match mode {
-        HealMode::Repair => KeyOp::Heal(depth),
-        HealMode::DryRun => KeyOp::HealDryRun(depth),
-    };
-    match set.dispatch(loc, op).await? {
-        ForwardedResponse::Healed(report) => Ok(report),
-        _ => Err(UNEXPECTED_MESSAGE),
-    }
-}
 
-/// Heals a locally queued key on its current leaseholder and updates the under-replicated list.
-async fn heal_queued(
-    set: &Arc<ErasureSet>,
-    record_key: &Arc<RecordKey>,
-    slot: Slot,
-    depth: HealDepth,
-) -> Result<KeyHealReport, Error> {
-    let loc = KeyLocation::without_rotation(Arc::clone(record_key), slot);
-    let heal = heal_on_leaseholder(set, &loc, depth, HealMode::Repair);
-    set.under_replicated
-        .track_heal((record_key, set.len()), heal)
-        .await
-}
-
-/// Sends commit watermarks periodically until the set is dropped.
-async fn run_watermark_loop(set: std::sync::Weak<ErasureSet>) {
-    let mut ticks = tokio::time::interval(WATERMARK_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        let Some(set) = set.upgrade() else { return };
-        send_watermarks(&set);
-    }
-}
-
-/// Sends the commit watermarks that have advanced since the last call to all drives.
-fn send_watermarks(set: &ErasureSet) {
-    let watermarks = set.leaseholder.take_watermarks();
-    if watermarks.is_empty() {
-        return;
-    }
-    let settles = WatermarkUpdate {
-        watermarks,
-        floors: Vec::new(),
-        peer_positions: set.log_positions(),
-    };
-    for drive in &set.drives {
-        drive.mark_committed(settles.clone());
+    /// Reads the metadata of the record that a listing showed, even if it is undecidable.
+    pub fn find_listed<'a>(
+        &'a self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        header: RecordHeader,
+    ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
+        Box::pin(async move {
+            let (
+                KeyLocation {
+                    record_key, slot, ..
+                },
+                set,
+            ) = self.locate_object(bucket, key).await?;
+            let record = fetch_record(set, &record_key, slot, &header).await?;
+            let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+            Ok(StoredVersion::new(
+                set,
+                &KeyRef { record_key, slot },
+                header,
+                metadata,
+            ))
+        })
     }
 }

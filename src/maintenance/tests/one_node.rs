@@ -106,7 +106,7 @@ async fn bucket_is_deleted_before_its_uploads_are_aborted() {
         class: StorageClass::Standard,
         now,
     };
-    let upload = store.create_upload(bucket, &key, &new).await.unwrap();
+    let upload = store.multipart().create(bucket, &key, &new).await.unwrap();
 
     drives
         .iter()
@@ -121,7 +121,7 @@ async fn bucket_is_deleted_before_its_uploads_are_aborted() {
     let delete = delete_bucket(&cluster_state, &store, "abc", bucket, now);
     let (deleted, ()) = tokio::join!(delete, meanwhile);
     deleted.unwrap();
-    let result = store.find_upload(bucket, &key, upload).await;
+    let result = store.multipart().find(bucket, &key, upload).await;
     assert_eq!(result, Err(store::Error::NoSuchUpload));
 }
 

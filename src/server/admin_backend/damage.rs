@@ -27,7 +27,13 @@ impl DamageControl for ClusterAdmin {
         after: String,
     ) -> AdminFuture<Result<Vec<(BucketId, ObjectKey)>, String>> {
         let store = Arc::clone(&self.node.store);
-        Box::pin(async move { store.suspect_keys(bucket, &after).await.map_err(describe) })
+        Box::pin(async move {
+            store
+                .healer()
+                .suspect_keys(bucket, &after)
+                .await
+                .map_err(describe)
+        })
     }
 
     fn damaged_versions(
@@ -38,6 +44,7 @@ impl DamageControl for ClusterAdmin {
         let store = Arc::clone(&self.node.store);
         Box::pin(async move {
             let found = store
+                .healer()
                 .damaged_versions(bucket, &key, HealDepth::Shards)
                 .await;
             let convert = |version: store::DamagedVersion| DamagedVersion {
@@ -64,6 +71,7 @@ impl DamageControl for ClusterAdmin {
         };
         Box::pin(async move {
             store
+                .healer()
                 .resolve_damage(bucket, &key, resolution)
                 .await
                 .map_err(describe)

@@ -164,7 +164,7 @@ fn returning_drive_is_reattached_and_healed() {
         let identity = fixture.handle(1).identity();
         fixture.unmount(1).await;
         fixture.put("missed", 1).await;
-        fixture.node.store.take_heal_scan_due();
+        fixture.node.store.healer().take_scan_due();
         fixture.remount(1);
         assert_eq!(fixture.probe(1).await, Status::Online);
         assert_eq!(fixture.handle(1).identity(), identity);
@@ -173,7 +173,7 @@ fn returning_drive_is_reattached_and_healed() {
             [0, 1]
         );
         assert!(
-            fixture.node.store.take_heal_scan_due(),
+            fixture.node.store.healer().take_scan_due(),
             "a heal scan must be scheduled"
         );
         fixture.put("after", 2).await;

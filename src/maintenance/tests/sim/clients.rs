@@ -220,7 +220,11 @@ impl Client {
             class,
             now,
         };
-        let upload = self.store.create_upload(self.bucket, &name, &new).await?;
+        let upload = self
+            .store
+            .multipart()
+            .create(self.bucket, &name, &new)
+            .await?;
         let mut parts = Vec::new();
         for (number, part) in [(1, bytes.split_to(9)), (2, bytes)] {
             let mut part = encryption.body(number, part);
@@ -230,9 +234,10 @@ impl Client {
                 class,
                 now,
             };
-            let request = self
-                .store
-                .put_part(self.bucket, &name, upload, &put, &mut part);
+            let request =
+                self.store
+                    .multipart()
+                    .put_part(self.bucket, &name, upload, &put, &mut part);
             parts.push(request.await.map_err(into_store_error)?);
         }
         let complete = CompleteParams {
@@ -245,7 +250,8 @@ impl Client {
         };
         let request = self
             .store
-            .complete_upload(self.bucket, &name, upload, &complete);
+            .multipart()
+            .complete(self.bucket, &name, upload, &complete);
         request.await
     }
 

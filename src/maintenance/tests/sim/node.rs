@@ -280,7 +280,7 @@ impl Services {
     async fn manage_drives(self: Arc<Self>, world: Arc<World>) {
         loop {
             sleep(world.plan.poll_interval).await;
-            if self.store.is_migrating() {
+            if self.store.migrator().is_migrating() {
                 let _ = maintenance::migrate_keys(&self.cluster_state, &self.store).await;
             }
             for bay in world
@@ -339,7 +339,7 @@ impl Services {
 
     /// Lets a drive count toward quorum once the heal scans of all nodes report it up to date.
     async fn activate_if_rebuilt(&self, bay: &DriveBay) {
-        let (up_to_date, drive) = (self.store.verified_drives().await, bay.drive());
+        let (up_to_date, drive) = (self.store.healer().verified_drives().await, bay.drive());
         let rebuilt = store::VerifiedDrive {
             set: bay.set,
             drive_index: bay.drive_index,

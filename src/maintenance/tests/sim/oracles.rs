@@ -136,7 +136,7 @@ fn reports_healed(world: &World) -> bool {
     let is_healthy = world.serving().iter().all(|services| {
         let state = services.cluster_state.view();
         services.maintenance.stats().is_heal_complete()
-            && !services.store.is_degraded()
+            && !services.store.healer().is_degraded()
             && state
                 .assignments
                 .values()
@@ -203,7 +203,11 @@ pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
         let Some(services) = world.services(0) else {
             continue;
         };
-        let aborted = services.store.abort_uploads(world.bucket(), now()).await;
+        let aborted = services
+            .store
+            .multipart()
+            .abort_all(world.bucket(), now())
+            .await;
         let started = world.net.elapsed();
         if aborted == Ok(0) && reports_healed(world) {
             let result = verify_drives(world).await;
@@ -245,7 +249,7 @@ async fn verify_drives(world: &World) -> Result<(), String> {
     for (node, services) in world.serving().iter().enumerate() {
         let store = &services.store;
         let scrub = async || {
-            let mut scan = store.heal_scan(HealDepth::Shards, None);
+            let mut scan = store.healer().scan(HealDepth::Shards, None);
             while scan.step().await {}
             scan.stats()
         };
@@ -305,6 +309,7 @@ pub(crate) async fn describe_unhealed(world: &World) -> String {
         for number in 0..world.plan.keys {
             let healed = services
                 .store
+                .healer()
                 .heal(world.bucket(), &key(number), HealDepth::Records)
                 .await;
             if !healed.as_ref().is_ok_and(|healed| healed.clean) {

@@ -40,7 +40,7 @@ async fn objects_round_trip_for_all_sizes_and_geometries() {
             assert!(read_range(found, range).await.unwrap() == bytes, "{size}");
         }
         assert_eq!(store.counters().bad_shards(), 0);
-        assert_eq!(store.heal_queue_len(), 0);
+        assert_eq!(store.healer().queue_len(), 0);
     }
 }
 
@@ -257,7 +257,7 @@ async fn open_read_survives_overwrite_and_delete() {
             "{size}: and then deleted, before its first byte"
         );
         assert_eq!(store.counters().bad_shards(), 0);
-        assert_eq!(store.heal_queue_len(), 0, "nothing needs healing");
+        assert_eq!(store.healer().queue_len(), 0, "nothing needs healing");
     }
 }
 

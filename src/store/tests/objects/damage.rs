@@ -92,6 +92,7 @@ async fn rebuild(fixture: &Fixture, drives: &[MemoryDrive], epoch: u64) -> Arc<S
 
 async fn damage(store: &Store) -> DamagedVersion {
     let found = store
+        .healer()
         .damaged_versions(bucket(), &key("k"), HealDepth::Shards)
         .await
         .unwrap();
@@ -105,7 +106,10 @@ async fn revert(store: &Store, damage: DamagedVersion) -> Result<(), Error> {
         revert_to: damage.previous,
         now: Timestamp::from_millis(1),
     };
-    store.resolve_damage(bucket(), &key("k"), resolution).await
+    store
+        .healer()
+        .resolve_damage(bucket(), &key("k"), resolution)
+        .await
 }
 
 async fn version_count(store: &Store) -> usize {
@@ -129,18 +133,19 @@ async fn decommission(old: &Fixture) -> Store {
     grant(&store, 10);
     for _ in 0..2 {
         assert_eq!(
-            store.run_migration_pass(&|| true).await.remaining,
+            store.migrator().run_pass(&|| true).await.remaining,
             1,
             "grace period"
         );
     }
     tokio::time::sleep(Duration::from_secs(31)).await;
-    assert_eq!(store.run_migration_pass(&|| true).await.moved, 1);
+    assert_eq!(store.migrator().run_pass(&|| true).await.moved, 1);
     quiesce().await;
     grant(&store, 11);
     assert_eq!(
         store
-            .run_migration_pass(&|| true)
+            .migrator()
+            .run_pass(&|| true)
             .await
             .finished_slots
             .len(),
@@ -186,15 +191,16 @@ async fn an_undecidable_version_is_listed_and_returns_with_its_drives() {
             1 + usize::from(mode == Versioning::Enabled)
         );
         let report = store
+            .healer()
             .heal(bucket(), &key("k"), HealDepth::Records)
             .await
             .unwrap();
         assert_eq!((report.undecidable, report.lost), (1, 0));
         assert_eq!(
-            store.suspect_keys(bucket(), "").await,
+            store.healer().suspect_keys(bucket(), "").await,
             Ok(vec![(bucket(), key("k"))])
         );
-        assert_eq!(store.suspect_keys(bucket(), "k").await, Ok(vec![]));
+        assert_eq!(store.healer().suspect_keys(bucket(), "k").await, Ok(vec![]));
         disconnect(&fixture.drives[..4]);
         assert_eq!(list_keys(&store).await, ["k"], "without a write quorum");
         reconnect(&fixture.drives);
@@ -397,7 +403,16 @@ async fn an_upload_whose_only_record_is_damaged_is_listed_and_aborted() {
         delimiter: None,
         max_entries: 10,
     };
-    assert_eq!(store.list_uploads(&request).await.unwrap().entries.len(), 1);
+    assert_eq!(
+        store
+            .multipart()
+            .list(&request)
+            .await
+            .unwrap()
+            .entries
+            .len(),
+        1
+    );
     abort(&store, "k", id).await.unwrap();
-    assert_eq!(store.list_uploads(&request).await.unwrap().entries, []);
+    assert_eq!(store.multipart().list(&request).await.unwrap().entries, []);
 }

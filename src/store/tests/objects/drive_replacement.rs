@@ -201,7 +201,7 @@ impl Scenario {
             drive_index: usize::from(self.schedule.replaced_drive),
             membership: Epoch::new(0, self.cluster_state.lock().membership),
         };
-        let mut scan = leaseholder.store.heal_scan(HealDepth::Records, None);
+        let mut scan = leaseholder.store.healer().scan(HealDepth::Records, None);
         while scan.step().await {}
         let verified = scan.verified_drives().contains(&drive);
         if verified {

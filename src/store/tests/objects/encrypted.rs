@@ -102,7 +102,11 @@ async fn upload_rewrap_recovers_interrupted_completion() {
         class: StorageClass::Standard,
         now: now(),
     };
-    let id = store.create_upload(bucket(), &key, &upload).await.unwrap();
+    let id = store
+        .multipart()
+        .create(bucket(), &key, &upload)
+        .await
+        .unwrap();
     let only = part(&store, "k", id, 1, b"bytes").await;
     quiesce().await;
     // Four drives store the upload's completion mark, and the first one stores the object.
@@ -110,13 +114,19 @@ async fn upload_rewrap_recovers_interrupted_completion() {
     assert!(complete(&crashing, "k", id, vec![only]).await.is_err());
     let store = fixture.store(3);
     fixture.drives[0].inject_fault(Fault::Offline);
-    let rejected = store.rewrap_upload(bucket(), &key, id, &old, &new).await;
+    let rejected = store
+        .multipart()
+        .rewrap(bucket(), &key, id, &old, &new)
+        .await;
     assert!(
         matches!(rejected, Err(Error::Unavailable(_))),
         "{rejected:?}"
     );
     fixture.drives[0].clear_fault(Fault::Offline);
-    let result = store.rewrap_upload(bucket(), &key, id, &old, &new).await;
+    let result = store
+        .multipart()
+        .rewrap(bucket(), &key, id, &old, &new)
+        .await;
     result.unwrap();
     fixture.drives[0].inject_fault(Fault::Offline);
     assert_eq!(list_keys(&store).await, ["k"]);

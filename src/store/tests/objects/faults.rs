@@ -124,7 +124,7 @@ async fn heal_yields_to_client_when_drive_stalls() {
     let store = fixture.store(1);
     fixture.drives[1].inject_fault(Fault::Stall);
     put(&store, "k", &content(200 << 10, 1)).await;
-    while store.heal_queue_len() == 0 {
+    while store.healer().queue_len() == 0 {
         tokio::task::yield_now().await;
     }
     let writes = async {
@@ -133,7 +133,7 @@ async fn heal_yields_to_client_when_drive_stalls() {
         put(&store, "k", b"x").await;
         started.elapsed()
     };
-    let (report, elapsed) = tokio::join!(store.heal_next(), writes);
+    let (report, elapsed) = tokio::join!(store.healer().heal_next(), writes);
     assert!(
         report.is_some_and(|report| report.is_err()),
         "heal must yield"
@@ -151,10 +151,10 @@ async fn stalled_drive_is_dropped_from_upload() {
         put(&store, "k", &bytes).await;
         assert_eq!(get(&store, "k").await.as_deref(), Ok(bytes.as_slice()));
         fixture.drives[drive_index].clear_fault(Fault::Stall);
-        while store.heal_queue_len() == 0 {
+        while store.healer().queue_len() == 0 {
             tokio::task::yield_now().await;
         }
-        let report = store.heal_next().await.unwrap().unwrap();
+        let report = store.healer().heal_next().await.unwrap().unwrap();
         assert!(
             report.clean && report.repaired > 0,
             "heal must repair the key"
@@ -189,6 +189,7 @@ async fn corrupt_interrupted_write_does_not_hide_previous_version() {
         assert!(get(&next, "k").await == Ok(old.clone()), "{size}");
         fixture.drives[3].clear_fault(Fault::LateCommits);
         let report = next
+            .healer()
             .heal(bucket(), &key("k"), HealDepth::Shards)
             .await
             .unwrap();
@@ -230,7 +231,7 @@ async fn corruption_on_m_drives_is_tolerated_counted_and_queued() {
                 let seen = store.counters().bad_shards() > 0;
                 assert_eq!(
                     seen,
-                    store.heal_queue_len() > 0,
+                    store.healer().queue_len() > 0,
                     "{data}+{parity} {size} {bad:?}"
                 );
             }

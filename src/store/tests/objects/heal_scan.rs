@@ -16,7 +16,7 @@ use crate::uploads::{complete, create, part};
 const SIZES: [usize; 4] = [0, 4 << 10, 200 << 10, (2 << 20) + 5];
 
 pub(crate) async fn run_scan(store: &Store, depth: HealDepth) -> ScanStats {
-    let mut scan = store.heal_scan(depth, None);
+    let mut scan = store.healer().scan(depth, None);
     while scan.step().await {}
     scan.stats()
 }
@@ -128,7 +128,7 @@ async fn wiped_drive_is_rebuilt() {
 }
 
 pub(crate) async fn verified_drives(store: &Store) -> Vec<usize> {
-    let mut scan = store.heal_scan(HealDepth::Records, None);
+    let mut scan = store.healer().scan(HealDepth::Records, None);
     while scan.step().await {}
     scan.verified_drives()
         .iter()
@@ -576,7 +576,7 @@ async fn scrub_resumes_from_position() {
     }
     let (mut position, mut seen, mut steps) = (Vec::new(), 0, 0);
     loop {
-        let mut scan = store.heal_scan(HealDepth::Shards, Some(&position));
+        let mut scan = store.healer().scan(HealDepth::Shards, Some(&position));
         let more = scan.step().await;
         seen += scan.stats().keys;
         steps += 1;
@@ -597,15 +597,15 @@ async fn granted_slot_is_degraded_until_scanned() {
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
     for epoch in [1, 2] {
         grant(&store, epoch);
-        assert!(store.is_degraded() && store.take_heal_scan_due());
+        assert!(store.healer().is_degraded() && store.healer().take_scan_due());
         assert!(run_scan(&store, HealDepth::Records).await.is_healed());
-        assert!(!store.is_degraded() && !store.take_heal_scan_due());
+        assert!(!store.healer().is_degraded() && !store.healer().take_scan_due());
     }
     put(&fixture.store(3), "key", b"newer").await;
     let rejected = try_put(&store, "key", &put_params(5), b"older").await;
     assert!(rejected.is_err());
-    assert!(store.is_degraded(), "the lost slot is unverified");
-    assert!(!store.take_heal_scan_due(), "a heal scan would skip it");
+    assert!(store.healer().is_degraded(), "the lost slot is unverified");
+    assert!(!store.healer().take_scan_due(), "a heal scan would skip it");
 }
 
 #[tokio::test(start_paused = true)]
@@ -619,10 +619,13 @@ async fn heal_queue_repairs_immediately_or_defers_to_scan() {
         assert!(flip_bit(&fixture.drives[drive_index], "flipped", id, 50));
     }
     get(&store, "flipped").await.unwrap();
-    assert_eq!(store.heal_queue_len(), 1);
-    store.wait_for_heal_work().await;
-    assert_eq!(store.heal_next().await.unwrap().unwrap().repaired, 2);
-    assert!(!store.take_heal_scan_due());
+    assert_eq!(store.healer().queue_len(), 1);
+    store.healer().wait_for_work().await;
+    assert_eq!(
+        store.healer().heal_next().await.unwrap().unwrap().repaired,
+        2
+    );
+    assert!(!store.healer().take_scan_due());
     // With a drive offline, queued keys are deferred to a heal scan.
     fixture.drives[0].inject_fault(Fault::Offline);
     for number in 0..20 {
@@ -630,13 +633,13 @@ async fn heal_queue_repairs_immediately_or_defers_to_scan() {
     }
     quiesce().await;
     assert_eq!(
-        (store.heal_queue_len(), store.offline_drive_count()),
+        (store.healer().queue_len(), store.offline_drive_count()),
         (20, 1)
     );
-    assert_eq!(store.heal_next().await, None);
-    assert_eq!(store.heal_queue_len(), 0);
+    assert_eq!(store.healer().heal_next().await, None);
+    assert_eq!(store.healer().queue_len(), 0);
     let limit = std::time::Duration::from_secs(1);
-    let idle = tokio::time::timeout(limit, store.wait_for_heal_work()).await;
+    let idle = tokio::time::timeout(limit, store.healer().wait_for_work()).await;
     assert!(idle.is_err());
-    assert!(store.take_heal_scan_due() && !store.take_heal_scan_due());
+    assert!(store.healer().take_scan_due() && !store.healer().take_scan_due());
 }

@@ -39,7 +39,10 @@ fn client_overtakes_heal_on_slow_drive() {
             assert!(started.elapsed() < Duration::from_secs(1));
             fixture.drives[1].clear_fault(Fault::LateCommits);
         };
-        let (report, ()) = tokio::join!(store.heal(bucket(), &name, HealDepth::Shards), client);
+        let (report, ()) = tokio::join!(
+            store.healer().heal(bucket(), &name, HealDepth::Shards),
+            client
+        );
         assert!(report.is_ok_and(|report| report.clean && report.lost == 0));
         assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
     });
@@ -52,7 +55,8 @@ fn dry_run_reports_stale_drive_without_repairing() {
         let store = store_with_bad_shard(&fixture).await;
         for _ in 0..2 {
             let report = store
-                .heal_dry_run(bucket(), &key("k"), HealDepth::Shards)
+                .healer()
+                .dry_run(bucket(), &key("k"), HealDepth::Shards)
                 .await
                 .unwrap();
             assert_eq!(

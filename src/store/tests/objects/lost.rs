@@ -22,7 +22,7 @@ pub(crate) async fn scan_after_restart(
     epoch: u64,
 ) -> (Arc<Store>, ScanStats, usize) {
     let store = fixture.store(epoch);
-    let mut scan = store.heal_scan(HealDepth::Records, None);
+    let mut scan = store.healer().scan(HealDepth::Records, None);
     while scan.step().await {}
     let (stats, verified) = (scan.stats(), scan.verified_drives().len());
     drop(scan);

@@ -161,7 +161,8 @@ async fn check(store: &Store, model: &Model, label: &str) {
 async fn migrate_all(store: &Store, label: &str) {
     for _ in 0..5 {
         if store
-            .run_migration_pass(&|| true)
+            .migrator()
+            .run_pass(&|| true)
             .await
             .finished_slots
             .len()
@@ -172,7 +173,7 @@ async fn migrate_all(store: &Store, label: &str) {
         quiesce().await;
         run_scan(store, HealDepth::Records).await;
     }
-    panic!("{label}: {:?}", store.run_migration_pass(&|| true).await);
+    panic!("{label}: {:?}", store.migrator().run_pass(&|| true).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -187,7 +188,7 @@ async fn migration_is_transparent_to_clients() {
     assert!(TwoPools::is_absent(&pools.new, "versions").await);
     assert!(TwoPools::is_absent(&pools.old, "fresh").await);
     check(&store, &model, "under way").await;
-    let first = store.run_migration_pass(&|| true).await;
+    let first = store.migrator().run_pass(&|| true).await;
     assert_eq!((first.moved, first.remaining), (5, 0), "in one pass");
     check(&store, &model, "moved").await;
     migrate_all(&store, "all").await;
@@ -236,7 +237,7 @@ async fn migration_survives_target_drive_failure_while_copying_parts() {
         drives[2].inject_fault(Fault::Offline);
         drives[2].crash();
     };
-    let (stats, ()) = tokio::join!(store.run_migration_pass(&|| true), fail_drive);
+    let (stats, ()) = tokio::join!(store.migrator().run_pass(&|| true), fail_drive);
     assert_eq!(stats.moved, 1);
     assert_eq!(find(&store, "k").await.unwrap().header.geometry.parity(), 2);
     assert_eq!(get(&store, "k").await, Ok(bytes));
@@ -255,7 +256,8 @@ async fn open_upload_keeps_key_in_source_pool() {
     let store = pools.store(2, &all_slots_in(1, Some(0)));
     assert_eq!(
         store
-            .run_migration_pass(&|| true)
+            .migrator()
+            .run_pass(&|| true)
             .await
             .finished_slots
             .len(),
@@ -287,7 +289,13 @@ async fn open_uploads(store: &Store) -> usize {
         delimiter: None,
         max_entries: 10,
     };
-    store.list_uploads(&request).await.unwrap().entries.len()
+    store
+        .multipart()
+        .list(&request)
+        .await
+        .unwrap()
+        .entries
+        .len()
 }
 
 /// An older upload that appears in the source pool must not make that the key's owner again.
@@ -341,7 +349,7 @@ async fn upload_completed_behind_migration_scan_is_moved() {
         pass_started.notified().await;
         complete(&store, "a", id, vec![only]).await.unwrap();
     };
-    let (stats, ()) = tokio::join!(store.run_migration_pass(&should_continue), client);
+    let (stats, ()) = tokio::join!(store.migrator().run_pass(&should_continue), client);
     let has_ended = stats
         .finished_slots
         .iter()
@@ -367,7 +375,8 @@ async fn migration_does_not_finish_after_scan_with_gaps() {
     let store = pools.store(2, &all_slots_in(1, Some(0)));
     assert!(
         store
-            .run_migration_pass(&|| true)
+            .migrator()
+            .run_pass(&|| true)
             .await
             .finished_slots
             .is_empty()
@@ -485,7 +494,11 @@ async fn interrupted_copy_does_not_outlive_copy_of_its_delete_marker() {
     assert_eq!(with_copy.len(), 2);
     with_copy[0].inject_fault(Fault::Offline);
     let reversed = all_slots_in(1, Some(0));
-    pools.store(3, &reversed).run_migration_pass(&|| true).await;
+    pools
+        .store(3, &reversed)
+        .migrator()
+        .run_pass(&|| true)
+        .await;
     with_copy[0].clear_fault(Fault::Offline);
     fail_other_drive(&pools.old, &with_copy);
     let got = get(&pools.store(4, &reversed), "k").await;
@@ -529,7 +542,7 @@ async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usiz
     let mover = Store::new(deployment(), sets.into(), Arc::new(NoPeers));
     mover.set_slot_pools(slot_pools);
     grant(&mover, 2);
-    assert_eq!(mover.run_migration_pass(&|| true).await.remaining, 1);
+    assert_eq!(mover.migrator().run_pass(&|| true).await.remaining, 1);
 }
 
 /// Returns the drives that have a record of this kind for the key `k`.
@@ -595,7 +608,7 @@ async fn run_interrupted_migration(
     let store = Store::new(deployment(), sets, Arc::new(NoPeers));
     store.set_slot_pools(&all_slots_in(1, Some(0)));
     grant(&store, 2);
-    let stats = store.run_migration_pass(&|| true).await;
+    let stats = store.migrator().run_pass(&|| true).await;
     quiesce().await;
     let survived = write_budget.swap(0, Ordering::Relaxed) > 0;
     drop(store);

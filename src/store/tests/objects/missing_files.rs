@@ -47,7 +47,7 @@ async fn full_file_check_is_repeated_when_offline_drive_returns() {
     let fixture = Fixture::new(2, 2);
     let store = with_many_files(&fixture).await;
     remove_shard_files(&store, &fixture.drives[1..2], 128).await;
-    store.request_full_file_check(0, 0);
+    store.healer().request_full_file_check(0, 0);
     fixture.drives[1].inject_fault(Fault::Offline);
     for examined in [300, 0] {
         assert_eq!(
@@ -66,13 +66,13 @@ async fn missing_file_found_by_read_requests_heal_scan() {
     for number in 0..20 {
         remove_shard_files(&store, &fixture.drives[1..2], number).await;
     }
-    assert!(!store.take_heal_scan_due());
+    assert!(!store.healer().take_scan_due());
     for number in 0..20 {
         get(&store, &format!("{number:03}")).await.unwrap();
     }
     quiesce().await;
-    assert!(store.heal_next().await.unwrap().unwrap().clean);
-    assert!(store.take_heal_scan_due());
+    assert!(store.healer().heal_next().await.unwrap().unwrap().clean);
+    assert!(store.healer().take_scan_due());
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,7 +96,7 @@ async fn bad_shard_found_by_read_is_healed_after_restart() {
     put(&store, "k", &content(200 << 10, 1)).await;
     quiesce().await;
     let version = record_id(&store, "k").await;
-    store.save_unhealed(&mut vec![0]).await;
+    store.healer().save_unhealed(&mut vec![0]).await;
     assert!(
         fixture.drives[1..]
             .iter()
@@ -104,7 +104,7 @@ async fn bad_shard_found_by_read_is_healed_after_restart() {
     );
     assert!(get(&store, "k").await.is_err());
     fixture.drives[0].inject_fault(Fault::Offline);
-    store.save_unhealed(&mut Vec::new()).await;
+    store.healer().save_unhealed(&mut Vec::new()).await;
     fixture.drives[0].clear_fault(Fault::Offline);
     drop(store);
     assert!(
@@ -112,7 +112,7 @@ async fn bad_shard_found_by_read_is_healed_after_restart() {
         "restore one shard"
     );
     let store = fixture.store(2);
-    store.load_unhealed().await;
+    store.healer().load_unhealed().await;
     assert_eq!(run_scan(&store, HealDepth::Records).await.repaired, 2);
 }
 
@@ -128,14 +128,14 @@ async fn lost_version_is_reported_after_restart_until_deleted() {
             .all(|drive| flip_bit(drive, "k", version, 40))
     );
     assert_eq!(run_scan(&store, HealDepth::Shards).await.lost, 1);
-    store.save_unhealed(&mut Vec::new()).await;
+    store.healer().save_unhealed(&mut Vec::new()).await;
     drop(store);
     let store = fixture.store(2);
-    let mut checkpoint = store.load_unhealed().await;
+    let mut checkpoint = store.healer().load_unhealed().await;
     assert_eq!(run_scan(&store, HealDepth::Records).await.lost, 1);
     delete(&store, "k").await.unwrap();
     quiesce().await;
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
-    store.save_unhealed(&mut checkpoint).await;
-    assert!(store.load_unhealed().await.is_empty());
+    store.healer().save_unhealed(&mut checkpoint).await;
+    assert!(store.healer().load_unhealed().await.is_empty());
 }

@@ -171,6 +171,10 @@ async fn tag_update_during_an_outage_keeps_the_shard_files_and_survives_another_
     let next = fixture.store(2);
     assert_eq!(find(&next, "k").await.unwrap().metadata.tags, tags);
     assert_eq!(get(&next, "k").await, Ok(bytes));
-    let report = next.heal(bucket(), &name, HealDepth::Shards).await.unwrap();
+    let report = next
+        .healer()
+        .heal(bucket(), &name, HealDepth::Shards)
+        .await
+        .unwrap();
     assert!(report.stale.is_empty() && report.lost == 0, "{report:?}");
 }

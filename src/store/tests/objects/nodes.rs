@@ -167,7 +167,8 @@ async fn multipart_upload_continues_through_any_node() {
         assert!(get(two, name).await == Ok(expected));
         let (key, now) = (key(name), crate::uploads::now());
         let again = two
-            .find_completed_upload(bucket(), &key, id, written.etag, now)
+            .multipart()
+            .find_completed(bucket(), &key, id, written.etag, now)
             .await;
         assert_eq!(again, Ok(written));
         let late = try_part(one, name, id, 3, b"late").await;
@@ -365,16 +366,19 @@ async fn leaseholder_heals_corruption_found_by_other_node() {
         )));
         get(other, name).await.unwrap();
         assert_eq!(
-            (leaseholder.heal_queue_len(), other.heal_queue_len()),
+            (leaseholder.healer().queue_len(), other.healer().queue_len()),
             (0, 1)
         );
         let before = leaseholder.counters().repaired();
         // The key stays queued if the leaseholder is unreachable.
         nodes.network.set_outcomes(|| RequestOutcome::Rejected);
-        assert!(other.heal_next().await.unwrap().is_err());
+        assert!(other.healer().heal_next().await.unwrap().is_err());
         nodes.network.set_outcomes(|| RequestOutcome::Delivered);
-        assert_eq!(other.heal_next().await.unwrap().unwrap().repaired, 2);
-        assert_eq!(other.heal_queue_len(), 0);
+        assert_eq!(
+            other.healer().heal_next().await.unwrap().unwrap().repaired,
+            2
+        );
+        assert_eq!(other.healer().queue_len(), 0);
         assert_eq!(leaseholder.counters().repaired(), before + 2);
         delete(other, name).await.unwrap();
     }
@@ -396,14 +400,23 @@ async fn lost_version_is_reported_to_next_leaseholder() {
         0,
         "not reported yet"
     );
-    leaseholder.queue_remote_unhealed();
+    leaseholder.healer().queue_remote_unhealed();
     nodes.network.set_outcomes(|| RequestOutcome::Rejected);
-    assert!(leaseholder.heal_next().await.unwrap().is_err());
+    assert!(leaseholder.healer().heal_next().await.unwrap().is_err());
     nodes.network.set_outcomes(|| RequestOutcome::Delivered);
-    assert_eq!(leaseholder.heal_next().await.unwrap().unwrap().lost, 1);
+    assert_eq!(
+        leaseholder
+            .healer()
+            .heal_next()
+            .await
+            .unwrap()
+            .unwrap()
+            .lost,
+        1
+    );
     assert_eq!(run_scan(other, HealDepth::Records).await.lost, 1);
-    leaseholder.queue_remote_unhealed();
-    assert_eq!(leaseholder.heal_queue_len(), 0, "reported only once");
+    leaseholder.healer().queue_remote_unhealed();
+    assert_eq!(leaseholder.healer().queue_len(), 0, "reported only once");
 }
 
 /// The drive is offline during the first heal attempt.
@@ -421,17 +434,20 @@ async fn bad_shard_is_healed_after_its_drive_returns() {
             let drive = drives.next().unwrap();
             assert!(flip_bit(drive, "a", id, 50));
             get(reader, "a").await.unwrap();
-            if reader.heal_queue_len() > 0 {
+            if reader.healer().queue_len() > 0 {
                 break drive;
             }
             assert!(flip_bit(drive, "a", id, 50), "restore the unread shard");
         };
         bad.inject_fault(Fault::Offline);
-        assert_eq!(reader.heal_next().await.unwrap().unwrap().repaired, 0);
+        assert_eq!(
+            reader.healer().heal_next().await.unwrap().unwrap().repaired,
+            0
+        );
         bad.clear_fault(Fault::Offline);
         run_scan(reader, HealDepth::Records).await;
-        reader.queue_remote_unhealed();
-        while reader.heal_next().await.is_some() {}
+        reader.healer().queue_remote_unhealed();
+        while reader.healer().heal_next().await.is_some() {}
         assert_eq!(leaseholder.counters().repaired(), 1, "{via_leaseholder}");
     }
 }
@@ -448,7 +464,7 @@ async fn rebuild_requires_heal_scans_of_all_nodes() {
     nodes.fixture.drives[1].inject_fault(Fault::Rebuilding);
     let (mut keys, mut repaired) = (0, 0);
     for store in &nodes.stores {
-        assert!(store.verified_drives().await.is_empty());
+        assert!(store.healer().verified_drives().await.is_empty());
         let stats = run_scan(store, HealDepth::Records).await;
         assert!(stats.complete && stats.unhealed == 0, "{stats:?}");
         keys += stats.keys;
@@ -460,7 +476,7 @@ async fn rebuild_requires_heal_scans_of_all_nodes() {
     }
     assert_eq!((keys, repaired), (8, 8), "each key is healed once");
     let drive_indices = async |store: &Store| {
-        let verified = store.verified_drives().await;
+        let verified = store.healer().verified_drives().await;
         let drive_indices: Vec<usize> = verified.iter().map(|drive| drive.drive_index).collect();
         drive_indices
     };

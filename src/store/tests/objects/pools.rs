@@ -176,7 +176,7 @@ async fn versions_and_uploads_stay_with_their_key() {
         delimiter: None,
         max_entries: 100,
     };
-    let listed = store.list_uploads(&uploads).await.unwrap().entries;
+    let listed = store.multipart().list(&uploads).await.unwrap().entries;
     let listed = listed.into_iter().map(|upload| match upload {
         ListedUpload::Upload(name, id, _) => (name, id),
         ListedUpload::Prefix(prefix) => panic!("{prefix}"),
@@ -216,7 +216,7 @@ async fn every_pool_is_healed_and_scrubbed_and_its_drives_replaced() {
     }
     let found = run_scan(&store, HealDepth::Records).await;
     assert_eq!((found.repaired, found.unhealed), (40, 0));
-    let mut scan = store.heal_scan(HealDepth::Records, None);
+    let mut scan = store.healer().scan(HealDepth::Records, None);
     while scan.step().await {}
     let verified = scan.verified_drives();
     let count_in = |set| verified.iter().filter(|drive| drive.set == set).count();
@@ -329,10 +329,10 @@ async fn unused_offline_pool_blocks_nothing() {
     put(&store, "k", b"v").await;
     quiesce().await;
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
-    assert!(!store.is_degraded());
+    assert!(!store.healer().is_degraded());
     store.drain(bucket()).await.unwrap();
     store.set_slot_pools(&slot_pools());
-    assert!(store.is_degraded(), "now it is needed");
+    assert!(store.healer().is_degraded(), "now it is needed");
     assert!(!run_scan(&store, HealDepth::Records).await.complete);
 }
 

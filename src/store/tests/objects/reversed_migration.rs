@@ -53,7 +53,7 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
     };
     let migrate = async {
         sleep(SCAN_DELAY / 4).await;
-        assert_eq!(mover.run_migration_pass(&|| true).await.moved, 1);
+        assert_eq!(mover.migrator().run_pass(&|| true).await.moved, 1);
         let leaseholder = start_store(sets(), 3, 0, Some(1));
         for _ in 0..3 {
             quiesce().await;

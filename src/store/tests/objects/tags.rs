@@ -81,6 +81,7 @@ async fn drive_that_missed_tag_update_is_healed_and_keeps_its_shard() {
             );
             let store = fixture.store(3);
             let report = store
+                .healer()
                 .heal(bucket(), &key("k"), HealDepth::Shards)
                 .await
                 .unwrap();

@@ -20,7 +20,9 @@ async fn with_last_drive_stalled<T>(fixture: &Fixture, write: impl Future<Output
 }
 
 fn depends_on(store: &Store, drive_indices: &[usize]) -> bool {
-    store.depends_on_drives(|_, drive_index| drive_indices.contains(&drive_index))
+    store
+        .healer()
+        .depends_on_drives(|_, drive_index| drive_indices.contains(&drive_index))
 }
 
 /// Returns whether `k` is readable while the first two drives are offline.
@@ -40,13 +42,13 @@ async fn drives_are_required_until_version_is_healed() {
     let store = fixture.store(1);
     put(&store, "whole", &content(SIZE, 1)).await;
     quiesce().await;
-    assert!(!store.has_under_replicated());
+    assert!(!store.healer().has_under_replicated());
     with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
     assert!(!depends_on(&store, &[0]) && !depends_on(&store, &[4, 5]));
-    assert!(depends_on(&store, &[0, 1]) && store.has_under_replicated());
+    assert!(depends_on(&store, &[0, 1]) && store.healer().has_under_replicated());
     assert!(!survives_two_offline(&fixture, &store).await);
-    store.heal_next().await.unwrap().unwrap();
-    assert!(!depends_on(&store, &[0, 1]) && !store.has_under_replicated());
+    store.healer().heal_next().await.unwrap().unwrap();
+    assert!(!depends_on(&store, &[0, 1]) && !store.healer().has_under_replicated());
     assert!(survives_two_offline(&fixture, &store).await);
 }
 
@@ -56,16 +58,19 @@ async fn version_is_ignored_while_drive_is_offline_and_healed_on_return() {
     let store = fixture.store(1);
     with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
     fixture.drives[5].inject_fault(Fault::Offline);
-    assert!(!store.has_under_replicated(), "heal can do nothing");
     assert!(
-        store.heal_next().await.is_none(),
+        !store.healer().has_under_replicated(),
+        "heal can do nothing"
+    );
+    assert!(
+        store.healer().heal_next().await.is_none(),
         "the queue entry is dropped"
     );
     fixture.drives[5].clear_fault(Fault::Offline);
     assert!(depends_on(&store, &[0, 1]));
-    store.wait_for_heal_work().await;
-    store.heal_next().await.unwrap().unwrap();
-    assert!(!store.has_under_replicated() && survives_two_offline(&fixture, &store).await);
+    store.healer().wait_for_work().await;
+    store.healer().heal_next().await.unwrap().unwrap();
+    assert!(!store.healer().has_under_replicated() && survives_two_offline(&fixture, &store).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -73,9 +78,9 @@ async fn failed_heal_keeps_version_tracked() {
     let fixture = Fixture::new(4, 2);
     let store = fixture.store(1);
     with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
-    assert!(store.has_under_replicated());
+    assert!(store.healer().has_under_replicated());
     fixture.drives[5].inject_fault(Fault::Full);
-    store.heal_next().await.unwrap().unwrap();
+    store.healer().heal_next().await.unwrap().unwrap();
     fixture.drives[5].clear_fault(Fault::Full);
     assert!(depends_on(&store, &[0, 1]));
 }
@@ -89,8 +94,8 @@ async fn object_inherits_under_replication_from_parts() {
     complete(&store, "k", id, vec![only]).await.unwrap();
     quiesce().await;
     assert!(depends_on(&store, &[0, 1]));
-    store.heal_next().await.unwrap().unwrap();
-    assert!(!store.has_under_replicated() && survives_two_offline(&fixture, &store).await);
+    store.healer().heal_next().await.unwrap().unwrap();
+    assert!(!store.healer().has_under_replicated() && survives_two_offline(&fixture, &store).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,14 +105,14 @@ async fn version_healed_by_scan_is_no_longer_tracked() {
     with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
     fixture.drives[5].inject_fault(Fault::Offline);
     assert!(
-        store.heal_next().await.is_none(),
+        store.healer().heal_next().await.is_none(),
         "the queue entry is dropped"
     );
     fixture.drives[5].clear_fault(Fault::Offline);
-    let mut scan = store.heal_scan(HealDepth::Records, None);
+    let mut scan = store.healer().scan(HealDepth::Records, None);
     while scan.step().await {}
-    while store.heal_next().await.is_some() {}
-    assert!(!store.has_under_replicated());
+    while store.healer().heal_next().await.is_some() {}
+    assert!(!store.healer().has_under_replicated());
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,10 +129,10 @@ async fn failing_keys_are_retried_fairly_and_expire() {
         .for_each(|drive| drive.inject_fault(Fault::Offline));
     for minutes in [1, 0] {
         for _ in ["j", "k"] {
-            assert!(store.has_under_replicated());
-            store.heal_next().await.unwrap().unwrap_err();
+            assert!(store.healer().has_under_replicated());
+            store.healer().heal_next().await.unwrap().unwrap_err();
         }
         tokio::time::sleep(Duration::from_secs(60 * minutes)).await;
     }
-    assert!(!store.has_under_replicated());
+    assert!(!store.healer().has_under_replicated());
 }

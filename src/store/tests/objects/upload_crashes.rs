@@ -178,7 +178,8 @@ impl Case {
                 Err(Error::NoSuchUpload) => {
                     let (name, tag) = (key("k"), etag(&self.selected));
                     let found = store
-                        .find_completed_upload(bucket(), &name, self.id, tag, now())
+                        .multipart()
+                        .find_completed(bucket(), &name, self.id, tag, now())
                         .await;
                     return found.map(|_| ());
                 }

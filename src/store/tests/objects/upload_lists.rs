@@ -30,7 +30,7 @@ fn page_entries(page: &UploadsPage) -> Vec<(String, Option<SequenceNumber>)> {
 }
 
 async fn list(store: &Store, request: &UploadsRequest) -> UploadsPage {
-    store.list_uploads(request).await.unwrap()
+    store.multipart().list(request).await.unwrap()
 }
 
 async fn keys(store: &Store, request: &UploadsRequest) -> Vec<String> {
@@ -121,27 +121,33 @@ async fn expired_uploads_are_aborted_in_all_buckets() {
         now: now(),
     };
     let stray = store
-        .create_upload(other_bucket, &key("k"), &new)
+        .multipart()
+        .create(other_bucket, &key("k"), &new)
         .await
         .unwrap();
     let later = Timestamp::from_millis(now().as_millis() + 1);
     let new = store::NewUpload { now: later, ..new };
     let recent = store
-        .create_upload(bucket(), &key("k"), &new)
+        .multipart()
+        .create(bucket(), &key("k"), &new)
         .await
         .unwrap();
-    assert_eq!(store.expire_uploads(now(), later).await, Ok(0), "not yet");
-    assert_eq!(store.expire_uploads(later, later).await, Ok(31));
-    assert_eq!(store.expire_uploads(later, later).await, Ok(0));
+    assert_eq!(
+        store.multipart().expire(now(), later).await,
+        Ok(0),
+        "not yet"
+    );
+    assert_eq!(store.multipart().expire(later, later).await, Ok(31));
+    assert_eq!(store.multipart().expire(later, later).await, Ok(0));
     for (name, id) in &old {
         assert_eq!(upload(&store, name, *id).await, Err(Error::NoSuchUpload));
     }
-    let found = store.find_upload(other_bucket, &key("k"), stray).await;
+    let found = store.multipart().find(other_bucket, &key("k"), stray).await;
     assert_eq!(found, Err(Error::NoSuchUpload));
     assert!(upload(&store, "k", recent).await.is_ok());
     quiesce().await;
     assert!(fixture.drives.iter().all(|drive| drive.files().is_empty()));
-    assert_eq!(store.abort_uploads(bucket(), later).await, Ok(1));
+    assert_eq!(store.multipart().abort_all(bucket(), later).await, Ok(1));
     assert!(upload(&store, "k", recent).await.is_err());
 }
 
@@ -198,8 +204,8 @@ async fn orphan_parts_are_removed_despite_corrupt_object_record() {
     assert_eq!(fixture.drives[2].files().len(), 1);
     for _ in 0..3 {
         run_scan(&store, HealDepth::Records).await;
-        while store.heal_queue_len() > 0 {
-            store.heal_next().await;
+        while store.healer().queue_len() > 0 {
+            store.healer().heal_next().await;
         }
     }
     assert!(fixture.drives[2].files().is_empty());

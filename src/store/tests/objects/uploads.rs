@@ -29,7 +29,7 @@ pub(crate) async fn create(store: &Store, name: &str) -> Result<SequenceNumber, 
         class: StorageClass::Standard,
         now: now(),
     };
-    store.create_upload(bucket(), &key(name), &new).await
+    store.multipart().create(bucket(), &key(name), &new).await
 }
 
 pub(crate) async fn try_part(
@@ -46,7 +46,9 @@ pub(crate) async fn try_part(
         now: now(),
     };
     let (name, mut body) = (key(name), ChunkedBody::new(bytes, 70_001));
-    let result = store.put_part(bucket(), &name, upload, &put, &mut body);
+    let result = store
+        .multipart()
+        .put_part(bucket(), &name, upload, &put, &mut body);
     result.await.map_err(|error| match error {
         WriteError::Store(error) => error,
         WriteError::Body(error) => panic!("{error}"),
@@ -77,6 +79,7 @@ pub(crate) async fn parts(
 ) -> Result<Vec<Part>, Error> {
     let key = key(name);
     store
+        .multipart()
         .list_parts(bucket(), &key, upload, 0, usize::MAX)
         .await
 }
@@ -86,7 +89,7 @@ pub(crate) async fn upload(
     name: &str,
     upload: SequenceNumber,
 ) -> Result<Upload, Error> {
-    store.find_upload(bucket(), &key(name), upload).await
+    store.multipart().find(bucket(), &key(name), upload).await
 }
 
 /// Computes the multipart ETag. The store accepts any value.
@@ -121,13 +124,15 @@ pub(crate) async fn complete(
 ) -> Result<PutOutput, Error> {
     let complete = complete_params(parts, Versioning::Off, Preconditions::Unconditional);
     store
-        .complete_upload(bucket(), &key(name), upload, &complete)
+        .multipart()
+        .complete(bucket(), &key(name), upload, &complete)
         .await
 }
 
 pub(crate) async fn abort(store: &Store, name: &str, upload: SequenceNumber) -> Result<(), Error> {
     store
-        .abort_upload(bucket(), &key(name), upload, now())
+        .multipart()
+        .abort(bucket(), &key(name), upload, now())
         .await
 }
 
@@ -159,6 +164,7 @@ async fn parts_in_any_order_become_one_object() {
         let numbers: Vec<u16> = found.iter().map(|part| part.extent.number).collect();
         assert_eq!(numbers, [1, 4, 9, 10_000]);
         let page = store
+            .multipart()
             .list_parts(bucket(), &key("k"), id, 1, 2)
             .await
             .unwrap();
@@ -274,14 +280,20 @@ async fn completion_checks_preconditions_and_creates_version() {
         Versioning::Off,
         Preconditions::IfNoneMatch(EtagPattern::Any),
     );
-    let result = store.complete_upload(bucket(), &name, id, &rejected).await;
+    let result = store
+        .multipart()
+        .complete(bucket(), &name, id, &rejected)
+        .await;
     assert_eq!(result, Err(Error::PreconditionFailed));
     assert_eq!(get(&store, "k").await.unwrap(), b"there");
     part(&store, "k", id, 2, b"it still takes parts").await;
     let tag = find(&store, "k").await.unwrap().header.etag.to_string();
     let preconditions = Preconditions::IfMatch(EtagPattern::OneOf(vec![tag]));
     let versioned = complete_params(found, Versioning::Enabled, preconditions);
-    let result = store.complete_upload(bucket(), &name, id, &versioned).await;
+    let result = store
+        .multipart()
+        .complete(bucket(), &name, id, &versioned)
+        .await;
     let version = result.unwrap().version;
     let null = store
         .find(bucket(), &name, Some(types::VersionId::Null))
@@ -302,7 +314,8 @@ async fn retried_completion_returns_same_result() {
         let (store, name) = (store.clone(), key("k"));
         async move {
             store
-                .find_completed_upload(bucket(), &name, id, tag, now())
+                .multipart()
+                .find_completed(bucket(), &name, id, tag, now())
                 .await
         }
     };
@@ -330,7 +343,8 @@ async fn exactly_one_concurrent_completion_wins() {
         let complete = complete_params(parts.clone(), Versioning::Off, preconditions);
         tokio::spawn(async move {
             store
-                .complete_upload(bucket(), &key("k"), id, &complete)
+                .multipart()
+                .complete(bucket(), &key("k"), id, &complete)
                 .await
         })
     });
@@ -368,8 +382,8 @@ async fn parts_that_missed_different_drives_are_read_and_healed() {
     let expected: Vec<u8> = (1..=4).flat_map(|seed| content(300 << 10, seed)).collect();
     assert!(get(&store, "k").await.unwrap() == expected);
     quiesce().await;
-    assert!(store.heal_queue_len() > 0, "the object has gaps");
-    while let Some(report) = store.heal_next().await {
+    assert!(store.healer().queue_len() > 0, "the object has gaps");
+    while let Some(report) = store.healer().heal_next().await {
         report.unwrap();
     }
     for drive in &fixture.drives {

@@ -1,0 +1,236 @@
+//! The leaseholder's fenced read, which determines the committed state of a key (commit rules 3 and
+//! 5).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drive::{RecordKey, RecordsRequest, VersionSelector};
+use quorum::{History, RecoveryDecision, decide_recovery_excluding, decide_recovery_presuming};
+use tokio::time::timeout;
+use types::{RecordHeader, SequenceNumber, Slot, VersionId};
+
+use crate::commit::rewrite::recommit;
+use crate::error::{Cause, Error};
+use crate::protocol::heal::HealDepth;
+use crate::protocol::preconditions::Preconditions;
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::{FENCED, Lease};
+use crate::set::{DriveResponses, ErasureSet};
+use crate::shards::missing_shards_error;
+
+/// The result of a request that depends on a record which rule 3 cannot decide.
+pub(crate) const UNDECIDABLE: Error = Error::Unavailable(Cause::Undecidable);
+
+/// Whether [`recommit`] failed for lack of readable shards, before it sent anything.
+pub(crate) fn lacks_shards(error: &Error) -> bool {
+    [missing_shards_error(false), missing_shards_error(true)].contains(error)
+}
+
+/// The state of a key as determined by a fenced read.
+pub(crate) struct RecoveredKey {
+    /// The lease of the read. Any change based on it must be sequenced under the same lease.
+    pub(crate) lease: Lease,
+    pub(crate) history: History,
+    pub(crate) responses: DriveResponses,
+}
+
+impl RecoveredKey {
+    /// Fails with [`UNDECIDABLE`] if the current version is only presumed to be committed.
+    fn require_proof(&self) -> Result<(), Error> {
+        match self.history.current() {
+            Some(current) if self.history.presumed.contains(&current.header) => Err(UNDECIDABLE),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the preconditions of a write against the current version.
+    pub(crate) fn check_preconditions(&self, preconditions: &Preconditions) -> Result<(), Error> {
+        if *preconditions != Preconditions::Unconditional {
+            self.require_proof()?;
+        }
+        preconditions.check(self.history.current().map(|current| &current.header))
+    }
+}
+
+/// A limit that no history should reach, since each round completes at least one record.
+const MAX_ROUNDS: usize = 16;
+
+/// Repeats fenced reads until every relevant record is decided, and completes interrupted commits.
+///
+/// `guard` proves that this process has no pending commit on the key.
+pub(crate) async fn recover_key(
+    set: &Arc<ErasureSet>,
+    guard: &KeyGuard,
+    record_key: &Arc<RecordKey>,
+    slot: Slot,
+    requested: VersionSelector,
+) -> Result<RecoveredKey, Error> {
+    let recovered =
+        recover_key_presuming(set, guard, record_key, slot, requested, WaitFor::Quorum).await?;
+    recovered.require_proof()?;
+    Ok(recovered)
+}
+
+/// The drives that must respond before a fenced read is decided.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WaitFor {
+    /// A read quorum. An uncommitted record may exist on another drive, and a later recovery read
+    /// may complete it.
+    Quorum,
+    /// All drives. A record that none of them has can never appear later.
+    All,
+    /// All drives, within a short timeout. For callers that have a fallback.
+    AllWithTimeout,
+}
+
+/// The timeout of [`WaitFor::AllWithTimeout`].
+const ALL_DRIVES_TIMEOUT: Duration = Duration::from_millis(500);
+/// Replaces [`ALL_DRIVES_TIMEOUT`] if any drive was recently slow.
+const KNOWN_SLOW_TIMEOUT: Duration = Duration::from_millis(10);
+
+impl WaitFor {
+    /// Awaits `query` with this mode's timeout, if any. Cancelling a read is safe.
+    async fn wait<T>(
+        self,
+        set: &ErasureSet,
+        query: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        if self != Self::AllWithTimeout {
+            return query.await;
+        }
+        let is_slow = (0..set.len()).any(|drive_index| set.stragglers.is_slow(drive_index));
+        let limit = if is_slow {
+            KNOWN_SLOW_TIMEOUT
+        } else {
+            ALL_DRIVES_TIMEOUT
+        };
+        let result = timeout(limit, query).await;
+        result.unwrap_or(Err(Error::Unavailable(Cause::DriveTimeout)))
+    }
+}
+
+/// Like [`recover_key`], but an undecidable record is presumed committed instead of failing the
+/// call. The caller may supersede the presumed records of the history, but must not rely on them.
+pub(crate) async fn recover_key_presuming(
+    set: &Arc<ErasureSet>,
+    guard: &KeyGuard,
+    record_key: &Arc<RecordKey>,
+    slot: Slot,
+    requested: VersionSelector,
+    wait_for: WaitFor,
+) -> Result<RecoveredKey, Error> {
+    let min_responses = match wait_for {
+        WaitFor::Quorum => set.standard.read_quorum(),
+        WaitFor::All | WaitFor::AllWithTimeout => set.len(),
+    };
+    let mut selector = requested;
+    // Records that are on enough drives to be completed, but have too few readable shards.
+    let mut unreadable = Vec::new();
+    let mut rounds = 0;
+    while rounds < MAX_ROUNDS + unreadable.len() {
+        rounds += 1;
+        let lease = set.leaseholder.lease(slot)?;
+        let request = RecordsRequest {
+            raise_fence: Some(lease.fence),
+            slot,
+            record_key: Arc::clone(record_key),
+            selector,
+        };
+        let drive_indices: Vec<usize> = (0..set.len()).collect();
+        let decide = |responses: &DriveResponses| match decide_recovery_excluding(
+            &responses.votes,
+            quorum_scope(selector),
+            &unreadable,
+        ) {
+            RecoveryDecision::Wait if responses.votes.pending().is_empty() => {
+                presume(responses, selector, min_responses, &unreadable)
+            }
+            _ if responses.votes.responded().len() < min_responses => None,
+            RecoveryDecision::Wait => None,
+            // The pending drives may have the record too, which would prove it committed.
+            RecoveryDecision::Recommit { .. } if !responses.votes.pending().is_empty() => None,
+            decided => Some(decided),
+        };
+        let query = set.query_drives(&request, &drive_indices, min_responses, decide);
+        let query_result = wait_for.wait(set, query).await;
+        if query_result.as_ref().err() == Some(&FENCED) && set.handle_fenced(lease).await.is_some()
+        {
+            continue;
+        }
+        let (step, responses) = query_result?;
+        match step {
+            RecoveryDecision::Decided(mut history) => {
+                if !history.presumed.is_empty() && !set.unhealed.is_unrepaired(record_key) {
+                    set.heal_queue.push(record_key, slot, HealDepth::Shards);
+                }
+                // The read may have been widened, so keep only the requested versions.
+                let is_requested =
+                    |version: &quorum::DecidedRecord| matches_selector(requested, &version.header);
+                history.versions.retain(is_requested);
+                return Ok(RecoveredKey {
+                    lease,
+                    history,
+                    responses,
+                });
+            }
+            RecoveryDecision::Recommit { header, sources } => {
+                match recommit(set, guard, lease, record_key, &header, sources).await {
+                    Err(error) if lacks_shards(&error) && !unreadable.contains(&header.seq) => {
+                        unreadable.push(header.seq)
+                    }
+                    result => result?,
+                }
+            }
+            RecoveryDecision::ReadAllVersions => selector = VersionSelector::All,
+            RecoveryDecision::Conflict(seq) => {
+                tracing::error!(
+                    ?seq,
+                    object = set.object_name(record_key),
+                    "protocol violation: two leaseholders used the same epoch"
+                );
+                return Err(Error::Unavailable(Cause::ConflictingRecords));
+            }
+            RecoveryDecision::Wait => {}
+        }
+    }
+    Err(Error::Unavailable(Cause::RecoveryIncomplete))
+}
+
+/// Chooses the next step when rule 3 waits, but no further response will arrive.
+fn presume(
+    responses: &DriveResponses,
+    selector: VersionSelector,
+    min_responses: usize,
+    unreadable: &[SequenceNumber],
+) -> Option<RecoveryDecision> {
+    let has_responses = responses.votes.responded().len() >= min_responses;
+    if selector != VersionSelector::All {
+        // Only in a whole history does a drive report a record whose metadata is damaged.
+        return (has_responses || responses.saw_corruption)
+            .then_some(RecoveryDecision::ReadAllVersions);
+    }
+    let step = decide_recovery_presuming(&responses.votes, unreadable);
+    (has_responses && step != RecoveryDecision::Wait).then_some(step)
+}
+
+fn matches_selector(selector: VersionSelector, header: &RecordHeader) -> bool {
+    match selector {
+        VersionSelector::Latest | VersionSelector::All => true,
+        VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _) => {
+            header.created_seq == created_seq
+        }
+        VersionSelector::Null => header.version == VersionId::Null,
+    }
+}
+
+/// Converts a drive's version selector into that of the `quorum` crate.
+pub(crate) fn quorum_scope(selector: VersionSelector) -> quorum::VersionSelector {
+    match selector {
+        VersionSelector::Latest => quorum::VersionSelector::Current,
+        VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _) => {
+            quorum::VersionSelector::CreatedAt(created_seq)
+        }
+        VersionSelector::Null => quorum::VersionSelector::Null,
+        VersionSelector::All => quorum::VersionSelector::All,
+    }
+}

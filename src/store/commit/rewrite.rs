@@ -1,0 +1,349 @@
+//! Reconstructs missing records and shards with their original geometry.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use drive::{DriveRecord, Record, RecordKey};
+use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
+use futures_util::future::join_all;
+use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
+use quorum::{DriveMask, ShardHealth};
+use types::{DataLocation, RecordHeader, RecordKind, Slot, WriteSet};
+
+use crate::commit::CommitPayload;
+use crate::commit::reencode::{needs_reencoding, reencode_in_place};
+use crate::error::Error;
+use crate::protocol::heal::HealDepth;
+use crate::record::metadata::{Extent, ObjectMetadata};
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::Lease;
+use crate::set::{BufferBudget, ErasureSet, HEDGE_DELAY};
+use crate::shards::inline::{self, KeyRef};
+use crate::shards::missing_shards_error;
+
+/// How many parts are checked for their shard files concurrently.
+const PART_CHECK_CONCURRENCY: usize = 16;
+
+/// Completes an interrupted commit by sending its record until W drives have it (rules 3b and 4).
+/// The drives in `sources` are known to have the record.
+///
+/// A record from an older lease gets a new sequence number. Under its old one it would sort below a
+/// record from an intermediate leaseholder that had considered it void, and that record could still
+/// be completed after this one was served (counterexample 14).
+pub(crate) async fn recommit(
+    set: &Arc<ErasureSet>,
+    guard: &KeyGuard,
+    lease: Lease,
+    record_key: &Arc<RecordKey>,
+    header: &RecordHeader,
+    sources: DriveMask,
+) -> Result<(), Error> {
+    let slot = lease.fence.slot;
+    let key_ref = KeyRef {
+        record_key: Arc::clone(record_key),
+        slot,
+    };
+    if needs_reencoding(set, header) {
+        let payload = reencode_in_place(set, &key_ref, header).await?;
+        set.commit(guard.clone(), lease, payload).await?;
+        return Ok(());
+    }
+    if matches!(header.location, DataLocation::File | DataLocation::Parts) {
+        // A drive may hold the record without its shard files.
+        check_extents_readable(set, &key_ref, header).await?;
+    }
+    if header.location == DataLocation::Parts {
+        // The record goes to all drives, but parts stay where they were committed. Heal fills the
+        // gaps.
+        set.heal_queue.push(record_key, slot, HealDepth::Records);
+    }
+    let all = DriveMask::all(set.len());
+    let payload = if header.location == DataLocation::File && !header.adds_shards() {
+        let record = fetch_record(set, record_key, slot, header).await?;
+        set.reuse_shards(key_ref, &record).await?
+    } else {
+        rebuild_payload(set, &key_ref, header, (sources, all), None).await?
+    };
+    set.commit(guard.clone(), lease, payload).await?;
+    Ok(())
+}
+
+/// Fails unless every extent of a version has enough shard files to be read.
+///
+/// While the record of an interrupted completion went unseen, a part may have been replaced or
+/// re-encoded. The files that the record references are then gone.
+pub(crate) async fn check_extents_readable(
+    set: &Arc<ErasureSet>,
+    key_ref: &KeyRef,
+    header: &RecordHeader,
+) -> Result<(), Error> {
+    let record = fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?;
+    let mut extents = ObjectMetadata::decode(&record.metadata)
+        .map_err(|_| Error::Damaged)?
+        .extents;
+    extents.retain(|extent| extent.data_location == DataLocation::File);
+    let check = |extent: Extent| {
+        let shards = set.extent_reader(&key_ref.record_key, key_ref.slot, &extent);
+        async move { shards.check_readable().await }
+    };
+    let checks = stream::iter(extents).map(check);
+    checks
+        .buffer_unordered(PART_CHECK_CONCURRENCY)
+        .try_collect()
+        .await
+}
+
+/// Reads a full record from any drive that has an intact copy.
+pub(crate) async fn fetch_record(
+    set: &Arc<ErasureSet>,
+    record_key: &Arc<RecordKey>,
+    slot: Slot,
+    header: &RecordHeader,
+) -> Result<Arc<Record>, Error> {
+    let mut replicas = set.fetch_replicas(record_key, slot, header);
+    let mut unknown = false;
+    while let Some((_, replica)) = replicas.next().await {
+        match replica {
+            Ok(DriveRecord {
+                record: Some(record),
+                ..
+            }) => return Ok(record),
+            Ok(_) => {}
+            Err(state) => unknown |= state == ShardHealth::Unknown,
+        }
+    }
+    Err(missing_shards_error(unknown))
+}
+
+/// Returns the payload of a record without shards, to be committed on the `ready` drives.
+pub(crate) fn shardless_payload(
+    set: &ErasureSet,
+    record_key: &Arc<RecordKey>,
+    header: RecordHeader,
+    metadata: &ObjectMetadata,
+    ready: DriveMask,
+) -> CommitPayload {
+    CommitPayload {
+        record_key: Arc::clone(record_key),
+        record: Arc::new(Record {
+            header,
+            files: [].into(),
+            metadata: metadata.encode(),
+        }),
+        inline: vec![None; set.len()],
+        ready,
+    }
+}
+
+/// Reconstructs the shards of the `stale` drives from `sources`, and returns the payload that
+/// commits the same record on them.
+pub(crate) async fn rebuild_payload(
+    set: &Arc<ErasureSet>,
+    key_ref: &KeyRef,
+    header: &RecordHeader,
+    (sources, stale): (DriveMask, DriveMask),
+    budget: Option<&BufferBudget>,
+) -> Result<CommitPayload, Error> {
+    if header.kind == RecordKind::Tombstone {
+        // A tombstone consists only of its header, so it can be rebuilt even if every copy is
+        // damaged.
+        let empty = ObjectMetadata::default();
+        return Ok(shardless_payload(
+            set,
+            &key_ref.record_key,
+            *header,
+            &empty,
+            stale,
+        ));
+    }
+    let record = fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?;
+    let mut inline = vec![None; set.len()];
+    let mut ready = stale;
+    match header.location {
+        DataLocation::Inline => {
+            inline = rebuild_inline_frames(set, key_ref, &first_extent(&record)?, header).await?
+        }
+        DataLocation::File => {
+            let (present, targets) = (stale.intersection(sources), stale.without(sources));
+            let extent = first_extent(&record)?;
+            ready = present.union(
+                rebuild_shard_files(set, key_ref, &extent, (sources, targets), budget).await?,
+            );
+        }
+        DataLocation::None | DataLocation::Parts => {}
+    }
+    Ok(CommitPayload {
+        record_key: Arc::clone(&key_ref.record_key),
+        record,
+        inline,
+        ready,
+    })
+}
+
+/// Returns the extent of a single-part record.
+pub(crate) fn first_extent(record: &Record) -> Result<Extent, Error> {
+    let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+    metadata.extents.into_iter().next().ok_or(Error::Damaged)
+}
+
+/// Returns the frame of an inline record for every drive.
+async fn rebuild_inline_frames(
+    set: &Arc<ErasureSet>,
+    key_ref: &KeyRef,
+    extent: &Extent,
+    header: &RecordHeader,
+) -> Result<Vec<Option<Bytes>>, Error> {
+    let k = extent.geometry.data();
+    let enough = |shards: &[Option<Bytes>]| shards.iter().flatten().count() >= k;
+    let no_frames = vec![None; set.len()];
+    let gathered = inline::gather(set, key_ref, extent, header, &no_frames, enough).await;
+    let missing = |shard: &usize| gathered.shards.get(*shard).is_some_and(Option::is_none);
+    let lost: Vec<usize> = (0..set.len()).filter(missing).collect();
+    let shards = gathered.reconstruct(set, extent, &lost)?;
+    let key = ShardKey::new(set.deployment, extent.data, u32::from(extent.number));
+    let frame = |drive_index: usize| {
+        let index = placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
+        let shard = shards.get(index)?.as_ref()?;
+        Some(encode_frame(&key, extent, 0, index, shard))
+    };
+    Ok((0..set.len()).map(frame).collect())
+}
+
+fn encode_frame(key: &ShardKey, extent: &Extent, stripe: u64, index: usize, shard: &[u8]) -> Bytes {
+    let id = FrameId {
+        stripe,
+        shard: u8::try_from(index).unwrap_or(u8::MAX),
+        geometry: extent.geometry,
+    };
+    let mut frame = BytesMut::with_capacity(FRAME_HEADER_LEN + shard.len());
+    frame.extend_from_slice(&key.checksum(id, shard));
+    frame.extend_from_slice(shard);
+    frame.freeze()
+}
+
+/// Rebuilds an extent's shard files on `targets`, and returns the drives that succeeded.
+///
+/// Heal passes a `budget` for read-ahead. Commits pass none, so that they never wait for it.
+pub(crate) async fn rebuild_shard_files(
+    set: &Arc<ErasureSet>,
+    key_ref: &KeyRef,
+    extent: &Extent,
+    (sources, targets): (DriveMask, DriveMask),
+    budget: Option<&BufferBudget>,
+) -> Result<DriveMask, Error> {
+    let mut shards = set.extent_reader(&key_ref.record_key, key_ref.slot, extent);
+    if let Some(budget) = budget {
+        shards = shards.with_read_ahead(budget).await;
+    }
+    let shard =
+        |drive_index| placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
+    let indices: Vec<usize> = targets.iter().map(shard).collect();
+    let sources: Vec<usize> = sources.iter().map(shard).collect();
+    let open = |drive_index: usize| {
+        let drive = set.drives.get(drive_index).cloned();
+        let record_key = Arc::clone(&key_ref.record_key);
+        async move { drive?.stage(extent.data, record_key).await.ok() }
+    };
+    let mut stages = join_all(targets.iter().map(open)).await;
+    for stripe in 0..shards.layout.stripes() {
+        if stages.iter().all(Option::is_none) {
+            break;
+        }
+        let rebuilt = shards.rebuild_stripe(stripe, &sources, &indices).await?;
+        for ((stage, index), shard) in stages.iter_mut().zip(&indices).zip(rebuilt) {
+            let Some(writer) = stage else { continue };
+            let frame = encode_frame(&shards.key, extent, stripe, *index, &shard);
+            if writer.append(frame).await.is_err() {
+                *stage = None;
+            }
+        }
+    }
+    let finish = |stage: Option<Box<dyn drive::ShardStager>>| async move {
+        match stage {
+            Some(stage) => stage.finish().await.is_ok(),
+            None => false,
+        }
+    };
+    let finished = join_all(stages.into_iter().map(finish)).await;
+    let done = targets.iter().zip(finished).filter(|(_, done)| *done);
+    Ok(done.map(|(drive_index, _)| drive_index).collect())
+}
+
+/// Returns the header for an update of a committed record. Inline shards are stored with each
+/// record, but shard files stay on a drive that misses the update.
+pub(crate) fn reusing_files(header: &RecordHeader) -> RecordHeader {
+    let write_set = match header.location {
+        DataLocation::File => WriteSet::MetadataOnly,
+        _ => header.write_set,
+    };
+    RecordHeader {
+        write_set,
+        ..*header
+    }
+}
+
+impl ErasureSet {
+    /// Prepares a record whose shards are committed to be committed again.
+    ///
+    /// If too few drives have their shard, the others receive it first.
+    pub(crate) async fn reuse_shards(
+        self: &Arc<Self>,
+        key_ref: KeyRef,
+        record: &Arc<Record>,
+    ) -> Result<CommitPayload, Error> {
+        let (header, update) = (&record.header, &reusing_files(&record.header));
+        let metadata = &ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let all = DriveMask::all(self.len());
+        let present = match header.location {
+            DataLocation::Inline => DriveMask::NONE,
+            DataLocation::File => self.drives_with_file(&key_ref, update, metadata).await,
+            // The record has no files, or drives accept it without them.
+            DataLocation::None | DataLocation::Parts => all,
+        };
+        if present.len() >= update.write_quorum() {
+            return Ok(CommitPayload {
+                record_key: key_ref.record_key,
+                record: Arc::clone(record),
+                inline: vec![None; self.len()],
+                ready: present,
+            });
+        }
+        self.check_committable(update, all)?;
+        let stale = all.without(present);
+        let mut payload = rebuild_payload(self, &key_ref, header, (present, stale), None).await?;
+        payload.ready = payload.ready.union(present);
+        Ok(payload)
+    }
+
+    /// Returns the drives that have their shard file. Once W are found, waits only briefly for the
+    /// rest.
+    async fn drives_with_file(
+        self: &Arc<Self>,
+        key_ref: &KeyRef,
+        header: &RecordHeader,
+        metadata: &ObjectMetadata,
+    ) -> DriveMask {
+        let Some(extent) = metadata.extents.first() else {
+            return DriveMask::NONE;
+        };
+        let shards = self.extent_reader(&key_ref.record_key, key_ref.slot, extent);
+        let shards = &shards;
+        let check =
+            |drive_index| async move { (drive_index, shards.check_file(drive_index).await) };
+        let mut responses: FuturesUnordered<_> = (0..self.len()).map(check).collect();
+        let mut present = DriveMask::NONE;
+        loop {
+            let response = if present.len() < header.write_quorum() {
+                responses.next().await
+            } else {
+                let next = tokio::time::timeout(HEDGE_DELAY, responses.next());
+                next.await.ok().flatten()
+            };
+            match response {
+                Some((drive_index, ShardHealth::Good)) => present.insert(drive_index),
+                Some(_) => {}
+                None => return present,
+            }
+        }
+    }
+}

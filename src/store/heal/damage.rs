@@ -1,0 +1,65 @@
+//! Finds and resolves lost and undecidable versions (decision 0033).
+
+use std::sync::Arc;
+
+use drive::VersionSelector;
+
+use crate::commit::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
+use crate::error::Error;
+use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::heal::{DamagedVersion, HealDepth, Resolution};
+use crate::protocol::messages::{ForwardedResponse, KeyOp};
+use crate::record::location::KeyLocation;
+use crate::record::metadata::ObjectMetadata;
+use crate::set::ErasureSet;
+
+pub(crate) async fn damaged_versions(
+    set: &Arc<ErasureSet>,
+    loc: &KeyLocation,
+    depth: HealDepth,
+) -> Result<Vec<DamagedVersion>, Error> {
+    match set.dispatch(loc, KeyOp::FindDamage(depth)).await? {
+        ForwardedResponse::Damage(versions) => Ok(versions),
+        _ => Err(UNEXPECTED_MESSAGE),
+    }
+}
+
+/// Supersedes a damaged record, by the record that it replaced or by a tombstone.
+pub(crate) async fn resolve_damage(
+    set: &Arc<ErasureSet>,
+    loc: &KeyLocation,
+    resolution: &Resolution,
+) -> Result<(), Error> {
+    let (record_key, damaged) = (&loc.record_key, &resolution.damaged);
+    let guard = set.leaseholder.lock(record_key).await?;
+    let RecoveredKey {
+        lease,
+        history,
+        responses,
+    } = recover_key_presuming(
+        set,
+        &guard,
+        record_key,
+        loc.slot,
+        VersionSelector::All,
+        WaitFor::Quorum,
+    )
+    .await?;
+    if !history.versions.iter().any(|it| it.header == *damaged) {
+        return Err(Error::PreconditionFailed);
+    }
+    if let Some(replaced) = resolution
+        .revert_to
+        .filter(|it| it.version == damaged.version)
+    {
+        let payload = set
+            .prepare_recommit(loc, &replaced, &responses, true)
+            .await?;
+        set.commit(guard, lease, payload).await?;
+    } else {
+        let tombstone = set.tombstone_header(damaged, resolution.now);
+        set.commit_shardless(loc, guard, lease, tombstone, &ObjectMetadata::default())
+            .await?;
+    }
+    Ok(())
+}

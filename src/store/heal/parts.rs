@@ -1,0 +1,122 @@
+//! Heals multipart versions. Each part was committed separately, so parts can differ in their
+//! geometry and in the drives that lack them.
+
+use quorum::{DecidedRecord, DriveMask, HealPlan, ShardHealth};
+use types::{DataLocation, Geometry};
+
+use crate::commit::rewrite::{fetch_record, rebuild_shard_files};
+use crate::commit::{CommitPayload, replicate_record};
+use crate::error::Error;
+use crate::heal::{HealMode, HealTarget};
+use crate::record::metadata::ObjectMetadata;
+use crate::set::DriveResponses;
+use crate::set::leaseholder::Lease;
+
+/// The result of checking and repairing one version.
+#[derive(Default)]
+pub(crate) struct VersionRepair {
+    /// All drives have the record and a valid shard of each part.
+    pub(crate) healthy: bool,
+    /// Some part has fewer good shards than needed, even if all offline drives return.
+    pub(crate) lost: bool,
+    /// Too few shards are readable now, but offline drives may hold enough.
+    pub(crate) unavailable: bool,
+    /// The number of replicas that were rewritten.
+    pub(crate) repaired: u64,
+    /// The drives that lack the record or a recoverable part.
+    pub(crate) stale: DriveMask,
+}
+
+impl VersionRepair {
+    pub(crate) fn is_readable(&self) -> bool {
+        !self.lost && !self.unavailable
+    }
+}
+
+/// Whether fewer shards are known to be good than a read needs.
+pub(crate) fn too_few_valid_shards(shards: &[ShardHealth], geometry: Geometry) -> bool {
+    shards
+        .iter()
+        .filter(|shard| **shard == ShardHealth::Good)
+        .count()
+        < geometry.data()
+}
+
+impl HealTarget<'_> {
+    /// Checks the record and every part. Stages the missing files, then commits the record so that
+    /// the drives adopt them.
+    pub(crate) async fn heal_parts(
+        &self,
+        lease: Lease,
+        responses: &DriveResponses,
+        version: &DecidedRecord,
+        targets: DriveMask,
+    ) -> Result<VersionRepair, Error> {
+        let (set, key_ref) = (self.set, &self.key_ref);
+        let record = fetch_record(set, &key_ref.record_key, key_ref.slot, &version.header).await?;
+        let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let plan = quorum::plan_heal(&responses.votes, version, &[]);
+        let mut repair = VersionRepair {
+            healthy: plan == HealPlan::Healthy,
+            ..VersionRepair::default()
+        };
+        let without_record = match plan {
+            HealPlan::Repair { targets: stale, .. } => stale.intersection(targets),
+            _ => DriveMask::NONE,
+        };
+        let mut ready = without_record;
+        // A drive that received the record while lacking a part would look healthy to the next heal
+        // scan.
+        let mut incomplete = DriveMask::NONE;
+        let files = metadata.extents.iter();
+        for extent in files.filter(|extent| extent.data_location == DataLocation::File) {
+            let state = self.check_file_shards(extent, responses).await;
+            let plan = quorum::plan_part_heal(&responses.votes, extent.geometry, &state);
+            repair.healthy &= plan == HealPlan::Healthy;
+            match plan {
+                HealPlan::Repair {
+                    sources,
+                    targets: stale,
+                } => {
+                    let stale = stale.intersection(targets);
+                    repair.stale = repair.stale.union(stale);
+                    if self.mode == HealMode::DryRun {
+                        continue;
+                    }
+                    let budget = Some(&set.repair_budget);
+                    let rebuilt =
+                        rebuild_shard_files(set, key_ref, extent, (sources, stale), budget).await?;
+                    ready = ready.union(rebuilt);
+                    incomplete = incomplete.union(stale.without(rebuilt));
+                }
+                HealPlan::Unrecoverable { .. } => repair.lost = true,
+                HealPlan::Wait { unknown } => {
+                    repair.unavailable |= too_few_valid_shards(&state, extent.geometry);
+                    let good = state.iter().enumerate();
+                    let good = good.filter(|(_, state)| **state == ShardHealth::Good);
+                    let known = unknown.union(good.map(|(drive_index, _)| drive_index).collect());
+                    incomplete = incomplete.union(DriveMask::all(set.len()).without(known));
+                }
+                HealPlan::Healthy => {}
+            }
+        }
+        let with_record = responses.votes.drives_with(&version.header);
+        let rest = responses.votes.responded().without(with_record);
+        repair.stale = repair.stale.union(rest).union(incomplete);
+        let ready = ready.without(without_record.intersection(incomplete));
+        if ready != DriveMask::NONE && self.mode == HealMode::Repair {
+            let payload = CommitPayload {
+                record_key: std::sync::Arc::clone(&key_ref.record_key),
+                record,
+                inline: vec![None; set.len()],
+                ready,
+            };
+            repair.repaired = replicate_record(set, lease, payload).await;
+        }
+        if repair.healthy {
+            set.leaseholder
+                .mark_fully_replicated(key_ref.slot, version.header.seq);
+        }
+        Ok(repair)
+    }
+}

@@ -1,0 +1,409 @@
+//! The heal scan and the scrub, which visit every stored key.
+//!
+//! A heal scan compares the records of each key on all drives and heals the keys that differ. Of
+//! the consistent keys, only a [`FileSampler`]'s selection is checked for shard files. If all
+//! drives were scanned to the end, they receive a commit floor per slot: all records from earlier
+//! epochs are committed and on every drive.
+//!
+//! A scan covers only the slots that this process holds. Other leaseholders run their own.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use drive::{KeySpace, RecordKey, WatermarkUpdate};
+use futures_util::future::{BoxFuture, join_all};
+use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
+use types::{DataLocation, DeploymentId, Epoch, RecordHeader, RecordKind, Slot};
+
+use crate::error::Error;
+use crate::heal::coverage::ScanCoverage;
+use crate::heal::{HealMode, heal};
+use crate::list::union_scan::{DriveContent, KeyReplicas, UnionScan};
+use crate::protocol::heal::{DriveCoverage, HealDepth, KeyHealReport, VerifiedDrive};
+use crate::record::location::{SlotMask, locate_record};
+use crate::set::fences::raise_fences;
+use crate::set::file_check::FileSampler;
+use crate::set::leaseholder::Lease;
+use crate::set::{ErasureSet, QuorumRole};
+
+/// The maximum number of keys compared in one step.
+const MAX_KEYS_PER_STEP: usize = 512;
+/// How many keys are healed concurrently, so that they share the drives' group commits.
+const HEAL_CONCURRENCY: usize = 16;
+
+/// The statistics of a heal scan or scrub.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ScanStats {
+    /// Record keys found in the slots that this process holds.
+    pub keys: u64,
+    /// Keys that were passed to heal, for example because the drives differ.
+    pub examined: u64,
+    /// Replicas that were rewritten.
+    pub repaired: u64,
+    /// Tombstones collected.
+    pub collected: u64,
+    /// Void and superseded records that were removed.
+    pub discarded: u64,
+    /// Versions with fewer good shards than needed, even if all offline drives return.
+    pub lost: u64,
+    /// Interrupted writes whose outcome depends on offline drives.
+    pub undecidable: u64,
+    /// Keys that are still not healthy on all drives, including lost ones.
+    pub unhealed: u64,
+    /// Whether the scan covered all keys on all drives, from start to end.
+    pub complete: bool,
+}
+
+impl ScanStats {
+    /// Returns whether the scan was complete and found nothing to repair. After a repair, another
+    /// scan must confirm that the store is healed.
+    pub fn is_healed(&self) -> bool {
+        self.complete && self.repaired == 0 && self.unhealed == 0
+    }
+
+    fn add_report(&mut self, report: &KeyHealReport) {
+        self.repaired += report.repaired;
+        self.collected += report.collected;
+        self.discarded += report.discarded;
+        self.lost += report.lost;
+        self.undecidable += report.undecidable;
+        self.unhealed += u64::from(!report.clean);
+    }
+}
+
+/// An incremental heal scan or scrub of all sets.
+pub struct HealScan {
+    deployment: DeploymentId,
+    sets: Vec<Arc<ErasureSet>>,
+    depth: HealDepth,
+    /// The index of the current set.
+    set: usize,
+    progress: Option<SetProgress>,
+    stats: ScanStats,
+    keys_visited: u64,
+    verified_drives: Vec<VerifiedDrive>,
+    coverage: Arc<ScanCoverage>,
+    /// Whether no key or drive has been skipped so far.
+    gapless: bool,
+    /// The sets that must be scanned completely. The others cannot contain data.
+    required_sets: HashSet<usize>,
+    start_key: Vec<u8>,
+}
+
+/// The state of the scan of one set.
+struct SetProgress {
+    union: UnionScan,
+    /// The leases held when the scan started, each with the drives that acknowledged its fence.
+    leases: Vec<(Lease, DriveMask)>,
+    membership: Epoch,
+    /// The drives that are not known to hold everything seen so far.
+    stale: DriveMask,
+    /// The slots with keys that are not clean.
+    unclean: HashSet<Slot>,
+    /// Selects the files to check. `None` if all are checked.
+    sample: Option<FileSampler>,
+    from_start: bool,
+}
+
+impl SetProgress {
+    /// Returns whether to check the shard files of a key whose records are consistent.
+    fn should_check_files(&mut self, set: &ErasureSet, replicas: &KeyReplicas) -> bool {
+        if !replicas
+            .headers()
+            .any(|header| header.location == DataLocation::File)
+        {
+            return false;
+        }
+        match &mut self.sample {
+            Some(sample) if !set.full_file_check.is_requested() => {
+                // Sampling is pointless while a drive is offline, since the store cannot be
+                // reported as healed.
+                !replicas.by_drive.contains(&DriveContent::Offline) && sample.sample_next()
+            }
+            _ => true,
+        }
+    }
+}
+
+impl HealScan {
+    /// Creates a scan that starts at the beginning, or at the [`Self::position`] of an earlier
+    /// scan.
+    pub(crate) fn new(
+        deployment: DeploymentId,
+        (sets, required_sets): (&[Arc<ErasureSet>], HashSet<usize>),
+        coverage: &Arc<ScanCoverage>,
+        depth: HealDepth,
+        position: Option<&[u8]>,
+    ) -> Self {
+        let split = position.and_then(|position| position.split_first_chunk::<2>());
+        let (set, start_key) = match split {
+            Some((set, start_key)) => (usize::from(u16::from_be_bytes(*set)), start_key.to_vec()),
+            None => (0, Vec::new()),
+        };
+        Self {
+            deployment,
+            sets: sets.to_vec(),
+            depth,
+            set,
+            progress: None,
+            stats: ScanStats::default(),
+            keys_visited: 0,
+            verified_drives: Vec::new(),
+            coverage: Arc::clone(coverage),
+            gapless: set == 0 && start_key.is_empty(),
+            required_sets,
+            start_key,
+        }
+    }
+
+    /// Returns the statistics so far.
+    pub fn stats(&self) -> ScanStats {
+        self.stats
+    }
+
+    /// Returns the number of keys visited, including those in other nodes' slots.
+    pub fn keys_visited(&self) -> u64 {
+        self.keys_visited
+    }
+
+    /// Returns the drives that have every record known to a read quorum.
+    ///
+    /// A rebuilding drive among them may count toward quorum (commit rule 10). A record that cannot
+    /// be decided or written to a drive excludes that drive. The result is empty unless the scan
+    /// started at the beginning and this process holds all slots.
+    /// [`Healer::verified_drives`](crate::Healer::verified_drives) combines the results of all nodes.
+    pub fn verified_drives(&self) -> &[VerifiedDrive] {
+        &self.verified_drives
+    }
+
+    /// Returns an opaque position from which to resume after a restart.
+    pub fn position(&self) -> Vec<u8> {
+        let set = u16::try_from(self.set).unwrap_or(u16::MAX).to_be_bytes();
+        let key = self
+            .progress
+            .as_ref()
+            .map_or(self.start_key.as_slice(), |progress| {
+                progress.union.position()
+            });
+        [set.as_slice(), key].concat()
+    }
+
+    /// Processes the next batch of keys. Returns `false` at the end.
+    pub fn step(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(set) = self.sets.get(self.set).cloned() else {
+                self.stats.complete = self.gapless;
+                return false;
+            };
+            let mut progress = match self.progress.take() {
+                Some(progress) => progress,
+                None => self.start_set(&set).await,
+            };
+            let mut suspects = Vec::new();
+            let mut ended = false;
+            for _ in 0..MAX_KEYS_PER_STEP {
+                let Some(replicas) = progress.union.next().await else {
+                    ended = true;
+                    break;
+                };
+                self.keys_visited += 1;
+                let parsed = self.parse_key(&replicas.record_key);
+                let slot = parsed.as_ref().map(|(_, slot)| *slot);
+                if slot.is_some_and(|slot| !set.leaseholder.holds(slot)) {
+                    continue;
+                }
+                self.stats.keys += 1;
+                if self.needs_heal(&set, &replicas, slot)
+                    || progress.should_check_files(&set, &replicas)
+                {
+                    suspects.push(parsed);
+                }
+                if suspects.len() == HEAL_CONCURRENCY {
+                    break;
+                }
+            }
+            let heals = suspects
+                .iter()
+                .map(|parsed| self.heal_key(&set, parsed.as_ref()));
+            for ((slot, report), parsed) in join_all(heals).await.into_iter().zip(&suspects) {
+                self.stats.examined += 1;
+                match report {
+                    // The lease has moved, so the new leaseholder scans the key.
+                    Err(_) if slot.is_some_and(|slot| !set.leaseholder.holds(slot)) => {}
+                    Ok(report) => {
+                        self.stats.add_report(&report);
+                        progress.stale = progress.stale.union(report.stale);
+                        if !report.clean {
+                            progress.unclean.extend(slot);
+                        }
+                    }
+                    Err(error) => {
+                        let object = parsed.as_ref().map(|(it, _)| set.object_name(it));
+                        tracing::warn!(object, %error, "failed to heal key");
+                        progress.stale = DriveMask::all(set.len());
+                        self.stats.unhealed += 1;
+                        progress.unclean.extend(slot);
+                    }
+                }
+                self.gapless &= slot.is_some();
+            }
+            if ended {
+                self.finish_set(&set, &progress);
+            } else {
+                self.progress = Some(progress);
+            }
+            true
+        })
+    }
+
+    async fn start_set(&mut self, set: &Arc<ErasureSet>) -> SetProgress {
+        let start_key = std::mem::take(&mut self.start_key);
+        let from_start = start_key.is_empty();
+        let membership = set.leaseholder.membership();
+        let leases = match self.depth {
+            HealDepth::Records => raise_fences(set, set.leaseholder.leases()).await,
+            HealDepth::Shards => Vec::new(),
+        };
+        let check_all_files = self.depth == HealDepth::Shards
+            || set.full_file_check.take_due(set.offline_count() == 0);
+        SetProgress {
+            union: UnionScan::new(set, start_key),
+            leases,
+            membership,
+            stale: DriveMask::NONE,
+            unclean: HashSet::new(),
+            sample: (!check_all_files).then(FileSampler::default),
+            from_start,
+        }
+    }
+
+    /// Finishes the scan of a set and sends commit floors for its healthy slots.
+    fn finish_set(&mut self, set: &Arc<ErasureSet>, progress: &SetProgress) {
+        let is_complete = progress.union.is_complete() && progress.from_start;
+        self.gapless &= is_complete || !self.required_sets.contains(&self.set);
+        self.set += 1;
+        let is_current = |(lease, _): &&(Lease, DriveMask)| {
+            set.leaseholder.lease(lease.fence.slot) == Ok(*lease)
+        };
+        if progress.from_start && self.depth == HealDepth::Records {
+            let slots = progress.leases.iter().filter(is_current);
+            let slots = slots.map(|(lease, _)| lease.fence.slot).collect();
+            self.record_verified_drives(set, progress, slots);
+            let leases_unchanged =
+                !progress.leases.is_empty() && progress.leases.iter().all(|held| is_current(&held));
+            if progress.sample.is_none() && !(is_complete && leases_unchanged) {
+                set.full_file_check.mark_unfinished();
+            }
+        }
+        if !is_complete || self.depth != HealDepth::Records {
+            return;
+        }
+        // Most under-replicated keys are healed by now, even in slots whose lease has moved.
+        // Recheck them now, so that a later health probe need not wait for it.
+        set.prioritize_heal(|_| true);
+        let all = DriveMask::all(set.len());
+        let clean = progress.leases.iter().filter(is_current);
+        let clean = clean.filter(|(lease, raised)| {
+            *raised == all && !progress.unclean.contains(&lease.fence.slot)
+        });
+        let floor = |(lease, _): &(Lease, DriveMask)| {
+            set.leaseholder.mark_verified(*lease);
+            (lease.fence.slot, lease.epoch)
+        };
+        let floors: Vec<_> = clean.map(floor).collect();
+        if floors.is_empty() {
+            return;
+        }
+        let watermarks = WatermarkUpdate {
+            watermarks: Vec::new(),
+            floors,
+            peer_positions: set.log_positions(),
+        };
+        for drive in &set.drives {
+            drive.mark_committed(watermarks.clone());
+        }
+    }
+
+    /// Records the drives that are up to date for `slots`, provided that a read quorum was scanned
+    /// completely.
+    fn record_verified_drives(
+        &mut self,
+        set: &ErasureSet,
+        progress: &SetProgress,
+        slots: SlotMask,
+    ) {
+        let raised = progress.leases.iter().map(|(_, raised)| *raised);
+        let responsive = raised.fold(progress.union.responsive_drives(), DriveMask::intersection);
+        let is_voting = |drive_index: &usize| set.quorum_role(*drive_index) == QuorumRole::Voting;
+        let voters = responsive
+            .intersection(progress.union.fully_scanned_drives())
+            .iter()
+            .filter(is_voting);
+        let verified = match voters.count() >= set.standard.read_quorum() {
+            true => responsive.without(progress.stale),
+            false => DriveMask::NONE,
+        };
+        let number = self.set - 1;
+        let drive = |drive_index| VerifiedDrive {
+            set: number,
+            drive_index,
+            membership: progress.membership,
+        };
+        if slots.is_all() {
+            self.verified_drives.extend(verified.iter().map(drive));
+        }
+        let entries = verified
+            .iter()
+            .map(drive)
+            .map(|drive| DriveCoverage { drive, slots });
+        self.coverage.replace(&self.sets, number, entries.collect());
+    }
+
+    /// Returns whether a key must be passed to heal.
+    fn needs_heal(&self, set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
+        let is_listed = || set.unhealed.get(&replicas.record_key).is_some();
+        if self.depth == HealDepth::Shards || !replicas.is_consistent() || is_listed() {
+            return true;
+        }
+        // A part may belong to a closed upload.
+        let space = replicas.record_key.get(RecordKey::PREFIX_LEN - 1);
+        if space == Some(&KeySpace::Parts.code()) {
+            return true;
+        }
+        // A drive accepts a multipart record even if it lacks some of the parts.
+        if replicas
+            .headers()
+            .any(|header| header.location == DataLocation::Parts)
+        {
+            return true;
+        }
+        let mut tombstones = replicas
+            .headers()
+            .filter(|header| header.kind == RecordKind::Tombstone);
+        let lease = slot.and_then(|slot| set.leaseholder.lease(slot).ok());
+        let due = |lease: Lease, header: &RecordHeader| {
+            header.seq.epoch < lease.epoch || is_rule_disabled(ProtocolRule::CollectInLaterEpoch)
+        };
+        tombstones.any(|header| lease.is_none_or(|lease| due(lease, header)))
+    }
+
+    async fn heal_key(
+        &self,
+        set: &Arc<ErasureSet>,
+        parsed: Option<&(Arc<RecordKey>, Slot)>,
+    ) -> (Option<Slot>, Result<KeyHealReport, Error>) {
+        let Some((record_key, slot)) = parsed else {
+            return (None, Err(Error::Damaged));
+        };
+        (
+            Some(*slot),
+            heal(set, record_key, *slot, self.depth, HealMode::Repair).await,
+        )
+    }
+
+    fn parse_key(&self, record_key: &[u8]) -> Option<(Arc<RecordKey>, Slot)> {
+        let record_key = RecordKey::from_bytes(record_key)?;
+        let (_, _, location) = locate_record(self.deployment, &record_key)?;
+        Some((Arc::new(record_key), location.slot))
+    }
+}

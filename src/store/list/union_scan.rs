@@ -1,0 +1,268 @@
+//! Scans the union of all drives of a set, which also finds keys that only one drive has.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use drive::{RecordKey, Scan, ScanPage, VersionSelector};
+use futures_util::future::join_all;
+use quorum::DriveMask;
+use types::RecordHeader;
+
+use crate::list::scan::Cursor;
+use crate::set::ErasureSet;
+
+/// The page size, in records, while a drive's index is intact.
+const PAGE_LEN: usize = 1_000;
+
+/// The state of one drive's scan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CursorState {
+    /// The drive is read in pages of this many records.
+    Reading(usize),
+    /// The next page is corrupt even at the minimum page size.
+    Corrupt,
+    /// The drive failed and is not queried again.
+    Failed,
+}
+
+/// Iterates over all record keys of a set in order, with each drive's records.
+pub(crate) struct UnionScan {
+    set: Arc<ErasureSet>,
+    cursors: Vec<(Cursor, CursorState)>,
+    /// All keys before this index key have been returned.
+    position: Vec<u8>,
+    /// The drives on which a corrupt range was skipped. Keys that only they have in that range were
+    /// missed.
+    with_gaps: DriveMask,
+}
+
+/// One record key with each drive's records.
+pub(crate) struct KeyReplicas {
+    pub(crate) record_key: Vec<u8>,
+    pub(crate) by_drive: Vec<DriveContent>,
+}
+
+/// What one drive stores for a record key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum DriveContent {
+    /// The headers of its records.
+    Records(Vec<RecordHeader>),
+    /// The records are corrupt or incomplete.
+    Unreadable,
+    /// The drive does not respond, so it cannot be healed now.
+    Offline,
+}
+
+impl KeyReplicas {
+    /// Returns whether all responding drives have the same readable records.
+    pub(crate) fn is_consistent(&self) -> bool {
+        let mut content = self
+            .by_drive
+            .iter()
+            .filter(|content| **content != DriveContent::Offline);
+        let first = content.next();
+        let readable = first.is_some_and(|first| *first != DriveContent::Unreadable);
+        readable && content.all(|content| Some(content) == first)
+    }
+
+    /// Returns whether every drive has either no record or a tombstone as its newest. Older records
+    /// remain until the drive's next write.
+    pub(crate) fn is_deleted(&self) -> bool {
+        let is_tombstone = |header: &RecordHeader| header.kind == types::RecordKind::Tombstone;
+        self.by_drive
+            .iter()
+            .all(|content| matches!(content, DriveContent::Records(records) if records.first().is_none_or(is_tombstone)))
+    }
+
+    /// Returns whether the newest record of each version is the same tombstone on all responding
+    /// drives. Superseded records are ignored, because drives drop them independently.
+    pub(crate) fn all_versions_deleted(&self) -> bool {
+        let mut first = None;
+        self.by_drive.iter().all(|content| match content {
+            DriveContent::Offline => true,
+            DriveContent::Unreadable => false,
+            DriveContent::Records(records) => {
+                let mut records: Vec<&RecordHeader> = records.iter().collect();
+                records.sort_by_key(|header| (header.version, Reverse(header.seq)));
+                records.dedup_by_key(|header| header.version);
+                records
+                    .iter()
+                    .all(|header| header.kind == types::RecordKind::Tombstone)
+                    && *first.get_or_insert_with(|| records.clone()) == records
+            }
+        })
+    }
+
+    /// Returns the record headers from all drives.
+    pub(crate) fn headers(&self) -> impl Iterator<Item = &RecordHeader> {
+        fn headers_of(content: &DriveContent) -> &[RecordHeader] {
+            match content {
+                DriveContent::Records(records) => records.as_slice(),
+                DriveContent::Unreadable | DriveContent::Offline => &[],
+            }
+        }
+        self.by_drive.iter().flat_map(headers_of)
+    }
+}
+
+impl UnionScan {
+    /// Starts a scan at the index key `position`.
+    pub(crate) fn new(set: &Arc<ErasureSet>, position: Vec<u8>) -> Self {
+        let cursor = |drive_index| {
+            let page = ScanPage {
+                next: Some(position.clone()),
+                ..ScanPage::default()
+            };
+            (
+                Cursor {
+                    drive_index,
+                    page,
+                    offset: 0,
+                },
+                CursorState::Reading(PAGE_LEN),
+            )
+        };
+        Self {
+            set: Arc::clone(set),
+            cursors: (0..set.len()).map(cursor).collect(),
+            position,
+            with_gaps: DriveMask::NONE,
+        }
+    }
+
+    /// Returns the index key at which to resume.
+    pub(crate) fn position(&self) -> &[u8] {
+        &self.position
+    }
+
+    /// Returns whether every drive has been scanned without gaps so far.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.fully_scanned_drives().len() == self.cursors.len()
+    }
+
+    /// Returns the drives that have not failed so far.
+    pub(crate) fn responsive_drives(&self) -> DriveMask {
+        let responsive = |(_, state): &&(Cursor, CursorState)| *state != CursorState::Failed;
+        let responsive = self.cursors.iter().filter(responsive);
+        responsive.map(|(cursor, _)| cursor.drive_index).collect()
+    }
+
+    /// Returns the drives that have been scanned without gaps so far.
+    pub(crate) fn fully_scanned_drives(&self) -> DriveMask {
+        self.responsive_drives().without(self.with_gaps)
+    }
+
+    /// Returns the next key, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Option<KeyReplicas> {
+        self.refill().await;
+        let next_keys = self
+            .cursors
+            .iter()
+            .filter_map(|(cursor, _)| cursor.record_key());
+        let record_key = next_keys.min()?.to_vec();
+        let mut by_drive = vec![DriveContent::Offline; self.set.len()];
+        for (cursor, state) in &mut self.cursors {
+            let end = match cursor.record_key() {
+                Some(name) if name == record_key => cursor.group_end(),
+                _ => cursor.offset,
+            };
+            let content = cursor
+                .page
+                .records
+                .get(cursor.offset..end)
+                .unwrap_or_default();
+            if let Some(slot) = by_drive.get_mut(cursor.drive_index) {
+                *slot = match state {
+                    CursorState::Reading(_) if content.iter().any(|record| record.incomplete) => {
+                        DriveContent::Unreadable
+                    }
+                    CursorState::Reading(_) => {
+                        DriveContent::Records(content.iter().map(|record| record.header).collect())
+                    }
+                    CursorState::Corrupt => DriveContent::Unreadable,
+                    CursorState::Failed => DriveContent::Offline,
+                };
+            }
+            cursor.offset = end;
+        }
+        self.position = [
+            record_key.as_slice(),
+            &[u8::MAX; RecordKey::SEQ_SUFFIX_LEN + 1],
+        ]
+        .concat();
+        Some(KeyReplicas {
+            record_key,
+            by_drive,
+        })
+    }
+
+    /// Fetches pages for all exhausted cursors.
+    ///
+    /// On corruption, a drive is retried with single-record pages. If that fails too, it resumes
+    /// after the next key that other drives return.
+    async fn refill(&mut self) {
+        for (cursor, state) in &mut self.cursors {
+            if *state == CursorState::Corrupt {
+                cursor.page.next = Some(self.position.clone());
+                *state = CursorState::Reading(1);
+            }
+        }
+        loop {
+            let due = |(cursor, state): &&mut (Cursor, CursorState)| {
+                let is_reading = matches!(state, CursorState::Reading(_));
+                is_reading && cursor.is_exhausted() && cursor.page.next.is_some()
+            };
+            let due: Vec<_> = self.cursors.iter_mut().filter(due).collect();
+            if due.is_empty() {
+                return;
+            }
+            let fetch = |(cursor, state): &mut (Cursor, CursorState)| {
+                let drive = self.set.drives.get(cursor.drive_index).cloned();
+                let max_records = match state {
+                    CursorState::Reading(page_len) => *page_len,
+                    CursorState::Corrupt | CursorState::Failed => 1,
+                };
+                let scan = Scan {
+                    start: cursor.page.next.clone().unwrap_or_default(),
+                    prefix: Vec::new(),
+                    delimiter: None,
+                    selector: VersionSelector::All,
+                    max_records,
+                };
+                async move {
+                    let page = drive.ok_or(drive::Error::Missing)?.scan(scan).await?;
+                    // Grow the page size again after corruption has reduced it.
+                    Ok::<_, drive::Error>((page, (max_records * 2).min(PAGE_LEN)))
+                }
+            };
+            let mut due = due;
+            let pages = join_all(due.iter_mut().map(|cursor| fetch(cursor))).await;
+            for ((cursor, state), page) in due.into_iter().zip(pages) {
+                match page {
+                    Ok((page, page_len)) => {
+                        (cursor.page, cursor.offset, *state) =
+                            (page, 0, CursorState::Reading(page_len));
+                    }
+                    Err(drive::Error::Corrupt(_)) if *state != CursorState::Reading(1) => {
+                        *state = CursorState::Reading(1);
+                    }
+                    Err(drive::Error::Corrupt(reason)) => {
+                        tracing::warn!(
+                            drive_index = cursor.drive_index,
+                            reason,
+                            "drive index is corrupt; skipping range"
+                        );
+                        *state = CursorState::Corrupt;
+                        self.with_gaps.insert(cursor.drive_index);
+                    }
+                    // The server logs offline drives and nodes once, by name.
+                    Err(drive::Error::Offline(_)) => *state = CursorState::Failed,
+                    Err(error) => {
+                        tracing::warn!(drive_index = cursor.drive_index, %error, "drive failed during heal scan");
+                        *state = CursorState::Failed;
+                    }
+                }
+            }
+        }
+    }
+}

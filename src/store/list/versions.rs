@@ -1,0 +1,215 @@
+//! `ListObjectVersions`: lists all versions and delete markers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use drive::VersionSelector;
+use quorum::ListDecision;
+use types::{RecordHeader, RecordKind, VersionId};
+
+use crate::error::Error;
+use crate::list::{KeyLocator, ListRequest, ListStart, ListView, MergeItem, MergedListing};
+use crate::record::location::KeyLocation;
+use crate::set::ErasureSet;
+
+/// The parameters of a version listing.
+#[derive(Debug, Clone)]
+pub struct VersionsRequest {
+    /// The key range. Its limit counts versions, delete markers and common prefixes.
+    pub keys: ListRequest,
+    /// Resume after this version of the marker key.
+    pub after_version: Option<VersionId>,
+}
+
+/// An entry of a version listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ListedVersion {
+    /// A version or a delete marker.
+    Version {
+        /// Its key.
+        key: Arc<str>,
+        /// Its record header.
+        header: RecordHeader,
+        /// Whether it is the current one.
+        latest: bool,
+    },
+    /// A common prefix.
+    Prefix(String),
+}
+
+/// A page of a version listing.
+#[derive(Debug, Clone, Default)]
+pub struct VersionsPage {
+    /// The entries, sorted by key and then newest first.
+    pub entries: Vec<ListedVersion>,
+    /// Whether more entries follow.
+    pub truncated: bool,
+}
+
+/// All versions of a key, including delete markers.
+struct AllVersionsView;
+
+impl ListView for AllVersionsView {
+    type Item = Vec<RecordHeader>;
+    const SELECTOR: VersionSelector = VersionSelector::All;
+
+    fn decide<'a, I>(drives: usize, responses: &[Option<I>]) -> ListDecision<Vec<RecordHeader>>
+    where
+        I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
+    {
+        quorum::decide_version_listing(drives, responses)
+    }
+
+    async fn read_key(
+        set: &Arc<ErasureSet>,
+        loc: &KeyLocation,
+    ) -> Result<Option<Vec<RecordHeader>>, Error> {
+        let versions = set.listed_versions(loc).await?;
+        Ok((!versions.is_empty()).then_some(versions))
+    }
+
+    fn merge(mut one: Vec<RecordHeader>, other: Vec<RecordHeader>) -> Vec<RecordHeader> {
+        one.extend(other);
+        one.sort_by_key(|header| std::cmp::Reverse(header.created_seq));
+        // The null version appears twice if it was overwritten between the reads of the two sets.
+        let mut seen = BTreeSet::new();
+        one.retain(|header| seen.insert(header.version));
+        one
+    }
+}
+
+/// Returns the index of the first version after `marker`.
+///
+/// The position of a deleted null version is unknown. The listing then repeats the key's versions,
+/// because duplicates are better than omissions.
+fn index_after_marker(versions: &[RecordHeader], marker: VersionId) -> usize {
+    let index = versions.iter().position(|header| header.version == marker);
+    match (index, marker) {
+        (Some(index), _) => index + 1,
+        (None, VersionId::Versioned(created_seq)) => {
+            versions.partition_point(|header| header.created_seq >= created_seq)
+        }
+        (None, VersionId::Null) => 0,
+    }
+}
+
+/// Returns one page of the versions in `sets`.
+pub(crate) async fn list_versions(
+    sets: &[Arc<ErasureSet>],
+    locator: &KeyLocator,
+    request: &VersionsRequest,
+) -> Result<VersionsPage, Error> {
+    let mut page = VersionsPage::default();
+    let keys = &request.keys;
+    if keys.max_entries == 0 {
+        return Ok(page);
+    }
+    let start = match request.after_version {
+        Some(_) => ListStart::AtMarker,
+        None => ListStart::AfterMarker,
+    };
+    let mut merge = MergedListing::<AllVersionsView>::start(sets, locator, keys, start).await?;
+    while let Some(next) = merge.next().await? {
+        let (key, versions) = match next {
+            MergeItem::Prefix(prefix) => {
+                if page.entries.len() == keys.max_entries {
+                    page.truncated = true;
+                    return Ok(page);
+                }
+                page.entries.push(ListedVersion::Prefix(prefix));
+                continue;
+            }
+            MergeItem::Key(key, versions) => (key, versions),
+        };
+        let from = match request.after_version {
+            Some(marker) if keys.after.as_deref() == Some(key.as_str()) => {
+                index_after_marker(&versions, marker)
+            }
+            _ => 0,
+        };
+        let key: Arc<str> = key.into();
+        for (index, header) in versions.into_iter().enumerate().skip(from) {
+            if page.entries.len() == keys.max_entries {
+                page.truncated = true;
+                return Ok(page);
+            }
+            page.entries.push(ListedVersion::Version {
+                key: Arc::clone(&key),
+                header,
+                latest: index == 0,
+            });
+        }
+    }
+    Ok(page)
+}
+
+impl ListedVersion {
+    /// Returns whether the entry is a delete marker.
+    pub fn is_marker(&self) -> bool {
+        matches!(self, Self::Version { header, .. } if header.kind == RecordKind::DeleteMarker)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{
+        DataId, DataLocation, Epoch, Etag, Geometry, SequenceNumber, StorageClass, Timestamp,
+    };
+
+    use super::*;
+
+    fn version(sequence: u64, null: bool) -> RecordHeader {
+        let created_seq = SequenceNumber::new(Epoch::new(0, 1), sequence);
+        RecordHeader {
+            kind: RecordKind::Object,
+            version: if null {
+                VersionId::Null
+            } else {
+                VersionId::Versioned(created_seq)
+            },
+            created_seq,
+            seq: created_seq,
+            prev: SequenceNumber::ZERO,
+            size: 0,
+            modified: Timestamp::from_millis(0),
+            etag: Etag::Md5([0; 16]),
+            geometry: Geometry::new(1, 1).unwrap(),
+            rotation: 0,
+            write_set: types::WriteSet::Any,
+            class: StorageClass::Standard,
+            location: DataLocation::None,
+            data_id: DataId::from_bytes([0; 16]),
+        }
+    }
+
+    #[test]
+    fn page_resumes_after_marker_even_if_marker_was_deleted() {
+        let all = [
+            version(9, false),
+            version(7, true),
+            version(5, false),
+            version(3, false),
+        ];
+        let version_id = |sequence| version(sequence, false).version;
+        for (marker, index) in [(9, 1), (8, 1), (5, 3), (4, 3), (3, 4), (1, 4), (99, 0)] {
+            assert_eq!(
+                index_after_marker(&all, version_id(marker)),
+                index,
+                "{marker}"
+            );
+        }
+        assert_eq!(index_after_marker(&all, VersionId::Null), 2);
+        assert_eq!(
+            index_after_marker(&all[2..], VersionId::Null),
+            0,
+            "repeats all versions"
+        );
+    }
+
+    #[test]
+    fn merge_keeps_only_newest_null_version() {
+        let before = vec![version(7, false), version(5, true)];
+        let after = vec![version(9, true), version(7, false)];
+        assert_eq!(AllVersionsView::merge(before, after.clone()), after);
+    }
+}

@@ -1,0 +1,483 @@
+//! Moves the versions of one key from its source set to its target set (decision 0010).
+//!
+//! A lost version arrives without its unreadable shards, so it stays listed and reported. Readable
+//! parts and the content that the version overwrote move with it (decision 0033).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drive::NO_SHARD;
+use futures_util::StreamExt;
+use quorum::DriveMask;
+use tokio::time::Instant;
+use types::{ByteRange, DataLocation, Etag, RecordHeader, SequenceNumber, VersionId, WriteSet};
+
+use crate::commit::reencode::fetch_and_reencode;
+use crate::commit::rewrite::{fetch_record, shardless_payload};
+use crate::commit::{CommitPayload, replicate_record};
+use crate::error::{Cause, Error};
+use crate::heal::damage::damaged_versions;
+use crate::migration::{KeyMigration, MigrationSide, newest_upload};
+use crate::multipart::SetUploads;
+use crate::multipart::cleanup::{ReferencedParts, clean_up_parts};
+use crate::protocol::heal::{DamageKind, HealDepth};
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::write::{Versioning, WriteParams};
+use crate::record::header_only;
+use crate::record::location::UploadLocation;
+use crate::record::metadata::{Extent, ObjectMetadata};
+use crate::set::ErasureSet;
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::{Lease, NOT_LEASEHOLDER};
+use crate::shards::inline::KeyRef;
+use crate::shards::stream::StoredVersion;
+
+/// How long a key must stay unreadable before its remaining shards are left behind. A read error
+/// may be temporary.
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
+
+const DESTINATION_DEGRADED: Error = Error::Unavailable(Cause::MigrationNeedsAllDrives);
+
+/// The result of an attempt to move a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MoveOutcome {
+    /// All drives of the source set confirm that the key is absent.
+    Absent,
+    /// The key was moved.
+    Moved,
+    /// The source set still has, or may have, some of the key.
+    Remaining,
+}
+
+/// A copy of a version that is staged in the target set but not yet committed.
+pub(crate) struct StagedCopy {
+    payload: CommitPayload,
+    parts: Option<CopiedParts>,
+    lost: Option<LostCopy>,
+}
+
+/// Copied parts that no version references yet.
+///
+/// Heal would remove them as orphans. The upload's lock prevents that locally, and the lease check
+/// detects another leaseholder. Parts that are still unreferenced are cleaned up on drop.
+struct CopiedParts {
+    set: Arc<ErasureSet>,
+    upload_loc: UploadLocation,
+    guard: KeyGuard,
+    lease: Lease,
+}
+
+impl Drop for CopiedParts {
+    fn drop(&mut self) {
+        let (set, upload_loc) = (Arc::clone(&self.set), self.upload_loc.clone());
+        tokio::spawn(async move {
+            // Acquire the lock again, because a commit that references the parts may still be
+            // pending.
+            match set.leaseholder.lock(&upload_loc.upload.record_key).await {
+                Ok(guard) => clean_up_parts(set, upload_loc, guard, ReferencedParts::Unknown).await,
+                Err(_) => set.heal_queue.request_scan(),
+            }
+        });
+    }
+}
+
+/// Staged copies, by the sequence number of the record in the source set.
+type StagedCopies = HashMap<SequenceNumber, StagedCopy>;
+
+impl KeyMigration {
+    /// Stages copies of the large versions without locking the key. A copy is wasted if its version
+    /// changes meanwhile.
+    pub(crate) async fn copy_large(&self) -> Result<StagedCopies, Error> {
+        let mut copies = self.copy_lost().await?;
+        let mut large = self.source.read_history(&self.key_location()).await?;
+        large.retain(|header| is_large(header) && !copies.contains_key(&header.seq));
+        // An open upload can keep the key in the source for days, and each pass would copy it
+        // again.
+        let upload = newest_upload(&self.source, self.bucket, &self.key, self.location.slot);
+        if large.is_empty() || upload.await?.is_some() {
+            return Ok(copies);
+        }
+        for header in large {
+            copies.insert(header.seq, self.stage_copy(&header, false).await?);
+        }
+        Ok(copies)
+    }
+
+    /// Moves all versions, unless the key has already moved or must stay. The caller holds the
+    /// migration lock.
+    pub(crate) async fn move_versions(
+        &self,
+        mut copies: StagedCopies,
+    ) -> Result<MoveOutcome, Error> {
+        let loc = self.key_location();
+        let (source, target) = self.read_both(&loc).await?;
+        let was_in_source = !source.live_versions().is_empty();
+        let source_owns = Arc::ptr_eq(self.choose_owner(&source, &target).await?, &self.source);
+        let versions = source.live_versions();
+        if !source_owns || versions.is_empty() {
+            let is_absent = !source_owns && !was_in_source && source.all_responded;
+            return Ok(if is_absent {
+                MoveOutcome::Absent
+            } else {
+                MoveOutcome::Remaining
+            });
+        }
+        let (key, slot) = (&self.key, self.location.slot);
+        let missing =
+            |header: &&RecordHeader| is_large(header) && !copies.contains_key(&header.seq);
+        if versions.iter().any(|header| missing(&header))
+            || !source.recovered.history.presumed.is_empty()
+            || newest_upload(&self.source, self.bucket, key, slot)
+                .await?
+                .is_some()
+        {
+            return Ok(MoveOutcome::Remaining);
+        }
+        let mut releases = Vec::new();
+        for header in &versions {
+            let mut copy = match copies.remove(&header.seq) {
+                Some(copy) => copy,
+                None => self.stage_copy(header, false).await?,
+            };
+            match copy.lost.take() {
+                Some(lost) => releases.push(self.commit_lost(&target, copy, lost).await?),
+                None => self.commit_copy(&target, copy).await?,
+            }
+        }
+        source.advance_past(&target)?;
+        source.delete_versions(&versions).await?;
+        source.write_barrier(source.max_created_seq()).await?;
+        self.source
+            .counters
+            .count_moved_key(self.source.pool, &versions);
+        Ok(MoveOutcome::Moved)
+    }
+
+    /// Commits a staged copy in the target set.
+    async fn commit_copy(&self, target: &MigrationSide<'_>, copy: StagedCopy) -> Result<(), Error> {
+        let mut payload = copy.payload;
+        let record = Arc::make_mut(&mut payload.record);
+        record.header.prev = predecessor(&record.header, &target.recovered.history.versions);
+        let (guard, lease) = (target.guard.clone(), target.recovered.lease);
+        let Some(parts) = copy.parts else {
+            return self.target.commit(guard, lease, payload).await.map(drop);
+        };
+        if parts.lease != lease {
+            return Err(NOT_LEASEHOLDER);
+        }
+        self.target
+            .commit(guard.with_outer(&parts.guard), lease, payload)
+            .await?;
+        Ok(())
+    }
+
+    /// Re-encodes a version for the target set, and stages its shards unless they are inline.
+    async fn stage_copy(
+        &self,
+        header: &RecordHeader,
+        skip_lost_parts: bool,
+    ) -> Result<StagedCopy, Error> {
+        let loc = self.key_location();
+        let key_ref = KeyRef {
+            record_key: Arc::clone(&loc.record_key),
+            slot: loc.slot,
+        };
+        if matches!(header.location, DataLocation::Inline | DataLocation::File) {
+            let payload = fetch_and_reencode(&self.source, &self.target, &key_ref, header).await?;
+            return Ok(StagedCopy {
+                payload,
+                parts: None,
+                lost: None,
+            });
+        }
+        let record = fetch_record(&self.source, &key_ref.record_key, key_ref.slot, header).await?;
+        let mut metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let parts = match header.location {
+            DataLocation::Parts => Some(
+                self.copy_parts(&key_ref, header, &mut metadata, skip_lost_parts)
+                    .await?,
+            ),
+            _ => None,
+        };
+        let first = metadata.extents.first();
+        let geometry = first.map_or(self.target.standard, |extent| extent.geometry);
+        let copy = RecordHeader {
+            seq: SequenceNumber::ZERO,
+            geometry,
+            rotation: loc.rotation(geometry),
+            data_id: first.map_or(header.data_id, |extent| extent.data),
+            ..*header
+        };
+        let all = DriveMask::all(self.target.len());
+        let mut payload =
+            shardless_payload(&self.target, &key_ref.record_key, copy, &metadata, all);
+        Arc::make_mut(&mut payload.record).files = metadata.files().collect();
+        Ok(StagedCopy {
+            payload,
+            parts,
+            lost: None,
+        })
+    }
+
+    /// Commits each part of a version in the target set, so that it has its own write quorum before
+    /// the version references it.
+    async fn copy_parts(
+        &self,
+        key_ref: &KeyRef,
+        header: &RecordHeader,
+        metadata: &mut ObjectMetadata,
+        skip_lost: bool,
+    ) -> Result<CopiedParts, Error> {
+        let id = metadata.upload.ok_or(Error::Damaged)?;
+        let upload_loc = UploadLocation::new(self.bucket, &self.key, self.location, id);
+        let guard = self
+            .target
+            .leaseholder
+            .lock(&upload_loc.upload.record_key)
+            .await?;
+        let lease = self.target.leaseholder.lease(self.location.slot)?;
+        let parts = CopiedParts {
+            set: Arc::clone(&self.target),
+            upload_loc,
+            guard,
+            lease,
+        };
+        let mut copied = Vec::new();
+        for extent in &mut metadata.extents {
+            let part_metadata = |extent| ObjectMetadata {
+                extents: vec![extent],
+                ..ObjectMetadata::default()
+            };
+            let version = StoredVersion::new(
+                &self.source,
+                key_ref,
+                *header,
+                part_metadata(extent.clone()),
+            );
+            let bytes = version.stream(ByteRange::full(extent.size)).boxed();
+            let (loc, class) = (parts.upload_loc.part(extent.number), header.class);
+            let (content, reencoded) = match self
+                .target
+                .reencode_extent(&loc, class, extent, bytes)
+                .await
+            {
+                Err(Error::Damaged) if skip_lost => {
+                    self.adapt_lost_extent(extent);
+                    continue;
+                }
+                result => result?,
+            };
+            *extent = reencoded;
+            let change = WriteParams {
+                versioning: Versioning::Off,
+                preconditions: &Preconditions::Unconditional,
+                etag: Etag::Md5(extent.md5),
+                class,
+                now: header.modified,
+                metadata: &part_metadata(extent.clone()),
+            };
+            let commit = self.target.commit_version_locked(
+                &loc,
+                parts.guard.clone(),
+                lease,
+                &change,
+                &content,
+            );
+            commit.await?;
+            copied.push(extent);
+        }
+        let staged: Vec<_> = copied.iter().map(|extent| (**extent).clone()).collect();
+        let committed = SetUploads::new(&self.target)
+            .current_extents(&parts.upload_loc, &parts.guard, staged.iter())
+            .await?;
+        for (extent, committed) in copied.into_iter().zip(committed) {
+            *extent = committed;
+        }
+        Ok(parts)
+    }
+
+    /// Starts or ends the key's grace period after an attempt to move it.
+    pub(crate) fn track_damage(&self, error: Option<&Error>) {
+        let (mut since, record_key) = (
+            self.source.unmovable_since.lock(),
+            self.key_location().record_key,
+        );
+        match error {
+            Some(Error::Damaged) => _ = since.entry(record_key).or_insert_with(Instant::now),
+            Some(_) => {}
+            None => _ = since.remove(&record_key),
+        }
+    }
+
+    /// Copies what remains of the key's lost versions, once the grace period has passed.
+    async fn copy_lost(&self) -> Result<StagedCopies, Error> {
+        let (loc, mut copies) = (self.key_location(), StagedCopies::new());
+        let since = self
+            .source
+            .unmovable_since
+            .lock()
+            .get(&loc.record_key)
+            .copied();
+        if since.is_none_or(|since| since.elapsed() < GRACE_PERIOD) {
+            return Ok(copies);
+        }
+        let mut damaged = damaged_versions(&self.source, &loc, HealDepth::Shards).await?;
+        damaged.retain(|version| version.kind == DamageKind::Lost);
+        if !damaged.is_empty() && self.target.writable_count() < self.target.len() {
+            return Err(DESTINATION_DEGRADED);
+        }
+        for version in damaged {
+            let header = &version.header;
+            let mut copy = match self.stage_copy(header, true).await {
+                Err(Error::Damaged) => self.copy_without_shards(header).await?,
+                copy => copy?,
+            };
+            let replaced = match version.previous.filter(|it| it.version == header.version) {
+                Some(previous) => Some(Box::new(self.stage_copy(&previous, false).await?)),
+                None => None,
+            };
+            copy.lost = Some(LostCopy { replaced });
+            copies.insert(header.seq, copy);
+        }
+        Ok(copies)
+    }
+
+    /// Adapts an extent without shards to the size of the new set.
+    fn adapt_lost_extent(&self, extent: &mut Extent) {
+        extent.geometry = self.target.standard;
+        extent.rotation = self.key_location().rotation(extent.geometry);
+    }
+
+    async fn copy_without_shards(&self, header: &RecordHeader) -> Result<StagedCopy, Error> {
+        let (loc, geometry) = (self.key_location(), self.target.standard);
+        let rotation = loc.rotation(geometry);
+        let mut record = header_only(RecordHeader {
+            seq: SequenceNumber::ZERO,
+            geometry,
+            rotation,
+            write_set: WriteSet::Any,
+            ..*header
+        });
+        let metadata = match fetch_record(&self.source, &loc.record_key, loc.slot, header).await {
+            Err(Error::Damaged) => None,
+            original => ObjectMetadata::decode(&original?.metadata).ok(),
+        };
+        if let Some(mut metadata) = metadata {
+            if header.location == DataLocation::Parts {
+                // Lost parts were skipped, so the copy failed for another reason.
+                return Err(Error::Damaged);
+            }
+            metadata
+                .extents
+                .iter_mut()
+                .for_each(|it| self.adapt_lost_extent(it));
+            let record = Arc::make_mut(&mut record);
+            (record.files, record.metadata) = (metadata.files().collect(), metadata.encode());
+        }
+        let payload = CommitPayload {
+            record_key: loc.record_key,
+            record,
+            inline: vec![Some(NO_SHARD); self.target.len()],
+            ready: DriveMask::all(self.target.len()),
+        };
+        Ok(StagedCopy {
+            payload,
+            parts: None,
+            lost: None,
+        })
+    }
+
+    /// Writes a lost version to the new set. Drop the result before the key is unlocked.
+    async fn commit_lost(
+        &self,
+        target: &MigrationSide<'_>,
+        copy: StagedCopy,
+        lost: LostCopy,
+    ) -> Result<LeaseRelease<'_>, Error> {
+        let (leaseholder, lease, loc) = (
+            &self.target.leaseholder,
+            target.recovered.lease,
+            self.key_location(),
+        );
+        let mut release = LeaseRelease(&self.target, Some(lease));
+        let first = leaseholder.next_seq(lease)?;
+        if let Some(replaced) = lost.replaced {
+            // The lost record goes first, so that the older content is never current. It stays
+            // unmarked, so that the drives retain both.
+            self.write_to_all(target, copy, leaseholder.next_seq(lease)?)
+                .await?;
+            self.write_to_all(target, *replaced, first).await?;
+        } else {
+            self.write_to_all(target, copy, first).await?;
+            release.1 = None;
+        }
+        leaseholder.mark_committed(loc.slot, first);
+        self.target
+            .heal_queue
+            .push(&loc.record_key, loc.slot, HealDepth::Shards);
+        let object = self.target.object_name(&loc.record_key);
+        tracing::warn!(
+            object,
+            "moved a lost version to another pool without its unreadable data"
+        );
+        Ok(release)
+    }
+
+    async fn write_to_all(
+        &self,
+        target: &MigrationSide<'_>,
+        mut copy: StagedCopy,
+        seq: SequenceNumber,
+    ) -> Result<(), Error> {
+        let lease = target.recovered.lease;
+        if copy
+            .parts
+            .as_ref()
+            .is_some_and(|parts| parts.lease != lease)
+        {
+            return Err(NOT_LEASEHOLDER);
+        }
+        let header = &mut Arc::make_mut(&mut copy.payload.record).header;
+        (header.seq, header.prev) = (seq, predecessor(header, &target.recovered.history.versions));
+        let written = replicate_record(&self.target, lease, copy.payload).await;
+        (usize::try_from(written) == Ok(self.target.len()))
+            .then_some(())
+            .ok_or(DESTINATION_DEGRADED)
+    }
+}
+
+/// Returns whether a version's data is copied before its key is locked.
+fn is_large(header: &RecordHeader) -> bool {
+    matches!(header.location, DataLocation::File | DataLocation::Parts)
+}
+
+/// Returns the predecessor for a copy, such that no version known to the target set was created
+/// between the two.
+fn predecessor(header: &RecordHeader, known: &[quorum::DecidedRecord]) -> SequenceNumber {
+    if header.version == VersionId::Null && header.prev == SequenceNumber::ZERO {
+        // A blind put has no predecessor and voids no version.
+        return SequenceNumber::ZERO;
+    }
+    let created = known.iter().map(|version| version.header.created_seq);
+    let older = created.filter(|created_seq| *created_seq < header.created_seq);
+    older.max().unwrap_or(SequenceNumber::ZERO).max(header.prev)
+}
+
+/// What accompanies the copy of a lost version.
+struct LostCopy {
+    /// The copy of the content that the version overwrote.
+    replaced: Option<Box<StagedCopy>>,
+}
+
+/// Releases a lease when dropped, because one of its sequence numbers will never be marked
+/// committed. The slot is then granted again (decision 0024).
+struct LeaseRelease<'a>(&'a ErasureSet, Option<Lease>);
+
+impl Drop for LeaseRelease<'_> {
+    fn drop(&mut self) {
+        if let Some(lease) = self.1 {
+            self.0.leaseholder.release_lease(lease);
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! `DeleteObject`: writes a delete marker in a versioned bucket, or a tombstone that removes a
+//! version.
+
+use std::sync::Arc;
+
+use drive::VersionSelector;
+use quorum::DriveMask;
+use types::{
+    DataId, DataLocation, Etag, RecordHeader, RecordKind, SequenceNumber, StorageClass, Timestamp,
+    VersionId,
+};
+
+use crate::commit::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
+use crate::commit::rewrite::shardless_payload;
+use crate::error::Error;
+use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
+use crate::record::location::KeyLocation;
+use crate::record::metadata::ObjectMetadata;
+use crate::set::ErasureSet;
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::Lease;
+
+impl ErasureSet {
+    /// Deletes an object or one of its versions.
+    ///
+    /// Deleting a missing object succeeds, as in S3, and no earlier interrupted write can appear
+    /// afterwards.
+    pub(crate) async fn delete(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        delete: &DeleteParams,
+    ) -> Result<DeleteOutput, Error> {
+        let guard = self.leaseholder.lock(&loc.record_key).await?;
+        let lease = self.leaseholder.lease(loc.slot)?;
+        let delete = &DeleteParams {
+            versioning: self.effective_versioning(loc, lease, delete.versioning)?,
+            ..delete.clone()
+        };
+        let selector = match (delete.version, delete.versioning) {
+            (Some(VersionId::Versioned(created_seq)), _) => VersionSelector::CreatedAt(created_seq),
+            (Some(VersionId::Null), _) | (None, Versioning::Off) => VersionSelector::Null,
+            (None, _) => VersionSelector::Latest,
+        };
+        let mut recovered = recover_key_presuming(
+            self,
+            &guard,
+            &loc.record_key,
+            loc.slot,
+            selector,
+            WaitFor::Quorum,
+        )
+        .await?;
+        let mut confirmed = true;
+        if selector == VersionSelector::Null && recovered.history.current().is_none() {
+            (recovered, confirmed) = self.confirm_absent(&guard, loc, delete, recovered).await?;
+        }
+        recovered.check_preconditions(&delete.preconditions)?;
+        let RecoveredKey { lease, history, .. } = recovered;
+        let current = history.current().map(|current| current.header);
+        let header = match (delete.version, delete.versioning, current) {
+            (None, Versioning::Enabled | Versioning::Suspended, _) => {
+                self.marker_header(delete, history.prev().unwrap_or(SequenceNumber::ZERO))
+            }
+            (_, _, Some(current)) => self.tombstone_header(&current, delete.now),
+            (_, _, None) if !confirmed => {
+                let (version, prev) = (
+                    VersionId::Null,
+                    history.prev().unwrap_or(SequenceNumber::ZERO),
+                );
+                self.shardless_header(
+                    RecordKind::Tombstone,
+                    version,
+                    SequenceNumber::ZERO,
+                    prev,
+                    delete.now,
+                )
+            }
+            (version, _, None) => {
+                return Ok(DeleteOutput {
+                    version,
+                    marker: false,
+                });
+            }
+        };
+        let was_marker = current.is_some_and(|current| current.kind == RecordKind::DeleteMarker);
+        let empty = ObjectMetadata::default();
+        let header = self
+            .commit_shardless(loc, guard, lease, header, &empty)
+            .await?;
+        Ok(match header.kind {
+            RecordKind::DeleteMarker => DeleteOutput {
+                version: Some(header.version),
+                marker: true,
+            },
+            _ => DeleteOutput {
+                version: delete.version,
+                marker: was_marker,
+            },
+        })
+    }
+
+    /// Checks all drives for a null version that a read quorum does not have.
+    ///
+    /// An interrupted put may exist only outside that quorum. Unless a newer record supersedes it,
+    /// a later recovery read could complete it. Returns `false` if not all drives respond in time.
+    /// The caller must then write a tombstone, whose predecessor comes from the returned history.
+    async fn confirm_absent(
+        self: &Arc<Self>,
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+        delete: &DeleteParams,
+        recovered: RecoveredKey,
+    ) -> Result<(RecoveredKey, bool), Error> {
+        let (record_key, slot) = (&loc.record_key, loc.slot);
+        let from_all = recover_key_presuming(
+            self,
+            guard,
+            record_key,
+            slot,
+            VersionSelector::Null,
+            WaitFor::AllWithTimeout,
+        )
+        .await;
+        if let Ok(from_all) = from_all {
+            return Ok((from_all, true));
+        }
+        if delete.versioning == Versioning::Off {
+            return Ok((recovered, false));
+        }
+        let mut recovered = recover_key_presuming(
+            self,
+            guard,
+            record_key,
+            slot,
+            VersionSelector::All,
+            WaitFor::Quorum,
+        )
+        .await?;
+        let is_null = |version: &quorum::DecidedRecord| version.header.version == VersionId::Null;
+        recovered.history.versions.retain(is_null);
+        Ok((recovered, false))
+    }
+
+    /// Sequences and commits a record without shards.
+    pub(crate) async fn commit_shardless(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: KeyGuard,
+        lease: Lease,
+        header: RecordHeader,
+        metadata: &ObjectMetadata,
+    ) -> Result<RecordHeader, Error> {
+        let payload = shardless_payload(
+            self,
+            &loc.record_key,
+            header,
+            metadata,
+            DriveMask::all(self.len()),
+        );
+        self.commit(guard, lease, payload).await
+    }
+
+    fn marker_header(&self, delete: &DeleteParams, prev: SequenceNumber) -> RecordHeader {
+        let version = match delete.versioning {
+            Versioning::Enabled => VersionId::Versioned(SequenceNumber::ZERO),
+            Versioning::Off | Versioning::Suspended => VersionId::Null,
+        };
+        self.shardless_header(
+            RecordKind::DeleteMarker,
+            version,
+            SequenceNumber::ZERO,
+            prev,
+            delete.now,
+        )
+    }
+
+    /// Returns the header of a tombstone for the version `target`.
+    pub(crate) fn tombstone_header(&self, target: &RecordHeader, now: Timestamp) -> RecordHeader {
+        self.shardless_header(
+            RecordKind::Tombstone,
+            target.version,
+            target.created_seq,
+            target.prev,
+            now,
+        )
+    }
+
+    /// Returns the header of a record without shards. A `created_seq` of zero creates a new
+    /// version.
+    pub(crate) fn shardless_header(
+        &self,
+        kind: RecordKind,
+        version: VersionId,
+        created_seq: SequenceNumber,
+        prev: SequenceNumber,
+        now: Timestamp,
+    ) -> RecordHeader {
+        RecordHeader {
+            kind,
+            version,
+            created_seq,
+            seq: SequenceNumber::ZERO,
+            prev,
+            size: 0,
+            modified: now,
+            etag: Etag::Md5([0; 16]),
+            geometry: self.standard,
+            rotation: 0,
+            write_set: types::WriteSet::Any,
+            class: StorageClass::Standard,
+            location: DataLocation::None,
+            data_id: DataId::from_bytes([0; 16]),
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! `PutObject`: checks the preconditions and commits a staged version.
+
+use std::sync::Arc;
+
+use drive::{KeySpace, Record, VersionSelector};
+use futures_util::future::BoxFuture;
+use quorum::{ProtocolRule, is_rule_disabled};
+use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
+
+use crate::commit::CommitPayload;
+use crate::commit::recovery::{WaitFor, recover_key_presuming};
+use crate::error::Error;
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
+use crate::record::location::KeyLocation;
+use crate::record::metadata::Extent;
+use crate::set::ErasureSet;
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::{LEASE_LOST, Lease};
+
+impl ErasureSet {
+    /// Locks the key, checks the preconditions and commits a new version.
+    pub(crate) fn commit_version<'a>(
+        self: &'a Arc<Self>,
+        loc: &'a KeyLocation,
+        change: &'a WriteParams<'_>,
+        content: &'a StagedData,
+    ) -> BoxFuture<'a, Result<PutOutput, Error>> {
+        Box::pin(async move {
+            let guard = self.leaseholder.lock(&loc.record_key).await?;
+            let lease = self.leaseholder.lease(loc.slot)?;
+            self.commit_version_locked(loc, guard, lease, change, content)
+                .await
+        })
+    }
+
+    /// Like [`Self::commit_version`], for a caller that holds the key's lock. Fails if `lease` is
+    /// no longer current.
+    pub(crate) async fn commit_version_locked(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: KeyGuard,
+        lease: Lease,
+        change: &WriteParams<'_>,
+        content: &StagedData,
+    ) -> Result<PutOutput, Error> {
+        let reencoded = self.reencode_inline_if_needed(loc, change, content).await?;
+        let (mut change, content) = match &reencoded {
+            Some((content, metadata)) => {
+                let change = WriteParams {
+                    metadata,
+                    ..*change
+                };
+                (change, content)
+            }
+            None => (*change, content),
+        };
+        let record_key = &loc.record_key;
+        if record_key.space() == KeySpace::Objects {
+            change.versioning = self.effective_versioning(loc, lease, change.versioning)?;
+        }
+        let skip_read = change.versioning == Versioning::Off
+            && matches!(change.preconditions, Preconditions::Unconditional);
+        let mut prev = SequenceNumber::ZERO;
+        if !skip_read {
+            let selector = if change.versioning == Versioning::Off {
+                VersionSelector::Null
+            } else {
+                VersionSelector::Latest
+            };
+            let recovered = recover_key_presuming(
+                self,
+                &guard,
+                record_key,
+                loc.slot,
+                selector,
+                WaitFor::Quorum,
+            )
+            .await?;
+            if recovered.lease != lease {
+                return Err(LEASE_LOST);
+            }
+            recovered.check_preconditions(change.preconditions)?;
+            prev = recovered.history.prev().unwrap_or(SequenceNumber::ZERO);
+        }
+        let header = self.new_header(loc, &change, content.data_location, prev);
+        let record = Arc::new(Record {
+            header,
+            files: change.metadata.files().collect(),
+            metadata: change.metadata.encode(),
+        });
+        let payload = CommitPayload {
+            record_key: Arc::clone(record_key),
+            record,
+            inline: self.frames_by_drive(&header, content.frames.as_ref()),
+            ready: content.ready,
+        };
+        let lease = match is_rule_disabled(ProtocolRule::DecideAndCommitInOneLease) {
+            true => self.leaseholder.lease(loc.slot)?,
+            false => lease,
+        };
+        let header = self.commit(guard, lease, payload).await?;
+        Ok(PutOutput {
+            version: header.version,
+            etag: header.etag,
+            seq: header.seq,
+            checksums: change.metadata.checksums.clone(),
+        })
+    }
+
+    /// Returns the header of a new version, without sequence numbers.
+    fn new_header(
+        &self,
+        loc: &KeyLocation,
+        change: &WriteParams<'_>,
+        data_location: DataLocation,
+        prev: SequenceNumber,
+    ) -> RecordHeader {
+        let extents = &change.metadata.extents;
+        let extent = extents.first();
+        let geometry = extent.map_or(self.standard, |extent| extent.geometry);
+        RecordHeader {
+            kind: RecordKind::Object,
+            version: match change.versioning {
+                Versioning::Enabled => VersionId::Versioned(SequenceNumber::ZERO),
+                Versioning::Off | Versioning::Suspended => VersionId::Null,
+            },
+            created_seq: SequenceNumber::ZERO,
+            seq: SequenceNumber::ZERO,
+            prev,
+            size: extents.iter().map(Extent::plain_size).sum(),
+            modified: change.now,
+            etag: change.etag,
+            geometry,
+            rotation: loc.rotation(geometry),
+            class: change.class,
+            location: data_location,
+            data_id: extent.map_or(DataId::from_bytes([0; 16]), |extent| extent.data),
+            write_set: WriteSet::Any,
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! The parameters and results of operations, and the messages that carry them to a leaseholder.
+
+pub(crate) mod heal;
+pub(crate) mod messages;
+pub(crate) mod preconditions;
+pub(crate) mod transport;
+pub(crate) mod wire;
+pub(crate) mod write;
+
+use crate::error::{Cause, Error};
+
+/// A message could not be decoded, or a response does not match its request.
+pub(crate) const UNEXPECTED_MESSAGE: Error = Error::Unavailable(Cause::InvalidResponse);

@@ -1,0 +1,127 @@
+//! The parameters and results of heal, heal scans and damage resolution.
+
+use quorum::DriveMask;
+use types::{Epoch, RecordHeader, Timestamp};
+
+use crate::protocol::wire::{fields, variants};
+use crate::record::location::SlotMask;
+
+/// How thoroughly heal checks a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HealDepth {
+    /// Check that every drive has the record and its shard files.
+    Records,
+    /// Read and verify every shard.
+    Shards,
+}
+
+/// The result of healing one record key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyHealReport {
+    /// The number of versions in the last round, including tombstones.
+    pub versions: u64,
+    /// Versions that are intact on all drives.
+    pub healthy: u64,
+    /// Versions with too few valid shards, even if all offline drives return.
+    pub lost: u64,
+    /// Interrupted writes whose outcome depends on offline drives.
+    pub undecidable: u64,
+    /// Replicas that were rewritten.
+    pub repaired: u64,
+    /// Tombstones collected from all drives.
+    pub collected: u64,
+    /// Void and superseded records that were removed, counted once per drive.
+    pub discarded: u64,
+    /// The drives that were not known to have every version before the repair.
+    pub stale_before: DriveMask,
+    /// The drives that are not known to have every version, or what remains of a lost one.
+    pub stale: DriveMask,
+    /// Whether every drive responded, every version is healthy, and no drive has an uncommitted
+    /// record.
+    pub clean: bool,
+}
+
+impl KeyHealReport {
+    /// Whether a version is lost or undecidable.
+    pub fn is_damaged(&self) -> bool {
+        self.lost + self.undecidable > 0
+    }
+
+    /// Returns the initial report, in which all drives count as stale.
+    pub(crate) fn unknown(drives: usize) -> Self {
+        Self {
+            versions: 0,
+            healthy: 0,
+            lost: 0,
+            undecidable: 0,
+            repaired: 0,
+            collected: 0,
+            discarded: 0,
+            stale_before: DriveMask::all(drives),
+            stale: DriveMask::all(drives),
+            clean: false,
+        }
+    }
+}
+
+/// A drive that a heal scan found to be up to date.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VerifiedDrive {
+    /// The index of its set among all sets.
+    pub set: usize,
+    /// Its index in the set.
+    pub drive_index: usize,
+    /// The set's membership index when the scan started. The result applies only to drives that
+    /// were admitted by then.
+    pub membership: Epoch,
+}
+
+/// The slots for which a drive is up to date.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DriveCoverage {
+    pub(crate) drive: VerifiedDrive,
+    pub(crate) slots: SlotMask,
+}
+
+/// Why a version cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DamageKind {
+    /// Too few good shards remain, even if all offline drives return.
+    Lost,
+    /// An interrupted write whose outcome depends on offline drives.
+    Undecidable,
+}
+
+/// A version that cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DamagedVersion {
+    /// Its newest record.
+    pub header: RecordHeader,
+    /// Why it cannot be read.
+    pub kind: DamageKind,
+    /// The content that it overwrote, or else the next older version. `None` if that is unreadable.
+    pub previous: Option<RecordHeader>,
+}
+
+/// An operator's decision about a damaged version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Resolution {
+    /// The damaged record.
+    pub damaged: RecordHeader,
+    /// [`DamagedVersion::previous`] to revert, or `None` to delete the version.
+    pub revert_to: Option<RecordHeader>,
+    /// Wall-clock time of the decision.
+    pub now: Timestamp,
+}
+
+variants!(DamageKind { Lost = 1, Undecidable = 2 });
+fields!(DamagedVersion {
+    header,
+    kind,
+    previous
+});
+fields!(Resolution {
+    damaged,
+    revert_to,
+    now
+});

@@ -1,0 +1,355 @@
+//! The requests that a store forwards to other nodes, and their responses.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drive::{RecordKey, VersionSelector};
+use quorum::DriveMask;
+use types::{
+    BucketId, DataLocation, Etag, RecordHeader, SequenceNumber, StorageClass, Timestamp, VersionId,
+};
+
+use crate::encoding::block::EncodedBlock;
+use crate::error::Error;
+use crate::protocol::heal::{
+    DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
+};
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::wire::{DecodeError, Reader, Wire, fields, variants};
+use crate::protocol::write::{
+    CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, MetadataUpdate, NewUpload, Part,
+    PutOutput, StagedData, Versioning, WriteParams,
+};
+use crate::record::location::SlotMask;
+use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
+
+/// A request from the store of another node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ForwardedRequest {
+    /// Run an operation on the leaseholder of a key.
+    KeyOp {
+        /// The global ID of the set that the sender chose. A write with staged files is rejected if
+        /// the key is in another set.
+        set: usize,
+        record_key: Arc<RecordKey>,
+        op: KeyOp,
+    },
+    /// Wait until no write to the bucket is in progress.
+    Drain(BucketId),
+    /// Report which drives and slots the node's heal scans have verified.
+    GetScanCoverage,
+    /// List the objects that heal could not repair, starting at this index key.
+    ListSuspects(Bytes),
+}
+
+/// An operation that only the key's leaseholder may perform.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum KeyOp {
+    /// Sequence and commit an object version.
+    Put(Box<StagedVersion>),
+    /// Delete an object or a version of it.
+    Delete(DeleteParams),
+    /// Update the metadata of a version.
+    UpdateMetadata(Option<VersionId>, MetadataUpdate),
+    /// Create a multipart upload for this object.
+    CreateUpload(Box<NewUpload>),
+    /// Sequence and commit a part of this upload.
+    PutPart(Box<StagedVersion>),
+    /// Complete this upload.
+    CompleteUpload(Box<CompleteParams>),
+    /// Find the version with this ETag that the upload produced.
+    FindCompleted(Etag, Timestamp),
+    /// Abort this upload.
+    AbortUpload(Timestamp),
+    /// Resolve the selected version with a fenced read (rule 5).
+    ReadVersion(VersionSelector),
+    /// Resolve all versions with a fenced read.
+    ReadHistory,
+    /// Heal the key.
+    Heal(HealDepth),
+    /// Report what heal would find.
+    HealDryRun(HealDepth),
+    /// List its damaged versions.
+    FindDamage(HealDepth),
+    /// Revert or delete a damaged version.
+    ResolveDamage(Box<Resolution>),
+}
+
+/// A version that has no sequence number yet. Its shards are staged on drives or carried inline.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct StagedVersion {
+    versioning: Versioning,
+    preconditions: Preconditions,
+    etag: Etag,
+    class: StorageClass,
+    now: Timestamp,
+    metadata: ObjectMetadata,
+    data_location: DataLocation,
+    /// The drives that have staged their shard file.
+    ready: DriveMask,
+    /// The concatenated frames of an inline object.
+    frames: Option<Bytes>,
+}
+
+/// The successful response to a [`ForwardedRequest`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ForwardedResponse {
+    Done,
+    Written(PutOutput),
+    Deleted(DeleteOutput),
+    Version(VersionId),
+    Upload(SequenceNumber),
+    Current(Option<RecordHeader>),
+    History(Vec<RecordHeader>),
+    Healed(KeyHealReport),
+    /// No earlier leaseholder of these slots can commit, and the node has no write to the bucket in
+    /// progress.
+    Drained(SlotMask),
+    ScanCoverage(Vec<DriveCoverage>),
+    Suspects(Vec<Arc<RecordKey>>),
+    Damage(Vec<DamagedVersion>),
+}
+
+impl KeyOp {
+    /// Returns whether the operation applies to the given set, even if the key has migrated.
+    pub(crate) fn targets_specific_set(&self) -> bool {
+        matches!(
+            self,
+            Self::ReadVersion(_)
+                | Self::ReadHistory
+                | Self::Heal(_)
+                | Self::HealDryRun(_)
+                | Self::FindDamage(_)
+        )
+    }
+
+    /// Returns whether the operation has shard files in the sender's set, and so cannot run in
+    /// another.
+    pub(crate) fn has_staged_files(&self) -> bool {
+        matches!(self, Self::Put(staged) | Self::PutPart(staged) if staged.has_staged_files())
+    }
+
+    /// Returns whether the operation may add anything to a bucket, including a delete marker.
+    pub(crate) fn may_add_data(&self) -> bool {
+        match self {
+            Self::Put(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CompleteUpload(_) => {
+                true
+            }
+            Self::Delete(_) | Self::ResolveDamage(_) => true,
+            Self::FindDamage(_) => false,
+            Self::UpdateMetadata(..) | Self::FindCompleted(..) | Self::AbortUpload(_) => false,
+            Self::ReadVersion(_) | Self::ReadHistory | Self::Heal(_) | Self::HealDryRun(_) => false,
+        }
+    }
+}
+
+impl StagedVersion {
+    pub(crate) fn new(change: &WriteParams<'_>, content: &StagedData) -> Box<Self> {
+        Box::new(Self {
+            versioning: change.versioning,
+            preconditions: change.preconditions.clone(),
+            etag: change.etag,
+            class: change.class,
+            now: change.now,
+            metadata: change.metadata.clone(),
+            data_location: content.data_location,
+            ready: content.ready,
+            frames: content.frames.as_ref().map(EncodedBlock::to_dense),
+        })
+    }
+
+    /// Returns the parameters of the write.
+    pub(crate) fn change(&self) -> WriteParams<'_> {
+        WriteParams {
+            versioning: self.versioning,
+            preconditions: &self.preconditions,
+            etag: self.etag,
+            class: self.class,
+            now: self.now,
+            metadata: &self.metadata,
+        }
+    }
+
+    /// Returns the staged data. Fails if the frames do not match the extent.
+    pub(crate) fn content(&self) -> Result<StagedData, Error> {
+        let extent = match self.metadata.extents.as_slice() {
+            [extent] if extent.size <= INLINE_MAX => Some(extent),
+            _ => None,
+        };
+        let frames = match (self.data_location, &self.frames) {
+            (DataLocation::Inline, Some(frames)) => {
+                let Extent { geometry, size, .. } = extent.ok_or(Error::Damaged)?;
+                let len = usize::try_from(*size).map_err(|_| Error::Damaged)?;
+                let block = EncodedBlock::from_dense(*geometry, len, frames.clone());
+                Some(block.ok_or(Error::Damaged)?)
+            }
+            (DataLocation::None | DataLocation::File, None) => None,
+            _ => return Err(Error::Damaged),
+        };
+        Ok(StagedData {
+            data_location: self.data_location,
+            etag: self.etag,
+            frames,
+            ready: self.ready,
+        })
+    }
+
+    /// Returns whether the shards are staged as files in the sender's set.
+    fn has_staged_files(&self) -> bool {
+        self.data_location == DataLocation::File
+    }
+
+    /// Returns the part number.
+    pub(crate) fn part_number(&self) -> Result<u16, Error> {
+        let extent = self.metadata.extents.first();
+        extent.map(|extent| extent.number).ok_or(Error::Damaged)
+    }
+}
+
+variants!(ForwardedRequest {
+    KeyOp { set, record_key, op } = 1,
+    Drain(bucket) = 2,
+    GetScanCoverage = 3,
+    ListSuspects(start) = 4,
+});
+variants!(KeyOp {
+    Put(staged) = 1,
+    Delete(delete) = 2,
+    UpdateMetadata(version, update) = 3,
+    CreateUpload(new) = 4,
+    PutPart(staged) = 5,
+    CompleteUpload(complete) = 6,
+    FindCompleted(etag, now) = 7,
+    AbortUpload(now) = 8,
+    ReadVersion(selector) = 9,
+    ReadHistory = 10,
+    Heal(depth) = 11,
+    HealDryRun(depth) = 12,
+    FindDamage(depth) = 13,
+    ResolveDamage(resolution) = 14,
+});
+variants!(MetadataUpdate {
+    Tags(tags) = 1,
+    Envelope { old, new } = 2,
+});
+variants!(ForwardedResponse {
+    Done = 1,
+    Written(written) = 2,
+    Deleted(deleted) = 3,
+    Version(version) = 4,
+    Upload(id) = 5,
+    Current(header) = 6,
+    History(headers) = 7,
+    Healed(report) = 8,
+    Drained(slots) = 9,
+    ScanCoverage(shares) = 10,
+    Suspects(record_keys) = 11,
+    Damage(versions) = 12,
+});
+fields!(StagedVersion {
+    versioning,
+    preconditions,
+    etag,
+    class,
+    now,
+    metadata,
+    data_location,
+    ready,
+    frames
+});
+fields!(DeleteParams {
+    versioning,
+    version,
+    preconditions,
+    now
+});
+fields!(NewUpload {
+    metadata,
+    class,
+    now
+});
+fields!(CompleteParams {
+    versioning,
+    preconditions,
+    parts,
+    etag,
+    checksum,
+    now
+});
+fields!(Part { modified, extent });
+fields!(PutOutput {
+    version,
+    etag,
+    seq,
+    checksums
+});
+fields!(DeleteOutput { version, marker });
+fields!(KeyHealReport {
+    versions,
+    healthy,
+    lost,
+    undecidable,
+    repaired,
+    collected,
+    discarded,
+    stale_before,
+    stale,
+    clean
+});
+fields!(DriveCoverage { drive, slots });
+fields!(VerifiedDrive {
+    set,
+    drive_index,
+    membership
+});
+
+impl<T: Wire> Wire for Box<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        T::put(self, out);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
+        T::take(reader).map(Self::new)
+    }
+}
+
+/// Reuses the on-disk encoding.
+impl Wire for Extent {
+    fn put(&self, out: &mut Vec<u8>) {
+        let extents = vec![self.clone()];
+        ObjectMetadata {
+            extents,
+            ..ObjectMetadata::default()
+        }
+        .put(out);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
+        ObjectMetadata::take(reader)?
+            .extents
+            .pop()
+            .ok_or(DecodeError)
+    }
+}
+
+/// Reuses the on-disk encoding.
+impl Wire for Checksum {
+    fn put(&self, out: &mut Vec<u8>) {
+        let checksums = vec![self.clone()];
+        ObjectMetadata {
+            checksums,
+            ..ObjectMetadata::default()
+        }
+        .put(out);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
+        ObjectMetadata::take(reader)?
+            .checksums
+            .pop()
+            .ok_or(DecodeError)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,179 @@
+//! The parameters and results of object writes and multipart uploads.
+
+use bytes::Bytes;
+use crypto::Envelope;
+use quorum::DriveMask;
+use types::{DataLocation, Etag, SequenceNumber, StorageClass, Timestamp, VersionId};
+
+use crate::encoding::block::EncodedBlock;
+use crate::error::Error;
+use crate::protocol::preconditions::Preconditions;
+use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
+
+/// The maximum size in bytes of an inline object, whose shards are sent with the commit.
+pub const INLINE_MAX: u64 = 128 << 10;
+
+/// A bucket's versioning state, ordered by how much data it retains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Versioning {
+    /// Never enabled: a write replaces all older data.
+    Off,
+    /// A write replaces the null version.
+    Suspended,
+    /// Each write creates a version.
+    Enabled,
+}
+
+/// The parameters of an object write.
+pub struct PutParams {
+    /// The bucket's versioning.
+    pub versioning: Versioning,
+    /// The conditions on the current version.
+    pub preconditions: Preconditions,
+    /// The declared body length in bytes.
+    pub size: u64,
+    /// The storage class.
+    pub class: StorageClass,
+    /// Wall-clock time reported as Last-Modified. Not used for ordering.
+    pub now: Timestamp,
+}
+
+/// The result of a successful write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PutOutput {
+    /// The ID of the new version.
+    pub version: VersionId,
+    /// Its ETag.
+    pub etag: Etag,
+    /// Its sequence number.
+    pub seq: SequenceNumber,
+    /// Its checksums.
+    pub checksums: Vec<Checksum>,
+}
+
+/// Encoded data that is staged on drives or held in memory, and not yet committed.
+pub(crate) struct StagedData {
+    pub(crate) data_location: DataLocation,
+    pub(crate) etag: Etag,
+    /// The frames of an inline object, by shard.
+    pub(crate) frames: Option<EncodedBlock>,
+    /// The drives that have their shard file.
+    pub(crate) ready: DriveMask,
+}
+
+/// The parameters of a write, apart from its data.
+#[derive(Clone, Copy)]
+pub(crate) struct WriteParams<'a> {
+    pub(crate) versioning: Versioning,
+    pub(crate) preconditions: &'a Preconditions,
+    pub(crate) etag: Etag,
+    pub(crate) class: StorageClass,
+    pub(crate) now: Timestamp,
+    pub(crate) metadata: &'a ObjectMetadata,
+}
+
+/// The parameters of a deletion.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeleteParams {
+    /// The bucket's versioning.
+    pub versioning: Versioning,
+    /// The version to remove. If `None`, the bucket's versioning determines the effect.
+    pub version: Option<VersionId>,
+    /// The conditions on the affected version.
+    pub preconditions: Preconditions,
+    /// Wall-clock time reported as Last-Modified. Not used for ordering.
+    pub now: Timestamp,
+}
+
+/// The result of a deletion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeleteOutput {
+    /// The ID of the created delete marker or the removed version.
+    pub version: Option<VersionId>,
+    /// Whether that is, or was, a delete marker.
+    pub marker: bool,
+}
+
+/// A change to the metadata of a version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum MetadataUpdate {
+    /// Replace the tags.
+    Tags(Vec<(String, String)>),
+    /// Replace the envelope if it is still `old`. A null version may have been overwritten since it
+    /// was read.
+    Envelope { old: Bytes, new: Bytes },
+}
+
+impl MetadataUpdate {
+    pub(crate) fn envelope(old: &Envelope, new: &Envelope) -> Self {
+        let (old, new) = (old.to_bytes().into(), new.to_bytes().into());
+        Self::Envelope { old, new }
+    }
+
+    pub(crate) fn apply(&self, metadata: &mut ObjectMetadata) -> Result<(), Error> {
+        match self {
+            Self::Tags(tags) => metadata.tags.clone_from(tags),
+            Self::Envelope { old, new } => {
+                let stored = metadata.envelope.as_mut().filter(|stored| **stored == *old);
+                *stored.ok_or(Error::PreconditionFailed)? = new.to_vec();
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The parameters of a new multipart upload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewUpload {
+    /// The object's headers, user metadata and tags, and the checksum required on parts.
+    pub metadata: ObjectMetadata,
+    /// The object's storage class.
+    pub class: StorageClass,
+    /// Wall-clock time at which the upload was initiated. Not used for ordering.
+    pub now: Timestamp,
+}
+
+/// The parameters of a part write.
+pub struct PutPartParams {
+    /// The part number.
+    pub number: u16,
+    /// The declared body length in bytes.
+    pub size: u64,
+    /// The upload's storage class.
+    pub class: StorageClass,
+    /// Wall-clock time reported as Last-Modified. Not used for ordering.
+    pub now: Timestamp,
+}
+
+/// An uploaded part.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Part {
+    /// When it was written.
+    pub modified: Timestamp,
+    /// Its number, size, checksums and data location.
+    pub extent: Extent,
+}
+
+impl Part {
+    /// Returns the part's ETag.
+    pub fn etag(&self) -> Etag {
+        Etag::Md5(self.extent.md5)
+    }
+}
+
+/// The parameters for completing a multipart upload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CompleteParams {
+    /// The bucket's versioning.
+    pub versioning: Versioning,
+    /// The conditions on the current version.
+    pub preconditions: Preconditions,
+    /// The object's parts in order, as the store returned them. All other parts are discarded.
+    pub parts: Vec<Part>,
+    /// The object's ETag.
+    pub etag: Etag,
+    /// The object's checksum.
+    pub checksum: Option<Checksum>,
+    /// Wall-clock time reported as Last-Modified. Not used for ordering.
+    pub now: Timestamp,
+}

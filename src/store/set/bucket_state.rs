@@ -1,0 +1,64 @@
+//! Checks a bucket's state when the leaseholder sequences a change.
+//!
+//! The sender's view of the bucket may be stale, because the body was slow or the sending node was
+//! paused or partitioned.
+
+use drive::{KeySpace, RecordKey};
+use types::{BucketId, Epoch};
+
+use crate::error::{Cause, Error};
+use crate::protocol::write::Versioning;
+use crate::record::location::KeyLocation;
+use crate::set::ErasureSet;
+use crate::set::leaseholder::Lease;
+
+/// The error for a change whose bucket was deleted while it was in progress.
+const BUCKET_DELETED: Error = Error::Unavailable(Cause::BucketDeleted);
+
+/// Provides the current state of buckets.
+pub trait BucketStateSource: Send + Sync + 'static {
+    /// Returns the versioning state of a bucket, or `None` if the bucket accepts no changes under a
+    /// lease of this epoch.
+    fn versioning(&self, bucket: BucketId, lease: Epoch) -> Option<Versioning>;
+
+    /// Returns the name of a bucket, or `None` if it has been deleted.
+    fn bucket_name(&self, bucket: BucketId) -> Option<String>;
+}
+
+impl ErasureSet {
+    /// Returns `bucket/key` for log lines.
+    pub(crate) fn object_name(&self, record_key: &RecordKey) -> String {
+        let id = record_key.bucket();
+        let bucket = self
+            .bucket_state
+            .get()
+            .and_then(|source| source.bucket_name(id));
+        let bucket = bucket.unwrap_or_else(|| format!("(deleted bucket {})", id.as_u64()));
+        let key = String::from_utf8_lossy(record_key.key());
+        match record_key.space() {
+            KeySpace::Objects => format!("{bucket}/{key}"),
+            KeySpace::Uploads | KeySpace::Parts => format!("{bucket}/{key} (multipart upload)"),
+        }
+    }
+
+    /// Returns the versioning state that applies to a change. The caller must hold the key's lock.
+    ///
+    /// Either the leaseholder or the sender may have stale state, so the one that retains more data
+    /// wins. Versioning never returns to `Off`, and an extra version loses nothing.
+    pub(crate) fn effective_versioning(
+        &self,
+        loc: &KeyLocation,
+        lease: Lease,
+        requested: Versioning,
+    ) -> Result<Versioning, Error> {
+        match self.bucket_state.get() {
+            Some(source) => {
+                let current = source.versioning(loc.record_key.bucket(), lease.epoch);
+                current
+                    .map(|current| current.max(requested))
+                    .ok_or(BUCKET_DELETED)
+            }
+            None => Ok(requested),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Raises and confirms lease fences on the drives of a set.
+
+use std::sync::Arc;
+
+use drive::{Fence, RecordKey, RecordsRequest, VersionSelector};
+use futures_util::future::join_all;
+use quorum::DriveMask;
+use types::{BucketId, ObjectKey, SequenceNumber};
+
+use crate::error::Error;
+use crate::record::location::SlotMask;
+use crate::set::leaseholder::Lease;
+use crate::set::{DriveResponses, ErasureSet};
+
+/// How many fences are raised concurrently.
+pub(crate) const FENCE_CONCURRENCY: usize = 128;
+
+/// Returns a request that raises a fence and matches no record.
+pub(crate) fn fence_request(fence: Fence) -> RecordsRequest {
+    let key = ObjectKey::parse("-").expect("a dash is a valid key");
+    RecordsRequest {
+        raise_fence: Some(fence),
+        slot: fence.slot,
+        record_key: Arc::new(RecordKey::object(BucketId::from_u64(0), &key)),
+        selector: VersionSelector::CreatedAt(SequenceNumber::ZERO),
+    }
+}
+
+/// Raises the fences of `leases` on every drive. Returns each lease with the drives that
+/// acknowledged its fence.
+pub(crate) async fn raise_fences(
+    set: &Arc<ErasureSet>,
+    leases: Vec<Lease>,
+) -> Vec<(Lease, DriveMask)> {
+    let mut raised = Vec::with_capacity(leases.len());
+    for batch in leases.chunks(FENCE_CONCURRENCY) {
+        let raise = |lease: &Lease| {
+            let request = fence_request(lease.fence);
+            let replies = join_all(
+                set.drives
+                    .iter()
+                    .map(|drive| drive.read_records(request.clone())),
+            );
+            let lease = *lease;
+            async move { (lease, replies.await) }
+        };
+        for (lease, replies) in join_all(batch.iter().map(raise)).await {
+            let replies = replies.iter().enumerate();
+            let fenced = replies.filter(|(_, reply)| reply.is_ok());
+            let fenced: DriveMask = fenced.map(|(drive_index, _)| drive_index).collect();
+            if fenced.len() >= set.standard.read_quorum() {
+                set.leaseholder.mark_fence_raised(lease);
+            }
+            raised.push((lease, fenced));
+        }
+    }
+    raised
+}
+
+/// Raises the fence of each held slot on enough drives to deny earlier leaseholders a write quorum,
+/// unless that was already done. Returns the fenced slots.
+pub(crate) async fn fence_earlier_leaseholders(set: &Arc<ErasureSet>) -> SlotMask {
+    let raised = |lease: &Lease| set.leaseholder.is_fence_raised(lease);
+    let mut unfenced = set.leaseholder.leases();
+    unfenced.retain(|lease| !raised(lease));
+    raise_fences(set, unfenced).await;
+    let leases = set.leaseholder.leases().into_iter();
+    leases.filter(raised).map(|it| it.fence.slot).collect()
+}
+
+/// Fails with `FENCED` if a read quorum knows of a newer grant.
+pub(crate) async fn confirm_fence(set: &Arc<ErasureSet>, fence: Fence) -> Result<(), Error> {
+    let needed = set.standard.read_quorum();
+    let drive_indices: Vec<usize> = (0..set.len()).collect();
+    let has_quorum =
+        |responses: &DriveResponses| (responses.votes.voters().len() >= needed).then_some(());
+    set.query_drives(&fence_request(fence), &drive_indices, needed, has_quorum)
+        .await
+        .map(drop)
+}

@@ -1,0 +1,361 @@
+//! The leaseholder state of one erasure set: leases, sequence numbers, key locks and commit
+//! watermarks.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use drive::{CommitWatermark, Fence, RecordKey};
+use parking_lot::Mutex;
+use quorum::Sequencer;
+use tokio::time::Instant;
+use types::{Epoch, SequenceNumber, Slot};
+
+use crate::error::{Cause, Error};
+use crate::set::key_locks::{KeyGuard, KeyLocks, LockPriority};
+
+/// The request reached a process that does not hold the lease. No change was sequenced.
+pub(crate) const NOT_LEASEHOLDER: Error = Error::Unavailable(Cause::NotLeaseholder);
+/// The lease was replaced during the request. No change was sequenced.
+pub(crate) const LEASE_LOST: Error = Error::Unavailable(Cause::LeaseLost);
+/// A drive rejected the request's fence. No change was sequenced.
+pub(crate) const FENCED: Error = Error::Unavailable(Cause::Fenced);
+
+/// Returns whether an error guarantees that no change was sequenced, so that the request can be
+/// routed to another leaseholder (rule 9).
+pub(crate) fn is_lease_error(error: &Error) -> bool {
+    [NOT_LEASEHOLDER, LEASE_LOST, FENCED].contains(error)
+}
+
+/// The lease under which a change is decided and committed.
+///
+/// A decision is valid only for its lease: before a new grant, another process may have held the
+/// slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Lease {
+    /// The fence sent with every drive request.
+    pub(crate) fence: Fence,
+    /// The epoch of the grant.
+    pub(crate) epoch: Epoch,
+}
+
+/// The state of a lease that this process holds.
+struct LeaseState {
+    sequencer: Sequencer,
+    epoch: Epoch,
+    /// Whether the watermarks have advanced since they were last sent.
+    dirty: bool,
+    /// Whether a read quorum of drives rejects older fences.
+    fence_raised: bool,
+    /// The fence under which a heal scan found the slot healthy on all drives.
+    verified_fence: Epoch,
+}
+
+impl LeaseState {
+    fn is_verified(&self, membership: Epoch) -> bool {
+        self.verified_fence == self.epoch.max(membership)
+    }
+}
+
+/// The local view of one slot.
+#[derive(Default)]
+struct SlotState {
+    /// The latest known grant to any process. Only a newer grant creates a lease: reusing one that
+    /// a drive has rejected would issue its sequence numbers twice (counterexample 10).
+    latest_grant: Epoch,
+    /// Whether the latest grant was to this process.
+    granted_locally: bool,
+    /// The lease, if this process has it.
+    held: Option<LeaseState>,
+    /// The number of running changes that must not continue under a newer lease.
+    pins: usize,
+}
+
+/// The leases of this process on one set.
+pub(crate) struct Leaseholder {
+    slots: Vec<Mutex<SlotState>>,
+    /// The set's membership index, packed.
+    membership: AtomicU64,
+    locks: KeyLocks,
+    dirty: Mutex<Vec<Slot>>,
+}
+
+impl Leaseholder {
+    pub(crate) fn new(membership: Epoch) -> Self {
+        Self {
+            membership: AtomicU64::new(membership.as_u64()),
+            slots: (0..Slot::COUNT).map(|_| Mutex::default()).collect(),
+            locks: KeyLocks::new(),
+            dirty: Mutex::new(Vec::new()),
+        }
+    }
+
+    /// Applies a grant to this process, replacing any older lease on the slot.
+    pub(crate) fn grant(&self, slot: Slot, epoch: Epoch) {
+        let state = LeaseState {
+            sequencer: Sequencer::new(epoch),
+            epoch,
+            dirty: false,
+            fence_raised: false,
+            verified_fence: Epoch::default(),
+        };
+        self.apply_grant(slot, epoch, Some(state));
+    }
+
+    /// Applies a grant to another process and releases any older lease. The drives' fences stop the
+    /// commits that are still pending under it.
+    pub(crate) fn observe_remote_grant(&self, slot: Slot, epoch: Epoch) {
+        self.apply_grant(slot, epoch, None);
+    }
+
+    fn apply_grant(&self, slot: Slot, epoch: Epoch, held: Option<LeaseState>) {
+        let Some(state) = self.slots.get(slot.index()) else {
+            return;
+        };
+        let mut state = state.lock();
+        if epoch > state.latest_grant {
+            state.latest_grant = epoch;
+            state.granted_locally = held.is_some();
+            // A pinned slot drops the grant. A new one is requested once the pinned changes have
+            // finished.
+            state.held = held.filter(|_| state.pins == 0);
+        }
+    }
+
+    /// Keeps newer leases on the slot from taking effect until [`Self::unpin`]. Returns `false` if
+    /// this process has no lease.
+    pub(crate) fn pin(&self, slot: Slot) -> bool {
+        let state = self.slots.get(slot.index()).map(|state| state.lock());
+        let Some(mut state) = state.filter(|state| state.held.is_some()) else {
+            return false;
+        };
+        state.pins += 1;
+        true
+    }
+
+    /// Undoes one [`Self::pin`].
+    pub(crate) fn unpin(&self, slot: Slot) {
+        if let Some(state) = self.slots.get(slot.index()) {
+            state.lock().pins -= 1;
+        }
+    }
+
+    /// Returns the last sequence number issued under a lease.
+    pub(crate) fn last_seq(&self, lease: Lease) -> Result<SequenceNumber, Error> {
+        self.with_lease(lease.fence.slot, lease.epoch, |held| held.sequencer.last())
+            .ok_or(LEASE_LOST)
+    }
+
+    /// Ensures that later sequence numbers exceed `seq`, which another set issued for a migrating
+    /// key.
+    pub(crate) fn advance_past(&self, lease: Lease, seq: SequenceNumber) {
+        let slot = lease.fence.slot;
+        self.with_lease(slot, lease.epoch, |held| held.sequencer.skip_to(seq));
+    }
+
+    /// Returns the keys whose locks clients hold or await, with the time at which each was first
+    /// locked.
+    pub(crate) fn client_locks(&self) -> Vec<(Arc<RecordKey>, Instant)> {
+        self.locks.client_locks()
+    }
+
+    /// Returns whether this process holds the slot's lease, according to its local state.
+    pub(crate) fn holds(&self, slot: Slot) -> bool {
+        let state = self.slots.get(slot.index());
+        state.is_some_and(|state| state.lock().held.is_some())
+    }
+
+    /// Returns the set's membership index, the epoch of the latest drive admission.
+    pub(crate) fn membership(&self) -> Epoch {
+        Epoch::from_u64(self.membership.load(Ordering::SeqCst))
+    }
+
+    /// Applies a drive admission: all later requests carry a fence of at least `membership` (commit
+    /// rule 10).
+    ///
+    /// Earlier grants must be applied first, or this would raise the fence of a superseded lease.
+    pub(crate) fn admit(&self, membership: Epoch) {
+        self.membership
+            .fetch_max(membership.as_u64(), Ordering::SeqCst);
+    }
+
+    /// Handles a drive's rejection of the lease's fence.
+    ///
+    /// Returns the same lease with a higher fence if a drive was admitted since. Otherwise another
+    /// process holds the slot, and the lease is released.
+    pub(crate) fn handle_fenced(&self, lease: Lease) -> Option<Lease> {
+        let current = self.lease(lease.fence.slot).ok();
+        let refreshed =
+            current.filter(|current| current.epoch == lease.epoch && current.fence != lease.fence);
+        if refreshed.is_none() && self.release_lease(lease) {
+            let slot = lease.fence.slot.number();
+            tracing::warn!(slot, "lost slot lease to a newer leaseholder");
+        }
+        refreshed
+    }
+
+    /// Releases a lease, so that nothing more is sequenced under it. Returns whether it was still
+    /// held.
+    pub(crate) fn release_lease(&self, lease: Lease) -> bool {
+        let state = self.slots.get(lease.fence.slot.index());
+        let is_same = |held: &mut LeaseState| held.epoch == lease.epoch;
+        state.is_some_and(|state| state.lock().held.take_if(is_same).is_some())
+    }
+
+    /// Returns the lease on a slot, or [`NOT_LEASEHOLDER`].
+    pub(crate) fn lease(&self, slot: Slot) -> Result<Lease, Error> {
+        let state = self.slots.get(slot.index()).ok_or(NOT_LEASEHOLDER)?.lock();
+        let epoch = state.held.as_ref().ok_or(NOT_LEASEHOLDER)?.epoch;
+        // Read the membership index under the lock, so that a later admission cannot raise the
+        // fence of a lease that has ended by then.
+        let fence = Fence {
+            slot,
+            epoch: epoch.max(self.membership()),
+        };
+        Ok(Lease { fence, epoch })
+    }
+
+    /// Returns the fence of the latest known grant to any process. Raising it is always safe,
+    /// because it only rejects leaseholders that are already superseded.
+    pub(crate) fn latest_fence(&self, slot: Slot) -> Fence {
+        let state = self.slots.get(slot.index()).map(|state| state.lock());
+        let latest = state.map_or(Epoch::default(), |state| state.latest_grant);
+        Fence {
+            slot,
+            epoch: latest.max(self.membership()),
+        }
+    }
+
+    /// Returns all leases that this process holds.
+    pub(crate) fn leases(&self) -> Vec<Lease> {
+        let slots = (0..Slot::COUNT).map(Slot::new);
+        slots.filter_map(|slot| self.lease(slot).ok()).collect()
+    }
+
+    /// Records that a read quorum has this lease's fence, so no earlier leaseholder can commit.
+    pub(crate) fn mark_fence_raised(&self, lease: Lease) {
+        self.with_lease(lease.fence.slot, lease.epoch, |held| {
+            held.fence_raised = true
+        });
+    }
+
+    /// Returns whether [`Self::mark_fence_raised`] was called for this lease.
+    pub(crate) fn is_fence_raised(&self, lease: &Lease) -> bool {
+        self.with_lease(lease.fence.slot, lease.epoch, |held| held.fence_raised)
+            .unwrap_or(false)
+    }
+
+    /// Records that a heal scan that started under this lease found the slot healthy on all drives.
+    pub(crate) fn mark_verified(&self, lease: Lease) {
+        let verified = lease.fence.epoch;
+        self.with_lease(lease.fence.slot, lease.epoch, |held| {
+            held.verified_fence = verified
+        });
+    }
+
+    /// Returns whether any held slot is unverified under its current fence. The previous
+    /// leaseholder may have left queued heals or pending commits there.
+    pub(crate) fn is_heal_scan_due(&self) -> bool {
+        let membership = self.membership();
+        let due = |held: &LeaseState| !held.is_verified(membership);
+        self.any_slot(|state| state.held.as_ref().is_some_and(due))
+    }
+
+    /// Returns whether a heal scan has verified every slot granted to this process. A slot whose
+    /// lease was lost has no leaseholder until the next grant, and counts as unverified.
+    pub(crate) fn all_slots_verified(&self) -> bool {
+        let membership = self.membership();
+        let verified = |held: &LeaseState| held.is_verified(membership);
+        !self.any_slot(|state| state.granted_locally && !state.held.as_ref().is_some_and(verified))
+    }
+
+    fn any_slot(&self, predicate: impl Fn(&SlotState) -> bool) -> bool {
+        self.slots.iter().any(|state| predicate(&state.lock()))
+    }
+
+    /// Issues the next sequence number of a lease, or fails with [`LEASE_LOST`].
+    pub(crate) fn next_seq(&self, lease: Lease) -> Result<SequenceNumber, Error> {
+        self.with_lease(lease.fence.slot, lease.epoch, |held| held.sequencer.issue())
+            .ok_or(LEASE_LOST)
+    }
+
+    /// Records that `seq` is on W drives, or is obsolete.
+    pub(crate) fn mark_committed(&self, slot: Slot, seq: SequenceNumber) {
+        self.with_lease(slot, seq.epoch, |lease| lease.sequencer.mark_committed(seq));
+        self.mark_dirty(slot, seq.epoch);
+    }
+
+    /// Records that `seq` is on all drives, or is obsolete.
+    pub(crate) fn mark_fully_replicated(&self, slot: Slot, seq: SequenceNumber) {
+        self.with_lease(slot, seq.epoch, |lease| lease.sequencer.mark_complete(seq));
+        self.mark_dirty(slot, seq.epoch);
+    }
+
+    /// Returns whether this process knows that `seq` is on W drives.
+    pub(crate) fn is_committed(&self, slot: Slot, seq: SequenceNumber) -> bool {
+        self.with_lease(slot, seq.epoch, |lease| lease.sequencer.is_committed(seq))
+            .unwrap_or(false)
+    }
+
+    /// Locks a record key for a client. The parts of an upload share the upload's lock.
+    pub(crate) async fn lock(&self, record_key: &Arc<RecordKey>) -> Result<KeyGuard, Error> {
+        self.lock_with_priority(record_key, LockPriority::Client)
+            .await
+    }
+
+    /// Like [`Self::lock`], with an explicit priority.
+    pub(crate) async fn lock_with_priority(
+        &self,
+        record_key: &Arc<RecordKey>,
+        priority: LockPriority,
+    ) -> Result<KeyGuard, Error> {
+        match record_key.upload_of_part() {
+            Some(upload) => self.locks.lock(&Arc::new(upload), priority).await,
+            None => self.locks.lock(record_key, priority).await,
+        }
+    }
+
+    /// Returns whether a lock is held or awaited on any record key with this prefix.
+    pub(crate) fn is_prefix_locked(&self, prefix: &[u8]) -> bool {
+        self.locks.is_prefix_locked(prefix)
+    }
+
+    /// Returns the commit watermarks that have advanced since the last call.
+    pub(crate) fn take_watermarks(&self) -> Vec<CommitWatermark> {
+        let slots = std::mem::take(&mut *self.dirty.lock());
+        let mark = |slot: Slot| {
+            let mut state = self.slots.get(slot.index())?.lock();
+            let lease = state.held.as_mut()?;
+            lease.dirty = false;
+            let (committed, complete) = lease.sequencer.watermarks();
+            Some(CommitWatermark {
+                slot,
+                epoch: lease.epoch,
+                committed,
+                complete,
+            })
+        };
+        slots.into_iter().filter_map(mark).collect()
+    }
+
+    fn with_lease<T>(
+        &self,
+        slot: Slot,
+        epoch: Epoch,
+        f: impl FnOnce(&mut LeaseState) -> T,
+    ) -> Option<T> {
+        let mut state = self.slots.get(slot.index())?.lock();
+        let held = state.held.as_mut();
+        held.filter(|held| held.epoch == epoch).map(f)
+    }
+
+    fn mark_dirty(&self, slot: Slot, epoch: Epoch) {
+        let was_clean = self
+            .with_lease(slot, epoch, |lease| {
+                !std::mem::replace(&mut lease.dirty, true)
+            })
+            .unwrap_or(false);
+        if was_clean {
+            self.dirty.lock().push(slot);
+        }
+    }
+}

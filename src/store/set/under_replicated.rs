@@ -1,0 +1,179 @@
+//! Tracks versions that tolerate fewer drive failures than usual because they lack shards.
+//!
+//! An acknowledged write survives the loss of one node, but may lack shards until it is healed. The
+//! leaseholder tracks such writes and heals them first when a node is about to stop. The list is
+//! kept in memory; after a restart, a heal scan finds them again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drive::RecordKey;
+use parking_lot::Mutex;
+use quorum::DriveMask;
+use tokio::time::Instant;
+use types::{RecordHeader, RecordKind, Slot};
+
+use crate::error::Error;
+use crate::protocol::heal::KeyHealReport;
+use crate::set::ErasureSet;
+
+/// Keys that are evicted at this limit are left to the heal scan.
+const MAX_TRACKED_KEYS: usize = 10_000;
+/// A key whose heal has failed for this long no longer keeps a node from stopping.
+const HEAL_FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Where the shards of a key are known to be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReplicationState {
+    slot: Slot,
+    /// The drives that have a shard of each of its versions.
+    drives: DriveMask,
+    /// The number of shards needed to read any of its versions.
+    needed: usize,
+    /// Incremented on each update, so that the result of a heal that started earlier is ignored.
+    generation: u64,
+    /// The start of the current series of failed heals.
+    failing_since: Option<Instant>,
+}
+
+impl ReplicationState {
+    /// Returns whether `drives` have enough shards to read the version.
+    pub(crate) fn is_readable_from(&self, drives: DriveMask) -> bool {
+        self.drives.intersection(drives).len() >= self.needed
+    }
+}
+
+#[derive(Default)]
+struct Inner {
+    entries: BTreeMap<Arc<RecordKey>, ReplicationState>,
+    /// The keys to heal first.
+    urgent: Vec<Arc<RecordKey>>,
+}
+
+/// The under-replicated keys of a set.
+#[derive(Default)]
+pub(crate) struct UnderReplicated(Mutex<Inner>);
+
+impl UnderReplicated {
+    fn insert(&self, record_key: &Arc<RecordKey>, state: ReplicationState) {
+        let entries = &mut self.0.lock().entries;
+        if entries.len() == MAX_TRACKED_KEYS && !entries.contains_key(record_key) {
+            entries.pop_first();
+        }
+        let merged = entries.entry(Arc::clone(record_key)).or_insert(state);
+        merged.drives = merged.drives.intersection(state.drives);
+        merged.needed = merged.needed.max(state.needed);
+        (merged.generation, merged.failing_since) = (merged.generation + 1, None);
+    }
+
+    /// Returns the states of an upload's parts, given the prefix of their record keys.
+    pub(crate) fn part_states(&self, prefix: &[u8]) -> Vec<ReplicationState> {
+        let is_part = |record_key: &RecordKey| record_key.as_bytes().starts_with(prefix);
+        let entries = &self.0.lock().entries;
+        let parts = entries.iter().filter(|(record_key, _)| is_part(record_key));
+        parts.map(|(_, state)| *state).collect()
+    }
+
+    /// Stops tracking the parts of a closed upload.
+    pub(crate) fn remove_parts(&self, prefix: &[u8]) {
+        let entries = &mut self.0.lock().entries;
+        entries.retain(|record_key, _| !record_key.as_bytes().starts_with(prefix));
+    }
+
+    /// Transfers the states of parts to the object that was completed from them.
+    pub(crate) fn inherit(&self, object: &Arc<RecordKey>, parts: Vec<ReplicationState>) {
+        parts.into_iter().for_each(|part| self.insert(object, part));
+    }
+
+    /// Takes the next key to heal urgently.
+    pub(crate) fn take_urgent(&self) -> Option<(Arc<RecordKey>, Slot)> {
+        let Inner { entries, urgent } = &mut *self.0.lock();
+        let if_tracked =
+            |record_key: Arc<RecordKey>| Some((entries.get(&record_key)?.slot, record_key));
+        let (slot, record_key) = std::iter::from_fn(|| urgent.pop()).find_map(if_tracked)?;
+        Some((record_key, slot))
+    }
+
+    pub(crate) fn any_urgent(&self) -> bool {
+        !self.0.lock().urgent.is_empty()
+    }
+
+    /// Awaits the heal of a key and updates its entry from the result. `drives` is the size of the
+    /// set.
+    pub(crate) async fn track_heal(
+        &self,
+        (record_key, drives): (&Arc<RecordKey>, usize),
+        heal: impl Future<Output = Result<KeyHealReport, Error>>,
+    ) -> Result<KeyHealReport, Error> {
+        let before = self.0.lock().entries.get(record_key).copied();
+        let report = heal.await;
+        let entries = &mut self.0.lock().entries;
+        let Some(state) = entries
+            .get_mut(record_key)
+            .filter(|current| Some(**current) == before)
+        else {
+            return report;
+        };
+        match &report {
+            Ok(report) if report.lost == 0 && !report.stale.is_empty() => {
+                (state.drives, state.failing_since) =
+                    (DriveMask::all(drives).without(report.stale), None);
+            }
+            // The key is healthy or lost. Either way, keeping a node running does not help it.
+            Ok(_) | Err(Error::Damaged) => _ = entries.remove(record_key),
+            Err(_)
+                if state
+                    .failing_since
+                    .get_or_insert_with(Instant::now)
+                    .elapsed()
+                    < HEAL_FAILURE_TIMEOUT => {}
+            Err(_) => _ = entries.remove(record_key),
+        }
+        report
+    }
+}
+
+impl ErasureSet {
+    /// Tracks a committed record whose shards are only on `drives`, if that makes it
+    /// under-replicated.
+    pub(crate) fn track_replication(
+        &self,
+        record_key: &Arc<RecordKey>,
+        slot: Slot,
+        header: &RecordHeader,
+        drives: DriveMask,
+    ) {
+        let needed = header.geometry.data();
+        let margin = self.classes.read().standard.parity();
+        if header.adds_shards() && drives.len() < self.len().min(needed + margin) {
+            let state = ReplicationState {
+                slot,
+                drives,
+                needed,
+                generation: 0,
+                failing_since: None,
+            };
+            self.under_replicated.insert(record_key, state);
+        }
+    }
+
+    /// Prioritises the keys that match `predicate` and that heal can improve now. Returns whether
+    /// there are any.
+    pub(crate) fn prioritize_heal(&self, predicate: impl Fn(&ReplicationState) -> bool) -> bool {
+        let writable = self.writable_drives(RecordKind::Object);
+        let Inner { entries, urgent } = &mut *self.under_replicated.0.lock();
+        let is_due = |state: &ReplicationState| {
+            !writable.without(state.drives).is_empty() && predicate(state)
+        };
+        // Refill only when empty, so that every key is tried once before any is retried.
+        if urgent.is_empty() {
+            let due = entries.iter().filter(|(_, state)| is_due(state));
+            urgent.extend(due.map(|(record_key, _)| Arc::clone(record_key)));
+        }
+        if !urgent.is_empty() {
+            self.heal_queue.wake();
+        }
+        entries.values().any(is_due)
+    }
+}

@@ -1,0 +1,421 @@
+//! Encodes a request body and stages its shard files, or inlines a small object.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use crypto::Salt;
+use drive::{RecordKey, ShardStager};
+use erasure::{Layout, ShardKey};
+use quorum::DriveMask;
+use tokio::time::{Instant, timeout_at};
+use types::{
+    DataId, DataLocation, Etag, Geometry, RecordHeader, RecordKind, StorageClass, Timestamp,
+};
+
+use crate::encoding::block::{Block, BlockLayout, EncodedBlock};
+use crate::encoding::buffers::Buffer;
+use crate::encoding::digest::{Digests, md5_of};
+use crate::error::{Cause, Error, WriteError};
+use crate::protocol::write::{INLINE_MAX, StagedData};
+use crate::record::data_ids::DataIdGenerator;
+use crate::record::location::KeyLocation;
+use crate::record::metadata::{Extent, ObjectMetadata};
+use crate::set::ErasureSet;
+use crate::set::stragglers::WaitBudget;
+
+/// A client that takes longer than this to send a block loses its pooled buffer if the pool is
+/// exhausted. Otherwise a few dozen slow uploads could block all writes.
+const SLOW_BLOCK_THRESHOLD: Duration = Duration::from_secs(1);
+
+/// The streamed body of a write.
+pub trait Body: Send {
+    /// The error from reading or validating the body.
+    type Error: Send;
+
+    /// Returns the next chunk, or `None` at the end.
+    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>, Self::Error>> + Send;
+
+    /// Returns the key-derivation salt if the data is encrypted. It is stored with the data, and
+    /// must be random and unique.
+    fn salt(&self) -> Option<Salt> {
+        None
+    }
+
+    /// Returns the data to hash for the ETag that has accumulated since the last call, or `None` to
+    /// hash the output of [`next`](Self::next).
+    fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
+        None
+    }
+
+    /// Returns the ETag to store for this MD5.
+    fn etag(&self, md5: [u8; 16]) -> Etag {
+        Etag::Md5(md5)
+    }
+
+    /// Returns when the last byte arrived, if that was after the write started.
+    ///
+    /// It becomes the version's modification time. Otherwise a slow upload would look older than
+    /// the versions that it replaces.
+    fn finished_at(&self) -> Option<Timestamp> {
+        None
+    }
+
+    /// Validates the body after its last byte and returns the metadata to store. The store fills in
+    /// the extents.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a declared digest, signature or trailer does not match.
+    fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, Self::Error>;
+}
+
+/// An in-memory body without metadata or declared digests.
+impl Body for Bytes {
+    type Error = Infallible;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Infallible> {
+        let rest = std::mem::take(self);
+        Ok(Some(rest).filter(|rest| !rest.is_empty()))
+    }
+
+    fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Infallible> {
+        Ok(ObjectMetadata::default())
+    }
+}
+
+impl ErasureSet {
+    /// Reads and encodes a body, and stages its shard files unless it is inlined.
+    pub(crate) async fn stage_body<B: Body>(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        size: u64,
+        class: StorageClass,
+        body: &mut B,
+    ) -> Result<(StagedData, ObjectMetadata), WriteError<B::Error>> {
+        self.wait_for_writable_drives(class).await;
+        let geometry = self.geometry(class);
+        let is_small = size == 0 || size <= INLINE_MAX && loc.part == 0;
+        let data = match (is_small, body.salt()) {
+            // The salt is random and not secret, so using it as the ID saves a system call.
+            (true, Some(salt)) => DataId::from_bytes(salt),
+            (true, None) => DataIdGenerator::next_inline()?,
+            (false, _) => self.data_ids.next_file()?,
+        };
+        let mut extent = Extent {
+            number: loc.part,
+            size,
+            data,
+            geometry,
+            rotation: loc.rotation(geometry),
+            data_location: DataLocation::None,
+            crc: 0,
+            md5: [0; 16],
+            checksum: None,
+            salt: body.salt(),
+        };
+        let key = ShardKey::new(self.deployment, data, u32::from(loc.part));
+        let (frames, ready) = if size == 0 {
+            expect_end(body, 0, 0).await?;
+            extent.md5 = md5_of(&[]);
+            (None, DriveMask::all(self.len()))
+        } else if is_small {
+            extent.data_location = DataLocation::Inline;
+            let (encoded, md5, crc) = self.encode_inline(geometry, &key, size, body).await?;
+            (extent.md5, extent.crc) = (md5, crc);
+            (Some(encoded), DriveMask::all(self.len()))
+        } else {
+            extent.data_location = DataLocation::File;
+            let (ready, md5, crc) = self.stage_files(loc, (&extent, class), &key, body).await?;
+            (extent.md5, extent.crc) = (md5, crc);
+            (None, ready)
+        };
+        let mut metadata = body.finish(extent.md5).map_err(WriteError::Body)?;
+        let etag = body.etag(extent.md5);
+        extent.md5 = etag.digest();
+        let content = StagedData {
+            data_location: extent.data_location,
+            etag,
+            frames,
+            ready,
+        };
+        metadata.extents.clear();
+        // An empty part still needs an extent.
+        metadata
+            .extents
+            .extend((size > 0 || loc.part > 0).then_some(extent));
+        Ok((content, metadata))
+    }
+
+    async fn encode_inline<B: Body>(
+        &self,
+        geometry: Geometry,
+        key: &ShardKey,
+        size: u64,
+        body: &mut B,
+    ) -> Result<(EncodedBlock, [u8; 16], u64), WriteError<B::Error>> {
+        let len = usize::try_from(size).map_err(|_| Error::BodyLength { got: 0, want: size })?;
+        let block_layout = BlockLayout::dense(geometry, len);
+        let mut block = Block::new(Buffer::unpooled(block_layout.buffer_len()), block_layout);
+        let mut remainder = Bytes::new();
+        fill_block(&mut block, body, &mut remainder, size).await?;
+        if !remainder.is_empty() {
+            return Err(Error::BodyLength {
+                got: size + 1,
+                want: size,
+            }
+            .into());
+        }
+        expect_end(body, size, size).await?;
+        let encoded = block.encode(&self.codec(geometry), key, 0);
+        let chunks: Vec<Bytes> = encoded.data().collect();
+        let (md5, crc) = Digests::compute(&chunks, body.take_md5_input().as_deref());
+        Ok((encoded, md5, crc))
+    }
+
+    async fn stage_files<B: Body>(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        (extent, class): (&Extent, StorageClass),
+        key: &ShardKey,
+        body: &mut B,
+    ) -> Result<(DriveMask, [u8; 16], u64), WriteError<B::Error>> {
+        let geometry = extent.geometry;
+        let layout = Layout::new(geometry, extent.size);
+        let codec = self.codec(geometry);
+        let mut writers = ShardWriters::open(self, loc, extent, class).await?;
+        let mut digests = Digests::new(&self.md5);
+        let mut remainder = Bytes::new();
+        let mut slow = false;
+        for stripe in 0..layout.stripes() {
+            let (len, offset) = (layout.block_len(stripe), layout.frame_offset(stripe));
+            let block_layout = BlockLayout::aligned(geometry, len, offset);
+            let buffer = match slow {
+                true => Buffer::unpooled(block_layout.buffer_len()),
+                false => self.buffers.acquire(block_layout.buffer_len()).await?,
+            };
+            let started = Instant::now();
+            let mut block = Block::new(buffer, block_layout);
+            fill_block(&mut block, body, &mut remainder, extent.size).await?;
+            slow = started.elapsed() >= SLOW_BLOCK_THRESHOLD;
+            // Encode on this thread: the block is in this core's cache, and a handoff would cost
+            // more than the encoding.
+            let encoded = block.encode(&codec, key, stripe);
+            digests
+                .update(encoded.data().collect(), body.take_md5_input())
+                .await?;
+            writers.append(encoded).await?;
+        }
+        if !remainder.is_empty() {
+            let got = extent.size + 1;
+            return Err(Error::BodyLength {
+                got,
+                want: extent.size,
+            }
+            .into());
+        }
+        expect_end(body, extent.size, extent.size).await?;
+        let (ready, digests) = tokio::join!(writers.finish(), digests.finish());
+        let (md5, crc) = digests?;
+        let ready = ready?;
+        if ready.len() < self.shard_quorum(geometry, class) {
+            self.exclude(DriveMask::all(self.len()).without(ready), class);
+        }
+        Ok((ready, md5, crc))
+    }
+
+    /// Returns the inline frame for each drive of the set.
+    pub(crate) fn frames_by_drive(
+        &self,
+        header: &RecordHeader,
+        frames: Option<&EncodedBlock>,
+    ) -> Vec<Option<Bytes>> {
+        let frame = |drive_index: usize| {
+            let shard = placement::shard_on(u16::from(header.rotation), drive_index, self.len());
+            frames.map(|frames| frames.frame(shard))
+        };
+        (0..self.len()).map(frame).collect()
+    }
+}
+
+/// Fills a block from a body. `remainder` carries excess bytes over to the next block.
+async fn fill_block<B: Body>(
+    block: &mut Block,
+    body: &mut B,
+    remainder: &mut Bytes,
+    size: u64,
+) -> Result<(), WriteError<B::Error>> {
+    let mut got = 0;
+    let mut deadline = Instant::now() + SLOW_BLOCK_THRESHOLD;
+    loop {
+        let before = remainder.len();
+        block.fill(remainder);
+        got += u64::try_from(before - remainder.len()).unwrap_or(u64::MAX);
+        if block.is_full() {
+            return Ok(());
+        }
+        match next_chunk(block, body, &mut deadline)
+            .await
+            .map_err(WriteError::Body)?
+        {
+            Some(bytes) => *remainder = bytes,
+            None => return Err(Error::BodyLength { got, want: size }.into()),
+        }
+    }
+}
+
+/// Returns the body's next chunk. Once `deadline` passes, the block's pooled buffer is released if
+/// other uploads need it.
+async fn next_chunk<B: Body>(
+    block: &mut Block,
+    body: &mut B,
+    deadline: &mut Instant,
+) -> Result<Option<Bytes>, B::Error> {
+    let mut next = pin!(body.next());
+    loop {
+        match timeout_at(*deadline, next.as_mut()).await {
+            Ok(chunk) => return chunk,
+            Err(_) => block.release_buffer_if_contended(),
+        }
+        *deadline = Instant::now() + SLOW_BLOCK_THRESHOLD;
+    }
+}
+
+async fn expect_end<B: Body>(
+    body: &mut B,
+    got: u64,
+    want: u64,
+) -> Result<(), WriteError<B::Error>> {
+    while let Some(bytes) = body.next().await.map_err(WriteError::Body)? {
+        if !bytes.is_empty() {
+            return Err(Error::BodyLength { got: got + 1, want }.into());
+        }
+    }
+    Ok(())
+}
+
+/// Writes the shard files of one extent to all available drives.
+struct ShardWriters {
+    writers: Vec<Option<Box<dyn ShardStager>>>,
+    shards: Vec<usize>,
+    needed: usize,
+    set: Arc<ErasureSet>,
+    budget: WaitBudget,
+    /// Whether a drive reported that it is full. Its status reflects that only after a delay.
+    full: AtomicBool,
+}
+
+impl ShardWriters {
+    async fn open(
+        set: &Arc<ErasureSet>,
+        loc: &KeyLocation,
+        extent: &Extent,
+        class: StorageClass,
+    ) -> Result<Self, Error> {
+        let record_key: Arc<RecordKey> = Arc::clone(&loc.record_key);
+        let needed = extent.geometry.write_quorum();
+        let mut opened: Vec<Option<Box<dyn ShardStager>>> =
+            set.drives.iter().map(|_| None).collect();
+        let mut budget = WaitBudget::new().with_quorum(set.shard_quorum(extent.geometry, class));
+        let opening =
+            |drive: &Arc<dyn drive::Drive>| drive.stage(extent.data, Arc::clone(&record_key));
+        let opening = set.drives.iter().map(opening);
+        let ops = opening
+            .zip(&mut opened)
+            .map(|(opening, opened)| async move {
+                *opened = opening.await.ok();
+                opened.is_some()
+            });
+        budget.wait(&set.stragglers, ops, needed).await;
+        let shard =
+            |drive_index| placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
+        let writers = Self {
+            writers: opened,
+            shards: (0..set.len()).map(shard).collect(),
+            needed,
+            set: Arc::clone(set),
+            budget,
+            full: AtomicBool::new(false),
+        };
+        if writers.active_count() < writers.needed {
+            Err(set.write_error(RecordKind::Object))
+        } else {
+            Ok(writers)
+        }
+    }
+
+    fn active_count(&self) -> usize {
+        self.writers.iter().flatten().count()
+    }
+
+    /// Appends a stripe's frames. Drives that fail or stall are dropped from the upload, which
+    /// fails if too few remain.
+    async fn append(&mut self, encoded: EncodedBlock) -> Result<(), Error> {
+        let frames = self.shards.iter().map(|shard| encoded.frame(*shard));
+        let ops = self.writers.iter_mut().zip(frames);
+        let full = &self.full;
+        let ops = ops.map(|(stage, frame)| append(stage, frame, full));
+        let (stragglers, needed) = (&self.set.stragglers, self.needed);
+        let succeeded = self.budget.wait(stragglers, ops, needed).await;
+        for (drive_index, stage) in self.writers.iter_mut().enumerate() {
+            if !succeeded.contains(drive_index) {
+                *stage = None;
+            }
+        }
+        self.check_quorum()
+    }
+
+    fn check_quorum(&self) -> Result<(), Error> {
+        if self.active_count() < self.needed {
+            return Err(staging_error(&self.full));
+        }
+        Ok(())
+    }
+
+    /// Syncs all files and returns the drives that succeeded.
+    async fn finish(mut self) -> Result<DriveMask, Error> {
+        let full = &self.full;
+        let finish = |stage: Option<Box<dyn ShardStager>>| async move {
+            match stage {
+                Some(stage) => check_result(stage.finish().await, full),
+                None => false,
+            }
+        };
+        let ops = std::mem::take(&mut self.writers).into_iter().map(finish);
+        let (stragglers, needed) = (&self.set.stragglers, self.needed);
+        let ready = self.budget.wait(stragglers, ops, needed).await;
+        if ready.len() < self.needed {
+            return Err(staging_error(full));
+        }
+        Ok(ready)
+    }
+}
+
+/// Appends to one drive's file, unless the drive was dropped from the upload.
+async fn append(stage: &mut Option<Box<dyn ShardStager>>, frame: Bytes, full: &AtomicBool) -> bool {
+    match stage {
+        Some(writer) => check_result(writer.append(frame).await, full),
+        None => false,
+    }
+}
+
+/// Returns whether a drive operation succeeded. Logs a failure, and sets `full` if that was the
+/// cause.
+fn check_result<T>(result: Result<T, drive::Error>, full: &AtomicBool) -> bool {
+    if let Err(error) = &result {
+        tracing::warn!(%error, "failed to write shard file; dropping drive from upload");
+        full.fetch_or(*error == drive::Error::Full, Ordering::Relaxed);
+    }
+    result.is_ok()
+}
+
+/// Returns the error to report when too few drives stored their shards.
+fn staging_error(full: &AtomicBool) -> Error {
+    match full.load(Ordering::Relaxed) {
+        true => Error::Full,
+        false => Error::Unavailable(Cause::StagingQuorum),
+    }
+}

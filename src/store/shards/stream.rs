@@ -1,0 +1,376 @@
+//! Streams the data of a version from k valid shards.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use drive::{Drive, RecordKey};
+use erasure::{Layout, ShardKey, StripeSpan};
+use futures_util::stream::{self, Stream, StreamExt};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tracing::Instrument;
+use types::{ByteRange, DataId, DataLocation, RecordHeader, Slot};
+
+use crate::error::Error;
+use crate::record::location::KeyLocation;
+use crate::record::metadata::{Extent, ObjectMetadata};
+use crate::set::ErasureSet;
+use crate::shards::offload::poll_on_thread;
+use crate::shards::{ExtentReader, ShardReaders, Verification, inline};
+
+/// How many stripes are read concurrently for one body, including the one that the client is
+/// waiting for.
+const READ_AHEAD: usize = 2;
+/// Read-ahead is disabled above this many concurrent bodies. They keep the drives busy anyway, and
+/// memory stays bounded.
+const MAX_READ_AHEAD_BODIES: usize = 16;
+/// The maximum number of bodies that are read on dedicated threads. Each buffers about ten blocks.
+const MAX_OFFLOADED_BODIES: usize = 8;
+/// Ranges below this many bytes would be sent before a dedicated thread had started.
+const MIN_OFFLOAD_LEN: u64 = 4 << 20;
+
+/// An object version whose data can be streamed.
+pub struct StoredVersion {
+    /// The header of its record.
+    pub header: RecordHeader,
+    /// Its metadata.
+    pub metadata: ObjectMetadata,
+    /// The unmodified header, for further drive requests. Callers may decrypt the ETag in `header`.
+    stored_header: RecordHeader,
+    set: Arc<ErasureSet>,
+    loc: KeyLocation,
+    /// The inline frames that arrived with the records, by drive index.
+    frames: Vec<Option<Bytes>>,
+    /// Keeps the files of the first streamed range alive, because they may be unreferenced by the
+    /// time of a retry.
+    readers: OnceLock<ShardReaders>,
+    /// Whether the version may be looked up again. False if the caller may hold the key's lock,
+    /// because the lookup would deadlock.
+    may_look_up: bool,
+}
+
+impl ErasureSet {
+    /// Opens a reader on each drive. The files are not deleted while the readers exist.
+    fn open_readers(&self, files: &Arc<[DataId]>) -> ShardReaders {
+        let open = |drive: &Arc<dyn Drive>| drive.read_shards(Arc::clone(files));
+        self.drives.iter().map(open).collect()
+    }
+
+    /// Returns a reader for an extent's shard files.
+    pub(crate) fn extent_reader(
+        self: &Arc<Self>,
+        record_key: &Arc<RecordKey>,
+        slot: Slot,
+        extent: &Extent,
+    ) -> ExtentReader {
+        let readers = self.open_readers(&[extent.data].into());
+        self.extent_reader_with(readers, record_key, slot, extent)
+    }
+
+    fn extent_reader_with(
+        self: &Arc<Self>,
+        readers: ShardReaders,
+        record_key: &Arc<RecordKey>,
+        slot: Slot,
+        extent: &Extent,
+    ) -> ExtentReader {
+        ExtentReader {
+            set: Arc::clone(self),
+            readers,
+            verification: Verification::FrameChecksums,
+            record_key: Arc::clone(record_key),
+            slot,
+            data: extent.data,
+            geometry: extent.geometry,
+            rotation: extent.rotation,
+            layout: Layout::new(extent.geometry, extent.size),
+            key: ShardKey::new(self.deployment, extent.data, u32::from(extent.number)),
+        }
+    }
+}
+
+impl StoredVersion {
+    /// Creates the result of a lookup. If its shard files are replaced during a read, the version
+    /// is looked up again.
+    pub(crate) fn from_lookup(
+        set: &Arc<ErasureSet>,
+        loc: &KeyLocation,
+        header: RecordHeader,
+        metadata: ObjectMetadata,
+        frames: Vec<Option<Bytes>>,
+    ) -> Self {
+        Self {
+            header,
+            metadata,
+            stored_header: header,
+            set: Arc::clone(set),
+            loc: loc.clone(),
+            frames,
+            readers: OnceLock::new(),
+            may_look_up: true,
+        }
+    }
+
+    /// Creates the handle for a version whose record has already been read.
+    pub(crate) fn new(
+        set: &Arc<ErasureSet>,
+        key_ref: &inline::KeyRef,
+        header: RecordHeader,
+        metadata: ObjectMetadata,
+    ) -> Self {
+        Self {
+            header,
+            metadata,
+            stored_header: header,
+            set: Arc::clone(set),
+            loc: KeyLocation::without_rotation(Arc::clone(&key_ref.record_key), key_ref.slot),
+            frames: vec![None; set.len()],
+            readers: OnceLock::new(),
+            may_look_up: false,
+        }
+    }
+
+    /// Supplies inline shards, by drive, that need not be read from the drives.
+    pub(crate) fn with_frames(mut self, frames: &[Option<Bytes>]) -> Self {
+        self.frames = frames.to_vec();
+        self
+    }
+
+    /// Streams a byte range, even if the version is replaced or deleted during the read. After an
+    /// error item, the body is incomplete.
+    pub fn stream(self, range: ByteRange) -> impl Stream<Item = Result<Bytes, Error>> + Send {
+        Arc::new(self).stream_with(range, Verification::FrameChecksums)
+    }
+
+    /// Like [`Self::stream`], with a choice of verification. The ranges of later calls must lie
+    /// within that of the first.
+    pub fn stream_with(
+        self: Arc<Self>,
+        range: ByteRange,
+        verification: Verification,
+    ) -> impl Stream<Item = Result<Bytes, Error>> + Send {
+        let mut start = 0;
+        let mut ranges = Vec::new();
+        for extent in self.metadata.extents.clone() {
+            let end = start + extent.size;
+            let extent_range = ByteRange {
+                start: range.start.clamp(start, end) - start,
+                end: range.end.clamp(start, end) - start,
+            };
+            start = end;
+            if !extent_range.is_empty() {
+                ranges.push((extent, extent_range));
+            }
+        }
+        let in_files = ranges.iter().map(|(extent, _)| extent);
+        let in_files = in_files.filter(|extent| extent.data_location == DataLocation::File);
+        let files: Arc<[DataId]> = in_files.map(|extent| extent.data).collect();
+        let readers = match files.is_empty() {
+            true => [].into(),
+            false => Arc::clone(self.readers.get_or_init(|| self.set.open_readers(&files))),
+        };
+        stream::iter(ranges).flat_map(move |(extent, extent_range)| {
+            Arc::clone(&self).stream_extent(
+                Arc::clone(&readers),
+                extent,
+                extent_range,
+                verification,
+            )
+        })
+    }
+
+    /// Returns a byte range if its data arrived inline with the records. The caller must verify it.
+    pub fn unverified_inline_data(&self, range: ByteRange) -> Option<Vec<Bytes>> {
+        match &self.metadata.extents[..] {
+            [extent] if extent.data_location == DataLocation::Inline => Some(slice(
+                inline::unverified_data_shards(extent, &self.frames)?,
+                range,
+            )),
+            _ => None,
+        }
+    }
+
+    /// Streams a range within one extent.
+    fn stream_extent(
+        self: Arc<Self>,
+        readers: ShardReaders,
+        extent: Extent,
+        range: ByteRange,
+        verification: Verification,
+    ) -> stream::BoxStream<'static, Result<Bytes, Error>> {
+        if extent.data_location == DataLocation::Inline {
+            let read = async move {
+                inline::read(
+                    &self.set,
+                    &self.key_ref(),
+                    &extent,
+                    &self.stored_header,
+                    &self.frames,
+                )
+                .await
+            };
+            let trim = move |whole: Result<Vec<Bytes>, Error>| {
+                stream::iter(match whole {
+                    Ok(chunks) => slice(chunks, range).into_iter().map(Ok).collect(),
+                    Err(error) => vec![Err(error)],
+                })
+            };
+            return stream::once(read).map(trim).flatten().boxed();
+        }
+        let set = &self.set;
+        let shards = ExtentReader {
+            verification,
+            ..set.extent_reader_with(readers, &self.loc.record_key, self.loc.slot, &extent)
+        };
+        let whole =
+            verification == Verification::FrameChecksums && range == ByteRange::full(extent.size);
+        let active = ActiveRead::start(&self.set);
+        let read_ahead = active.read_ahead();
+        let offload = range.len() >= MIN_OFFLOAD_LEN && active.has_spare_core();
+        let spans: Vec<_> = shards.layout.spans(range).collect();
+        let source = Arc::new(ExtentSource {
+            version: self,
+            extent: extent.clone(),
+            shards: Mutex::new(shards),
+        });
+        let blocks = stream::iter(spans)
+            .map(move |span| Arc::clone(&source).read(span))
+            .buffered(read_ahead);
+        let mut check =
+            whole.then(|| (crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme), 0));
+        let chunks = blocks.map(move |block| {
+            let (_active, chunks) = (&active, block?);
+            if let Some((crc, seen)) = &mut check {
+                for chunk in &chunks {
+                    crc.update(chunk);
+                    *seen += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
+                }
+                // Withhold the last block on a mismatch, so that the client sees a truncated body.
+                if *seen == extent.size && crc.finalize() != extent.crc {
+                    tracing::error!(data = %extent.data, "object checksum mismatch although all frames are valid");
+                    return Err(Error::Damaged);
+                }
+            }
+            Ok(chunks)
+        });
+        let flat = |block: Result<Vec<Bytes>, Error>| {
+            stream::iter(match block {
+                Ok(chunks) => chunks.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            })
+        };
+        match offload {
+            true => poll_on_thread(chunks).map(flat).flatten().boxed(),
+            false => chunks.map(flat).flatten().boxed(),
+        }
+    }
+
+    fn key_ref(&self) -> inline::KeyRef {
+        inline::KeyRef {
+            record_key: Arc::clone(&self.loc.record_key),
+            slot: self.loc.slot,
+        }
+    }
+}
+
+/// Reads an extent, and switches to the new shards if the version is re-encoded during the read
+/// (decision 0006). The old files survive only on drives that have kept them open.
+struct ExtentSource {
+    version: Arc<StoredVersion>,
+    extent: Extent,
+    shards: Mutex<ExtentReader>,
+}
+
+impl ExtentSource {
+    async fn read(self: Arc<Self>, mut span: StripeSpan) -> Result<Vec<Bytes>, Error> {
+        loop {
+            let shards = self.shards.lock().clone();
+            // A stripe covers the same data in every geometry.
+            span.shard_len = shards.layout.shard_len(span.stripe);
+            let error = match shards.read(&span).await {
+                Err(error) => error,
+                read => return read,
+            };
+            // Spawn the lookup. It may take the key's lock, and a read-ahead future is not polled
+            // while its client stalls.
+            let source = Arc::clone(&self);
+            let current = async move { source.reopen(shards.verification).await };
+            let current = tokio::spawn(current.in_current_span());
+            if let Ok(Some(current)) = current.await
+                && current.data != shards.data
+            {
+                *self.shards.lock() = current;
+            }
+            if self.shards.lock().data == shards.data {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Looks up the version again and returns a reader for the current shards of the same data.
+    async fn reopen(&self, verification: Verification) -> Option<ExtentReader> {
+        let (set, original) = (&self.version.set, &self.version.stored_header);
+        let loc = self.version.may_look_up.then_some(&self.version.loc)?;
+        let current = set.find(loc, Some(original.version)).await.ok()?;
+        let fingerprint = |extent: &Extent| (extent.number, extent.size, extent.crc);
+        let mut extents = current.metadata.extents.iter();
+        let extent = extents.find(|extent| fingerprint(extent) == fingerprint(&self.extent))?;
+        // An overwritten null version has another `created_seq`.
+        let is_same = current.header.created_seq == original.created_seq
+            && extent.data_location == DataLocation::File;
+        is_same.then(|| ExtentReader {
+            verification,
+            ..set.extent_reader(&loc.record_key, loc.slot, extent)
+        })
+    }
+}
+
+/// Counts a response body as active until it is dropped.
+struct ActiveRead(Arc<ErasureSet>);
+
+impl ActiveRead {
+    fn start(set: &Arc<ErasureSet>) -> Self {
+        set.active_reads.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(set))
+    }
+
+    /// Returns how many stripes to read concurrently.
+    fn read_ahead(&self) -> usize {
+        match self.0.active_reads.load(Ordering::Relaxed) {
+            ..=MAX_READ_AHEAD_BODIES => READ_AHEAD,
+            _ => 1,
+        }
+    }
+
+    /// Returns whether there are two cores per body, for reading and sending, plus a spare one.
+    /// With fewer, a dedicated thread costs more and is no faster.
+    fn has_spare_core(&self) -> bool {
+        let bodies = self.0.active_reads.load(Ordering::Relaxed);
+        2 * bodies < Handle::current().metrics().num_workers() && bodies <= MAX_OFFLOADED_BODIES
+    }
+}
+
+impl Drop for ActiveRead {
+    fn drop(&mut self) {
+        self.0.active_reads.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Returns the parts of `chunks` that lie within `range`.
+fn slice(chunks: Vec<Bytes>, range: ByteRange) -> Vec<Bytes> {
+    let mut start = 0;
+    let mut out = Vec::with_capacity(chunks.len());
+    for chunk in chunks {
+        let end = start + u64::try_from(chunk.len()).unwrap_or(u64::MAX);
+        let from = range.start.clamp(start, end) - start;
+        let to = range.end.clamp(start, end) - start;
+        if let (Ok(from), Ok(to)) = (usize::try_from(from), usize::try_from(to))
+            && from < to
+        {
+            out.push(chunk.slice(from..to));
+        }
+        start = end;
+    }
+    out
+}

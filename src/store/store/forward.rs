@@ -1,0 +1,319 @@
+//! Forwards operations to a slot's leaseholder, and executes those that other nodes forward.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::{KeySpace, RecordKey};
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+use types::{BucketId, SequenceNumber, Slot};
+
+use crate::error::{Cause, Error};
+use crate::heal::damage::resolve_damage;
+use crate::heal::{HealMode, heal, heal_and_report};
+use crate::multipart::SetUploads;
+use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
+use crate::protocol::transport::ForwardError;
+use crate::protocol::wire::{DecodeError, decode_message, encode_message};
+use crate::protocol::write::PutOutput;
+use crate::record::location::{KeyLocation, UploadLocation, locate_record};
+use crate::set::ErasureSet;
+use crate::set::leaseholder::{NOT_LEASEHOLDER, is_lease_error};
+use crate::store::Store;
+use crate::store::drain::BucketWriteGuard;
+
+/// How long a request is retried until a leaseholder accepts it. A failover takes up to three
+/// seconds.
+const LEASEHOLDER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay between two attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The write's shards were staged in a pool that does not own the key.
+const WRONG_POOL: Error = Error::Unavailable(Cause::KeyMigrated);
+/// The outcome is unknown: the request may have been executed.
+const NO_RESPONSE: Error = Error::Unavailable(Cause::LeaseholderUnreachable);
+
+/// The result of a forwarded request.
+type ForwardResult = Result<ForwardedResponse, Error>;
+
+impl ForwardedResponse {
+    /// Extracts the result of a write, and fails on any other response.
+    pub(crate) fn into_put_output(self) -> Result<PutOutput, Error> {
+        match self {
+            Self::Written(written) => Ok(written),
+            _ => Err(UNEXPECTED_MESSAGE),
+        }
+    }
+}
+
+impl ErasureSet {
+    /// Runs a read or heal operation on this set, locally or on the slot's current leaseholder.
+    pub(crate) fn dispatch<'a>(
+        self: &'a Arc<Self>,
+        loc: &'a KeyLocation,
+        op: KeyOp,
+    ) -> Pin<Box<dyn Future<Output = ForwardResult> + Send + 'a>> {
+        // Boxed because of recursion: an operation may dispatch another.
+        Box::pin(async move {
+            let (request, deadline) = (self.encode_request(loc, &op), RetryDeadline::new());
+            loop {
+                let response = match self.leaseholder.holds(loc.slot) {
+                    true => self.execute(&loc.record_key, &op).await,
+                    false => self.forward(loc.slot, request.clone()).await,
+                };
+                if !deadline.wait_for_retry(&response).await {
+                    return response;
+                }
+            }
+        })
+    }
+
+    /// Encodes an operation on a key of this set.
+    fn encode_request(&self, loc: &KeyLocation, op: &KeyOp) -> Bytes {
+        encode_message(&ForwardedRequest::KeyOp {
+            set: self.global_id,
+            record_key: Arc::clone(&loc.record_key),
+            op: op.clone(),
+        })
+    }
+
+    async fn forward(&self, slot: Slot, request: Bytes) -> ForwardResult {
+        match self.transport.send(slot, request).await {
+            Ok(response) => decode_message(response).unwrap_or(Err(UNEXPECTED_MESSAGE)),
+            Err(ForwardError::NotExecuted(reason)) => {
+                tracing::debug!(
+                    slot = slot.number(),
+                    reason,
+                    "forwarded request was not accepted"
+                );
+                Err(NOT_LEASEHOLDER)
+            }
+            Err(ForwardError::OutcomeUnknown(reason)) => {
+                tracing::warn!(
+                    slot = slot.number(),
+                    reason,
+                    "forwarded request received no response; outcome is unknown"
+                );
+                Err(NO_RESPONSE)
+            }
+        }
+    }
+
+    /// Executes an operation under this process's lease.
+    async fn execute(self: &Arc<Self>, record_key: &Arc<RecordKey>, op: &KeyOp) -> ForwardResult {
+        let located = locate_record(self.deployment, record_key);
+        let (bucket, key, location) = located.ok_or(Error::Damaged)?;
+        let loc = KeyLocation::new(RecordKey::clone(record_key), &location, 0);
+        let upload = || {
+            let upload = record_key.space() == KeySpace::Uploads;
+            let upload =
+                upload.then(|| UploadLocation::from_record_key(self.deployment, record_key));
+            upload.flatten().ok_or(Error::Damaged)
+        };
+        Ok(match op {
+            KeyOp::Put(staged) => {
+                let (change, content) = (staged.change(), staged.content()?);
+                ForwardedResponse::Written(self.commit_version(&loc, &change, &content).await?)
+            }
+            KeyOp::Delete(delete) => ForwardedResponse::Deleted(self.delete(&loc, delete).await?),
+            KeyOp::UpdateMetadata(version, update) => {
+                ForwardedResponse::Version(self.update_metadata(&loc, *version, update).await?)
+            }
+            KeyOp::CreateUpload(new) => {
+                let placeholder = UploadLocation::new(bucket, &key, location, SequenceNumber::ZERO);
+                ForwardedResponse::Upload(SetUploads::new(self).create(&placeholder, new).await?)
+            }
+            KeyOp::PutPart(staged) => {
+                let (change, content) = (staged.change(), staged.content()?);
+                let (upload_loc, number) = (upload()?, staged.part_number()?);
+                ForwardedResponse::Written(
+                    SetUploads::new(self)
+                        .commit_part(&upload_loc, number, &change, &content)
+                        .await?,
+                )
+            }
+            KeyOp::CompleteUpload(complete) => ForwardedResponse::Written(
+                SetUploads::new(self).complete(&upload()?, complete).await?,
+            ),
+            KeyOp::FindCompleted(etag, now) => ForwardedResponse::Written(
+                SetUploads::new(self)
+                    .find_completed(&upload()?, *etag, *now)
+                    .await?,
+            ),
+            KeyOp::AbortUpload(now) => {
+                SetUploads::new(self).abort(&upload()?, *now).await?;
+                ForwardedResponse::Done
+            }
+            KeyOp::ReadVersion(selector) => {
+                let decided = self.read_version_fenced(&loc, *selector).await?;
+                ForwardedResponse::Current(decided.map(|(header, _)| header))
+            }
+            KeyOp::ReadHistory => ForwardedResponse::History(self.read_history_fenced(&loc).await?),
+            KeyOp::HealDryRun(depth) => ForwardedResponse::Healed(
+                heal(self, record_key, loc.slot, *depth, HealMode::DryRun).await?,
+            ),
+            KeyOp::FindDamage(depth) => {
+                let report = heal_and_report(self, record_key, loc.slot, *depth, HealMode::DryRun);
+                ForwardedResponse::Damage(report.await?.1)
+            }
+            KeyOp::ResolveDamage(resolution) => {
+                resolve_damage(self, &loc, resolution).await?;
+                ForwardedResponse::Done
+            }
+            KeyOp::Heal(depth) => {
+                let report = heal(self, record_key, loc.slot, *depth, HealMode::Repair).await?;
+                if !report.clean {
+                    self.heal_queue.request_scan();
+                }
+                ForwardedResponse::Healed(report)
+            }
+        })
+    }
+}
+
+/// The deadline for resending a request that was definitely not sequenced (rule 9).
+struct RetryDeadline(Instant);
+
+impl RetryDeadline {
+    fn new() -> Self {
+        Self(Instant::now() + LEASEHOLDER_TIMEOUT)
+    }
+
+    /// Returns whether to retry after `response`, and sleeps first if so.
+    async fn wait_for_retry(&self, response: &ForwardResult) -> bool {
+        let not_sequenced = response.as_ref().err().is_some_and(is_lease_error);
+        let retry = not_sequenced && Instant::now() < self.0;
+        if retry {
+            sleep(RETRY_DELAY).await;
+        }
+        retry
+    }
+}
+
+impl Store {
+    /// Runs a change on the key's current leaseholder, in whichever set owns the key. `set` is
+    /// where the caller expects the key to be.
+    pub(crate) fn dispatch<'a>(
+        &'a self,
+        set: &'a Arc<ErasureSet>,
+        loc: &'a KeyLocation,
+        op: KeyOp,
+    ) -> BoxFuture<'a, ForwardResult> {
+        Box::pin(async move {
+            let (request, deadline) = (set.encode_request(loc, &op), RetryDeadline::new());
+            // Makes bucket deletion wait for this write.
+            let _guard =
+                written_bucket(&loc.record_key, &op).map(|bucket| self.start_bucket_write(bucket));
+            loop {
+                let response = match set.leaseholder.holds(loc.slot) {
+                    true => Box::pin(self.execute(set.number, &loc.record_key, &op)).await,
+                    false => set.forward(loc.slot, request.clone()).await,
+                };
+                if !deadline.wait_for_retry(&response).await {
+                    return response;
+                }
+            }
+        })
+    }
+
+    /// Decodes a request that another node sent through its
+    /// [`ForwardTransport`](crate::ForwardTransport).
+    pub fn decode_forwarded(&self, request: Bytes) -> IncomingRequest {
+        let request = decode_message(request);
+        let bucket = match &request {
+            Ok(ForwardedRequest::KeyOp { record_key, op, .. }) => written_bucket(record_key, op),
+            _ => None,
+        };
+        let guard = bucket.map(|bucket| self.start_bucket_write(bucket));
+        IncomingRequest { request, guard }
+    }
+
+    /// Executes a forwarded request and returns the encoded response or error.
+    pub fn handle_forwarded(&self, incoming: IncomingRequest) -> BoxFuture<'_, Bytes> {
+        // Boxed so that the future is compiled in this crate and not in the caller's.
+        Box::pin(self.process_forwarded(incoming))
+    }
+
+    async fn process_forwarded(&self, incoming: IncomingRequest) -> Bytes {
+        let IncomingRequest {
+            request,
+            guard: _guard,
+        } = incoming;
+        let response: ForwardResult = match request {
+            Ok(ForwardedRequest::KeyOp {
+                set,
+                record_key,
+                op,
+            }) => match self.local_set_index(set) {
+                Some(set) => self.execute(set, &record_key, &op).await,
+                None => Err(UNEXPECTED_MESSAGE),
+            },
+            Ok(ForwardedRequest::Drain(bucket)) => self
+                .drain_local(bucket)
+                .await
+                .map(ForwardedResponse::Drained),
+            Ok(ForwardedRequest::ListSuspects(start)) => Ok(ForwardedResponse::Suspects(
+                self.healer().local_suspects(&start),
+            )),
+            Ok(ForwardedRequest::GetScanCoverage) => Ok(ForwardedResponse::ScanCoverage(
+                self.healer().coverage_for_peers(),
+            )),
+            Err(_) => {
+                tracing::warn!("failed to decode forwarded request");
+                Err(UNEXPECTED_MESSAGE)
+            }
+        };
+        let error = response.as_ref().err().map(tracing::field::display);
+        tracing::debug!(error, "handled forwarded request");
+        encode_message(&response)
+    }
+
+    async fn execute(
+        &self,
+        number: usize,
+        record_key: &Arc<RecordKey>,
+        op: &KeyOp,
+    ) -> ForwardResult {
+        let located = locate_record(self.deployment, record_key);
+        let (bucket, key, location) = located.ok_or(Error::Damaged)?;
+        let set = self.sets.get(number).ok_or(UNEXPECTED_MESSAGE)?;
+        if op.targets_specific_set() {
+            return match set.leaseholder.holds(location.slot) {
+                true => set.execute(record_key, op).await,
+                false => Err(NOT_LEASEHOLDER),
+            };
+        }
+        let permit = self.acquire_write_permit(bucket, &key, location).await?;
+        if permit.set.number != number && op.has_staged_files() {
+            return Err(WRONG_POOL);
+        }
+        permit.set.execute(record_key, op).await
+    }
+}
+
+/// A decoded request from another node. If it adds data to a bucket, it holds the guard from
+/// [`Store::start_bucket_write`].
+pub struct IncomingRequest {
+    request: Result<ForwardedRequest, DecodeError>,
+    guard: Option<BucketWriteGuard>,
+}
+
+impl IncomingRequest {
+    /// Returns whether the request drains a bucket. Before handling it, the caller must ensure that
+    /// no new write to that bucket can start.
+    pub fn is_drain(&self) -> bool {
+        matches!(self.request, Ok(ForwardedRequest::Drain(_)))
+    }
+
+    /// Returns the bucket to which the request may add data. Before handling it, the caller must
+    /// check that the bucket still exists, because the sender's view may be stale.
+    pub fn bucket(&self) -> Option<BucketId> {
+        self.guard.as_ref().map(BucketWriteGuard::bucket)
+    }
+}
+
+fn written_bucket(record_key: &RecordKey, op: &KeyOp) -> Option<BucketId> {
+    op.may_add_data().then(|| record_key.bucket())
+}

@@ -1,0 +1,438 @@
+//! [`Healer`]: the entry points for heal, heal scans and damage reports.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drive::{KeySpace, RecordKey, Status};
+use futures_util::future::BoxFuture;
+use quorum::DriveMask;
+use types::{BucketId, ObjectKey, Slot};
+
+use crate::error::{Cause, Error};
+use crate::heal::coverage::fully_covered;
+use crate::heal::damage::damaged_versions;
+use crate::heal::scan::HealScan;
+use crate::heal::{HealMode, heal};
+use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::heal::{
+    DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
+};
+use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
+use crate::protocol::wire::{decode_message, encode_message};
+use crate::record::location::{KeyLocation, locate_record};
+use crate::set::ErasureSet;
+use crate::set::heal_queue::QueuedHeal;
+use crate::set::unhealed::{decode_entry, encode_checkpoint};
+use crate::store::Store;
+
+/// How long heal waits before it retries a key whose leaseholder was unreachable.
+const HEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The maximum number of keys that one call of [`Healer::suspect_keys`] returns.
+const SUSPECT_PAGE_LEN: usize = 64;
+/// The checkpoint that persists the unhealed keys. Each entry is
+/// `set (4) ‖ length (2) ‖ record key`, big endian.
+const UNHEALED_CHECKPOINT: &str = "store/unhealed";
+
+/// Keys in index order: by bucket ID, then by name.
+type KeyPage = Vec<(BucketId, ObjectKey)>;
+
+/// The heal operations of a store. Created by [`Store::healer`].
+#[derive(Clone, Copy)]
+pub struct Healer<'a> {
+    pub(super) store: &'a Store,
+}
+
+impl<'a> Healer<'a> {
+    /// Returns the number of keys that are queued for heal or being healed.
+    pub fn queue_len(self) -> usize {
+        self.store.sets.iter().map(|set| set.heal_queue.len()).sum()
+    }
+
+    /// Returns whether heal work is pending, a drive is offline or a slot is unverified, regardless
+    /// of the result of the last heal scan.
+    pub fn is_degraded(self) -> bool {
+        let is_degraded =
+            |set: &Arc<ErasureSet>| set.heal_queue.has_pending_work() || set.offline_count() > 0;
+        self.store
+            .pools
+            .sets_in_use(&self.store.sets)
+            .iter()
+            .any(is_degraded)
+            || !self.all_slots_verified()
+    }
+
+    /// Returns whether a heal scan has found every slot healthy since it was granted to this
+    /// process.
+    ///
+    /// Until then, keys that the previous leaseholder had queued for heal or was committing may be
+    /// degraded.
+    pub fn all_slots_verified(self) -> bool {
+        let used = self.store.pools.sets_in_use(&self.store.sets);
+        used.iter().all(|set| set.leaseholder.all_slots_verified())
+    }
+
+    /// Heals all versions of one object.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if the leaseholder or a read quorum is unreachable, or if heal
+    /// yielded to a client.
+    pub fn heal(
+        self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        depth: HealDepth,
+    ) -> BoxFuture<'a, Result<KeyHealReport, Error>> {
+        Box::pin(async move {
+            let (loc, set) = self.store.locate_object(bucket, key).await?;
+            heal_on_leaseholder(set, &loc, depth, HealMode::Repair).await
+        })
+    }
+
+    /// Reports what [`Self::heal`] would find, without repairing it.
+    pub fn dry_run(
+        self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        depth: HealDepth,
+    ) -> BoxFuture<'a, Result<KeyHealReport, Error>> {
+        Box::pin(async move {
+            let (loc, set) = self.store.locate_object(bucket, key).await?;
+            heal_on_leaseholder(set, &loc, depth, HealMode::DryRun).await
+        })
+    }
+
+    /// Waits until a key is queued for heal.
+    pub fn wait_for_work(self) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let has_work = |set: &Arc<ErasureSet>| {
+                set.heal_queue.has_queued() || set.under_replicated.any_urgent()
+            };
+            while !self.store.sets.iter().any(has_work) {
+                let notifications = self
+                    .store
+                    .sets
+                    .iter()
+                    .map(|set| Box::pin(set.heal_queue.notified()));
+                futures_util::future::select_all(notifications).await;
+            }
+        })
+    }
+
+    /// Heals the next queued key, or returns `None` if the queue is empty. A key that cannot be
+    /// fully healed now is left to a heal scan.
+    pub fn heal_next(self) -> BoxFuture<'a, Option<Result<KeyHealReport, Error>>> {
+        Box::pin(async move {
+            for set in &self.store.sets {
+                if let Some((record_key, slot)) = set.under_replicated.take_urgent() {
+                    return Some(heal_queued(set, &record_key, slot, HealDepth::Records).await);
+                }
+            }
+            for set in &self.store.sets {
+                while let Some((hint, depth)) = set.heal_queue.pop() {
+                    let QueuedHeal {
+                        record_key, slot, ..
+                    } = &hint;
+                    // An offline drive cannot receive its missing record until it returns.
+                    if depth == HealDepth::Records && set.offline_count() > 0 {
+                        set.heal_queue.request_scan();
+                        continue;
+                    }
+                    let report = heal_queued(set, record_key, *slot, depth).await;
+                    let is_remote = !set.leaseholder.holds(*slot);
+                    if is_remote && depth == HealDepth::Shards {
+                        set.record_remote_heal_result(record_key, &report);
+                    }
+                    match &report {
+                        Ok(report) if report.clean => {}
+                        Err(error) if is_remote && *error != Error::Damaged => {
+                            // Requeue it, because the local heal scan skips the slots of other
+                            // nodes.
+                            tokio::time::sleep(HEAL_RETRY_DELAY).await;
+                            set.heal_queue.push(record_key, *slot, depth);
+                        }
+                        _ => set.heal_queue.request_scan(),
+                    }
+                    return Some(report);
+                }
+            }
+            None
+        })
+    }
+
+    /// Returns whether a heal scan is needed, and clears explicit requests for one.
+    ///
+    /// A scan is also needed after a lease grant and for as long as a drive is rebuilding.
+    pub fn take_scan_due(self) -> bool {
+        let due = self
+            .store
+            .sets
+            .iter()
+            .filter(|set| set.heal_queue.take_scan_request());
+        let used = self.store.pools.sets_in_use(&self.store.sets);
+        let due = due.count() > 0 || used.iter().any(|set| set.leaseholder.is_heal_scan_due());
+        let mut drives = self.store.sets.iter().flat_map(|set| &set.drives);
+        due || drives.any(|drive| drive.status() == Status::Rebuilding)
+    }
+
+    /// Creates a scan that heals every key in the slots that this process holds.
+    ///
+    /// With [`HealDepth::Shards`] it is a scrub. It resumes from the `position` of an earlier scan,
+    /// if one is given.
+    pub fn scan(self, depth: HealDepth, position: Option<&[u8]>) -> HealScan {
+        let used = self.store.pools.sets_in_use(&self.store.sets);
+        let needed = used.iter().map(|set| set.number).collect();
+        HealScan::new(
+            self.store.deployment,
+            (&self.store.sets, needed),
+            &self.store.scan_coverage,
+            depth,
+            position,
+        )
+    }
+
+    /// Returns the valid local scan results, with global set IDs.
+    pub(crate) fn coverage_for_peers(self) -> Vec<DriveCoverage> {
+        let mut coverages = self.store.scan_coverage.valid(&self.store.sets);
+        for coverage in &mut coverages {
+            let set = self.store.sets.get(coverage.drive.set);
+            coverage.drive.set = set.map_or(usize::MAX, |set| set.global_id);
+        }
+        coverages
+    }
+
+    /// Returns the drives that are up to date for all slots, according to the last heal scans of
+    /// all nodes.
+    ///
+    /// A rebuilding drive among them may count toward quorum (commit rule 10). Nodes that do not
+    /// respond contribute no slots.
+    pub fn verified_drives(self) -> BoxFuture<'a, Vec<VerifiedDrive>> {
+        Box::pin(async move {
+            let mut coverages = self.store.scan_coverage.valid(&self.store.sets);
+            for response in self
+                .store
+                .transport
+                .broadcast(encode_message(&ForwardedRequest::GetScanCoverage))
+                .await
+            {
+                let response = response
+                    .ok()
+                    .and_then(|response| decode_message(response).ok());
+                if let Some(Ok::<_, Error>(ForwardedResponse::ScanCoverage(remote))) = response {
+                    let localize = |mut coverage: DriveCoverage| {
+                        coverage.drive.set = self.store.local_set_index(coverage.drive.set)?;
+                        Some(coverage)
+                    };
+                    coverages.extend(remote.into_iter().filter_map(localize));
+                }
+            }
+            fully_covered(coverages)
+        })
+    }
+
+    /// Returns the next keys that heal could not repair, on any live node. Empty at the end.
+    ///
+    /// The page starts after the key `after` of `bucket`, and continues into later buckets.
+    pub fn suspect_keys(
+        self,
+        bucket: BucketId,
+        after: &str,
+    ) -> BoxFuture<'a, Result<KeyPage, Error>> {
+        let mut start = RecordKey::prefix(bucket, KeySpace::Objects, after);
+        start.push(1);
+        Box::pin(async move {
+            let mut record_keys = BTreeSet::from_iter(self.local_suspects(&start));
+            let request = encode_message(&ForwardedRequest::ListSuspects(start.into()));
+            for response in self.store.transport.broadcast(request).await {
+                let response = response.ok().and_then(|bytes| decode_message(bytes).ok());
+                let Some(Ok::<_, Error>(ForwardedResponse::Suspects(remote))) = response else {
+                    return Err(Error::Unavailable(Cause::DamageReportMissing));
+                };
+                record_keys.extend(remote);
+            }
+            let keys = record_keys
+                .iter()
+                .filter_map(|it| locate_record(self.store.deployment, it));
+            let keys = keys.map(|(bucket, key, _)| (bucket, key));
+            Ok(keys.take(SUSPECT_PAGE_LEN).collect())
+        })
+    }
+
+    pub(crate) fn local_suspects(self, start: &[u8]) -> Vec<Arc<RecordKey>> {
+        let sets = self.store.sets.iter();
+        let all = sets.flat_map(|set| set.unhealed.objects_from(start, SUSPECT_PAGE_LEN));
+        let sorted: BTreeSet<_> = all.map(Arc::new).collect();
+        sorted.into_iter().take(SUSPECT_PAGE_LEN).collect()
+    }
+
+    /// Examines a key and returns its damaged versions, newest first.
+    pub fn damaged_versions(
+        self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        depth: HealDepth,
+    ) -> BoxFuture<'a, Result<Vec<DamagedVersion>, Error>> {
+        Box::pin(async move {
+            let (loc, set) = self.store.locate_object(bucket, key).await?;
+            damaged_versions(set, &loc, depth).await
+        })
+    }
+
+    /// Reverts or deletes a version that [`Self::damaged_versions`] returned.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::PreconditionFailed`] if the version has changed since.
+    pub fn resolve_damage(
+        self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        resolution: Resolution,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (loc, set) = self.store.locate_object(bucket, key).await?;
+            let op = KeyOp::ResolveDamage(Box::new(resolution));
+            self.store.dispatch(set, &loc, op).await.map(drop)
+        })
+    }
+
+    /// Returns whether stopping some drives would make a version that this process committed
+    /// unreadable, and prioritises the heal of such versions.
+    ///
+    /// `is_stopping` receives a set index and a drive index.
+    pub fn depends_on_drives(self, is_stopping: impl Fn(usize, usize) -> bool) -> bool {
+        let depends = |set: &&Arc<ErasureSet>| {
+            let stays = |drive_index: &usize| {
+                !is_stopping(set.number, *drive_index) && !set.is_offline(*drive_index)
+            };
+            let remaining: DriveMask = (0..set.len()).filter(stays).collect();
+            set.prioritize_heal(|state| !state.is_readable_from(remaining))
+        };
+        self.store
+            .pools
+            .sets_in_use(&self.store.sets)
+            .iter()
+            .filter(depends)
+            .count()
+            > 0
+    }
+
+    /// Returns whether any under-replicated version can be healed now, and prioritises it. A
+    /// process should wait for these before it exits, because no other node tracks them.
+    pub fn has_under_replicated(self) -> bool {
+        self.depends_on_drives(|_, _| true)
+    }
+
+    /// Loads the unhealed keys that an earlier process saved, and returns the checkpoint for
+    /// [`Self::save_unhealed`].
+    ///
+    /// The copies on all drives are merged, because a drive that was offline has an older one.
+    pub fn load_unhealed(self) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            let lists: BTreeSet<_> = self
+                .store
+                .load_checkpoint_copies(UNHEALED_CHECKPOINT)
+                .await
+                .into_iter()
+                .collect();
+            for list in &lists {
+                let mut rest = list.as_ref();
+                while let Some((number, record_key)) = decode_entry(&mut rest) {
+                    if let Some(set) = self.store.sets.iter().find(|set| set.global_id == number) {
+                        set.unhealed.mark_unrepaired(&record_key);
+                    }
+                }
+            }
+            lists.into_iter().flatten().collect()
+        })
+    }
+
+    /// Saves the unhealed keys and updates `checkpoint`, unless it is already current.
+    pub fn save_unhealed(self, checkpoint: &'a mut Vec<u8>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let lists = self
+                .store
+                .sets
+                .iter()
+                .map(|set| (set.global_id, &set.unhealed));
+            let current = encode_checkpoint(&lists.collect::<Vec<_>>());
+            if current != *checkpoint {
+                self.store
+                    .save_checkpoint(UNHEALED_CHECKPOINT, current.clone())
+                    .await;
+                *checkpoint = current;
+            }
+        })
+    }
+
+    /// Queues the unhealed keys of other nodes' slots, so that heal reports them to their
+    /// leaseholders. The local heal scan skips those slots.
+    ///
+    /// Sets with an offline drive are omitted. The drive's return triggers another heal scan.
+    pub fn queue_remote_unhealed(self) {
+        for set in self
+            .store
+            .sets
+            .iter()
+            .filter(|set| set.offline_count() == 0)
+        {
+            let names = set.unhealed.keys();
+            for record_key in names.iter().filter_map(|name| RecordKey::from_bytes(name)) {
+                let slot = locate_record(self.store.deployment, &record_key)
+                    .map(|(_, _, location)| location.slot);
+                if let Some(slot) = slot.filter(|slot| !set.leaseholder.holds(*slot)) {
+                    set.heal_queue
+                        .push(&Arc::new(record_key), slot, HealDepth::Shards);
+                }
+            }
+        }
+    }
+
+    /// Requests a heal scan that checks for every shard file of a set. Used when a drive has lost
+    /// shard files but kept its records.
+    pub fn request_full_file_check(self, pool: u16, set: u16) {
+        let set = self.store.pools.set_index(pool, set);
+        if let Some(set) = set.and_then(|set| self.store.sets.get(set)) {
+            set.request_full_file_check();
+        }
+    }
+}
+
+/// Heals a key locally, or forwards the request to the slot's leaseholder.
+async fn heal_on_leaseholder(
+    set: &Arc<ErasureSet>,
+    loc: &KeyLocation,
+    depth: HealDepth,
+    mode: HealMode,
+) -> Result<KeyHealReport, Error> {
+    if set.leaseholder.holds(loc.slot) {
+        let result = heal(set, &loc.record_key, loc.slot, depth, mode).await;
+        if set.is_final_result(loc.slot, &result) {
+            return result;
+        }
+    }
+    let op = match mode {
+        HealMode::Repair => KeyOp::Heal(depth),
+        HealMode::DryRun => KeyOp::HealDryRun(depth),
+    };
+    match set.dispatch(loc, op).await? {
+        ForwardedResponse::Healed(report) => Ok(report),
+        _ => Err(UNEXPECTED_MESSAGE),
+    }
+}
+
+/// Heals a locally queued key on its current leaseholder and updates the under-replicated list.
+async fn heal_queued(
+    set: &Arc<ErasureSet>,
+    record_key: &Arc<RecordKey>,
+    slot: Slot,
+    depth: HealDepth,
+) -> Result<KeyHealReport, Error> {
+    let loc = KeyLocation::without_rotation(Arc::clone(record_key), slot);
+    let heal = heal_on_leaseholder(set, &loc, depth, HealMode::Repair);
+    set.under_replicated
+        .track_heal((record_key, set.len()), heal)
+        .await
+}

@@ -1,0 +1,308 @@
+//! Lists multipart uploads and aborts expired ones.
+
+use std::sync::Arc;
+
+use drive::{KeySpace, RecordKey, Scan, VersionSelector};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt};
+use quorum::ListDecision;
+use types::{BucketId, RecordHeader, SequenceNumber, Timestamp};
+
+use crate::commit::rewrite::fetch_record;
+use crate::error::Error;
+use crate::list::scan::SetScan;
+use crate::list::{CurrentView, prefix_end};
+use crate::multipart::Upload;
+use crate::record::location::UploadLocation;
+use crate::record::metadata::ObjectMetadata;
+use crate::set::ErasureSet;
+use crate::store::multipart::Multipart;
+
+/// How many records are read, or uploads aborted, concurrently.
+const CONCURRENCY: usize = 16;
+/// How many uploads are collected before they are aborted.
+const ABORT_BATCH_LEN: usize = 1_000;
+
+/// The parameters of an upload listing.
+#[derive(Debug, Clone)]
+pub struct UploadsRequest {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// Only keys that begin with this.
+    pub prefix: String,
+    /// Only uploads after this key or, if an upload ID is given, after that upload of the key.
+    pub after: Option<(String, Option<SequenceNumber>)>,
+    /// The delimiter at which keys are grouped into common prefixes.
+    pub delimiter: Option<String>,
+    /// The maximum number of uploads and common prefixes.
+    pub max_entries: usize,
+}
+
+/// An entry of an upload listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ListedUpload {
+    /// An upload, with its key and ID.
+    Upload(String, SequenceNumber, Box<Upload>),
+    /// A common prefix.
+    Prefix(String),
+}
+
+/// A page of an upload listing.
+#[derive(Debug, Clone, Default)]
+pub struct UploadsPage {
+    /// The entries, sorted by key and then in order of creation.
+    pub entries: Vec<ListedUpload>,
+    /// Whether more entries follow.
+    pub truncated: bool,
+}
+
+/// A common prefix, or a key with an upload and its set.
+type ScannedEntry = (
+    String,
+    Option<(RecordHeader, UploadLocation, Arc<ErasureSet>)>,
+);
+
+impl<'a> Multipart<'a> {
+    /// Returns a page of open uploads (S3 `ListMultipartUploads`).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if any set lacks a read quorum.
+    pub fn list(self, request: &'a UploadsRequest) -> BoxFuture<'a, Result<UploadsPage, Error>> {
+        Box::pin(async move {
+            let found = self.store.list_across_pools(|sets| async move {
+                let mut found: Vec<ScannedEntry> = Vec::new();
+                for set in &sets {
+                    found.extend(self.scan_uploads(set, request).await?);
+                }
+                Ok(found)
+            });
+            let mut found = found.await?;
+            let id =
+                |found: &ScannedEntry| found.1.as_ref().map(|(_, upload_loc, _)| upload_loc.id);
+            found.sort_by(|left, right| (&left.0, id(left)).cmp(&(&right.0, id(right))));
+            found
+                .dedup_by(|left, right| left.1.is_none() && right.1.is_none() && left.0 == right.0);
+            let truncated = found.len() > request.max_entries;
+            found.truncate(request.max_entries);
+            let entries = stream::iter(found).map(load_entry).buffered(CONCURRENCY);
+            let entries: Vec<Result<ListedUpload, Error>> = entries.collect().await;
+            Ok(UploadsPage {
+                entries: entries.into_iter().collect::<Result<_, _>>()?,
+                truncated,
+            })
+        })
+    }
+
+    /// Returns one set's entries for a page, plus one more to detect truncation.
+    async fn scan_uploads(
+        self,
+        set: &Arc<ErasureSet>,
+        request: &UploadsRequest,
+    ) -> Result<Vec<ScannedEntry>, Error> {
+        let limit = request.max_entries + 1;
+        let mut scan = SetScan::start(set, build_scan(request, limit)).await?;
+        let mut found: Vec<ScannedEntry> = Vec::new();
+        while found.len() < limit
+            && let Some((upload_loc, header)) = self.next_upload(set, &mut scan).await?
+        {
+            let Some(prefix) = common_prefix(request, upload_loc.key.as_str()) else {
+                let key = upload_loc.key.as_str().to_owned();
+                found.push((key, Some((header, upload_loc, Arc::clone(set)))));
+                continue;
+            };
+            if !request.was_on_earlier_page(prefix) {
+                found.push((prefix.to_owned(), None));
+            }
+            let start = prefix_end(RecordKey::prefix(request.bucket, KeySpace::Uploads, prefix));
+            scan.seek(&start).await?;
+        }
+        Ok(found)
+    }
+
+    /// Returns the next upload of a scan that is neither completed nor aborted.
+    async fn next_upload(
+        self,
+        set: &Arc<ErasureSet>,
+        scan: &mut SetScan,
+    ) -> Result<Option<(UploadLocation, RecordHeader)>, Error> {
+        while let Some(entry) = scan.next::<CurrentView>().await? {
+            let record_key = RecordKey::from_bytes(&entry.record_key).ok_or(Error::Damaged)?;
+            let upload_loc = UploadLocation::from_record_key(self.store.deployment, &record_key);
+            let upload_loc = upload_loc.ok_or(Error::Damaged)?;
+            let header = match entry.listing {
+                ListDecision::Include(header) => Some(header),
+                ListDecision::Omit => None,
+                ListDecision::Undecided => set.listed_current(&upload_loc.upload).await?,
+            };
+            if let Some(header) = header {
+                return Ok(Some((upload_loc, header)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Aborts the uploads created before `before` in all buckets, including deleted ones, and
+    /// returns their number.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a scan or an abort fails. A failed abort does not stop the others.
+    pub fn expire(self, before: Timestamp, now: Timestamp) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(async move {
+            let (mut aborted, mut last_error) = (0, None);
+            for set in &self.store.pools.sets_in_use(&self.store.sets) {
+                let mut from = Some(0);
+                while let Some(bucket) = next_bucket(set, from).await? {
+                    match self.abort_uploads_before(set, bucket, before, now).await {
+                        Ok(count) => aborted += count,
+                        Err(error) => last_error = Some(error),
+                    }
+                    from = bucket.as_u64().checked_add(1);
+                }
+            }
+            last_error.map_or(Ok(aborted), Err)
+        })
+    }
+
+    /// Aborts all uploads of a bucket and returns their number. The bucket must not accept new
+    /// uploads.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a scan or an abort fails.
+    pub fn abort_all(self, bucket: BucketId, now: Timestamp) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(async move {
+            let mut aborted = 0;
+            for set in &self.store.pools.sets_in_use(&self.store.sets) {
+                let no_cutoff = Timestamp::from_millis(u64::MAX);
+                aborted += self
+                    .abort_uploads_before(set, bucket, no_cutoff, now)
+                    .await?;
+            }
+            Ok(aborted)
+        })
+    }
+
+    async fn abort_uploads_before(
+        self,
+        set: &Arc<ErasureSet>,
+        bucket: BucketId,
+        before: Timestamp,
+        now: Timestamp,
+    ) -> Result<u64, Error> {
+        let prefix = RecordKey::prefix(bucket, KeySpace::Uploads, "");
+        let scan = Scan {
+            start: prefix.clone(),
+            prefix,
+            delimiter: None,
+            selector: VersionSelector::Latest,
+            max_records: ABORT_BATCH_LEN,
+        };
+        let mut scan = SetScan::start(set, scan).await?;
+        let (mut aborted, mut last_error) = (0, None);
+        loop {
+            let mut expired = Vec::new();
+            while expired.len() < ABORT_BATCH_LEN
+                && let Some((upload_loc, header)) = self.next_upload(set, &mut scan).await?
+            {
+                expired.extend((header.modified < before).then_some(upload_loc));
+            }
+            if expired.is_empty() {
+                return last_error.map_or(Ok(aborted), Err);
+            }
+            let aborts = stream::iter(expired)
+                .map(|upload_loc| async move { self.abort_upload_in(set, &upload_loc, now).await });
+            let mut aborts = aborts.buffer_unordered(CONCURRENCY);
+            while let Some(result) = aborts.next().await {
+                match result {
+                    Ok(()) => aborted += 1,
+                    // It was completed or aborted concurrently.
+                    Err(Error::NoSuchUpload) => {}
+                    // Continue with the other uploads.
+                    Err(error) => last_error = Some(error),
+                }
+            }
+        }
+    }
+}
+
+impl UploadsRequest {
+    /// Returns whether a common prefix contains or precedes the marker.
+    fn was_on_earlier_page(&self, prefix: &str) -> bool {
+        let after = self.after.as_ref();
+        after.is_some_and(|(after, _)| after.starts_with(prefix) || after.as_str() >= prefix)
+    }
+}
+
+fn build_scan(request: &UploadsRequest, max_records: usize) -> Scan {
+    let prefix = RecordKey::prefix(request.bucket, KeySpace::Uploads, &request.prefix);
+    let start = request.after.as_ref().map(|(key, upload)| {
+        let mut start = RecordKey::prefix(request.bucket, KeySpace::Uploads, key);
+        match upload {
+            Some(upload) => {
+                start.push(0);
+                start.extend(upload.to_bytes());
+                // This sorts after all index keys of the upload, and before the next record key.
+                start.extend([u8::MAX; RecordKey::SEQ_SUFFIX_LEN + 1]);
+            }
+            // The record keys of this key's uploads continue with NUL, so this is just past them.
+            None => start.push(1),
+        }
+        start
+    });
+    Scan {
+        start: start.unwrap_or_default().max(prefix.clone()),
+        prefix,
+        delimiter: None,
+        selector: VersionSelector::Latest,
+        max_records,
+    }
+}
+
+fn common_prefix<'a>(request: &UploadsRequest, key: &'a str) -> Option<&'a str> {
+    let delimiter = request.delimiter.as_deref()?;
+    let rest = key.get(request.prefix.len()..)?;
+    let end = request.prefix.len() + rest.find(delimiter)? + delimiter.len();
+    key.get(..end)
+}
+
+async fn load_entry((name, upload): ScannedEntry) -> Result<ListedUpload, Error> {
+    let Some((header, upload_loc, set)) = upload else {
+        return Ok(ListedUpload::Prefix(name));
+    };
+    let metadata = match fetch_record(
+        &set,
+        &upload_loc.upload.record_key,
+        upload_loc.upload.slot,
+        &header,
+    )
+    .await
+    {
+        // An upload with damaged metadata is listed, so that it can be aborted.
+        Err(Error::Damaged) => ObjectMetadata::default(),
+        record => ObjectMetadata::decode(&record?.metadata).map_err(|_| Error::Damaged)?,
+    };
+    let upload = Box::new(Upload { header, metadata });
+    Ok(ListedUpload::Upload(name, upload_loc.id, upload))
+}
+
+/// Returns the lowest bucket ID, starting at `from`, that has records in the set.
+async fn next_bucket(set: &Arc<ErasureSet>, from: Option<u64>) -> Result<Option<BucketId>, Error> {
+    let Some(from) = from else { return Ok(None) };
+    let scan = Scan {
+        start: from.to_be_bytes().to_vec(),
+        prefix: Vec::new(),
+        delimiter: None,
+        selector: VersionSelector::Latest,
+        max_records: 1,
+    };
+    let entry = SetScan::start(set, scan)
+        .await?
+        .next::<CurrentView>()
+        .await?;
+    let bytes = entry
+        .as_ref()
+        .and_then(|entry| entry.record_key.first_chunk());
+    Ok(bytes.map(|bytes| BucketId::from_u64(u64::from_be_bytes(*bytes))))
+}
