@@ -78,7 +78,7 @@ def check_writes_across_cut(size, pick_ends):
     """Gossip is relayed, so both ends of the cut keep their leases. Request IDs are relayed too."""
     with Lab(4, 4, network=True) as lab:
         for node in lab.nodes:
-            node.variables["SARSEN_LOG"] = LOG_ENV.get("SARSEN_LOG", "info") + ",store::forward=debug"
+            node.variables["SARSEN_LOG"] = LOG_ENV.get("SARSEN_LOG", "info") + ",store::store::forward=debug"
         lab.start()
         lab.wait_healed()
         one, two = pick_ends(lab.leader(), *lab.others(lab.leader()))[:2]
