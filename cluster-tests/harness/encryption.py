@@ -4,8 +4,6 @@ import base64
 import contextlib
 import hashlib
 import hmac
-import importlib.machinery
-import importlib.util
 import itertools
 import json
 import struct
@@ -15,7 +13,8 @@ import boto3
 from botocore.config import Config
 from Crypto.Cipher import AES
 
-from harness import MIB, PASSWORD, REGION, ROOT, USER, assert_equal, map_files, shard_files
+import census
+from harness import MIB, PASSWORD, REGION, USER, assert_equal, map_files, shard_files
 from harness.tls import TlsServer, install_certificate
 
 KEY, OTHER = b"k" * 32, b"o" * 32
@@ -145,28 +144,21 @@ def read_extent(drives, record, extent):
     return data
 
 
-def load_census():
-    loader = importlib.machinery.SourceFileLoader("census", str(ROOT / "scripts/census"))
-    census = importlib.util.module_from_spec(importlib.util.spec_from_loader("census", loader))
-    loader.exec_module(census)
-    return census
-
-
-def open_drives(census, server):
+def open_drives(server):
     secret = census.find_secret(server.drives, server.variables)
     return [census.Drive(str(drive), secret) for drive in server.drives]
 
 
-def random_key_versions(census, drive, secret):
+def random_key_versions(drive, secret):
     """The random versions of built-in keys in a drive's `sarsen.keys`, oldest first."""
     record, key = (drive / "sarsen.keys").read_bytes(), census.derive_key("sarsen 2026-11-23 ledger records v1", secret)
     _, versions = json.loads(gcm_decrypt(key, record[9:21], record[21:], b"sarsen.keys" + record[:9]))
     return [bytes(version["material"]) for version in sorted(versions.values(), key=lambda it: it["entry"])]
 
 
-def decrypt_objects(census, server, parent_key):
+def decrypt_objects(server, parent_key):
     """Decrypts all objects on a stopped server's drives. Returns (plaintext, record) by key."""
-    drives, found = open_drives(census, server), {}
+    drives, found = open_drives(server), {}
     for record in drives[0].records.values():
         sections = parse_sections(record.metadata)
         if 8 not in sections or record.record_key[8] != 1:

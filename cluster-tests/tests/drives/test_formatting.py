@@ -3,8 +3,9 @@
 import contextlib
 import shutil
 
+import census
 from harness import KIB, MIB, Server, assert_equal, body
-from harness.encryption import assert_start_fails, load_census, open_drives
+from harness.encryption import assert_start_fails, open_drives
 
 
 def test_first_start_rejects_a_foreign_directory_and_writes_nothing():
@@ -71,7 +72,7 @@ def test_each_storage_class_has_its_parity_on_the_drives():
         "standard": ({"StorageClass": "STANDARD"}, 5, 3),
         "reduced": ({"StorageClass": "REDUCED_REDUNDANCY"}, 6, 2),
     }
-    census, expected, parts = load_census(), {}, [body("first", 5 * MIB), body("last", 300 * KIB)]
+    expected, parts = {}, [body("first", 5 * MIB), body("last", 300 * KIB)]
     with Server(drives=8, variables=variables) as server:
         s3, bucket = server.client(), server.bucket()
         for name, (params, k, m) in classes.items():
@@ -87,7 +88,7 @@ def test_each_storage_class_has_its_parity_on_the_drives():
             s3.complete_multipart_upload(**target, MultipartUpload={"Parts": sent})
             expected[target["Key"]] = census.PARTS, [(k, m)] * 2, True
         server.stop()
-        for drive in open_drives(census, server):
+        for drive in open_drives(server):
             found = {
                 record.record_key[9:].partition(b"\0")[0].decode(): (
                     record.location,

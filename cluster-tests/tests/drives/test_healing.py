@@ -6,9 +6,10 @@ import shutil
 import subprocess
 import time
 
+import census
 from harness import KIB, Server, assert_equal, body, wait_until
 from harness.dataset import fill, verify
-from harness.encryption import load_census, open_drives
+from harness.encryption import open_drives
 from harness.healing import HEAL_SECONDS, PUBLIC_METRICS, flip_bit, run_census, wait_healed, wipe_drive
 
 
@@ -162,13 +163,13 @@ def test_census_reports_damage():
         for key, size in (("file", 600 * KIB), ("inline", KIB)):
             s3.put_object(Bucket=bucket, Key=key, Body=body(key, size))
         server.stop()
-        reader, drive = load_census(), server.drives[2]
-        records = {record.size: record for record in open_drives(reader, server)[2].records.values()}
+        drive = server.drives[2]
+        records = {record.size: record for record in open_drives(server)[2].records.values()}
         file, inline = records[600 * KIB], records[KIB]
         (shard,) = drive.glob("shards/*/*")
         log = drive / f"index/log/{inline.segment:016x}.log"
         original = {path: path.read_bytes() for path in (shard, log)}
-        of_file, of_inline = reader.name_of(file), reader.name_of(inline)
+        of_file, of_inline = census.name_of(file), census.name_of(inline)
         short_file = f"degraded: {of_file}: object file {600 * KIB} bytes: records 4/4, shards 3/4"
         in_shard = f"damaged: {drive}: shard of {of_file}"
         for label, path, content, lines in [

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+import census
 from harness import KIB, MIB, SECRET, Server, assert_equal, assert_error, body, sign, wait_until
 from harness.cli import client
 from harness.cluster.lab import Lab
@@ -20,7 +21,6 @@ from harness.encryption import (
     CANARY,
     assert_not_on_disk,
     decrypt_objects,
-    load_census,
     open_drives,
     parse_sections,
     random_key_versions,
@@ -87,10 +87,9 @@ def test_objects_are_encrypted_by_default():
         )
         server.stop()
         assert_not_on_disk(server, CANARY, secret)
-        census = load_census()
-        [version] = random_key_versions(census, server.drives[0], secret)
+        [version] = random_key_versions(server.drives[0], secret)
         assert_not_on_disk(server, version, ",".join(map(str, version)).encode())
-        found = decrypt_objects(census, server, version)
+        found = decrypt_objects(server, version)
         assert_equal(
             {name: data for name, (data, _) in found.items()}, {"before": data, "after": CANARY}, "decrypted objects"
         )
@@ -98,13 +97,13 @@ def test_objects_are_encrypted_by_default():
 
 @pytest.mark.parametrize("change", ["rewrap", "overwrite", "create"])
 def test_keys_derived_from_the_cluster_secret_do_not_open_objects_under_a_new_version(change):
-    secret, census = b"s" * 32, load_census()
+    secret = b"s" * 32
     derived = census.derive_key("sarsen 2026-12-24 keyring v1", secret)
     with Server(variables={"SARSEN_CLUSTER_SECRET": secret.hex()}) as server:
         s3, params = server.client(), {"Bucket": server.bucket(), "Key": "object"}
         s3.put_object(**params, Body=CANARY)
         server.stop()
-        assert_equal(decrypt_objects(census, server, derived)["object"][0], CANARY, "under the first version")
+        assert_equal(decrypt_objects(server, derived)["object"][0], CANARY, "under the first version")
 
         server.start()
         if change == "create":
@@ -119,9 +118,9 @@ def test_keys_derived_from_the_cluster_secret_do_not_open_objects_under_a_new_ve
                 s3.put_object(**params, Body=CANARY)
         server.stop()
         with pytest.raises(ValueError, match="MAC check failed"):
-            decrypt_objects(census, server, derived)
-        [version] = random_key_versions(census, server.drives[0], secret)
-        assert_equal(decrypt_objects(census, server, version)["object"][0], CANARY, "with the random version")
+            decrypt_objects(server, derived)
+        [version] = random_key_versions(server.drives[0], secret)
+        assert_equal(decrypt_objects(server, version)["object"][0], CANARY, "with the random version")
 
 
 def test_restore_on_a_node_that_missed_a_rotation_loses_no_key_version():
@@ -338,11 +337,7 @@ def test_batch_job_picks_by_master_key_and_sets_the_context():
         )
         server.stop()
         # No API returns the context, so read it from the end of the envelope's label.
-        records = [
-            record
-            for record in open_drives(load_census(), server)[0].records.values()
-            if 8 in parse_sections(record.metadata)
-        ]
+        records = [record for record in open_drives(server)[0].records.values() if 8 in parse_sections(record.metadata)]
         found = {
             record.record_key[9:].partition(b"\0")[0].decode(): context_of(parse_sections(record.metadata)[8])
             for record in records

@@ -17,7 +17,6 @@ from harness import REGION, SECRET, assert_equal, assert_error, free_port, sign,
 from harness.certificates import issue_certificate, openssl
 from harness.encryption import (
     assert_start_fails,
-    load_census,
     open_drives,
     parse_sections,
     parse_strings,
@@ -163,8 +162,7 @@ def test_key_server_responses_are_wiped_from_memory():
             node.key("create", "main")
             node.wait_working()
         node.stop()
-        census = load_census()
-        drive = open_drives(census, node)[0]
+        drive = open_drives(node)[0]
         records = [record for record in drive.records.values() if record.record_key[8] == 1]
         scope, wrapped = (
             drive.deployment + records[0].record_key[:8][::-1],

@@ -10,6 +10,7 @@ import time
 
 from Crypto.Cipher import AES
 
+import census
 from harness import KIB, MIB, Server, assert_equal, assert_error, body
 from harness.encryption import (
     CANARY,
@@ -23,7 +24,6 @@ from harness.encryption import (
     data_key,
     decrypt_objects,
     hkdf,
-    load_census,
     md5_etag,
     new_tls_server,
     open_drives,
@@ -247,7 +247,7 @@ def test_independent_decoder_decrypts_the_drives():
             )
         server.stop()
         assert_not_on_disk(server, CANARY, KEY, base64.b64encode(KEY))
-        found = decrypt_objects(load_census(), server, KEY)
+        found = decrypt_objects(server, KEY)
         assert_equal({name: data for name, (data, _) in found.items()}, expected, "decrypted objects")
 
 
@@ -468,8 +468,7 @@ def test_static_master_keys_are_added_and_removed():
         )
         server.stop()
         assert_not_on_disk(server, CANARY, hashlib.md5(data).digest(), b"a" * 32, base64.b64encode(b"a" * 32))
-        census = load_census()
-        found = decrypt_objects(census, server, b"a" * 32)
+        found = decrypt_objects(server, b"a" * 32)
         assert_equal(
             {name: data for name, (data, _) in found.items()}, {"old": data, "named": data}, "decrypted objects"
         )
@@ -511,8 +510,7 @@ def test_keys_of_objects_are_wiped_after_use():
         time.sleep(5)
         spans = list(writable_memory(server.process))
         server.stop()
-        census = load_census()
-        record, deployment = decrypt_objects(census, server, master)["k"][1], open_drives(census, server)[0].deployment
+        record, deployment = decrypt_objects(server, master)["k"][1], open_drives(server)[0].deployment
         key = data_key(master, parse_sections(record.metadata)[8], deployment, record, [b"", b""])
         keys = {
             "master": master,

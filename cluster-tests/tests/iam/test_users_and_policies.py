@@ -5,8 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from Crypto.Cipher import AES
 
+import census
 from harness import SECRET, USER, Server, assert_equal, assert_error
-from harness.encryption import assert_not_on_disk, load_census, open_drives
+from harness.encryption import assert_not_on_disk, open_drives
 from harness.iam import admin, assert_admin_error, new_policy, new_service_account, new_user, policy, statement
 from harness.scenarios import iam as scenarios
 
@@ -184,8 +185,8 @@ def test_admin_bodies_must_be_signed_bounded_and_encrypted(server):
 
 def snapshot(server):
     """Reads and decrypts the Raft snapshot of a stopped server, as src/cluster-state/record_cipher.rs specifies."""
-    census, name = load_census(), b"raft/snapshot"
-    entry = open_drives(census, server)[0].table.get(bytes(8) + b"\x09" + name)
+    name = b"raft/snapshot"
+    entry = open_drives(server)[0].table.get(bytes(8) + b"\x09" + name)
     assert entry, "no snapshot was written"
     record, key = (
         entry[1:],

@@ -1,8 +1,8 @@
 //! Benchmarks each available kernel against the portable code of reed-solomon-erasure, and measures
 //! the cost of encoding and checksumming a small object.
 //!
-//! `scripts/bench-rs-simd` prints the same table for that crate's `simd-accel` build, which cannot
-//! be linked together with the portable one.
+//! `cluster-tests/bench/rs-simd` prints the same table for that crate's `simd-accel` build,
+//! which cannot be linked together with the portable one.
 #![expect(clippy::print_stdout, reason = "a program that prints a table")]
 
 mod measure;
@@ -16,7 +16,7 @@ use md5::Digest;
 use reed_solomon_erasure::galois_8::ReedSolomon;
 use types::{DataId, DeploymentId, Geometry};
 
-use crate::measure::{Coder, GEOMETRIES, head, line, measure};
+use crate::measure::{Coder, GEOMETRIES, header, line, measure};
 
 struct SarsenCoder(Codec);
 
@@ -85,7 +85,7 @@ fn main() {
         .skip(1)
         .find(|argument| !argument.starts_with("--"));
     let is_selected = |name: &str| filter.as_ref().is_none_or(|filter| name.contains(filter));
-    println!("{}", head());
+    println!("{}", header());
     for (data, parity) in GEOMETRIES {
         let geometry = geometry(data, parity);
         for kernel in Kernel::available()

@@ -60,7 +60,7 @@ pub(crate) fn line(name: &str, data: usize, parity: usize, speed: &Speed) -> Str
 }
 
 /// Formats the table header.
-pub(crate) fn head() -> String {
+pub(crate) fn header() -> String {
     let columns = ["256 KiB", "1 MiB", "cold"]
         .map(|column| format!("{column:>8}"))
         .join(" ");

@@ -20,7 +20,7 @@ import time
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
-from bench_cluster import Client, multi_node
+from bench.cluster import Client, multi_node
 
 NODES, PORT = 3, 18620
 # Each node runs four admin requests at once, and each import makes one change at a time.
@@ -180,7 +180,7 @@ def main(bench, args):
     parser.add_argument("--size", type=int, default=100_000, help="users, and as many access keys and buckets")
     parser.add_argument("--changes", type=int, default=150, help="timed changes of each kind")
     parser.add_argument("--drives", type=int, default=2, help="of each node")
-    parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench-state", help="where the data goes")
+    parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench-state", help="data directory")
     options = parser.parse_args(args)
     options.bench, options.no_sarsen, options.no_weed = bench, False, True
     if binary := os.environ.get("SARSEN_BINARY"):

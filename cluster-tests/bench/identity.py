@@ -14,7 +14,7 @@ import time
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
-from bench_cluster import KIB, Client, Group, multi_node
+from bench.cluster import KIB, Client, Group, multi_node
 
 ADMINISTRATORS, READERS, OBJECTS, STATEMENTS = 16, 64, 1000, 100
 # Reads get more rounds, because a shared machine's speed drifts within seconds.
