@@ -4,9 +4,8 @@ use admin_api::{ResponseBody, StsHandler};
 use http::{Request, Response};
 use http_body_util::Either;
 use hyper::body::Incoming;
+use server_http::listen::{Caller, Service, iam_caller};
 use tokio::task::JoinSet;
-
-use crate::listen::{Caller, Scheme, Service};
 
 /// Serves admin and STS requests, and passes all others to the inner service.
 pub(crate) struct AdminRouter<S> {
@@ -30,14 +29,6 @@ impl<S> AdminRouter<S> {
             inner,
             _tasks: tasks,
         }
-    }
-}
-
-/// Converts connection details to the form used for authorization.
-pub(crate) fn iam_caller(caller: Caller) -> iam::ClientConnection {
-    iam::ClientConnection {
-        address: caller.address.ip(),
-        secure: caller.scheme == Scheme::Https,
     }
 }
 

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use admin_api::FaultTolerance;
-
-use crate::config::{Banner, Secret};
+use server_config::Banner;
+use server_host::secret::Secret;
 
 /// The values shown in the banner.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,13 +5,14 @@ use std::io::{self, Write, stdout};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use server_admin::node_admin::{self, NodeAdminError};
+use server_cluster::recovery::{self, RecoverError};
+use server_config::{Command, PoolAction, RemoteNode};
+use server_http::tls;
+use server_node::node_request::NodeRequest;
 use tokio::runtime::Runtime;
 
-use crate::config::{Command, PoolAction, RemoteNode};
-use crate::node_admin::{self, NodeAdminError, NodeRequest};
-use crate::recovery::{self, RecoverError};
 use crate::startup::{self, serve};
-use crate::tls;
 
 /// The failure of a subcommand. Displays as one line.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +28,7 @@ pub enum CommandError {
     Recover(#[from] RecoverError),
     /// A certificate could not be created or is invalid.
     #[error(transparent)]
-    Certs(#[from] tls::Error),
+    Certs(#[from] server_certs::Error),
     /// The operator did not confirm the loss of a pool.
     #[error("not confirmed, so nothing was changed: type `yes`, or pass --yes")]
     AbandonDeclined,

@@ -5,7 +5,9 @@ use std::ffi::OsString;
 use std::io::{Write, stderr, stdout};
 use std::process::ExitCode;
 
-use server::{ConfigError, ProcessEnvironment, ZeroizingAllocator, read, run};
+use server::run;
+use server_config::{Error as ConfigError, ProcessEnvironment, read};
+use server_host::allocator::ZeroizingAllocator;
 
 #[global_allocator]
 static ALLOCATOR: ZeroizingAllocator = ZeroizingAllocator::ALLOCATOR;

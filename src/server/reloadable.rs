@@ -7,9 +7,8 @@ use cluster_state::{ClusterState, Revision};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use parking_lot::RwLock;
-
-use crate::config::Config;
-use crate::listen::{Caller, Service};
+use server_config::Config;
+use server_http::listen::{Caller, Service};
 
 /// Applies the runtime settings to the startup configuration. Ignores them if they are invalid.
 pub(crate) fn effective_config(base: &Config, settings: &Revision) -> Config {
@@ -93,7 +92,7 @@ impl<S: Service> Reloadable<S> {
     }
 }
 
-impl<S: Service> Service for Arc<Reloadable<S>> {
+impl<S: Service> Service for Reloadable<S> {
     type Body = S::Body;
 
     async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {

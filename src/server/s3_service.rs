@@ -5,18 +5,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http::{Extensions, Request, Response};
+use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
-use iam::RequestInfo;
 use s3_api::{ResponseBody, S3Handler};
+use server_config::Limits;
+use server_http::client_load::ClientLoadGuard;
+use server_http::counters::Metrics;
+use server_http::listen::{Caller, Service, iam_caller};
+use server_telemetry::router::operation;
 use tokio::sync::watch;
-
-use crate::admin_router::iam_caller;
-use crate::client_load::ClientLoadGuard;
-use crate::config::Limits;
-use crate::listen::{Caller, Service};
-use crate::metrics::Metrics;
 
 /// By default, one concurrent request is allowed per this many bytes of memory, within the bounds
 /// below. A slow download holds a quarter of it.
@@ -77,11 +75,6 @@ impl Service for S3Service {
             _load: load,
         })
     }
-}
-
-/// Returns the S3 operation of a response, such as `PutObject`.
-pub(crate) fn operation(extensions: &Extensions) -> Option<&'static str> {
-    extensions.get::<RequestInfo>()?.operation
 }
 
 /// A response body that counts as client load until it ends.

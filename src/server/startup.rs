@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,79 +10,78 @@ use admin_api::{
     Deployment, IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StsHandler,
 };
 use cluster_state::{ClusterState, Credential};
+use drive::AUDIT_QUEUES;
 use kms::Keyring;
 use maintenance::{Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use s3_api::Quotas;
 use s3_types::Domains;
+use server_admin::admin_backend::ClusterAdmin;
+use server_admin::node_admin::NodeAdminServer;
+use server_certs::trust::client_config;
+use server_cluster::initial_buckets::create_initial_buckets;
+use server_cluster::started_node::{StartedNode, start_single_node};
+use server_cluster::{ClusterError, ClusterHandle, PeerAcceptor};
+use server_config::{Config, IdentityConfig, find_local_node};
+use server_delivery::DiskQueue;
+use server_drives::degraded;
+use server_drives::discovery::{Topology, flush_bootstrap_files, maintain_bootstrap_files};
+use server_drives::drive_handle::is_online;
+use server_drives::reattach::{self, DriveMonitor};
+use server_drives::state_init::configured_root;
+use server_drives::status::drive_report;
+use server_host::profile::Profiler;
+use server_host::secret::Secret;
+use server_host::shutdown::{ServiceControl, StopSignals, hangups, reexec};
+use server_host::{interfaces, keep_blocking_thread_alive, memory_max};
+use server_http::cors::Cors;
+use server_http::counters::Metrics;
+use server_http::listen::{AlpnHandler, BindError, HttpServer, bind};
+use server_http::tls::Certificates;
+use server_node::bucket_usage::{self, UsageSnapshot};
+use server_node::heal_jobs::HealJobs;
+use server_node::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
+use server_node::local_node::LocalNode;
+use server_node::maintenance_context::ClusterConditions;
+use server_node::node_admin_client::NodeAdminClient;
+use server_node::streaming::EventSources;
+use server_node::{ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log};
+use server_telemetry::broadcast::Broadcaster;
+use server_telemetry::log_buffer::LogBuffer;
+use server_telemetry::node_context::NodeContext;
+use server_telemetry::request_log::audit::Audit;
+use server_telemetry::request_log::{AuthFailures, RequestLogger, RequestSinks};
+use server_telemetry::router::Router;
+use server_telemetry::{logging, storage_trace};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use crate::admin_backend::ClusterAdmin;
 use crate::admin_router::AdminRouter;
-use crate::audit::Audit;
 use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
-use crate::broadcast::Broadcaster;
-use crate::bucket_usage::{self, UsageSnapshot};
-use crate::cluster::{self, ClusterError, ClusterHandle, PeerAcceptor, drive_report};
-use crate::config::{self, Config, IdentityConfig, Secret, find_local_node};
-use crate::cors::Cors;
-use crate::discovery::{DiscoveryError, Topology, flush_bootstrap_files, maintain_bootstrap_files};
-use crate::heal_jobs::HealJobs;
-use crate::host::{keep_blocking_thread_alive, memory_max};
-use crate::initial_buckets::create_initial_buckets;
-use crate::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
-use crate::listen::{AlpnHandler, BindError, HttpServer, bind};
-use crate::local_node::{LocalNode, is_online};
-use crate::log_buffer::LogBuffer;
-use crate::maintenance_context::ClusterConditions;
-use crate::metrics::Metrics;
-use crate::node_admin::NodeAdminServer;
-use crate::node_admin_client::NodeAdminClient;
-use crate::profile::Profiler;
-use crate::reattach::{self, DriveMonitor};
-use crate::rebalance;
-use crate::rebuild;
 use crate::reloadable::{Reloadable, effective_config};
-use crate::request_log::{AuthFailures, NodeContext, RequestLogger, RequestSinks};
-use crate::router::Router;
 use crate::s3_service::{S3Service, default_slots};
-use crate::shutdown::{ServiceControl, StopSignals, hangups, reexec};
-use crate::started_node::{StartedNode, start_single_node};
 use crate::startup_gate::StartupGate;
-use crate::state_init::StateInitError;
-use crate::streaming::EventSources;
-use crate::tls::Certificates;
-use crate::{
-    degraded, fault_tolerance, node_ca, root_credential, status_log, storage_trace, telemetry, tls,
-};
 
 /// An error that prevented the server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Logging could not be initialized.
     #[error(transparent)]
-    Telemetry(#[from] telemetry::Error),
+    Telemetry(#[from] logging::Error),
     /// TLS certificates could not be loaded.
     #[error(transparent)]
-    Tls(#[from] tls::Error),
+    Tls(#[from] server_certs::Error),
     /// The listen address could not be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The drives could not be opened.
-    #[error(transparent)]
-    Discovery(#[from] DiscoveryError),
-    /// The cluster state could not be opened or does not match the drives.
-    #[error(transparent)]
-    StateInit(#[from] StateInitError),
     /// This node is not listed in the drive arguments.
     #[error(transparent)]
-    Config(#[from] config::Error),
-    /// This node could not join its cluster.
+    Config(#[from] server_config::Error),
+    /// This node could not open its drives or the cluster state, or join its cluster.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// Erasure coding or hashing gave wrong results on this machine.
@@ -116,7 +116,7 @@ pub(crate) fn serve(config: Config) -> Result<(), Error> {
 
 async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error> {
     let log_buffer = LogBuffer::new();
-    telemetry::start(&config.output, &log_buffer)?;
+    logging::start(&config.output, &log_buffer)?;
     // Log these first, because they may explain why startup fails or hangs.
     for warning in &config.warnings {
         tracing::warn!("{warning}");
@@ -221,8 +221,9 @@ fn spawn_reporters(
     old_root: Option<Credential>,
 ) {
     tokio::spawn(root_credential::watch(Arc::clone(node), old_root));
-    tokio::spawn(cluster::audit_joins(acceptor, Arc::clone(node)));
-    tokio::spawn(node_ca::run_rotations(Arc::clone(node)));
+    let sinks = Arc::clone(&node.sources.sinks);
+    tokio::spawn(server_cluster::audit_joins(acceptor, sinks));
+    tokio::spawn(ca_rotation::run(Arc::clone(node)));
     tokio::spawn(status_log::run(Arc::clone(node)));
 }
 
@@ -235,7 +236,7 @@ fn drive_status_source(
         cluster_handle.map(|cluster_handle| Arc::clone(&cluster_handle.publisher.members));
     let topology = Arc::clone(topology);
     move || match &members {
-        Some(members) => cluster::drives_known_to_all(members),
+        Some(members) => server_cluster::drives_known_to_all(members),
         None => topology
             .local_handles()
             .map(|handle| drive_report(handle))
@@ -283,7 +284,7 @@ fn build_node(
         encrypts_by_default: config.keys.default_encryption.is_some(),
         usage: background.usage.clone(),
         control: Arc::clone(control),
-        configured_root: root_credential::configured(config),
+        configured_root: configured_root(config),
         profiler: Profiler::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store),
         sources,
@@ -293,7 +294,7 @@ fn build_node(
         cluster_handle
             .publisher
             .node
-            .get_or_init(|| Arc::downgrade(&node));
+            .get_or_init(|| Arc::<LocalNode>::downgrade(&node));
     }
     node
 }
@@ -320,12 +321,15 @@ fn event_sources(
         node: configured.or_else(listen_address).unwrap_or_default(),
         domains: Domains::new(config.domains.iter().map(String::as_str)),
     };
+    let queue = audit_queue(config, started);
     let sinks = Arc::new(RequestSinks {
         trace: Broadcaster::new(),
         auth_failures,
-        audit: Audit::new(node_info.clone(), config, started, &log_buffer)?,
+        audit: Audit::new(node_info.clone(), &config.webhooks, queue, &log_buffer)?,
     });
-    let traces = storage_trace::install(&started.topology, &started.store, &started.cluster_state);
+    let drives = started.topology.local_handles();
+    let drives = drives.map(|handle| (handle.path(), &handle.tracer));
+    let traces = storage_trace::install(drives, &started.store, &started.cluster_state);
     Ok(EventSources::new(node_info, sinks, log_buffer, traces))
 }
 
@@ -364,7 +368,7 @@ async fn start_node(
     acceptor: Option<&Arc<PeerAcceptor>>,
 ) -> Result<(StartedNode, Arc<Keyring>), Error> {
     let started = match acceptor {
-        Some(acceptor) => cluster::start_node(config, acceptor).await?,
+        Some(acceptor) => server_cluster::start_node(config, acceptor).await?,
         None => start_single_node(config).await?,
     };
     let keyring = open_keyring(config, &started).await;
@@ -453,7 +457,7 @@ fn start_ldap(
     tasks: &mut JoinSet<()>,
 ) -> Option<Arc<LdapProvider>> {
     let ldap = providers.ldap.clone()?;
-    let tls = tls::client_config(&providers.ca_paths);
+    let tls = client_config(&providers.ca_paths);
     let ldap = Arc::new(LdapProvider::new(ldap, tls));
     tasks.spawn(Arc::clone(&ldap).run_sync(Arc::clone(cluster_state)));
     Some(ldap)
@@ -472,7 +476,7 @@ fn identity_providers(
             ..IdentityProviders::default()
         };
     }
-    let tls = tls::client_config(&providers.ca_paths);
+    let tls = client_config(&providers.ca_paths);
     let openid = providers.oidc.iter();
     let openid = openid.map(|provider| OidcProvider::new(provider.clone(), tls.clone()));
     let plugin = providers.plugin.clone();
@@ -585,7 +589,7 @@ impl BackgroundTasks {
             topology,
             cluster_state,
             store,
-            drives,
+            Box::new(drives),
             usage.clone(),
         ));
         Self {
@@ -699,15 +703,17 @@ fn raise_file_limit() {
     }
 }
 
-/// Returns this machine's IP addresses, except link-local ones.
-pub(crate) fn interfaces() -> Vec<IpAddr> {
-    let found = if_addrs::get_if_addrs().unwrap_or_default();
-    let mut addresses: Vec<IpAddr> = found
-        .into_iter()
-        .filter(|interface| !interface.is_link_local())
-        .map(|interface| interface.ip())
-        .collect();
-    addresses.sort_unstable();
-    addresses.dedup();
-    addresses
+/// Selects where audit records are queued: in the state directory, or else on an online local
+/// drive.
+fn audit_queue(config: &Config, started: &StartedNode) -> DiskQueue {
+    let (state, topology) = (config.state_dir.clone(), Arc::clone(&started.topology));
+    let dirs = move || -> Vec<PathBuf> {
+        let drives = topology.local_handles().filter(|handle| is_online(handle));
+        let roots = state
+            .as_deref()
+            .into_iter()
+            .chain(drives.map(|handle| handle.path()));
+        roots.map(|root| root.join(AUDIT_QUEUES)).collect()
+    };
+    DiskQueue::new(started.cluster_state.keyring_root(), Arc::new(dirs))
 }

@@ -9,12 +9,11 @@ use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
+use server_http::listen::{Caller, Service};
+use server_telemetry::health::{HealthView, Phase, Probe, RaftMargin};
+use server_telemetry::router::probe_response;
 use tokio::sync::watch;
 use tokio::time::timeout;
-
-use crate::health::{HealthView, Phase, Probe, RaftMargin};
-use crate::listen::{Caller, Service};
-use crate::router::probe_response;
 
 const NOT_INITIALIZED_BODY: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>\
     <Code>XMinioServerNotInitialized</Code>\

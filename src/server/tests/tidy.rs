@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 9] = [
+const LAYERS: [&[&str]; 18] = [
     &["types"],
     &[
         "erasure",
@@ -28,18 +28,35 @@ const LAYERS: [&[&str]; 9] = [
     &["cluster-state", "store"],
     &["maintenance", "iam"],
     &["s3-api", "admin-api", "console"],
+    &["server-host"],
+    &["server-certs"],
+    &["server-config"],
+    &["server-delivery", "server-http"],
+    &["server-telemetry"],
+    &["server-drives"],
+    &["server-cluster"],
+    &["server-node"],
+    &["server-admin"],
     &["server"],
     &["dev-features"],
 ];
 /// Crates up to this layer are pure: no I/O, clock or randomness.
 const PURE_LAYER_MAX: usize = 1;
 /// Crates with large futures that several other crates await.
-const BOXED_FUTURE_CRATES: [&str; 3] = ["cluster-state", "store", "maintenance"];
+const BOXED_FUTURE_CRATES: [&str; 7] = [
+    "cluster-state",
+    "store",
+    "maintenance",
+    "server-drives",
+    "server-cluster",
+    "server-node",
+    "server-admin",
+];
 /// The files that may contain `unsafe`. Each must justify it.
 const UNSAFE_FILES: [&str; 4] = [
     "src/erasure/kernel/x86.rs",
     "src/erasure/md5/x86.rs",
-    "src/server/allocator.rs",
+    "src/server-host/allocator.rs",
     "src/maintenance/tests/sim/entropy.rs",
 ];
 /// The files that may use thread-local state: one for the allocator (decision 0022), the others for
@@ -59,7 +76,8 @@ const NOT_IMPLEMENTED_FILES: [&str; 5] = [
     "sts/request.rs",
 ];
 /// Features that must not be enabled in a release binary.
-const TEST_FEATURES: [&str; 5] = [
+const TEST_FEATURES: [&str; 6] = [
+    "\"fixture\"",
     "\"fuzz\"",
     "\"recorder\"",
     "\"memory\"",

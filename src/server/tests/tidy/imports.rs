@@ -8,7 +8,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::source::{Source, block, production, test_modules};
 
 /// The crates whose top-level modules must not form an import cycle.
-const ACYCLIC_CRATES: [&str; 3] = ["store", "admin-api", "s3-api"];
+const ACYCLIC_CRATES: [&str; 7] = [
+    "store",
+    "admin-api",
+    "s3-api",
+    "server-host",
+    "server-http",
+    "server-telemetry",
+    "server-admin",
+];
 /// The module name for items that the crate root defines itself.
 const ROOT: &str = "lib";
 

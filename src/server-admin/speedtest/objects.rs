@@ -1,0 +1,260 @@
+//! The object speed test, which uses a temporary bucket.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use admin_api::ObjectTestParams;
+use bytes::Bytes;
+use cluster_state::Command;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::{Value, json};
+use server_host::clock_ms;
+use server_node::node_request::{NodeTask, ObjectTestPhase};
+use store::{
+    Body, DeleteParams, ListItem, ListRequest, ObjectMetadata, Preconditions, PutParams, Store,
+    Versioning, WriteError,
+};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use types::{BucketId, ByteRange, NodeId, ObjectKey, StorageClass, Timestamp};
+
+use super::{SpeedTestRunner, error_json, per_second, send_line};
+
+/// Autotuning stops at this many concurrent operations per node.
+const CONCURRENCY_MAX: usize = 256;
+/// Size of the random block that objects are filled with.
+const BLOCK_LEN: usize = 1 << 20;
+/// Concurrent deletes during cleanup.
+const DELETE_CONCURRENCY: usize = 32;
+
+/// The number of objects processed, and the elapsed microseconds.
+type NodeResult = (u64, u64);
+type NodeResults = BTreeMap<NodeId, Result<NodeResult, String>>;
+
+fn key(node: NodeId, number: u64) -> Result<ObjectKey, String> {
+    let key = ObjectKey::parse(&format!("{}/{number}", node.as_u64()));
+    key.map_err(|error| error.to_string())
+}
+
+/// Runs one phase on this node.
+pub(super) async fn run(
+    store: &Store,
+    node_id: NodeId,
+    phase: &ObjectTestPhase,
+) -> Result<NodeResult, String> {
+    let bucket = BucketId::from_u64(phase.bucket);
+    let (started, next, done) = (Instant::now(), AtomicU64::new(0), AtomicU64::new(0));
+    // Use random data, which the storage cannot compress.
+    let mut block = vec![0; BLOCK_LEN];
+    getrandom::fill(&mut block).map_err(|error| error.to_string())?;
+    let body = RepeatingBody {
+        block: block.into(),
+        remaining: phase.params.size,
+    };
+    let worker = async || {
+        while started.elapsed() < phase.params.duration {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            match phase.written {
+                None => write(store, bucket, &key(node_id, number)?, body.clone()).await?,
+                Some(0) => return Err("no objects were written on this node".to_owned()),
+                Some(written) => read(store, bucket, &key(node_id, number % written)?).await?,
+            }
+            done.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok::<_, String>(())
+    };
+    let workers = (0..phase.params.concurrency).map(|_| worker());
+    let results: Result<Vec<()>, String> = join_all(workers).await.into_iter().collect();
+    results?;
+    let duration = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
+    Ok((done.load(Ordering::Relaxed), duration))
+}
+
+/// A body that repeats one block, so that memory use is independent of the object size.
+#[derive(Clone)]
+struct RepeatingBody {
+    block: Bytes,
+    remaining: u64,
+}
+
+impl Body for RepeatingBody {
+    type Error = Infallible;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Infallible> {
+        let len = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+        let len = len.min(self.block.len());
+        self.remaining -= len as u64;
+        Ok((len > 0).then(|| self.block.slice(..len)))
+    }
+
+    fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Infallible> {
+        Ok(ObjectMetadata::default())
+    }
+}
+
+async fn write(
+    store: &Store,
+    bucket: BucketId,
+    key: &ObjectKey,
+    mut body: RepeatingBody,
+) -> Result<(), String> {
+    let put = PutParams {
+        versioning: Versioning::Off,
+        preconditions: Preconditions::Unconditional,
+        size: body.remaining,
+        class: StorageClass::Standard,
+        now: Timestamp::from_millis(clock_ms()),
+    };
+    match store.put(bucket, key, &put, &mut body).await {
+        Ok(_) => Ok(()),
+        Err(WriteError::Store(error)) => Err(error.to_string()),
+        Err(WriteError::Body(never)) => match never {},
+    }
+}
+
+async fn read(store: &Store, bucket: BucketId, key: &ObjectKey) -> Result<(), String> {
+    let found = store.find(bucket, key, None).await;
+    let found = found.map_err(|error| error.to_string())?;
+    let range = ByteRange::full(found.header.size);
+    let read = found.stream(range).try_for_each(async |_| Ok(()));
+    read.await.map_err(|error| error.to_string())
+}
+
+/// Runs the test. With autotuning, doubles the concurrency while throughput improves by over 10%.
+pub(super) async fn measure(
+    test: &SpeedTestRunner,
+    mut params: ObjectTestParams,
+    sender: &mpsc::Sender<Bytes>,
+) {
+    let mut best = 0;
+    loop {
+        let speed = measure_once(test, &params).await;
+        let speed = speed.unwrap_or_else(|reason| error_json(&reason));
+        let rate = |name: &str| speed[name]["throughputPerSec"].as_u64().unwrap_or(0);
+        let sum = rate("PUTStats") + rate("GETStats");
+        let keep_tuning =
+            params.autotune && sum > best + best / 10 && params.concurrency < CONCURRENCY_MAX;
+        if !send_line(sender, speed).await || !keep_tuning {
+            return;
+        }
+        (best, params.concurrency) = (sum, params.concurrency * 2);
+    }
+}
+
+/// Writes, reads and deletes the test objects, and returns the write and read throughput.
+async fn measure_once(test: &SpeedTestRunner, params: &ObjectTestParams) -> Result<Value, String> {
+    let cluster_state = &test.node.cluster_state;
+    let name = format!("speedtest-{:016x}", getrandom::u64().unwrap_or_default());
+    let create = Command::CreateBucket {
+        name: name.clone(),
+        created_ms: clock_ms(),
+    };
+    let created = cluster_state.propose(create).await;
+    created.map_err(|error| error.to_string())?;
+    let bucket = cluster_state
+        .view()
+        .buckets
+        .get(&name)
+        .map(cluster_state::Bucket::id);
+    let bucket = bucket.ok_or("the test bucket was deleted")?;
+    let task = |written| {
+        NodeTask::Objects(ObjectTestPhase {
+            bucket: bucket.as_u64(),
+            params: params.clone(),
+            written,
+        })
+    };
+    let writes: NodeResults = test.run_on_all(params.duration, |_| task(None)).await;
+    let written = |node: &NodeId| match writes.get(node) {
+        Some(Ok((objects, _))) => *objects,
+        _ => 0,
+    };
+    let reads: NodeResults = test
+        .run_on_all(params.duration, |node| task(Some(written(node))))
+        .await;
+    let cleared = delete_bucket(test, &name, bucket).await;
+    cleared.map_err(|reason| format!("failed to delete the test bucket {name}: {reason}"))?;
+    let mut failures = writes.values().map(|result| result.as_ref().err());
+    if let Some(Some(reason)) = failures.next()
+        && failures.all(|failure| failure.is_some())
+    {
+        return Err(reason.clone());
+    }
+    Ok(json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "servers": test.nodes.len(),
+        "disks": test.node.topology.handles().count(),
+        "size": params.size,
+        "concurrent": params.concurrency,
+        "PUTStats": stats(test, &writes, params.size),
+        "GETStats": stats(test, &reads, params.size),
+    }))
+}
+
+fn stats(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> Value {
+    let (mut bytes, mut objects) = (0, 0);
+    let servers = results.iter().map(|(node, result)| {
+        let (count, micros) = result.as_ref().map_or((0, 1), |result| *result);
+        let duration = Duration::from_micros(micros);
+        let (speed, rate) = (
+            per_second(count * size, duration),
+            per_second(count, duration),
+        );
+        (bytes, objects) = (bytes + speed, objects + rate);
+        json!({
+            "endpoint": test.nodes.get(node),
+            "throughputPerSec": speed,
+            "objectsPerSec": rate,
+            "err": result.as_ref().err().map_or("", String::as_str),
+        })
+    });
+    let servers: Vec<Value> = servers.collect();
+    json!({ "throughputPerSec": bytes, "objectsPerSec": objects, "servers": servers })
+}
+
+/// Deletes a bucket and all that is in it.
+async fn delete_bucket(test: &SpeedTestRunner, name: &str, bucket: BucketId) -> Result<(), String> {
+    let (cluster_state, store) = (&test.node.cluster_state, &test.node.store);
+    delete_objects(store, bucket)
+        .await
+        .map_err(|error| error.to_string())?;
+    let now = Timestamp::from_millis(clock_ms());
+    let deleted = maintenance::delete_bucket(cluster_state, store, name, bucket, now).await;
+    deleted.map_err(|error| error.to_string())
+}
+
+async fn delete_objects(store: &Store, bucket: BucketId) -> Result<(), store::Error> {
+    store.drain(bucket).await?;
+    let list = ListRequest {
+        bucket,
+        prefix: String::new(),
+        after: None,
+        delimiter: None,
+        max_entries: 1000,
+    };
+    let delete = DeleteParams {
+        versioning: Versioning::Off,
+        version: None,
+        preconditions: Preconditions::Unconditional,
+        now: Timestamp::from_millis(clock_ms()),
+    };
+    loop {
+        let page = store.list(&list).await?;
+        if page.entries.is_empty() {
+            return Ok(());
+        }
+        let keys = page.entries.iter().map(ListItem::name);
+        let keys: Vec<ObjectKey> = keys
+            .filter_map(|name| ObjectKey::parse(name).ok())
+            .collect();
+        let deletes = stream::iter(keys).map(|key| {
+            let delete = &delete;
+            async move { store.delete(bucket, &key, delete).await.map(drop) }
+        });
+        let deleted = deletes.buffer_unordered(DELETE_CONCURRENCY);
+        deleted.try_collect::<()>().await?;
+    }
+}

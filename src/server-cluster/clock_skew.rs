@@ -1,0 +1,111 @@
+//! Detects clock skew between nodes.
+//!
+//! Data safety does not depend on clocks, but request signatures and the expiry of multipart
+//! uploads do.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use membership::{Member, Membership};
+use server_host::clock_ms;
+use types::NodeId;
+
+/// Beyond this skew, a signed request that one node accepts is rejected by another.
+pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// Tracks the clocks that peers report, so that each change in skew is logged once.
+#[derive(Default)]
+pub(crate) struct SkewMonitor {
+    peers: BTreeMap<NodeId, PeerClock>,
+}
+
+#[derive(Default)]
+struct PeerClock {
+    reported_ms: u64,
+    is_skewed: bool,
+}
+
+impl SkewMonitor {
+    /// Compares the clocks of live peers with the local one and logs changes.
+    pub(crate) fn check(&mut self, node_id: NodeId, members: &Membership) {
+        // A starting node has not reported its clock yet.
+        let has_reported = |member: &Member| member.node != node_id && member.status.clock_ms > 0;
+        for member in members.live_members().filter(has_reported) {
+            let change = self.observe(member.node, member.status.clock_ms, clock_ms());
+            if let Some(change) = change {
+                tracing::error!("node {}'s clock is {change}", member.node);
+            }
+        }
+    }
+
+    /// Records a peer's clock. Returns a description if the skew crossed the limit in either
+    /// direction. A repeated value is stale and is ignored.
+    fn observe(&mut self, node: NodeId, reported_ms: u64, local_ms: u64) -> Option<String> {
+        let clock = self.peers.entry(node).or_default();
+        if clock.reported_ms == reported_ms {
+            return None;
+        }
+        clock.reported_ms = reported_ms;
+        let skew = Duration::from_millis(reported_ms.abs_diff(local_ms));
+        let is_skewed = skew > CLOCK_SKEW_MAX;
+        if std::mem::replace(&mut clock.is_skewed, is_skewed) == is_skewed {
+            return None;
+        }
+        if !is_skewed {
+            return Some("back in sync".to_owned());
+        }
+        let (seconds, direction) = (skew.as_secs(), reported_ms > local_ms);
+        let direction = if direction { "ahead of" } else { "behind" };
+        Some(format!(
+            "{seconds} s {direction} this node's; signed requests may be rejected until the \
+             clocks are synchronized"
+        ))
+    }
+}
+
+/// Returns whether a majority of `nodes`, including this one, is within the skew limit of the local
+/// clock.
+pub fn clock_matches_majority(
+    local_ms: u64,
+    reported_ms: impl Iterator<Item = u64>,
+    nodes: usize,
+) -> bool {
+    let near = reported_ms
+        .filter(|reported| Duration::from_millis(reported.abs_diff(local_ms)) <= CLOCK_SKEW_MAX);
+    let agreeing = 1 + near.count();
+    agreeing > nodes / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_skew_once_until_resolved() {
+        const HOUR: u64 = 3_600_000;
+        let (mut clocks, node) = (SkewMonitor::default(), NodeId::new(2));
+        let mut observe =
+            |reported, local| clocks.observe(node, reported, local).unwrap_or_default();
+        assert_eq!(observe(9 * HOUR, 9 * HOUR + 3000), "");
+        assert!(observe(12 * HOUR, 9 * HOUR).starts_with("10800 s ahead of this node's"));
+        assert_eq!(
+            observe(12 * HOUR + 1000, 9 * HOUR + 1000),
+            "",
+            "already reported"
+        );
+        assert_eq!(observe(12 * HOUR + 1000, 12 * HOUR), "", "stale value");
+        assert_eq!(observe(13 * HOUR, 13 * HOUR), "back in sync");
+        assert!(observe(14 * HOUR, 16 * HOUR).starts_with("7200 s behind this node's"));
+    }
+
+    #[test]
+    fn trusts_clock_only_if_majority_agrees() {
+        const DAY: u64 = 86_400_000;
+        let agree =
+            |local, reported: &[u64]| clock_matches_majority(local, reported.iter().copied(), 4);
+        assert!(agree(DAY, &[DAY - 900, DAY + 900, 2 * DAY]));
+        assert!(!agree(2 * DAY, &[DAY, DAY, DAY]));
+        assert!(!agree(2 * DAY, &[DAY, DAY, 2 * DAY]), "half of them");
+        assert!(!agree(DAY, &[]), "no peer has reported");
+    }
+}

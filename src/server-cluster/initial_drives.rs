@@ -1,0 +1,129 @@
+//! Registers the drives of a new deployment, and fences drives that are admitted later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError};
+use drive::{Drive, RebuildState};
+use membership::{Membership, NodeDriveStatus};
+use server_drives::discovery::Topology;
+use server_drives::drive_handle::DriveHandle;
+use server_drives::pool_capacity::initial_slot_owners;
+use server_drives::state_init::{StateInitError, rebuilding_drives};
+use server_drives::status::counts_toward_quorum;
+use store::Store;
+use tokio::time::{Instant, sleep};
+use types::NodeId;
+
+use crate::wait_log::{WaitLogTimer, format_addresses};
+
+/// How long a new deployment waits for all of its drives. Late ones are admitted afterwards.
+const LATE_DRIVE_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Waits until the deployment is recorded in the cluster state. The leader proposes the drive list.
+///
+/// No data exists yet, so all present drives count toward quorum without a rebuild.
+pub(crate) async fn initialize_deployment(
+    cluster_state: &ClusterState,
+    members: &Membership,
+    topology: &Topology,
+    nodes: &BTreeMap<NodeId, String>,
+    publish: impl Fn(),
+) -> Result<(), StateInitError> {
+    if !cluster_state.view().deployment.is_empty() {
+        return Ok(());
+    }
+    for drive in rebuilding_drives(topology) {
+        drive.set_rebuild_state(RebuildState::InSync).await?;
+    }
+    publish();
+    let (started, mut log_timer) = (Instant::now(), WaitLogTimer::new());
+    while cluster_state.view().deployment.is_empty() {
+        let reports: Vec<NodeDriveStatus> = members
+            .live_members()
+            .flat_map(|member| member.status.drives)
+            .collect();
+        let drives = quorum_drives(reports.iter());
+        let is_ready = drives.len() == topology.handles().count()
+            || started.elapsed() > LATE_DRIVE_TIMEOUT
+                && has_majority_in_every_set(topology, &drives);
+        if cluster_state.is_leader() && is_ready {
+            let command = Command::Bootstrap {
+                deployment: topology.deployment.to_string(),
+                drives: drives.clone(),
+                slot_owners: initial_slot_owners(topology, &reports),
+            };
+            match cluster_state.propose(command).await {
+                Ok(_) | Err(ProposeError::Rejected(CommandError::AlreadyBootstrapped)) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "failed to initialize the deployment; will retry")
+                }
+            }
+        }
+        if log_timer.is_due() {
+            let waiting_for =
+                format_addresses(nodes, |node| has_missing_drives(topology, &drives, *node));
+            tracing::info!(waiting_for, "waiting for the drives of more nodes");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Returns whether any drive of `node` is missing from `drives`.
+fn has_missing_drives(topology: &Topology, drives: &[PositionedDrive], node: NodeId) -> bool {
+    let handles = topology.handles().filter(|handle| handle.node() == node);
+    let mut positions = handles.map(|handle| handle.identity());
+    positions.any(|pos| {
+        let is_present = |drive: &PositionedDrive| {
+            (drive.pool, drive.set, drive.index) == (pos.pool, pos.set, pos.drive_index)
+        };
+        !drives.iter().any(is_present)
+    })
+}
+
+/// Returns the reported drives that count toward quorum, sorted and deduplicated.
+pub(crate) fn quorum_drives<'a>(
+    reports: impl Iterator<Item = &'a NodeDriveStatus>,
+) -> Vec<PositionedDrive> {
+    let drives: BTreeSet<PositionedDrive> = reports
+        .filter(|report| counts_toward_quorum(report))
+        .map(|report| PositionedDrive {
+            pool: report.pool,
+            set: report.set,
+            index: report.index,
+            drive: report.drive.clone(),
+        })
+        .collect();
+    drives.into_iter().collect()
+}
+
+/// Returns whether `drives` includes more than half of every set.
+fn has_majority_in_every_set(topology: &Topology, drives: &[PositionedDrive]) -> bool {
+    topology.sets.iter().all(|set| {
+        let present = drives
+            .iter()
+            .filter(|drive| (drive.pool, drive.set) == set.id);
+        2 * present.count() > set.drives.len()
+    })
+}
+
+/// Fences newly admitted drives against in-flight requests from before their admission. A drive
+/// that cannot be fenced is taken offline.
+pub(crate) async fn fence_admitted(
+    store: &Store,
+    cluster_state: &ClusterState,
+    admitted: &[Arc<DriveHandle>],
+) {
+    for handle in admitted {
+        let identity = handle.identity();
+        let membership = cluster_state
+            .view()
+            .membership_epoch(identity.pool, identity.set);
+        if let Err(error) = store.fence_admitted_drive(&**handle, membership).await {
+            handle.mark_offline(&error.to_string());
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Logs and audits each request for the cluster secret (decision 0044).
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rpc::JoinKey;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use server_telemetry::request_log::audit::{Audit, AuditEvent};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// Audit records that can wait for the end of this node's startup.
+const PENDING_RECORDS_MAX: usize = 1024;
+/// How often the same denial is recorded. A waiting node retries several times a second.
+const DENIAL_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// Denials that are remembered. Further ones are recorded every time.
+const RECENT_DENIALS_MAX: usize = 1024;
+/// Characters of a claimed address that are recorded.
+const ADDRESS_LEN_MAX: usize = 300;
+
+/// Why a caller with valid credentials does not get the cluster secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum Denial {
+    #[error("the caller's address is not that of a peer in the drive arguments")]
+    NotConfigured,
+    #[error("the caller's drive arguments or clock differ")]
+    ConfigurationDiffers,
+    #[error("the connection back to the caller's configured address failed")]
+    Unreachable,
+    #[error("the node at the configured address did not send this request")]
+    NotJoining,
+}
+
+/// The authenticated sender of a join request.
+pub(crate) struct JoinCaller {
+    /// The source address of the connection.
+    pub(crate) ip: String,
+    /// The key that it authenticated with.
+    pub(crate) key: JoinKey,
+}
+
+/// Records requests for the cluster secret, including those before the audit log is open.
+pub(crate) struct JoinLog {
+    sender: mpsc::Sender<AuditEvent>,
+    receiver: Mutex<Option<mpsc::Receiver<AuditEvent>>>,
+    /// When a denial was last recorded, by source IP, claimed address and reason.
+    recent_denials: Mutex<HashMap<(String, String, Denial), Instant>>,
+}
+
+impl JoinLog {
+    pub(crate) fn new() -> Self {
+        let (sender, receiver) = mpsc::channel(PENDING_RECORDS_MAX);
+        Self {
+            sender,
+            receiver: Mutex::new(Some(receiver)),
+            recent_denials: Mutex::default(),
+        }
+    }
+
+    /// Records that the secret is being sent to the configured node at `node`.
+    pub(crate) fn record_release(&self, caller: &JoinCaller, node: &str) {
+        let from = caller.ip.as_str();
+        tracing::warn!(node, from, "sending the cluster secret to a joining node");
+        self.enqueue("ClusterSecretSent", caller, node, None);
+    }
+
+    /// Records that the node CA is being sent, encrypted with the cluster secret.
+    pub(crate) fn record_ca_release(&self, caller: &JoinCaller) {
+        tracing::warn!(
+            from = caller.ip,
+            "sending the node CA to a node that lacks it"
+        );
+        self.enqueue("NodeCaSent", caller, &caller.ip, None);
+    }
+
+    /// Records a denial for a caller that claims to be the node at `node`.
+    pub(crate) fn record_denial(&self, caller: &JoinCaller, node: &str, denial: Denial) {
+        let node: String = node.chars().take(ADDRESS_LEN_MAX).collect();
+        if self.is_repeated((caller.ip.clone(), node.clone(), denial)) {
+            return;
+        }
+        let (from, reason) = (caller.ip.as_str(), denial.to_string());
+        tracing::warn!(
+            node,
+            from,
+            reason,
+            "denied a request for the cluster secret"
+        );
+        self.enqueue("ClusterSecretDenied", caller, &node, Some(reason));
+    }
+
+    fn is_repeated(&self, denial: (String, String, Denial)) -> bool {
+        let mut recent = self.recent_denials.lock();
+        recent.retain(|_, recorded| recorded.elapsed() < DENIAL_REPEAT_INTERVAL);
+        let is_repeated = recent.contains_key(&denial);
+        if !is_repeated && recent.len() < RECENT_DENIALS_MAX {
+            recent.insert(denial, Instant::now());
+        }
+        is_repeated
+    }
+
+    fn enqueue(&self, name: &'static str, caller: &JoinCaller, node: &str, error: Option<String>) {
+        let tags = json!({ "node": node });
+        let event = AuditEvent::new(name, &caller.ip, &caller.key, tags, error);
+        if self.sender.try_send(event).is_err() {
+            tracing::error!(
+                event = name,
+                node,
+                "dropped an audit record: the queue is full"
+            );
+        }
+    }
+
+    /// Writes the records to the audit log. The first call never returns.
+    pub(crate) async fn forward_to(&self, audit: &Audit) {
+        let Some(mut receiver) = self.receiver.lock().take() else {
+            return;
+        };
+        while let Some(event) = receiver.recv().await {
+            audit.record_event(&event);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Makes a node part of its deployment: bootstrap, joining, pool expansion, forced recovery and the
+//! services that nodes provide to each other.
+//!
+//! Start reading at [`start_node`].
+//!
+//! # Invariants
+//!
+//! - An empty node never bootstraps a cluster while it can reach an existing member.
+//! - Only an authenticated node receives the cluster secret.
+//! - Nodes and pools keep their numbers when the drive arguments change.
+//!
+//! # Example
+//!
+//! ```no_run
+//! use std::sync::Arc;
+//!
+//! use server_cluster::started_node::{StartedNode, start_single_node};
+//! use server_cluster::{ClusterError, PeerAcceptor, start_node};
+//!
+//! async fn start(
+//!     config: &server_config::Config,
+//!     acceptor: Option<&Arc<PeerAcceptor>>,
+//! ) -> Result<StartedNode, ClusterError> {
+//!     match acceptor {
+//!         Some(acceptor) => start_node(config, acceptor).await,
+//!         None => start_single_node(config).await,
+//!     }
+//! }
+//! ```
+
+mod acceptor_storage;
+mod admitted_drives;
+mod bootstrapper;
+mod ca_sync;
+mod clock_skew;
+mod data_loss;
+mod expansion;
+mod forwarding;
+mod handle;
+pub mod initial_buckets;
+mod initial_drives;
+mod join_log;
+mod layout;
+mod lease_allocator;
+mod messages;
+pub mod node_ca;
+mod peer_acceptor;
+pub mod recovery;
+mod relay;
+mod resolved_config;
+pub mod root_key;
+mod services;
+pub mod started_node;
+mod startup;
+mod wait_log;
+
+pub use clock_skew::clock_matches_majority;
+pub use expansion::drives_known_to_all;
+pub use handle::{ClusterHandle, ServingStatus};
+pub use peer_acceptor::{PeerAcceptor, audit_joins};
+pub use resolved_config::ResolvedConfig;
+pub(crate) use services::RaftRpcClient;
+pub use startup::{ClusterError, start_node};

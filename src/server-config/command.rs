@@ -1,0 +1,304 @@
+//! Turns the command line and the environment into the command to run.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::certs::{self, CertsCommand};
+use crate::credential::{self, Credential};
+use crate::environment::Environment;
+use crate::error::Error;
+use crate::flags::{
+    self, ClusterStateFlags, CommonFlags, Flags, ParsedArgs, PoolFlags, ServerFlags,
+};
+use crate::nodes::{NodeAddress, Scheme};
+use crate::settings::{Setting, Settings};
+use crate::values::{Address, SecretBytes};
+use crate::{Config, build_config, cluster_secret, drives};
+
+/// Where orchestrators mount secrets.
+const SECRETS_DIR: &str = "/run/secrets";
+
+/// The command to run.
+#[derive(Debug)]
+pub enum Command {
+    /// Runs the server until shutdown.
+    Serve(Box<Config>),
+    /// Writes a backup of the cluster state to a file.
+    Backup(RemoteNode, PathBuf),
+    /// Restores the cluster state from a backup. This node must be stopped.
+    Restore(Box<Config>, PathBuf, LossConsent),
+    /// Forces recovery of the cluster state from this node's copy. This node must be stopped.
+    Recover(Box<Config>, RecoveryMode, LossConsent),
+    /// Manages pools.
+    Pool(RemoteNode, PoolAction),
+    /// Abandons a lost pool, after listing what is lost.
+    AbandonPool {
+        /// The node that executes the command.
+        contact: RemoteNode,
+        /// The pool's number.
+        pool: u16,
+        /// Whether to skip the confirmation prompt.
+        yes: bool,
+    },
+    /// Manages TLS certificates.
+    Certs(CertsCommand),
+}
+
+/// Whether a recovery command may drop buckets or objects, after listing them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LossConsent {
+    /// Only if the operator confirms it on a terminal.
+    Prompt,
+    /// Yes: `--accept-data-loss` was passed.
+    Given,
+}
+
+/// How much of a node's cluster state a forced recovery relies on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecoveryMode {
+    /// All of it is taken as current.
+    Normal,
+    /// The placement of objects may be outdated, so both pools are searched.
+    SearchBothPools,
+    /// In addition, all drives count toward quorum as they are, even if they are stale.
+    AcceptStaleDrives,
+}
+
+/// A `sarsen pool` action. Pools are numbered from 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PoolAction {
+    /// Reports the status of all pools.
+    Status,
+    /// Starts decommissioning a pool.
+    Decommission(u16),
+    /// Cancels decommissioning.
+    Cancel(u16),
+    /// Redistributes objects over all pools.
+    Rebalance,
+    /// Reports what abandoning a pool would lose.
+    PreviewAbandon(u16),
+    /// Abandons a lost pool.
+    Abandon(u16),
+}
+
+/// A running node and the credentials for sending it a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoteNode {
+    /// Any node of the deployment.
+    pub node: NodeAddress,
+    /// Its root credential.
+    pub root: Credential,
+    /// The cluster secret, if the environment supplies it.
+    pub cluster_secret: Option<SecretBytes>,
+    /// The state directory, which holds the cluster secret if this machine is a node.
+    pub state_dir: Option<PathBuf>,
+    /// The drive paths in the environment, which may hold shares of the cluster secret.
+    pub drives: Vec<PathBuf>,
+}
+
+impl fmt::Display for RemoteNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.node.fmt(f)
+    }
+}
+
+/// Parses the command line, including the program name, and the environment.
+///
+/// # Errors
+///
+/// [`Error::Help`] if help or the version was requested; otherwise the first invalid argument or
+/// variable.
+pub fn read(
+    arguments: impl IntoIterator<Item = OsString>,
+    environment: &dyn Environment,
+) -> Result<Command, Error> {
+    let line = flags::parse(arguments)?;
+    let settings = Settings::new(environment, Path::new(SECRETS_DIR))?;
+    let consent = |accepted| match accepted {
+        true => LossConsent::Given,
+        false => LossConsent::Prompt,
+    };
+    Ok(match line {
+        ParsedArgs::Server(flags) => Command::Serve(Box::new(build_config(&flags, &settings)?)),
+        ParsedArgs::ClusterState(_, ClusterStateFlags::Backup { node, file }) => {
+            Command::Backup(remote_node(&settings, node)?, file)
+        }
+        ParsedArgs::Certs(action) => Command::Certs(certs::read(action, &settings)?),
+        ParsedArgs::Pool(flags) => {
+            let (node, pool_action) = match flags {
+                PoolFlags::Status { node } => (node, PoolAction::Status),
+                PoolFlags::Decommission { node, pool } => (node, PoolAction::Decommission(pool)),
+                PoolFlags::Cancel { node, pool } => (node, PoolAction::Cancel(pool)),
+                PoolFlags::Rebalance { node } => (node, PoolAction::Rebalance),
+                PoolFlags::Abandon { node, pool, yes } => {
+                    let contact = remote_node(&settings, node)?;
+                    return Ok(Command::AbandonPool { contact, pool, yes });
+                }
+            };
+            Command::Pool(remote_node(&settings, node)?, pool_action)
+        }
+        ParsedArgs::ClusterState(
+            common,
+            ClusterStateFlags::Restore {
+                file,
+                accept_data_loss,
+                server,
+            },
+        ) => Command::Restore(
+            offline_config(common, server, &settings)?,
+            file,
+            consent(accept_data_loss),
+        ),
+        ParsedArgs::ClusterState(
+            common,
+            ClusterStateFlags::Recover {
+                accept_stale_drives,
+                search_both_pools,
+                accept_data_loss,
+                server,
+            },
+        ) => {
+            let recovery = match (accept_stale_drives, search_both_pools) {
+                (true, _) => RecoveryMode::AcceptStaleDrives,
+                (false, true) => RecoveryMode::SearchBothPools,
+                (false, false) => RecoveryMode::Normal,
+            };
+            Command::Recover(
+                offline_config(common, server, &settings)?,
+                recovery,
+                consent(accept_data_loss),
+            )
+        }
+    })
+}
+
+/// Builds the configuration for a command on a stopped node, which logs only errors by default.
+fn offline_config(
+    common: CommonFlags,
+    server: ServerFlags,
+    settings: &Settings<'_>,
+) -> Result<Box<Config>, Error> {
+    let ignored = Vec::new();
+    let flags = Flags {
+        common,
+        server,
+        ignored,
+    };
+    let mut config = build_config(&flags, settings)?;
+    if settings.value("LOG").is_none() {
+        "error".clone_into(&mut config.output.filter);
+    }
+    Ok(Box::new(config))
+}
+
+/// Parses the address `node`, and reads the credentials from the environment.
+fn remote_node(settings: &Settings<'_>, node: String) -> Result<RemoteNode, Error> {
+    let node = Setting {
+        name: "NODE".to_owned(),
+        value: node,
+    };
+    let node = node.parse_with(parse_node_address, "HOST:PORT or a URL of a node")?;
+    let root = credential::root(settings, false, &mut Vec::new())?;
+    let missing = "not set: this command needs the root credential of the deployment";
+    let root = root.ok_or_else(|| Error::setting("SARSEN_ROOT_USER", missing))?;
+    Ok(RemoteNode {
+        drives: drives::configured_paths(settings, node.port),
+        node,
+        root,
+        cluster_secret: cluster_secret(settings).ok().flatten(),
+        state_dir: settings.value("STATE_DIR").map(|it| it.value.into()),
+    })
+}
+
+fn parse_node_address(text: &str) -> Option<NodeAddress> {
+    let (scheme, authority) = match text.split_once("://") {
+        None => (Scheme::Http, text),
+        Some(("http", rest)) => (Scheme::Http, rest),
+        Some(("https", rest)) => (Scheme::Https, rest),
+        Some(_) => return None,
+    };
+    let address = Address::parse(authority.strip_suffix('/').unwrap_or(authority))?;
+    (!address.host.is_empty() && address.port > 0).then_some(NodeAddress {
+        scheme,
+        host: address.host,
+        port: address.port,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    const ROOT: [(&str, &str); 2] = [
+        ("SARSEN_ROOT_USER", "ann"),
+        ("MINIO_ROOT_PASSWORD", "12345678"),
+    ];
+
+    fn parse_backup(node: &str, variables: &[(&str, &str)]) -> Result<Command, String> {
+        let variables = variables.iter();
+        let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let variables: BTreeMap<String, String> = variables.collect();
+        let line = ["sarsen", "cluster-state", "backup", node, "to"].map(OsString::from);
+        read(line, &variables).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn parses_pool_commands() {
+        let pool_action = |line: &str| {
+            let variables = ROOT.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let line = line.split(' ').map(OsString::from);
+            match read(line, &BTreeMap::from(variables)) {
+                Ok(Command::Pool(contact, pool_action)) => (contact.to_string(), pool_action),
+                other => panic!("{other:?}"),
+            }
+        };
+        let table = [
+            ("status a:1", PoolAction::Status),
+            ("decommission a:1 1", PoolAction::Decommission(1)),
+            ("cancel a:1 0", PoolAction::Cancel(0)),
+            ("rebalance a:1", PoolAction::Rebalance),
+        ];
+        for (line, expected) in table {
+            let pool_action = pool_action(&format!("sarsen pool {line}"));
+            assert_eq!(pool_action, ("a:1".to_owned(), expected), "{line}");
+        }
+    }
+
+    #[test]
+    fn remote_command_needs_address_and_root_credential() {
+        for bad in [
+            "",
+            ":9000",
+            "a",
+            "a:0",
+            "ftp://a:1",
+            "http://a:1/d",
+            "a b:1",
+        ] {
+            let error = parse_backup(bad, &ROOT).unwrap_err();
+            let expected = format!("NODE: {bad:?} is not HOST:PORT or a URL of a node");
+            assert_eq!(error, expected);
+        }
+        assert_eq!(
+            parse_backup("a:1", &[]).unwrap_err(),
+            "SARSEN_ROOT_USER: not set: this command needs the root credential of the deployment"
+        );
+        for (node, formatted) in [
+            ("a:1", "a:1"),
+            ("https://a:1/", "a:1"),
+            ("http://[::1]:2", "[::1]:2"),
+        ] {
+            let Ok(Command::Backup(contact, file)) = parse_backup(node, &ROOT) else {
+                panic!("{node} should be a valid node address");
+            };
+            assert_eq!(contact.to_string(), formatted);
+            assert_eq!(contact.root.access_key, "ann");
+            assert_eq!(file, Path::new("to"));
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Configuration of the key sources for object encryption.
+
+use std::time::Duration;
+
+use crypto::KeyEncryptionKey;
+use kms::{BUILT_IN, NAME_LEN_MAX, ServerConfig, StaticKeys};
+use s3_types::Encryption;
+use types::parse_duration;
+
+use crate::Error;
+use crate::settings::{Setting, Settings};
+use crate::values::{SecretBytes, parse_bool};
+
+const CACHE_EXPIRY: Duration = Duration::from_secs(300);
+
+/// The key sources and defaults for object encryption.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KmsConfig {
+    /// Static keys and their names, the default first.
+    pub static_keys: Vec<(String, SecretBytes)>,
+    /// The key servers, at most one of each kind.
+    pub servers: Vec<ServerConfig>,
+    /// The kind of the source that new objects get their keys from.
+    pub source: &'static str,
+    /// How long a bucket key is cached before it is fetched from its source again.
+    pub cache_expiry: Duration,
+    /// The encryption of objects for which none is requested.
+    pub default_encryption: Option<Encryption>,
+    /// Master keys that the node may start without, although objects may still need them.
+    pub lost_keys: Vec<String>,
+}
+
+impl KmsConfig {
+    /// Returns the static keys as a key source.
+    pub fn static_source(&self) -> StaticKeys {
+        let key = |(name, key): &(String, SecretBytes)| {
+            (name.clone(), KeyEncryptionKey::new(*key.expose()))
+        };
+        StaticKeys(self.static_keys.iter().map(key).collect())
+    }
+}
+
+pub(crate) fn read(
+    settings: &Settings<'_>,
+    servers: Vec<ServerConfig>,
+) -> Result<KmsConfig, Error> {
+    let default_encryption = match settings.value("KMS_AUTO_ENCRYPTION") {
+        Some(setting) if !setting.parse_with(parse_bool, "on or off")? => None,
+        // In MinIO this variable selects SSE-KMS with the default key.
+        Some(setting) if setting.name.starts_with("MINIO_") => Some(Encryption::SseKms {
+            key: None,
+            context: String::new(),
+        }),
+        _ => Some(Encryption::SseS3),
+    };
+    let parse_interval = |text: &str| parse_duration(text).filter(|time| time.as_secs() > 0);
+    let cache_expiry = match settings.value("KMS_CACHE_EXPIRY") {
+        Some(setting) => {
+            setting.parse_with(parse_interval, "a duration such as 5m, and at least 1s")?
+        }
+        None => CACHE_EXPIRY,
+    };
+    let static_keys = match settings.value_or_file_with("KMS_SECRET_KEY", |all| all)? {
+        Some(setting) => parse_static_keys(&setting)?,
+        None => Vec::new(),
+    };
+    let kinds = servers.iter().map(ServerConfig::kind).collect();
+    let lost_keys = settings.value("KMS_LOST_KEYS");
+    let lost_keys = lost_keys.iter().flat_map(|all| all.value.split(','));
+    Ok(KmsConfig {
+        lost_keys: lost_keys.map(|path| path.trim().to_owned()).collect(),
+        source: select_source(settings, kinds, &static_keys)?,
+        static_keys,
+        servers,
+        cache_expiry,
+        default_encryption,
+    })
+}
+
+/// Selects the key source for new objects: `KMS_SOURCE` if set, else the key server, the static
+/// keys or the built-in keyring, in that order.
+fn select_source(
+    settings: &Settings<'_>,
+    mut kinds: Vec<&'static str>,
+    static_keys: &[(String, SecretBytes)],
+) -> Result<&'static str, Error> {
+    let is_ambiguous = kinds.len() > 1;
+    kinds.extend(static_keys.first().map(|_| StaticKeys::KIND));
+    kinds.push(BUILT_IN);
+    let choice = format!(
+        "one of the sources that are configured: {}",
+        kinds.join(", ")
+    );
+    match settings.value("KMS_SOURCE") {
+        Some(setting) => setting.parse_with(
+            |text| kinds.iter().copied().find(|kind| *kind == text),
+            &choice,
+        ),
+        None if is_ambiguous => Err(Error::setting(
+            "SARSEN_KMS_SOURCE",
+            format!("with several key servers it must name {choice}"),
+        )),
+        None => Ok(kinds[0]),
+    }
+}
+
+/// Parses `NAME:BASE64` entries separated by commas or newlines.
+fn parse_static_keys(setting: &Setting) -> Result<Vec<(String, SecretBytes)>, Error> {
+    let read = |part: &str| {
+        let (name, key) = part.split_once(':')?;
+        let key = SecretBytes::parse(key).filter(|_| (1..=NAME_LEN_MAX).contains(&name.len()))?;
+        Some((name.to_owned(), key))
+    };
+    let parts = setting.value.split([',', '\n']).map(str::trim);
+    let static_keys: Option<Vec<_>> = parts.filter(|part| !part.is_empty()).map(read).collect();
+    // The value is not echoed, because it may be a key with a typo.
+    let static_keys = static_keys.filter(|static_keys| !static_keys.is_empty());
+    static_keys.ok_or_else(|| setting.error("not NAME:KEY, with 32 bytes as base64"))
+}

@@ -1,0 +1,201 @@
+//! Tests of drive discovery on one node of a cluster.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
+use std::path::Path;
+
+use server_config::load;
+
+use super::*;
+
+const DEPLOYMENT: DeploymentId = DeploymentId::from_bytes([7; 16]);
+
+/// Configures three local nodes with four drives each, at `<dir>/<node>/<drive>`.
+fn config(dir: &Path) -> Config {
+    let url = |drive: u32, node: u32| {
+        let dir = dir.display();
+        OsString::from(format!("http://127.0.0.1:900{node}{dir}/{node}/{drive}"))
+    };
+    let urls = (1..=4).flat_map(|drive| (1..=3).map(move |node| url(drive, node)));
+    let command = ["sarsen", "server"].map(OsString::from);
+    let variables = BTreeMap::from([("SARSEN_DEV".to_owned(), "on".to_owned())]);
+    load(command.into_iter().chain(urls), &variables).unwrap()
+}
+
+fn remote(node: NodeId, identity: Identity) -> Arc<dyn Drive> {
+    Arc::new(OfflineDrive::new(identity, &format!("on node {node}")))
+}
+
+fn start(dir: &Path, node: u64, decision: Option<DeploymentId>) -> Result<Topology, String> {
+    let discovery = discover(&config(dir), NodeId::new(node)).map_err(|error| error.to_string())?;
+    let decision = decision.map(|it| (it, ClusterSecret::from_bytes([7; 32])));
+    let topology = discovery.format_and_open(decision, remote);
+    topology.map_err(|error| {
+        error
+            .to_string()
+            .replace(&format!("{}/", dir.display()), "")
+    })
+}
+
+fn statuses(topology: &Topology) -> Vec<Status> {
+    topology
+        .local_handles()
+        .map(|handle| handle.status())
+        .collect()
+}
+
+#[test]
+fn formats_only_local_drives_for_agreed_deployment() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(
+        discover(&config(dir.path()), NodeId::new(2))
+            .unwrap()
+            .deployment(),
+        None
+    );
+    let error = start(dir.path(), 2, None).err();
+    assert_eq!(
+        error.as_deref(),
+        Some("the nodes have not agreed on a deployment")
+    );
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    let topology = start(dir.path(), 2, Some(DEPLOYMENT)).unwrap();
+    assert!(topology.fresh);
+    let sizes = topology.sets.iter().map(|set| set.drives.len());
+    assert_eq!(sizes.collect::<Vec<_>>(), [12]);
+    assert_eq!(
+        (topology.drives().len(), topology.open_drives().len()),
+        (4, 4)
+    );
+    for (index, handle) in (0..).zip(&topology.sets[0].drives) {
+        let identity = handle.identity();
+        assert_eq!(
+            (identity.deployment, identity.drive_index),
+            (DEPLOYMENT, index)
+        );
+        assert_eq!(handle.node(), NodeId::new(u64::from(index) % 3 + 1));
+        let is_local = handle.node() == NodeId::new(2);
+        assert_eq!(identity.drive != UNKNOWN_DRIVE_ID, is_local);
+        let remote_status = Status::Offline(format!("on node {}", handle.node()).into());
+        // The cluster state decides whether it counts toward quorum: this may be a new node of an
+        // existing deployment.
+        assert_eq!(
+            handle.status(),
+            if is_local {
+                Status::Rebuilding
+            } else {
+                remote_status
+            }
+        );
+    }
+    assert_eq!(
+        fs::read_dir(dir.path()).unwrap().count(),
+        1,
+        "other nodes' drives must not be created"
+    );
+    drop(topology);
+    let discovery = discover(&config(dir.path()), NodeId::new(2)).unwrap();
+    assert_eq!(discovery.deployment(), Some(DEPLOYMENT));
+    assert!(!discovery.format_and_open(None, remote).unwrap().fresh);
+}
+
+#[test]
+fn starts_with_remaining_usable_drives() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    drop(start(dir.path(), 1, Some(DEPLOYMENT)).unwrap());
+    drop(start(dir.path(), 3, Some(DEPLOYMENT)).unwrap());
+    let offline = |reason: &str| Status::Offline(reason.into());
+    // In turn, the first drive is missing, empty, and taken from another node.
+    fs::remove_dir_all(path("1/1")).unwrap();
+    let topology = start(dir.path(), 1, None).unwrap();
+    assert_eq!(statuses(&topology)[0], offline("no such directory"));
+    drop(topology);
+    fs::create_dir(path("1/1")).unwrap();
+    let topology = start(dir.path(), 1, None).unwrap();
+    assert_eq!(statuses(&topology)[0], offline("the directory is empty"));
+    assert_eq!(
+        fs::read_dir(path("1/1")).unwrap().count(),
+        0,
+        "it is not formatted yet"
+    );
+    drop(topology);
+    fs::remove_dir(path("1/1")).unwrap();
+    fs::rename(path("3/1"), path("1/1")).unwrap();
+    let topology = start(dir.path(), 1, None).unwrap();
+    assert_eq!(statuses(&topology)[0], offline("drive belongs to node 3"));
+    assert_eq!(statuses(&topology)[1..], [const { Status::Rebuilding }; 3]);
+    drop(topology);
+    let other = DeploymentId::from_bytes([8; 16]);
+    let error = start(dir.path(), 1, Some(other)).err().unwrap();
+    assert_eq!(
+        error,
+        "none of this node's 4 drives can be used (1/1: drive belongs to another deployment)"
+    );
+}
+
+#[test]
+fn formats_replacements_at_startup_without_intact_majority() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(start(dir.path(), 1, Some(DEPLOYMENT)).unwrap());
+    for drive in ["1/1", "1/2"] {
+        fs::remove_dir_all(dir.path().join(drive)).unwrap();
+        fs::create_dir(dir.path().join(drive)).unwrap();
+    }
+    let topology = start(dir.path(), 1, None).unwrap();
+    assert_eq!(topology.open_drives().len(), 4);
+}
+
+/// Otherwise a partly formatted pool would stay pending forever, as its drives are not rebuilt.
+#[test]
+fn formats_blank_drives_of_pending_pool_at_startup() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(start(dir.path(), 1, Some(DEPLOYMENT)).unwrap());
+    fs::remove_dir_all(dir.path().join("1/1")).unwrap();
+    fs::create_dir(dir.path().join("1/1")).unwrap();
+    let mut discovery = discover(&config(dir.path()), NodeId::new(1)).unwrap();
+    discovery.pending_pools.insert(0);
+    assert_eq!(
+        discovery
+            .format_and_open(None, remote)
+            .unwrap()
+            .open_drives()
+            .len(),
+        4
+    );
+}
+
+/// Simulates the change of threshold when a pool is added or removed.
+#[test]
+fn secret_survives_any_drive_failure_during_redistribution() {
+    for (failing, step) in (1..=4).flat_map(|drive| [(drive, 0), (drive, 1)]) {
+        let dir = tempfile::tempdir().unwrap();
+        let topology = start(dir.path(), 1, Some(DEPLOYMENT)).unwrap();
+        let all: Vec<_> = topology.local_handles().cloned().collect();
+        let path = |drive: usize| dir.path().join(format!("1/{drive}"));
+        let recovers_secret = |drives: &[usize]| {
+            let found: Vec<_> = drives
+                .iter()
+                .map(|drive| (path(*drive), drive::inspect(&path(*drive))))
+                .collect();
+            let found = found
+                .iter()
+                .map(|(path, found)| (&**path, formatted(found).unwrap()));
+            topology
+                .secret_location
+                .find(&found.collect::<Vec<_>>())
+                .is_ok()
+        };
+        let (from, to) = [(&all[..], &all[..2]), (&all[..2], &all[..])][step];
+        assert!(topology.distribute_shares(from));
+        let obstacle = path(failing).join("sarsen.share.new");
+        fs::create_dir(&obstacle).unwrap();
+        assert!(!topology.distribute_shares(to), "{failing} {step}");
+        assert!(recovers_secret(&[1, 2]), "{failing} {step}");
+        fs::remove_dir(obstacle).unwrap();
+        assert!(topology.distribute_shares(to));
+        let recovered = (recovers_secret(&[1]), recovers_secret(&[3, 4]));
+        assert_eq!(recovered, (step == 0, step == 1), "{failing} {step}");
+    }
+}

@@ -1,0 +1,34 @@
+//! Manages a node's drives: discovers, formats, admits and reattaches them, and opens the cluster
+//! state and the store on them.
+//!
+//! # Invariants
+//!
+//! - Discovery inspects all directories before it writes to any.
+//! - A position in an erasure set keeps its [`drive_handle::DriveHandle`] when its drive changes.
+//! - A drive that lost acknowledged writes counts toward quorum again only after a rebuild, unless
+//!   an operator accepts the loss.
+//!
+//! # Example
+//!
+//! ```no_run
+//! use server_drives::discovery::{DiscoveryError, open_single_node};
+//!
+//! fn count_sets(config: &server_config::Config) -> Result<usize, DiscoveryError> {
+//!     Ok(open_single_node(config)?.sets.len())
+//! }
+//! ```
+
+pub mod activation;
+#[cfg(test)]
+mod bit_flip_tests;
+pub mod degraded;
+pub mod discovery;
+pub mod drive_handle;
+#[cfg(any(test, feature = "fixture"))]
+pub mod fixture;
+pub mod offline_drive;
+pub mod pool_capacity;
+pub mod reattach;
+pub mod state_init;
+pub mod status;
+pub mod store_setup;

@@ -1,0 +1,151 @@
+//! The ACME order flow, from account registration to the issued chain.
+
+use std::error::Error as StdError;
+use std::fs;
+use std::iter::successors;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::Request;
+use http_body_util::Limited;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use instant_acme::{
+    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ExternalAccountKey, HttpClient,
+    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+};
+use server_certs::files::{self, FileMode, write_atomic};
+use server_certs::trust::client_config;
+use server_config::AcmeConfig;
+use tokio::time::error::Elapsed;
+
+use super::challenges::Challenges;
+
+const POLLING: RetryPolicy = RetryPolicy::new()
+    .backoff(1.5)
+    .timeout(Duration::from_secs(120));
+const RESPONSE_LEN_MAX: usize = 1 << 20;
+const NO_SUCH_ACCOUNT: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
+
+/// The reason an order failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error(transparent)]
+    Acme(#[from] instant_acme::Error),
+    #[error(transparent)]
+    Tls(#[from] server_certs::Error),
+    #[error("account.json: {0}")]
+    Account(#[from] serde_json::Error),
+    #[error("the order timed out")]
+    Timeout(#[from] Elapsed),
+    #[error("the server does not offer this challenge: see SARSEN_ACME_CHALLENGE")]
+    NoChallenge,
+    #[error("the server rejected the order without a reason")]
+    Rejected,
+    #[error("the new certificate is already due for renewal: check the system clock")]
+    AlreadyDue,
+}
+
+/// Orders a certificate, and returns the chain and its new key as PEM.
+pub(super) async fn order(
+    config: &AcmeConfig,
+    account_file: &Path,
+    challenges: &Challenges,
+) -> Result<String, Error> {
+    let domains = config.domains.iter().cloned();
+    let domains: Vec<Identifier> = domains.map(Identifier::Dns).collect();
+    let account = load_or_create_account(config, account_file).await?;
+    let order = account.new_order(&NewOrder::new(&domains)).await;
+    if let Err(instant_acme::Error::Api(problem)) = &order
+        && problem.r#type.as_deref() == Some(NO_SUCH_ACCOUNT)
+    {
+        // The next attempt registers again.
+        fs::remove_file(account_file).map_err(server_certs::Error::file(account_file))?;
+    }
+    let mut order = order?;
+    let mut authorizations = order.authorizations();
+    while let Some(mut authorization) = authorizations.next().await.transpose()? {
+        if authorization.status == AuthorizationStatus::Pending {
+            let challenge = authorization.challenge(config.challenge.clone());
+            let mut challenge = challenge.ok_or(Error::NoChallenge)?;
+            challenges.add(&challenge)?;
+            challenge.set_ready().await?;
+        }
+    }
+    wait_for_validation(&mut order).await?;
+    let key = order.finalize().await?;
+    let chain = order.poll_certificate(&POLLING).await?;
+    Ok(format!("{chain}\n{key}"))
+}
+
+/// Loads the account from `file`, or registers a new one and stores it there.
+async fn load_or_create_account(config: &AcmeConfig, file: &Path) -> Result<Account, Error> {
+    let builder = Account::builder_with_http(Box::new(HttpsClient::new(config)));
+    if file.exists() {
+        let credentials = serde_json::from_slice(&files::read(file)?)?;
+        return Ok(builder.from_credentials(credentials).await?);
+    }
+    let contact = config.email.as_ref().map(|email| format!("mailto:{email}"));
+    let contact = contact.as_deref();
+    let new = NewAccount {
+        contact: contact.as_slice(),
+        terms_of_service_agreed: true,
+        only_return_existing: false,
+    };
+    let binding = config.binding.as_ref();
+    let binding = binding.map(|binding| ExternalAccountKey::new(binding.id.clone(), &binding.key));
+    let creating = builder.create(&new, config.url.clone(), binding.as_ref());
+    let (account, credentials) = creating.await?;
+    write_atomic(file, serde_json::to_vec(&credentials)?, FileMode::Private)?;
+    Ok(account)
+}
+
+/// Waits until the server has validated all challenges. On failure, the cause is fetched from the
+/// failed challenge.
+async fn wait_for_validation(order: &mut Order) -> Result<(), Error> {
+    if order.poll_ready(&POLLING).await? == OrderStatus::Ready {
+        return Ok(());
+    }
+    let mut authorizations = order.authorizations();
+    while let Some(mut authorization) = authorizations.next().await.transpose()? {
+        let mut challenges = authorization.refresh().await?.challenges.iter();
+        if let Some(problem) = challenges.find_map(|challenge| challenge.error.clone()) {
+            return Err(Error::Acme(problem.into()));
+        }
+    }
+    Err(Error::Rejected)
+}
+
+/// An HTTPS client that uses this server's trusted CAs.
+struct HttpsClient(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
+
+impl HttpsClient {
+    fn new(config: &AcmeConfig) -> Self {
+        let tls = client_config(&config.ca_paths);
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
+        let connector = connector.https_only().enable_http1().build();
+        Self(Client::builder(TokioExecutor::new()).build(connector))
+    }
+}
+
+impl HttpClient for HttpsClient {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
+        let (url, sending) = (request.uri().clone(), self.0.request(request));
+        Box::pin(async move {
+            let response = sending.await.map_err(|error| {
+                let cause = successors(error.source(), |&error| error.source()).last();
+                instant_acme::Error::Other(format!("{url}: {}", cause.unwrap_or(&error)).into())
+            })?;
+            Ok(response
+                .map(|body| Limited::new(body, RESPONSE_LEN_MAX))
+                .into())
+        })
+    }
+}

@@ -1,0 +1,33 @@
+//! The running node and its background tasks: rebuild tracking, rebalancing, bucket usage, key jobs
+//! and CA rotation.
+//!
+//! Start reading at [`local_node::LocalNode`].
+//!
+//! # Invariants
+//!
+//! - A single node runs the same code as a cluster, without a node admin client.
+//! - Every request to a peer has a time limit.
+//!
+//! # Example
+//!
+//! ```no_run
+//! fn is_healed(node: &server_node::local_node::LocalNode) -> bool {
+//!     let (_online_drives, is_healed) = node.health_summary();
+//!     is_healed
+//! }
+//! ```
+
+pub mod bucket_usage;
+pub mod ca_rotation;
+pub mod fault_tolerance;
+pub mod heal_jobs;
+pub mod keyring;
+pub mod local_node;
+pub mod maintenance_context;
+pub mod node_admin_client;
+pub mod node_request;
+pub mod rebalance;
+pub mod rebuild;
+pub mod root_credential;
+pub mod status_log;
+pub mod streaming;

@@ -1,0 +1,295 @@
+//! Streams traces and logs from all nodes to an admin client.
+//!
+//! The node that serves the client long-polls its peers. A peer buffers events between polls, and
+//! unsubscribes when the polls stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::{StreamRequest, TraceKind};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex as SyncMutex;
+use serde_json::{Value, json};
+use server_telemetry::broadcast::{Received, Subscription};
+use server_telemetry::log_buffer::LogBuffer;
+use server_telemetry::node_context::NodeContext;
+use server_telemetry::request_log::RequestSinks;
+use server_telemetry::storage_trace::{TraceChannel, TraceEvent};
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio::time::{Instant, sleep, timeout};
+use types::NodeId;
+
+use crate::node_admin_client::NodeAdminClient;
+use crate::node_request::NodeRequest;
+
+/// Capacity of the queue to the client. Beyond it, the subscriptions lag and may drop events.
+const LINES_MAX: usize = 64;
+/// How long a poll waits for an event before it returns an empty batch.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Approximate size limit of a poll response, in bytes.
+const BATCH_LEN: usize = 512 * 1024;
+/// How long a peer's feed is retained without a poll.
+const REMOTE_FEED_TTL: Duration = Duration::from_secs(15);
+/// Delay after a failed poll.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// This node's sources of traces and log lines.
+pub struct EventSources {
+    pub(crate) node_info: NodeContext,
+    /// The receivers of request records.
+    pub sinks: Arc<RequestSinks>,
+    pub(crate) log_buffer: Arc<LogBuffer>,
+    /// Drive traces and heal traces, in that order.
+    traces: [TraceChannel; 2],
+    /// The feeds that peers are polling, by the IDs that they chose.
+    remote_feeds: SyncMutex<BTreeMap<u64, RemoteFeed>>,
+}
+
+/// A feed that a peer polls.
+struct RemoteFeed {
+    feed: Arc<Mutex<Feed>>,
+    last_poll: Instant,
+}
+
+/// A stream of JSON lines for one subscriber. Waiting for a line is cancel-safe.
+type Feed = BoxStream<'static, Bytes>;
+
+/// Streams `backlog` and then live events, skipping those for which `render` returns `None`.
+fn event_stream<T: Clone + Send + 'static>(
+    (backlog, subscription): (Vec<T>, Subscription<T>),
+    render: impl Fn(T) -> Option<Value> + Send + 'static,
+) -> BoxStream<'static, Received<Value>> {
+    let later = stream::unfold(subscription, |mut subscription| async move {
+        Some((subscription.next().await, subscription))
+    });
+    let all = stream::iter(backlog).map(Received::Event).chain(later);
+    all.filter_map(move |received| {
+        ready(match received {
+            Received::Event(event) => render(event).map(Received::Event),
+            Received::Missed(count) => Some(Received::Missed(count)),
+        })
+    })
+    .boxed()
+}
+
+impl EventSources {
+    /// Combines the sources. `traces` are the channels of drive and heal events, in that order.
+    pub fn new(
+        node_info: NodeContext,
+        sinks: Arc<RequestSinks>,
+        log_buffer: Arc<LogBuffer>,
+        traces: [TraceChannel; 2],
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node_info,
+            sinks,
+            log_buffer,
+            traces,
+            remote_feeds: SyncMutex::default(),
+        })
+    }
+
+    fn feed(&self, filter: &StreamRequest) -> Feed {
+        let node_info = self.node_info.clone();
+        let events = match filter {
+            StreamRequest::Trace { kinds, .. } => self.trace(filter, kinds),
+            StreamRequest::Logs { last, .. } => {
+                event_stream(self.log_buffer.subscribe(*last), move |line| {
+                    Some(line.to_json(&node_info))
+                })
+            }
+        };
+        let (node_info, is_trace) = (
+            self.node_info.clone(),
+            matches!(filter, StreamRequest::Trace { .. }),
+        );
+        let events = events.map(move |received| match received {
+            Received::Event(event) => event,
+            Received::Missed(count) => {
+                let reason = format!("dropped {count} events of this node because the client read too slowly");
+                match is_trace {
+                    true => node_info.notice(&reason),
+                    false => json!({ "node": node_info.node, "level": "WARN", "message": reason, "ConsoleMsg": reason }),
+                }
+            }
+        });
+        events
+            .map(|event| (event.to_string() + "\n").into())
+            .boxed()
+    }
+
+    /// Subscribes only to the sources of `kinds`, because tracing slows down the traced operations.
+    fn trace(
+        &self,
+        filter: &StreamRequest,
+        kinds: &BTreeSet<TraceKind>,
+    ) -> BoxStream<'static, Received<Value>> {
+        let any = |some: &[TraceKind]| some.iter().any(|kind| kinds.contains(kind));
+        let (wanted, node) = (filter.clone(), self.node_info.node.clone());
+        let render = move |event: &TraceEvent| {
+            matches_filter(&wanted, event.kind, event.outcome.is_err(), event.duration)
+                .then(|| event.to_trace(&node))
+        };
+        let mut all = Vec::new();
+        if any(&[TraceKind::S3, TraceKind::Internal]) {
+            let (filter, node_info) = (filter.clone(), self.node_info.clone());
+            all.push(event_stream(
+                (Vec::new(), self.sinks.trace.subscribe()),
+                move |it| {
+                    matches_filter(&filter, it.kind(), it.has_failed(), it.duration())
+                        .then(|| it.to_trace(&node_info))
+                },
+            ));
+        }
+        let enabled = [
+            any(&[TraceKind::Storage]),
+            any(&[TraceKind::Scanner, TraceKind::Healing]),
+        ];
+        for (traces, _) in self
+            .traces
+            .iter()
+            .zip(enabled)
+            .filter(|(_, is_wanted)| *is_wanted)
+        {
+            let render = render.clone();
+            all.push(event_stream(
+                (Vec::new(), traces.subscribe()),
+                move |event| render(&event),
+            ));
+        }
+        // Clients can subscribe only after startup, so startup events are replayed.
+        let backlog = if kinds.iter().eq(&[TraceKind::Bootstrap]) {
+            usize::MAX
+        } else {
+            0
+        };
+        all.push(event_stream(
+            self.log_buffer.subscribe(backlog),
+            move |line| render(&line.to_trace_event()?),
+        ));
+        stream::select_all(all).boxed()
+    }
+
+    /// Returns the lines since a peer's previous poll. The first poll creates the feed.
+    pub fn poll_feed<'a>(
+        self: &'a Arc<Self>,
+        feed_id: u64,
+        filter: &'a StreamRequest,
+    ) -> BoxFuture<'a, Vec<u8>> {
+        Box::pin(async move {
+            let feed = {
+                let mut remote = self.remote_feeds.lock();
+                let remote = remote.entry(feed_id).or_insert_with(|| {
+                    tokio::spawn(Arc::clone(self).expire_feed(feed_id));
+                    RemoteFeed {
+                        feed: Arc::new(Mutex::new(self.feed(filter))),
+                        last_poll: Instant::now(),
+                    }
+                });
+                remote.last_poll = Instant::now();
+                Arc::clone(&remote.feed)
+            };
+            let mut feed = feed.lock().await;
+            let (mut batch, mut wait) = (Vec::new(), LONG_POLL_TIMEOUT);
+            while batch.len() < BATCH_LEN {
+                let Ok(Some(line)) = timeout(wait, feed.next()).await else {
+                    break;
+                };
+                batch.extend_from_slice(&line);
+                wait = Duration::ZERO;
+            }
+            batch
+        })
+    }
+
+    /// Removes a feed once it is no longer polled.
+    async fn expire_feed(self: Arc<Self>, feed_id: u64) {
+        let is_wanted = |remote: &RemoteFeed| remote.last_poll.elapsed() < REMOTE_FEED_TTL;
+        while self
+            .remote_feeds
+            .lock()
+            .get(&feed_id)
+            .is_some_and(is_wanted)
+        {
+            sleep(REMOTE_FEED_TTL).await;
+        }
+        self.remote_feeds.lock().remove(&feed_id);
+    }
+}
+
+fn matches_filter(
+    filter: &StreamRequest,
+    kind: TraceKind,
+    has_failed: bool,
+    duration: Duration,
+) -> bool {
+    matches!(filter, StreamRequest::Trace { kinds, errors_only, min_duration }
+        if kinds.contains(&kind) && (has_failed || !errors_only) && duration >= *min_duration)
+}
+
+/// Streams events from the selected nodes until the receiver is dropped or this node stops.
+pub fn stream_events(
+    filter: &StreamRequest,
+    sources: &Arc<EventSources>,
+    admin_client: Option<&NodeAdminClient>,
+    nodes: &BTreeMap<NodeId, String>,
+    draining: &watch::Receiver<bool>,
+) -> mpsc::Receiver<Bytes> {
+    let (sender, lines) = mpsc::channel(LINES_MAX);
+    let is_wanted = |address: &str| match filter {
+        StreamRequest::Logs {
+            node: Some(node), ..
+        } => node == address,
+        _ => true,
+    };
+    if is_wanted(&sources.node_info.node) {
+        let mut feed = sources.feed(filter);
+        let sender = sender.clone();
+        spawn_until_closed(draining, sender.clone(), async move {
+            while let Some(line) = feed.next().await
+                && sender.send(line).await.is_ok()
+            {}
+        });
+    }
+    let Some(admin_client) = admin_client else {
+        return lines;
+    };
+    let feed_id = getrandom::u64().unwrap_or_default();
+    let peers = nodes.iter();
+    let peers =
+        peers.filter(|(node, address)| **node != admin_client.node_id() && is_wanted(address));
+    for (node, _) in peers {
+        let (node, admin_client, sender) = (*node, admin_client.clone(), sender.clone());
+        let request = NodeRequest::PollEvents(feed_id, filter.clone());
+        spawn_until_closed(draining, sender.clone(), async move {
+            loop {
+                match admin_client.call(node, &request).await {
+                    Ok(batch) if batch.is_empty() => {}
+                    Ok(batch) => drop(sender.send(batch.into()).await),
+                    Err(_) => sleep(RETRY_DELAY).await,
+                }
+            }
+        });
+    }
+    lines
+}
+
+/// Runs `work` until the receiver is dropped or this node starts draining.
+fn spawn_until_closed(
+    draining: &watch::Receiver<bool>,
+    sender: mpsc::Sender<Bytes>,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
+    let mut draining = draining.clone();
+    tokio::spawn(async move {
+        tokio::select! {
+            () = work => {}
+            () = sender.closed() => {}
+            _ = draining.wait_for(|draining| *draining) => {}
+        }
+    });
+}

@@ -1,0 +1,27 @@
+//! Logs, traces, audit records, metrics and health probes.
+//!
+//! # Invariants
+//!
+//! - A slow subscriber or webhook never delays a request; it loses events instead.
+//! - Credentials are redacted from traces and audit records.
+//! - Probes and metrics read the node's state through [`router::MonitoredNode`].
+//!
+//! # Example
+//!
+//! ```no_run
+//! use server_telemetry::{log_buffer::LogBuffer, logging};
+//!
+//! fn start_logging(config: &server_config::Config) -> Result<(), logging::Error> {
+//!     logging::start(&config.output, &LogBuffer::new())
+//! }
+//! ```
+
+pub mod broadcast;
+pub mod health;
+pub mod log_buffer;
+pub mod logging;
+pub mod metrics;
+pub mod node_context;
+pub mod request_log;
+pub mod router;
+pub mod storage_trace;

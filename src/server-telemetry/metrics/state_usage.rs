@@ -1,0 +1,48 @@
+//! Gauges for the size of the cluster state and its limits.
+
+use cluster_state::{Limit, Limits, State};
+
+use crate::metrics::page::{Kind, Page};
+
+/// The samples of each gauge, with the value of its label.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StateUsage {
+    records: Vec<(&'static str, u64)>,
+    bytes: Vec<(&'static str, u64)>,
+    limits: Vec<(&'static str, u64)>,
+    used: Vec<(&'static str, u64)>,
+}
+
+impl StateUsage {
+    /// Measures `state` against `limits`.
+    pub fn new(state: &State, limits: &Limits) -> Self {
+        let mut gauges = Self::default();
+        let revocations = ("revocations", state.identities.revocation_usage());
+        for (kind, usage) in state.usage_by_kind().into_iter().chain([revocations]) {
+            gauges.records.push((kind, usage.count));
+            gauges.bytes.push((kind, usage.bytes));
+        }
+        for limit in Limit::ALL {
+            gauges.limits.push((limit.name(), limits.get(limit)));
+            gauges.used.push((limit.name(), state.highest_use(limit)));
+        }
+        gauges
+    }
+
+    pub(super) fn write(&self, page: &mut Page) {
+        let mut gauge = |name, help, label, samples: &[(&str, u64)]| {
+            page.family(name, Kind::Gauge, help);
+            for (label_value, value) in samples {
+                page.sample(name, &[(label, label_value)], value);
+            }
+        };
+        let help = "Records in the cluster state.";
+        gauge("sarsen_cluster_state_records", help, "kind", &self.records);
+        let help = "Size of the records in the cluster state.";
+        gauge("sarsen_cluster_state_bytes", help, "kind", &self.bytes);
+        let help = "Limits on the cluster state.";
+        gauge("sarsen_cluster_state_limit", help, "limit", &self.limits);
+        let help = "Use of each limit; for a per-user limit, the highest of any user.";
+        gauge("sarsen_cluster_state_limit_used", help, "limit", &self.used);
+    }
+}

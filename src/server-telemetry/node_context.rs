@@ -1,0 +1,34 @@
+//! Identifies this node in log lines, traces and audit records.
+
+use admin_api::TraceKind;
+use s3_types::{Domains, iso8601};
+use serde_json::{Value, json};
+use server_host::clock_ms;
+use types::Timestamp;
+
+/// The node and deployment that records are attributed to.
+#[derive(Debug, Clone)]
+pub struct NodeContext {
+    /// The deployment's id.
+    pub deployment: String,
+    /// This node's address as other nodes know it.
+    pub node: String,
+    /// The domains for virtual-hosted-style requests.
+    pub domains: Domains,
+}
+
+impl NodeContext {
+    /// Builds a trace event that carries a message for subscribers.
+    pub fn notice(&self, message: &str) -> Value {
+        json!({
+            "type": TraceKind::S3 as u64,
+            "nodename": self.node,
+            "funcname": "trace.Notice",
+            "time": iso8601(Timestamp::from_millis(clock_ms())),
+            "path": "",
+            "dur": 0,
+            "msg": message,
+            "error": message,
+        })
+    }
+}

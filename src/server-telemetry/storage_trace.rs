@@ -1,0 +1,164 @@
+//! Trace events for drive operations and healing.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use admin_api::TraceKind;
+use bytes::Bytes;
+use cluster_state::{ClusterState, State};
+use drive::{DriveFuture, ShardRead, ShardReader};
+use s3_types::iso8601;
+use serde_json::{Value, json};
+use server_host::clock_ms;
+use store::{HealEvent, Store};
+use types::Timestamp;
+
+use crate::broadcast::Broadcaster;
+
+/// A traced internal operation.
+pub struct TraceEvent {
+    /// The category that subscribers filter by.
+    pub kind: TraceKind,
+    /// The operation, such as `storage.ReadShard`.
+    pub name: &'static str,
+    /// The drive or object, if any.
+    pub path: String,
+    pub(crate) time: Timestamp,
+    /// How long the operation took.
+    pub duration: Duration,
+    /// A description of the result, or the error.
+    pub outcome: Result<String, String>,
+}
+
+/// Broadcasts trace events to subscribers.
+pub type TraceChannel = Arc<Broadcaster<Arc<TraceEvent>>>;
+
+impl TraceEvent {
+    /// Formats the event as a MinIO trace entry.
+    pub fn to_trace(&self, node: &str) -> Value {
+        json!({
+            "type": self.kind as u64,
+            "nodename": node,
+            "funcname": self.name,
+            "time": iso8601(self.time),
+            "path": self.path,
+            "dur": u64::try_from(self.duration.as_nanos()).ok(),
+            "msg": self.outcome.as_ref().ok(),
+            "error": self.outcome.as_ref().err(),
+        })
+    }
+
+    fn from_heal(visit: &HealEvent<'_>, state: &State) -> Self {
+        let is_healthy = visit
+            .result
+            .as_ref()
+            .is_ok_and(|it| it.clean && it.repaired == 0);
+        let bucket = state.buckets.by_id(visit.record_key.bucket());
+        let key = String::from_utf8_lossy(visit.record_key.key());
+        Self {
+            kind: if is_healthy {
+                TraceKind::Scanner
+            } else {
+                TraceKind::Healing
+            },
+            name: if is_healthy {
+                "scanner.ScanObject"
+            } else {
+                "heal.Object"
+            },
+            path: format!("{}/{key}", bucket.map_or("", |(name, _)| name)),
+            time: Timestamp::from_millis(clock_ms()),
+            duration: visit.duration,
+            outcome: match visit.result {
+                Ok(it) if it.lost > 0 => {
+                    Err(format!("{} of {} versions are lost", it.lost, it.versions))
+                }
+                Ok(it) if it.undecidable > 0 => {
+                    Err(format!("{} versions are undecidable", it.undecidable))
+                }
+                Ok(it) => Ok(format!(
+                    "{} of {} versions healthy, {} copies written",
+                    it.healthy, it.versions, it.repaired
+                )),
+                Err(error) => Err(error.to_string()),
+            },
+        }
+    }
+}
+
+/// Installs tracing on the local drives and on healing, and returns their channels in that order.
+/// They are separate so that frequent drive events cannot displace heal events.
+pub fn install<'a>(
+    local_drives: impl Iterator<Item = (&'a Path, &'a OnceLock<DriveTracer>)>,
+    store: &Store,
+    cluster_state: &Arc<ClusterState>,
+) -> [TraceChannel; 2] {
+    let (drives, heals): (TraceChannel, TraceChannel) = (Broadcaster::new(), Broadcaster::new());
+    for (path, tracer) in local_drives {
+        tracer.get_or_init(|| DriveTracer {
+            events: Arc::clone(&drives),
+            drive: path.display().to_string(),
+        });
+    }
+    let (events, cluster_state) = (Arc::clone(&heals), Arc::clone(cluster_state));
+    store.counters().set_heal_observer(move |visit| {
+        if events.has_subscribers() {
+            events.publish(Arc::new(TraceEvent::from_heal(
+                visit,
+                &cluster_state.view(),
+            )));
+        }
+    });
+    [drives, heals]
+}
+
+/// Traces the requests to one drive.
+#[derive(Clone)]
+pub struct DriveTracer {
+    events: TraceChannel,
+    drive: String,
+}
+
+impl DriveTracer {
+    /// Returns whether there are subscribers.
+    pub fn is_enabled(&self) -> bool {
+        self.events.has_subscribers()
+    }
+
+    /// Wraps `reply` so that it publishes an event when it completes.
+    pub fn trace<T: 'static>(
+        &self,
+        name: &'static str,
+        started: Instant,
+        reply: DriveFuture<T>,
+    ) -> DriveFuture<T> {
+        let (Self { events, drive }, time) = (self.clone(), Timestamp::from_millis(clock_ms()));
+        Box::pin(async move {
+            let response = reply.await;
+            let outcome = response
+                .as_ref()
+                .map(|_| String::new())
+                .map_err(ToString::to_string);
+            events.publish(Arc::new(TraceEvent {
+                kind: TraceKind::Storage,
+                name,
+                path: drive,
+                time,
+                duration: started.elapsed(),
+                outcome,
+            }));
+            response
+        })
+    }
+}
+
+/// A shard reader that traces its reads.
+pub struct TracedReader(pub DriveTracer, pub Box<dyn ShardReader>);
+
+impl ShardReader for TracedReader {
+    fn read(&self, read: ShardRead) -> DriveFuture<Bytes> {
+        self.0
+            .trace("storage.ReadShard", Instant::now(), self.1.read(read))
+    }
+}
