@@ -13,7 +13,7 @@ pub enum Error {
     #[error("master key {0:?} does not exist or is disabled")]
     NoSuchKey(String),
     /// There is a master key of this name already.
-    #[error("master key {0:?} exists already")]
+    #[error("master key {0:?} already exists")]
     KeyExists(String),
     /// The master key of this name did not wrap this key, or not in this context.
     #[error("master key {0:?} does not decrypt this data key")]

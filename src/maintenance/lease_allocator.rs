@@ -50,7 +50,9 @@ pub async fn run_lease_allocator(
         let slots: usize = grants.iter().map(|grant| grant.slots.len()).sum();
         match cluster_state.propose(Command::GrantLeases { grants }).await {
             Ok(epoch) => tracing::info!(slots, ?epoch, nodes = live.len(), "granted slot leases"),
-            Err(error) => tracing::warn!(%error, "failed to grant slot leases"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to grant leases on slots (key partitions)");
+            }
         }
     }
 }

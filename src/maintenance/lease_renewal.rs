@@ -45,7 +45,10 @@ pub fn renew_leases(
             match cluster_state.propose(Command::GrantLeases { grants }).await {
                 Ok(_) => {
                     let tombstones = written - backlog.count_at_renewal;
-                    tracing::info!(tombstones, "renewed leases to collect tombstones");
+                    tracing::info!(
+                        tombstones,
+                        "renewed leases so that tombstones can be garbage-collected"
+                    );
                     backlog = TombstoneBacklog::new(written, now);
                 }
                 Err(error) => {

@@ -209,7 +209,7 @@ async fn migrate_with_progress(
                 };
                 let progress = Command::Pools(PoolChange::Progress { pool, moved });
                 if let Err(error) = cluster_state.propose(progress).await {
-                    tracing::debug!(pool, %error, "failed to report the progress of a move");
+                    tracing::debug!(pool, %error, "failed to report pool migration progress");
                 }
             }
         }

@@ -150,7 +150,7 @@ pub(crate) async fn heal_and_report(
                 tracing::error!(object, %version, "version is lost: not enough valid shards");
             }
             DamageKind::Undecidable => {
-                tracing::warn!(object, %version, "version is undecidable while drives are offline");
+                tracing::warn!(object, %version, "interrupted write is undecidable: only offline drives can show whether it committed");
             }
         }
     }

@@ -150,7 +150,7 @@ impl BootstrapFile {
                 (Err(error), Err(_)) => Err(error),
             };
             if let Err(error) = result {
-                tracing::warn!(file, %error, "failed to repair a drive file");
+                tracing::warn!(file, %error, "failed to repair a bootstrap file");
             }
         }
     }

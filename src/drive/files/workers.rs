@@ -157,7 +157,7 @@ fn worker_loop(pool: &Pool) {
             // After a panic, the job's caller sees its reply channel close.
             let result = catch_unwind(AssertUnwindSafe(|| job(&mut buffer)));
             if result.is_err() {
-                tracing::error!(pool = pool.name, "a job panicked");
+                tracing::error!(pool = pool.name, "drive I/O job panicked");
             }
             state = pool.state.lock();
             state.running.remove(&number);

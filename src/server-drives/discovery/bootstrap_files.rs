@@ -88,7 +88,7 @@ pub fn reinstate_key_versions<'a>(
             }
             let command = Command::Keys(KeysChange::Reinstate(missing));
             if let Err(error) = cluster_state.propose(command).await {
-                tracing::error!(count, %error, "cannot reinstate built-in master key versions; will retry");
+                tracing::error!(count, %error, "failed to restore built-in master key versions to the cluster state; will retry");
                 return false;
             }
             tracing::warn!(

@@ -120,7 +120,7 @@ pub enum DiscoveryError {
     #[error("half of the drives belong to deployment {0} and half to {1}: unmount the wrong ones")]
     Ambiguous(DeploymentId, DeploymentId),
     /// A multi-node deployment has not been bootstrapped.
-    #[error("the nodes have not agreed on a deployment")]
+    #[error("the cluster has not been bootstrapped yet")]
     NotBootstrapped,
     /// The cluster secret is unavailable.
     #[error(transparent)]
@@ -132,7 +132,7 @@ pub enum DiscoveryError {
     #[error(transparent)]
     Format(#[from] drive::FormatError),
     /// The operating system's random number generator failed.
-    #[error("failed to get random bytes from the operating system")]
+    #[error("the system random number generator failed")]
     Randomness,
     /// A worker thread panicked or could not be started.
     #[error("a drive could not be opened")]

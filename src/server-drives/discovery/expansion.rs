@@ -66,7 +66,7 @@ impl DriveDiscovery {
         let found: Vec<_> = self.dirs.iter().map(|dir| &dir.found).collect();
         match check_strength(&self.pools, &found, is_new) {
             Err(DiscoveryError::WeakerPool { new, existing }) if self.allow_weaker_pool => {
-                tracing::warn!(new, existing, "accepting a weaker pool");
+                tracing::warn!(new, existing, "accepting a pool with lower fault tolerance");
                 Ok(())
             }
             result => result,

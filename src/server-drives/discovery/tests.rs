@@ -57,7 +57,7 @@ fn formats_only_local_drives_for_agreed_deployment() {
     let error = start(dir.path(), 2, None).err();
     assert_eq!(
         error.as_deref(),
-        Some("the nodes have not agreed on a deployment")
+        Some("the cluster has not been bootstrapped yet")
     );
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     let topology = start(dir.path(), 2, Some(DEPLOYMENT)).unwrap();
