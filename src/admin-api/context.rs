@@ -1,4 +1,4 @@
-//! The context passed to admin route handlers. It holds the proof of authorisation.
+//! The context passed to admin route handlers. It holds the proof of authorization.
 
 pub(crate) mod delegation;
 
@@ -29,9 +29,9 @@ use crate::response::{AdminResponse, map_propose_error, raw_json_response, to_js
 /// The per-user, self-service and global concurrency permits of a request.
 pub(crate) type ConcurrencyPermits = [Option<OwnedSemaphorePermit>; 3];
 
-/// An authorised admin request and the services that its handler needs.
+/// An authorized admin request and the services that its handler needs.
 pub(crate) struct AdminContext {
-    /// Proof of authorisation.
+    /// Proof of authorization.
     pub(crate) permit: Permit,
     pub(crate) requester: Arc<RequestContext>,
     /// When the request arrived.
@@ -115,7 +115,7 @@ impl AdminContext {
         key.owner.as_deref().unwrap_or(self.root_access_key())
     }
 
-    /// Authorises an additional action, for requests whose body determines the action.
+    /// Authorizes an additional action, for requests whose body determines the action.
     pub(crate) fn authorize(&self, action: Action) -> Result<Permit, S3Error> {
         self.requester
             .authorize(&self.state, action, Resource::Service)

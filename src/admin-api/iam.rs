@@ -98,7 +98,7 @@ pub(crate) struct EntityFilter {
     pub(crate) policies: BTreeSet<String>,
 }
 
-/// Returns all values of a repeated query parameter as normalised names.
+/// Returns all values of a repeated query parameter as normalized names.
 pub(crate) fn name_params(query: &Query, param: &str) -> BTreeSet<String> {
     let pairs = query.pairs().filter(|(name, _)| *name == param);
     pairs.map(|(_, value)| normalize_name(value)).collect()

@@ -34,7 +34,7 @@ impl<K: Hash + Eq> KeyedSemaphore<K> {
         }
         if semaphores.len() == semaphores.capacity() {
             semaphores.retain(|_, semaphore| semaphore.strong_count() > 0);
-            // Spare capacity keeps the amortised cost of sweeping constant.
+            // Spare capacity keeps the amortized cost of sweeping constant.
             let live = semaphores.len();
             semaphores.reserve(live);
         }

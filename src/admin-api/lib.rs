@@ -8,7 +8,7 @@
 //! - This crate does not access drives, objects or peers directly. The server provides them through
 //!   the [`Deployment`] trait.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```
 //! use admin_api::AdminHandler;

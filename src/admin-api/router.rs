@@ -1,4 +1,4 @@
-//! Entry point of the admin API. A request is authenticated and authorised before its body is read.
+//! Entry point of the admin API. A request is authenticated and authorized before its body is read.
 
 mod cluster_op;
 pub(crate) mod op;
@@ -152,7 +152,7 @@ impl AdminHandler {
         let (body, permits) = self
             .receive_body(incoming, &op, &requester, &identified)
             .await?;
-        // Authorise again: access may have been revoked while the client delayed the body.
+        // Authorize again: access may have been revoked while the client delayed the body.
         let identified = self.authenticate_locally(parts, now).await?;
         let (requester, permit) = admit(&identified)?;
         RequestInfoSlot::publish(parts, served);

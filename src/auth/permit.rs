@@ -1,4 +1,4 @@
-//! Identities, resources and the authorisation decision.
+//! Identities, resources and the authorization decision.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Returns the authorised caller.
+    /// Returns the authorized caller.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -160,7 +160,7 @@ impl PolicySet {
     }
 }
 
-/// Authorises an action on a resource.
+/// Authorizes an action on a resource.
 ///
 /// Root may do everything. Other callers need an Allow and no Deny. A service account or session is
 /// further limited by its inline policy.
@@ -178,7 +178,7 @@ pub fn authorize(
     authorize_with_default(identity, action, resource, policy_set, context, None)
 }
 
-/// Authorises an action on the caller's own account, which is allowed by default.
+/// Authorizes an action on the caller's own account, which is allowed by default.
 ///
 /// # Errors
 ///

@@ -174,12 +174,20 @@ impl Policy {
     }
 
     /// Checks a submitted bucket policy: it must parse, and every statement must be enforceable.
+    ///
+    /// # Errors
+    ///
+    /// [`MalformedPolicy`] if the policy does not parse or cannot be enforced.
     pub fn validate_for_bucket(text: &str, bucket: &BucketName) -> Result<(), MalformedPolicy> {
         Self::parse_for_bucket(text, bucket)?;
         validate::check_enforceable(text, PolicyKind::Bucket)
     }
 
     /// Checks a submitted user, group, service account or session policy in the same way.
+    ///
+    /// # Errors
+    ///
+    /// [`MalformedPolicy`] if the policy does not parse or cannot be enforced.
     pub fn validate_for_identity(text: &str) -> Result<(), MalformedPolicy> {
         Self::parse_for_identity(text)?;
         validate::check_enforceable(text, PolicyKind::Identity)

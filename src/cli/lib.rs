@@ -1,5 +1,7 @@
 //! A command-line client for S3-compatible servers, with the commands of MinIO's `mc`.
 //!
+//! # Invariants
+//!
 //! The client uses only a server's public HTTP APIs. It must not depend on server internals, so
 //! that it works with AWS and MinIO as well as with Sarsen.
 //!

@@ -15,6 +15,10 @@ pub struct KeyMaterial([u8; 32]);
 
 impl KeyMaterial {
     /// Generates random material.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system random number generator fails.
     pub fn generate() -> Result<Self, getrandom::Error> {
         let mut material = Self([0; 32]);
         getrandom::fill(&mut material.0)?;

@@ -24,6 +24,10 @@ pub struct Credential {
 
 impl Credential {
     /// Generates a random credential.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system random number generator fails.
     pub fn random() -> Result<Self, getrandom::Error> {
         let (mut name, mut secret) = ([0; 20], [0; 40]);
         getrandom::fill(&mut name)?;

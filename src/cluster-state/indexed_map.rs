@@ -1,7 +1,7 @@
 //! A persistent map of named records, with secondary indexes and running totals.
 //!
 //! Cloning takes constant time, and a change copies one chunk and the path to it. Only the records
-//! are serialised; indexes and totals are rebuilt when they are read.
+//! are serialized; indexes and totals are rebuilt when they are read.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, Deref, DerefMut, Index};
@@ -58,7 +58,7 @@ pub struct Usage {
     pub bytes: u64,
 }
 
-/// Records in the order of their names. Serialised as a plain map.
+/// Records in the order of their names. Serialized as a plain map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexedMap<T: Clone> {
     records: Records<T>,

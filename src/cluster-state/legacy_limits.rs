@@ -1,7 +1,8 @@
 //! The size checks of log entries that carry no limits, as earlier builds wrote them.
 //!
 //! Do not change these rules. An entry that was refused must be refused again when it is replayed,
-//! or nodes with different snapshots would diverge. The checks scan the state, which they keep small.
+//! or nodes with different snapshots would diverge. The checks scan the state, which they keep
+//! small.
 
 use std::collections::BTreeSet;
 

@@ -43,6 +43,10 @@ impl RootVotes {
 impl ClusterState {
     /// Records this node's configured root credential, which takes effect once a majority of the
     /// nodes has presented it. Nodes of a pool that is still being added do not count.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::propose`].
     pub fn present_root(
         &self,
         credential: Credential,
@@ -136,7 +140,7 @@ impl State {
     /// Replaces the root credential and revokes the previous one.
     ///
     /// A revoked credential from the environment is rejected, or a rolling restart would switch
-    /// back and forth. `replaces`, if set, is the credential that authorised the change. It must
+    /// back and forth. `replaces`, if set, is the credential that authorized the change. It must
     /// still be current, so that an old credential cannot override a newer rotation.
     pub(crate) fn change_root(
         &mut self,

@@ -1,4 +1,4 @@
-//! Measures records with the serialiser that writes snapshots.
+//! Measures records with the serializer that writes snapshots.
 
 use std::io::{self, Write};
 

@@ -1,7 +1,7 @@
 //! Encryption of stored ETags.
 //!
 //! The ETag of an SSE-S3 object is the MD5 of its plaintext. Stored in the clear, it would let an
-//! attacker with access to the drives recognise known content.
+//! attacker with access to the drives recognize known content.
 
 use aes_gcm::aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes_gcm::aes::{Aes256, Block};

@@ -1,8 +1,12 @@
 //! Object encryption: envelopes for data keys, chunked AES-256-GCM for object data, and ETag
 //! encryption.
 //!
-//! `FORMAT.md` specifies the formats byte by byte. The crate is pure: the caller supplies all
-//! random keys and salts, and **must never reuse one**, because nonces are deterministic.
+//! `FORMAT.md` specifies the formats byte by byte.
+//!
+//! # Invariants
+//!
+//! The crate is pure: the caller supplies all random keys and salts, and **must never reuse one**,
+//! because nonces are deterministic.
 //!
 //! # Examples
 //!

@@ -27,7 +27,7 @@ impl Secret {
         Self(Zeroizing::new(*bytes))
     }
 
-    /// Returns the value that a drive stores to recognise this secret. Without it, a wrong secret
+    /// Returns the value that a drive stores to recognize this secret. Without it, a wrong secret
     /// would make the whole drive look corrupt.
     pub(crate) fn key_check_value(&self, identity: &Identity) -> [u8; MAC_LEN] {
         let material = key_material(identity, Some(self));

@@ -11,12 +11,12 @@ pub(crate) const MUL: &[[u8; 256]; 256] = &multiplication_table();
 #[cfg(target_arch = "x86_64")]
 pub(crate) const NIBBLES: &[[[u8; 16]; 2]; 256] = &nibble_table();
 
-/// `AFFINE[c]` is the 8×8 bit matrix of the multiplication with `c`, as `vgf2p8affineqb` wants it:
-/// output bit `i` is the parity of the input byte masked with byte `7 − i`.
+/// `AFFINE[c]` is the 8×8 bit matrix of the multiplication with `c`, as `vgf2p8affineqb` requires
+/// it: output bit `i` is the parity of the input byte masked with byte `7 − i`.
 #[cfg(target_arch = "x86_64")]
 pub(crate) const AFFINE: &[u64; 256] = &affine_table();
 
-/// Returns `2 · a`. Branch-free, so that loops over it are vectorised.
+/// Returns `2 · a`. Branch-free, so that loops over it are vectorized.
 pub(crate) const fn double(a: u8) -> u8 {
     (a << 1) ^ ((a >> 7) * POLYNOMIAL_LOW)
 }

@@ -2,6 +2,8 @@
 //! crate also provides multi-buffer MD5 for ETags, which runs over the same data with similar SIMD
 //! kernels.
 //!
+//! # Invariants
+//!
 //! It operates only on byte slices and has no I/O, clock or knowledge of object names. All kernels
 //! produce identical output, which [`self_test`] verifies. `unsafe` is confined to the SIMD code in
 //! `kernel/x86.rs` and `md5/x86.rs`.

@@ -29,7 +29,7 @@ const UNKNOWN_KEY_LOOKUPS_MAX: usize = 32;
 /// as partitioned.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Authenticates requests and creates the [`RequestContext`] that authorises them.
+/// Authenticates requests and creates the [`RequestContext`] that authorizes them.
 pub struct Iam {
     cluster_state: Arc<ClusterState>,
     key_owners: KeyOwnerCache,
@@ -282,7 +282,8 @@ impl Iam {
     ///
     /// # Errors
     ///
-    /// Fails if the credential has since been removed, disabled, revoked or changed, or has expired.
+    /// Fails if the credential has since been removed, disabled, revoked or changed, or has
+    /// expired.
     pub async fn reauthenticate(
         &self,
         ctx: &RequestContext,
@@ -317,7 +318,7 @@ impl Iam {
         Ok((ctx.refreshed(Some(current), now), state))
     }
 
-    /// Creates the authorisation context of a request. `context` is not called for the root
+    /// Creates the authorization context of a request. `context` is not called for the root
     /// credential, to which no policy applies.
     pub fn request_context(
         &self,

@@ -1,4 +1,4 @@
-//! Authentication and authorisation for the S3, STS and admin APIs.
+//! Authentication and authorization for the S3, STS and admin APIs.
 //!
 //! This crate applies the pure signature and policy logic of `auth` to the users, keys and policies
 //! in the cluster state. [`Iam`] authenticates a request, and its [`RequestContext`] issues the

@@ -1,4 +1,4 @@
-//! The per-request authorisation context: the caller and the values of condition keys.
+//! The per-request authorization context: the caller and the values of condition keys.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -141,6 +141,10 @@ impl RequestContext {
 
     /// Returns whether a bucket's policy could allow an anonymous caller one of `actions` on some
     /// object, given what is known of the request so far.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::policy_set`].
     pub fn could_allow_anonymous(
         &self,
         state: &State,
@@ -165,7 +169,7 @@ impl RequestContext {
         self.check_not_denied_by(&policy_set, action, resource, &ConditionValues::default())
     }
 
-    /// Authorises an action on a resource under the policies in `state`.
+    /// Authorizes an action on a resource under the policies in `state`.
     ///
     /// # Errors
     ///
@@ -180,7 +184,7 @@ impl RequestContext {
         self.decide(|| authorize(&self.identity, action, resource, &policy_set, &self.context))
     }
 
-    /// Authorises an action under the given policies, with additional condition values.
+    /// Authorizes an action under the given policies, with additional condition values.
     ///
     /// # Errors
     ///
@@ -199,7 +203,7 @@ impl RequestContext {
         self.decide(|| authorize(&self.identity, action, resource, policy_set, &context))
     }
 
-    /// Authorises an action on the caller's own account, which is allowed by default.
+    /// Authorizes an action on the caller's own account, which is allowed by default.
     ///
     /// # Errors
     ///

@@ -11,7 +11,7 @@ use tracing::Instrument;
 
 use crate::request_context::RequestContext;
 
-/// Error codes that indicate failed authentication, as opposed to failed authorisation.
+/// Error codes that indicate failed authentication, as opposed to failed authorization.
 const CREDENTIAL_ERRORS: [ErrorCode; 7] = [
     ErrorCode::ExpiredToken,
     ErrorCode::ExpiredTokenException,

@@ -174,6 +174,10 @@ impl Keyring {
     }
 
     /// Returns the name by which policies refer to a master key of the source `kind`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoSuchKey`] if no such source is configured; otherwise the source's error.
     pub async fn canonical_name(&self, kind: &str, master: &str) -> Result<String, Error> {
         let resolve = async { self.find_source(kind, master)?.canonical_name(master).await };
         self.canonical_names

@@ -5,6 +5,8 @@
 //! - **Coordination** between the store and the cluster state: leases, pool migration, bucket
 //!   deletion and key re-wraps.
 //!
+//! # Invariants
+//!
 //! This crate only schedules and throttles work. Every repair is a commit by the leaseholder
 //! (commit rule 11), so the crate must not deal with drives, quorums or RPC itself.
 //!

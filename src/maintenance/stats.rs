@@ -42,7 +42,7 @@ impl MaintenanceStats {
         self.collected.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of void and superseded records removed.
+    /// Returns the number of void (provably uncommitted) and superseded records removed.
     pub fn discarded(&self) -> u64 {
         self.discarded.load(Ordering::Relaxed)
     }

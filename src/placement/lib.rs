@@ -1,6 +1,8 @@
 //! Data placement: groups drives into pools and erasure sets, chooses parity, hashes keys to slots
 //! and sets, and distributes slots over pools and leaseholders.
 //!
+//! # Invariants
+//!
 //! All functions are pure. The same arguments must give the same result on every node and in every
 //! release, or stored objects could not be found. The caller supplies leases and liveness.
 //!

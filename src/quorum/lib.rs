@@ -8,6 +8,14 @@
 //! [`bootstrap`] is independent of the rest: it lets the nodes of a new deployment agree on its ID
 //! and cluster secret.
 //!
+//! # Terms
+//!
+//! - A set has N drives. W is the write quorum, R the read quorum and k the number of data shards.
+//! - A *vote* is a response that counts toward R. Empty and rebuilding drives do not vote.
+//! - A record is *committed* once W drives of its write set have synced it, and *void* if it
+//!   provably never committed.
+//! - A record is *marked* on a drive that has been notified of its commit.
+//!
 //! # Invariants
 //!
 //! - The crate has no I/O and no clock, and knows drives only by their index in the set. The caller

@@ -63,7 +63,8 @@ pub fn decide_recovery_excluding(
     decide(responses, selector, &can_recommit)
 }
 
-/// Returns the record for which [`decide_recovery_excluding`] waits, given responses to [`VersionSelector::All`].
+/// Returns the record for which [`decide_recovery_excluding`] waits, given responses to
+/// [`VersionSelector::All`].
 pub(crate) fn blocking_record(
     responses: &QuorumResponses,
     unreadable: &[SequenceNumber],

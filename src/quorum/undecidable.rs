@@ -24,7 +24,8 @@ pub(crate) fn predecessor(header: &RecordHeader) -> SequenceNumber {
 /// Applies rule 3, and presumes the records for which it would wait.
 ///
 /// Call this only when no response is pending. `unreadable` names records that have enough copies
-/// to be completed, but too few readable shards. Returns [`RecoveryDecision::Wait`] without a read quorum.
+/// to be completed, but too few readable shards. Returns [`RecoveryDecision::Wait`] without a read
+/// quorum.
 pub fn decide_recovery_presuming(
     responses: &QuorumResponses,
     unreadable: &[SequenceNumber],

@@ -26,7 +26,7 @@ pub struct S3HandlerConfig {
     pub store: Arc<Store>,
     /// The cluster state, which holds buckets and their configuration.
     pub cluster_state: Arc<ClusterState>,
-    /// Authenticates and authorises requests.
+    /// Authenticates and authorizes requests.
     pub iam: Arc<Iam>,
     /// The region that signatures must use; `None` accepts any.
     pub region: Option<String>,

@@ -1,12 +1,12 @@
 //! The S3 API: turns HTTP requests into operations on the object store and the cluster state.
 //!
-//! [`S3Handler`] authenticates and parses a request, authorises its operation, runs it, and builds
+//! [`S3Handler`] authenticates and parses a request, authorizes its operation, runs it, and builds
 //! the response. Server-side encryption and bucket quotas are applied here.
 //!
 //! # Invariants
 //!
 //! - Every operation requires a permit, which only the `auth` crate can create.
-//! - A write commits only after its body is verified, and if it is still authorised then.
+//! - A write commits only after its body is verified, and if it is still authorized then.
 //! - This crate does not access drives, RPC or gossip directly.
 //!
 //! # Examples

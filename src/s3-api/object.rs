@@ -609,7 +609,7 @@ pub(crate) async fn delete_many(
     Ok(S3Response::xml(StatusCode::OK, document))
 }
 
-/// Authorises and deletes one entry of a `DeleteObjects` request.
+/// Authorizes and deletes one entry of a `DeleteObjects` request.
 async fn delete_entry(
     handler: &S3Handler,
     req: &S3Request,

@@ -1,6 +1,6 @@
-//! Authorised requests. Only [`S3Handler::authorize_request`] creates an [`S3Request`].
+//! Authorized requests. Only [`S3Handler::authorize_request`] creates an [`S3Request`].
 //!
-//! A request is authorised again once its body has arrived, because the client decides how long
+//! A request is authorized again once its body has arrived, because the client decides how long
 //! that takes. Meanwhile its credential may be revoked, its policies changed, or its bucket
 //! replaced. Handlers therefore read documents with [`S3Request::read_document`] and object data
 //! through [`ReauthorizedBody`].
@@ -44,9 +44,9 @@ struct Authorization {
     grant: Option<Grant>,
 }
 
-/// An authorised request, as passed to an operation's handler.
+/// An authorized request, as passed to an operation's handler.
 pub(crate) struct S3Request {
-    /// The request's authorisation. `None` for `DeleteObjects`, whose entries are authorised
+    /// The request's authorization. `None` for `DeleteObjects`, whose entries are authorized
     /// individually.
     pub(crate) grant: Option<Grant>,
     /// The operation of a PUT or POST, kept to authorize it again after its body.
@@ -55,7 +55,7 @@ pub(crate) struct S3Request {
     pub(crate) ctx: Arc<RequestContext>,
     /// The time at which the request was authenticated.
     pub(crate) now: Timestamp,
-    /// The cluster state that the request was authorised against.
+    /// The cluster state that the request was authorized against.
     pub(crate) state: Arc<State>,
     body: BodyHeaders,
     /// The request's SSE-C keys.
@@ -64,7 +64,7 @@ pub(crate) struct S3Request {
     pub(crate) encryption: Option<Encryption>,
     incoming: Option<(Incoming, Result<PayloadAuth, S3Error>)>,
     body_state: BodyState,
-    /// The body of `PutObjectTagging`, which is read before authorisation.
+    /// The body of `PutObjectTagging`, which is read before authorization.
     pub(crate) tags: Option<TagSet>,
     /// Receives details for the audit log and traces, if they are enabled.
     pub(crate) info_slot: Option<RequestInfoSlot>,
@@ -97,7 +97,7 @@ impl S3Request {
         self.body.checksum
     }
 
-    /// Authorises an action on another object, such as a copy source or a bulk delete entry.
+    /// Authorizes an action on another object, such as a copy source or a bulk delete entry.
     pub(crate) async fn authorize(
         &self,
         handler: &S3Handler,
@@ -107,7 +107,7 @@ impl S3Request {
         authorization::authorize_version(handler, &self.ctx, &self.state, action, version).await
     }
 
-    /// Authorises the request again for the version actually found, if policies depend on its tags.
+    /// Authorizes the request again for the version actually found, if policies depend on its tags.
     pub(crate) fn recheck_tags(
         &self,
         version: Option<VersionId>,
@@ -139,7 +139,7 @@ impl S3Request {
         Ok(bucket.ok_or(ErrorCode::NoSuchBucket)?.clone())
     }
 
-    /// Reads the request's XML or JSON body, then authorises the request again.
+    /// Reads the request's XML or JSON body, then authorizes the request again.
     pub(crate) async fn read_document(self, handler: &S3Handler) -> Result<(Self, Bytes), S3Error> {
         let (mut req, body) = self.take_body(ObjectMetadata::default())?;
         let document = body.read_document().await?;
@@ -204,7 +204,7 @@ impl Body for ReauthorizedBody<'_> {
 }
 
 impl S3Handler {
-    /// Authorises a parsed request and prepares it for dispatch.
+    /// Authorizes a parsed request and prepares it for dispatch.
     pub(crate) async fn authorize_request(
         &self,
         (head, request): (&Parts, s3_types::Request),
@@ -223,7 +223,7 @@ impl S3Handler {
             .await?;
         let op = &request.op;
         // Policies can test the new tags, so they are read first. Errors in them are reported only
-        // after authorisation.
+        // after authorization.
         let mut tags = None;
         if let Some(incoming) = incoming.take_if(|_| matches!(op, Op::PutObjectTagging(_))) {
             let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);

@@ -1,4 +1,4 @@
-//! The entry point of the S3 API: authenticates, parses, authorises and dispatches each request.
+//! The entry point of the S3 API: authenticates, parses, authorizes and dispatches each request.
 
 mod keep_alive;
 mod stale;
@@ -129,7 +129,7 @@ impl S3Handler {
             ))
             .await;
         }
-        // Tags are read before authorisation. Any caller could hold a slot by withholding them, so
+        // Tags are read before authorization. Any caller could hold a slot by withholding them, so
         // an anonymous request acquires its slot in `authorize_request`, after they have arrived.
         let is_deferred = authenticated.identity == Identity::Anonymous
             && matches!(request.op, Op::PutObjectTagging(_));

@@ -192,7 +192,7 @@ pub(crate) fn is_changed_by_copy(
     is_explicit || !unchanged
 }
 
-/// Returns the bucket key for new objects, after authorising use of an SSE-KMS master key.
+/// Returns the bucket key for new objects, after authorizing use of an SSE-KMS master key.
 pub(crate) async fn bucket_key(
     handler: &S3Handler,
     req: &S3Request,
@@ -219,7 +219,7 @@ pub(crate) async fn bucket_key(
     Ok((EnvelopeKind::server_managed(wrapped, context), key))
 }
 
-/// Authorises use of a master key by its canonical name, so that another spelling cannot bypass a
+/// Authorizes use of a master key by its canonical name, so that another spelling cannot bypass a
 /// Deny.
 async fn authorize_master_key(
     handler: &S3Handler,

@@ -221,7 +221,7 @@ pub fn parse_encryption(body: &[u8]) -> Result<BucketEncryption, S3Error> {
     })
 }
 
-/// Serialises the `GetBucketEncryption` response.
+/// Serializes the `GetBucketEncryption` response.
 pub fn encryption_configuration(encryption: &BucketEncryption) -> String {
     let mut document = Document::new("ServerSideEncryptionConfiguration");
     document.element("Rule", |d| {

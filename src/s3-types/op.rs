@@ -11,7 +11,7 @@ use crate::unset_config::UnsetConfiguration;
 
 macro_rules! ops {
     ($($(#[$doc:meta])* $kind:ident $name:ident($payload:ty),)*) => {
-        /// A parsed S3 operation, with valid names and numbers. It is not yet authorised, and its
+        /// A parsed S3 operation, with valid names and numbers. It is not yet authorized, and its
         /// body is parsed separately.
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub enum Op {
@@ -161,7 +161,7 @@ impl Op {
     }
 }
 
-/// An operation that is recognised but not implemented.
+/// An operation that is recognized but not implemented.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotImplemented {
     /// Its name in the S3 API Reference.

@@ -91,7 +91,7 @@ impl Request {
     }
 }
 
-/// Parses a request without its body. Nothing is authorised or looked up.
+/// Parses a request without its body. Nothing is authorized or looked up.
 ///
 /// `path` and `query` are still percent-encoded, and the host is read from `headers`. Call
 /// [`Request::check_requirements`] to reject unsupported fields.
@@ -155,7 +155,7 @@ impl RequestHead<'_> {
     }
 
     /// Returns the subresource among `names` that the query selects. Two are rejected, because the
-    /// operation to authorise would be ambiguous.
+    /// operation to authorize would be ambiguous.
     fn selector(&self, names: &[&'static str]) -> Result<Option<&'static str>, S3Error> {
         let mut found: Option<&'static str> = None;
         for name in names {

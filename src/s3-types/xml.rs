@@ -1,4 +1,4 @@
-//! XML request parsers and response serialisers, one module per group of operations.
+//! XML request parsers and response serializers, one module per group of operations.
 
 mod acl;
 mod attributes;

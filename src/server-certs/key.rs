@@ -66,7 +66,8 @@ fn decrypt(block: &Pem, password: &str) -> Result<PrivateKeyDer<'static>, &'stat
         .ok_or(WRONG_PASSWORD)
 }
 
-/// CBC, with the key of OpenSSL's `EVP_BytesToKey`: one round of MD5, salted with the start of the IV.
+/// CBC, with the key of OpenSSL's `EVP_BytesToKey`: one round of MD5, salted with the start of the
+/// IV.
 fn decrypt_legacy<C: BlockCipherDecrypt + KeyInit>(
     encrypted: &[u8],
     iv: &str,

@@ -5,7 +5,7 @@
 //! - Files are replaced atomically, so a concurrent reload never reads a partial file.
 //! - A pair loads only if the key matches the certificate.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```no_run
 //! use server_certs::files::CertPair;

@@ -9,7 +9,7 @@
 //! - Only an authenticated node receives the cluster secret.
 //! - Nodes and pools keep their numbers when the drive arguments change.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```no_run
 //! use std::sync::Arc;

@@ -162,7 +162,8 @@ impl CaManager {
         self.encrypt(&Some(self.current()).filter(|ca| ca.version() > known)?)
     }
 
-    /// Adopts what [`CaManager::export`] returned on `peer`. Returns whether it was valid and newer.
+    /// Adopts what [`CaManager::export`] returned on `peer`. Returns whether it was valid and
+    /// newer.
     pub(crate) fn import(&self, record: &[u8], peer: &str) -> bool {
         decrypt(&self.cipher, record).is_some_and(|ca| self.adopt_successor(&ca, peer))
     }

@@ -6,7 +6,7 @@
 //! - Runtime settings are stored in the cluster state. The configuration is recomputed with
 //!   [`Config::with_settings`] whenever they change.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```no_run
 //! use server_config::{Command, ProcessEnvironment, read};
@@ -211,7 +211,7 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
     let tls = certificates::read(settings, certs_dir, flags.server.tls.as_deref())?;
     let configured = settings.value("CERTS_DIR").map(|setting| setting.value);
     if let (Tls::Plain, Some(directory)) = (&tls, certs_dir.or(configured.as_deref())) {
-        // `--config-dir` alone does not ask for TLS.
+        // `--config-dir` alone does not enable TLS.
         if flags.common.certs_dir.is_some() || configured.is_some() {
             certificates::check_directory(directory)?;
         }

@@ -6,7 +6,7 @@
 //! - Records are written to disk and sent from there, so queued records survive a restart or power
 //!   cut. If no disk is writable, they are queued in memory.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```no_run
 //! fn publish(targets: &server_delivery::Outboxes, record: &serde_json::Value) {

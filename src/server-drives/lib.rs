@@ -8,7 +8,7 @@
 //! - A drive that lost acknowledged writes counts toward quorum again only after a rebuild, unless
 //!   an operator accepts the loss.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```no_run
 //! use server_drives::discovery::{DiscoveryError, open_single_node};

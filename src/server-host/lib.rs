@@ -6,7 +6,7 @@
 //! - Reading a metric or limit never fails: a value that the host does not provide has a default.
 //! - The `Debug` output of a [`secret::Secret`] never shows its value.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```no_run
 //! let budget_bytes = server_host::memory_max() / 4;

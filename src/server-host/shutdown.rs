@@ -121,7 +121,7 @@ impl StopSignals {
     }
 }
 
-/// Listens for SIGHUP, which asks for certificates to be read again.
+/// Listens for SIGHUP, which triggers a reload of the certificates.
 ///
 /// # Errors
 ///

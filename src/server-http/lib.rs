@@ -9,7 +9,7 @@
 //! - A panic in a request handler does not stop the server.
 //! - Forwarding headers are accepted only from trusted proxies.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```no_run
 //! use server_http::listen::{BindError, HttpServer, Service, bind};

@@ -25,7 +25,8 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             }
             let is_ahead = || current.version() > node.cluster_state.view().node_ca.version();
             let next = if is_ahead() {
-                // Unless this node lags, the cluster state was restored or recovered without the CA.
+                // Unless this node lags, the cluster state was restored or recovered without the
+                // CA.
                 let is_lost = node.cluster_state.barrier().await.is_ok() && is_ahead();
                 is_lost.then_some(current)
             } else {

@@ -1,5 +1,5 @@
-//! Logs each change of the cluster's status once: node outages, write outages and healing. At startup,
-//! also logs stored policies that need attention.
+//! Logs each change of the cluster's status once: node outages, write outages and healing. At
+//! startup, also logs stored policies that need attention.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

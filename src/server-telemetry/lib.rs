@@ -6,7 +6,7 @@
 //! - Credentials are redacted from traces and audit records.
 //! - Probes and metrics read the node's state through [`router::MonitoredNode`].
 //!
-//! # Example
+//! # Examples
 //!
 //! ```no_run
 //! use server_telemetry::{log_buffer::LogBuffer, logging};

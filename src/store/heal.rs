@@ -1,5 +1,5 @@
 //! Heals one record key: rewrites missing records and shards under their existing sequence numbers
-//! (commit rule 11), and discards obsolete records (rules 6 and 8).
+//! (commit rule 11), and discards obsolete records (commit rules 6 and 8).
 //!
 //! Heal decides the key's state under its lock. Reading and writing shards can take minutes, so
 //! heal releases the lock when a client waits, and continues without it. That is safe, because its
@@ -302,7 +302,7 @@ impl HealTarget<'_> {
             }
             Ok(_) => {}
             // The part stays until every drive can report the records of its object. That must not
-            // delay a rebuild: no drive needs a leftover part to vote.
+            // delay a rebuild: no drive needs a leftover part to join the read quorum.
             Err(Error::Damaged) => report.stale = DriveMask::NONE,
             Err(error) if error == NOT_ALL_RESPOND => report.stale = DriveMask::NONE,
             Err(error) => return Err(error),

@@ -8,6 +8,17 @@
 //! Comments cite the rules and counterexamples of `docs/internals/commit-protocol.md` and use its
 //! notation: k data shards, write quorum W.
 //!
+//! # Terms
+//!
+//! - A *slot* is one of 1,024 hash partitions of the keys. Its *leaseholder* orders writes to it.
+//! - A *fence* is the lowest lease epoch that a drive accepts for a slot.
+//! - A drive *votes* if its responses count toward the read quorum. This is unrelated to Raft.
+//! - A *drive admission* is the Raft entry that lets a new or damaged drive start its rebuild.
+//! - A record is *void* if it provably never committed, and *undecidable* if only offline drives
+//!   can show whether it did.
+//! - A version is *lost* if too few valid shards remain to reconstruct it.
+//! - All records of a slot from epochs below its *commit floor* are committed.
+//!
 //! # Modules
 //!
 //! Each module imports only those in the rows below it.
@@ -39,7 +50,7 @@
 //! - A commit that has started continues even if its client disconnects.
 //! - Drives reject requests from earlier leaseholders.
 //!
-//! # Example
+//! # Examples
 //!
 //! ```
 //! use store::{Error, Store};

@@ -422,8 +422,8 @@ impl ErasureSet {
 
     /// Streams each drive's copy of a record as it arrives.
     ///
-    /// All drives are queried concurrently, so that a slow one delays no other. An error item tells
-    /// whether the copy is definitely missing or its state is unknown.
+    /// All drives are queried concurrently, so that a slow one delays no other. An error item
+    /// indicates whether the copy is definitely missing or its state is unknown.
     pub(crate) fn fetch_replicas(
         &self,
         record_key: &Arc<RecordKey>,
@@ -521,7 +521,7 @@ impl ErasureSet {
     }
 
     /// Returns whether the result of a local attempt is final. It is not if the lease moved before
-    /// anything was sequenced: the request must then be forwarded (rule 9).
+    /// anything was sequenced: the request must then be forwarded (commit rule 9).
     pub(crate) fn is_final_result<T>(&self, slot: Slot, result: &Result<T, Error>) -> bool {
         let not_sequenced = result.as_ref().err().is_some_and(is_lease_error);
         !not_sequenced || self.leaseholder.holds(slot)

@@ -224,7 +224,7 @@ impl ExtentReader {
         result
     }
 
-    /// Reads and verifies one shard. The error tells whether it is bad or its state is unknown.
+    /// Reads and verifies one shard. The error indicates whether it is bad or its state is unknown.
     async fn read_shard(&self, stripe: u64, shard: usize) -> Result<Bytes, ShardHealth> {
         let reader = self.readers.get(self.drive_of(shard));
         let reader = reader.ok_or(ShardHealth::Unknown)?;

@@ -1,5 +1,7 @@
 //! Core types shared by all crates: names, IDs, erasure geometry, sequence numbers and byte ranges.
 //!
+//! # Invariants
+//!
 //! Values are validated when they are parsed, so code that receives one need not check it again.
 //! The crate is pure (no I/O, clock or randomness) and depends on no other crate of the workspace.
 //!

@@ -38,8 +38,8 @@ impl CredentialLimits {
     }
 }
 
-/// Returns whether an export may include a service account. Root's are shown only to root and to its
-/// own service accounts, which backup jobs use.
+/// Returns whether an export may include a service account. Root's are shown only to root and to
+/// its own service accounts, which backup jobs use.
 pub(crate) fn may_export(key: &ServiceAccount, ctx: &AdminContext) -> bool {
     key.owner.is_some() || matches!(ctx.requester.identity(), Identity::Root(_))
 }

@@ -250,7 +250,7 @@ fn disk(collected_at: &str, drive: &Drive, node: Option<&HostMetrics>) -> Value 
     disk
 }
 
-/// Summarises the connectivity from the given nodes to their peers.
+/// Summarizes the connectivity from the given nodes to their peers.
 fn rpc_metrics(collected_at: &str, hosts: &[&HostMetrics]) -> Value {
     let all = || hosts.iter().flat_map(|hosts| &hosts.pings);
     let to = |only: Option<&String>| {

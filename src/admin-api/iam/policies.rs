@@ -145,7 +145,7 @@ pub(crate) async fn set(
     Ok(empty_response())
 }
 
-/// Resolves a user or group name. LDAP names are looked up on the server and returned as normalised
+/// Resolves a user or group name. LDAP names are looked up on the server and returned as normalized
 /// DNs.
 async fn resolve_target(
     entity: PolicyTarget,

@@ -115,7 +115,7 @@ impl KmsOp {
                 Ok(empty_response())
             }
             KmsOpKind::Rotate => {
-                // The permit covers the name as given, so authorise the canonical name too.
+                // The permit covers the name as given, so authorize the canonical name too.
                 let canonical = source.canonical_name(key).await.map_err(map_kms_error)?;
                 ctx.requester
                     .authorize(&ctx.state, Action::RotateKey, Resource::Key(canonical))?;

@@ -147,11 +147,11 @@ impl LdapSearch {
 /// A user as the LDAP server reports it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LdapUser {
-    /// The normalised DN.
+    /// The normalized DN.
     pub(crate) dn: String,
     /// The login name, in lower case.
     pub(crate) login: String,
-    /// The normalised DNs of the user's groups.
+    /// The normalized DNs of the user's groups.
     pub(crate) groups: BTreeSet<String>,
 }
 
@@ -260,7 +260,7 @@ impl LdapProvider {
         .await
     }
 
-    /// Returns the normalised DN of a group, if it exists below the group search bases.
+    /// Returns the normalized DN of a group, if it exists below the group search bases.
     pub(crate) async fn find_group(&self, name: &str) -> Result<Option<String>, S3Error> {
         let (Some(groups), Some(name)) = (&self.config.groups, DistinguishedName::parse(name))
         else {

@@ -51,7 +51,7 @@ impl ExportEntry<'_> {
 impl Settings {
     /// Parses an export.
     ///
-    /// A MinIO export is recognised by defaults for settings that Sarsen does not have. Only its
+    /// A MinIO export is recognized by defaults for settings that Sarsen does not have. Only its
     /// non-default values are imported, so that MinIO's `bitrotscan=off` does not disable
     /// scrubbing. If any of those is unsupported, the import fails and lists them all.
     pub(crate) fn import(text: &str) -> Result<Self, S3Error> {

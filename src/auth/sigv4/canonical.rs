@@ -69,7 +69,7 @@ fn push_trimmed(out: &mut Vec<u8>, value: &[u8]) {
     }
 }
 
-/// Returns the canonical path, percent-encoded exactly once. `//` and `..` are not normalised, and
+/// Returns the canonical path, percent-encoded exactly once. `//` and `..` are not normalized, and
 /// `%2F` stays distinct from `/`.
 pub(super) fn path(raw: &str) -> Cow<'_, str> {
     if raw.bytes().all(|b| is_unreserved(b) || b == b'/') {

@@ -12,7 +12,8 @@ use crate::indexed_map::{IndexedMap, IndexedRecord, Usage};
 /// Maximum number of revoked kinds per owner. Beyond it, all of the owner's sessions that have a
 /// kind are revoked.
 const KINDS_MAX: usize = 256;
-/// The size of all revocations by kind, in bytes. Beyond it, a revocation ends all sessions of its owner.
+/// The size of all revocations by kind, in bytes. Beyond it, a revocation ends all sessions of its
+/// owner.
 const REVOCATION_BYTES_MAX: u64 = 16 << 20;
 /// Wildcard for all kinds. A real kind is never empty.
 const ANY_KIND: &str = "";

@@ -1,8 +1,8 @@
 //! Keeps a node's copy of the cluster state usable when a whole pool fails (decision 0036).
 //!
 //! A pool with more than half of its local drives down is excluded from the mirror's majority. The
-//! other pools record that, so the pool's copy is replaced, not read, when it returns. A pool that is
-//! too full to store a snapshot in chunks is excluded in the same way (decision 0039).
+//! other pools record that, so the pool's copy is replaced, not read, when it returns. A pool that
+//! is too full to store a snapshot in chunks is excluded in the same way (decision 0039).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

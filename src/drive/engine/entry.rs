@@ -148,7 +148,7 @@ pub(super) enum Entry<'b> {
     Fence(Slot, Epoch),
     /// A commit watermark.
     Watermark(CommitWatermark),
-    /// A commit floor.
+    /// A commit floor: the epoch below which all records of a slot are committed.
     Floor(Slot, Epoch),
     /// The removal of a record.
     Drop {

@@ -42,11 +42,11 @@ pub(super) struct Manifest {
     pub(super) generation: u64,
     /// Whether the drive counts toward the read quorum.
     pub(super) rebuild_state: RebuildState,
-    /// The ID of the next run.
+    /// The ID of the next run (sorted index file).
     pub(super) next_run: u64,
     /// Where to replay from: everything before is in the runs and in this manifest.
     pub(super) replay: LogPosition,
-    /// The stored fences, by slot.
+    /// The fence (lowest accepted lease epoch) of each slot (hash partition of the keys).
     pub(super) fences: Vec<(Slot, Epoch)>,
     /// Commit watermarks and peer log positions.
     pub(super) watermarks: Watermarks,

@@ -42,7 +42,7 @@ impl AlignedBuffer {
         let start = bytes[SMALL_PAGE_PREFIX_LEN..]
             .as_ptr()
             .align_offset(HUGE_PAGE_LEN);
-        // Huge pages are only an optimisation.
+        // Huge pages are only an optimization.
         let _ = bytes.advise_range(Advice::HugePage, start + SMALL_PAGE_PREFIX_LEN, huge_len);
         Self {
             bytes,

@@ -168,7 +168,7 @@ impl BootstrapFile {
     }
 }
 
-/// Serialises updates and repairs of bootstrap files. Locks `index/`, since an open drive locks its
+/// Serializes updates and repairs of bootstrap files. Locks `index/`, since an open drive locks its
 /// root.
 struct UpdateLock(OwnedFd);
 

@@ -108,7 +108,7 @@ pub(super) fn make_directories(root: &OwnedFd) -> Result<(), Errno> {
 /// inode bitmap, where ext4 without a journal skips each inode freed in the last minute. That took
 /// a quarter of all CPU time under load.
 fn spread_subdirectories(directory: &OwnedFd) {
-    // Other file systems lack the flag, which is only an optimisation.
+    // Other file systems lack the flag, which is only an optimization.
     if let Ok(flags) = rustix::fs::ioctl_getflags(directory) {
         let _ = rustix::fs::ioctl_setflags(directory, flags | IFlags::TOPDIR);
     }

@@ -28,8 +28,8 @@ type CacheLine = [[u8; 32]; VECTORS_PER_LINE];
 /// a seventh faster.
 const PREFETCH_LINES: usize = 8;
 
-/// `FACTORS[j][x]` is `W(x) / W(2^j)`, where `W` is the polynomial whose roots are 0..2^j: the factor of the
-/// butterflies that span `2^j`, in the block that begins at point `x`.
+/// `FACTORS[j][x]` is `W(x) / W(2^j)`, where `W` is the polynomial whose roots are 0..2^j: the
+/// factor of the butterflies that span `2^j`, in the block that begins at point `x`.
 const FACTORS: [[u8; 16]; 3] = [factors(1), factors(2), factors(4)];
 
 const fn factors(span: usize) -> [u8; 16] {

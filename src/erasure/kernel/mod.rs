@@ -96,7 +96,7 @@ const PORTABLE_STRIDE: usize = 512;
 /// Applies Horner's rule to the bits of the coefficients: double the sum, then add the inputs whose
 /// coefficient has the bit set.
 ///
-/// Compilers vectorise both loops on any CPU, which is three times as fast as table lookups.
+/// Compilers vectorize both loops on any CPU, which is three times as fast as table lookups.
 fn portable(rows: &[MatrixRow], inputs: &[&[u8]], outputs: &mut [&mut [u8]]) {
     checked_len(rows, inputs, outputs);
     for (row, output) in rows.iter().zip(outputs) {

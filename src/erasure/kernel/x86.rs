@@ -350,7 +350,8 @@ fn shuffles<const R: usize>(rows: &[MatrixRow], inputs: usize) -> [[ShuffleTable
 /// `R` outputs over `window`, `U` vectors of 64 bytes at a time; what is left goes to [`avx2`].
 ///
 /// # Safety
-/// The CPU has AVX2 and AVX-512 F and BW; there are `R` rows and outputs; `window` lies within every slice.
+/// The CPU has AVX2 and AVX-512 F and BW; there are `R` rows and outputs; `window` lies within
+/// every slice.
 #[target_feature(enable = "avx2,avx512f,avx512bw")]
 unsafe fn avx512<const R: usize, const U: usize>(
     rows: &[MatrixRow],

@@ -74,7 +74,7 @@ impl SimdLevel {
     }
 }
 
-/// An optimisation barrier that returns `word` unchanged.
+/// An optimization barrier that returns `word` unchanged.
 ///
 /// It keeps the computation of `word` off the critical path. Otherwise the compiler reorders the
 /// additions so that they wait for the previous step, which lengthens the dependency chain by a

@@ -110,7 +110,7 @@ async fn authenticate(
     authenticated.map_err(|error| error.code)
 }
 
-/// Authenticates and authorises a ListBuckets request by `name` at `now_ms`.
+/// Authenticates and authorizes a ListBuckets request by `name` at `now_ms`.
 async fn authorize_list_buckets(iam: &Iam, name: &str, now_ms: u64) -> Result<Permit, ErrorCode> {
     let secret = SecretKey::new(credential(name).secret_key);
     let authenticated = authenticate(iam, (name, secret), None, now_ms).await?;

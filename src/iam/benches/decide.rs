@@ -1,4 +1,4 @@
-//! Measures one authorisation decision for a user with ten policies of 100 statements: one attached
+//! Measures one authorization decision for a user with ten policies of 100 statements: one attached
 //! directly, and three through each of three groups. Decision results are not cached.
 #![expect(clippy::print_stdout, reason = "a program that prints a table")]
 

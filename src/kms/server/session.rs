@@ -22,7 +22,8 @@ const DENIED_LOGIN_TTL: Duration = Duration::from_secs(1);
 pub enum Credential {
     /// The secret itself.
     Text(SecretKey),
-    /// The first line of a file. It is read at every login: agents and orchestrators replace such files.
+    /// The first line of a file. It is read at every login: agents and orchestrators replace such
+    /// files.
     File(PathBuf),
 }
 

@@ -1,4 +1,5 @@
-//! HashiCorp Vault and OpenBao (<https://openbao.org/api-docs/>): logins and namespaces, for both engines.
+//! HashiCorp Vault and OpenBao (<https://openbao.org/api-docs/>): logins and namespaces, for both
+//! engines.
 
 mod kv;
 mod transit;

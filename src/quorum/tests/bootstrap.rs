@@ -1,4 +1,4 @@
-//! Randomised tests of the bootstrap Paxos.
+//! Randomized tests of the bootstrap Paxos.
 //!
 //! Messages are lost, duplicated and reordered, and nodes restart from their stored state. At most
 //! one value may be chosen, and one must be once the faults stop. The same schedules must also

@@ -1,4 +1,4 @@
-//! `PostObject`: converts a form to the equivalent `PutObject`, and authorises and stores that.
+//! `PostObject`: converts a form to the equivalent `PutObject`, and authorizes and stores that.
 
 use std::ops::RangeInclusive;
 

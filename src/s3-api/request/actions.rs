@@ -33,7 +33,7 @@ pub(crate) fn required_action(op: &Op) -> Option<Action> {
         Op::DeleteBucketWebsite(_) => Action::DeleteBucketWebsite,
         Op::ListObjectVersions(_) => Action::ListBucketVersions,
         Op::ListMultipartUploads(_) => Action::ListBucketMultipartUploads,
-        // Each key in the body is authorised separately; the request itself needs no permit.
+        // Each key in the body is authorized separately; the request itself needs no permit.
         Op::DeleteObjects(_) => Action::DeleteObject,
         Op::GetObject(op) | Op::HeadObject(op) => {
             by_version(op.version, Action::GetObject, Action::GetObjectVersion)

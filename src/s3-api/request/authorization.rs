@@ -1,4 +1,4 @@
-//! S3-specific authorisation rules.
+//! S3-specific authorization rules.
 
 use auth::{Action, ConditionValues, Identity, Permit, PolicySet, Resource};
 use cluster_state::State;
@@ -19,7 +19,7 @@ pub(crate) const LISTING_KEYS: [&str; 3] = ["s3:prefix", "s3:max-keys", "s3:deli
 /// A bucket, key and optional version ID.
 pub(crate) type VersionTarget<'a> = (&'a BucketName, &'a ObjectKey, Option<VersionId>);
 
-/// A successful authorisation.
+/// A successful authorization.
 #[derive(Debug)]
 pub(crate) struct Grant {
     permit: Permit,
@@ -33,7 +33,7 @@ impl Grant {
     }
 
     /// Repeats a tag-dependent decision for the version actually found, since the object or its
-    /// tags may have changed after authorisation.
+    /// tags may have changed after authorization.
     pub(crate) fn recheck_tags(
         &self,
         ctx: &RequestContext,
@@ -50,10 +50,10 @@ impl Grant {
     }
 }
 
-/// Authorises an operation.
+/// Authorizes an operation.
 ///
 /// `ListBuckets` is also allowed if any bucket is visible to the caller. Returns `None` for
-/// `DeleteObjects`, whose entries are authorised individually.
+/// `DeleteObjects`, whose entries are authorized individually.
 pub(crate) async fn authorize_op(
     handler: &S3Handler,
     ctx: &RequestContext,
@@ -177,7 +177,7 @@ async fn with_upload_encryption(
     }
 }
 
-/// Authorises an action on an object version, looking up its tags if a policy depends on them.
+/// Authorizes an action on an object version, looking up its tags if a policy depends on them.
 pub(crate) async fn authorize_version(
     handler: &S3Handler,
     ctx: &RequestContext,

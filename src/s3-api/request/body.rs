@@ -502,7 +502,7 @@ impl store::Body for RequestBody {
 }
 
 /// Reads the body of `PutObjectTagging`. Policies can test the tags, so this runs before
-/// authorisation and needs a tight size limit.
+/// authorization and needs a tight size limit.
 pub(crate) async fn read_tags(
     incoming: Incoming,
     headers: &BodyHeaders,

@@ -8,7 +8,7 @@ use crate::xml::write::Document;
 /// Maximum body size, enough for the 100 grants that an ACL can have.
 const BODY_MAX: usize = 64 << 10;
 
-/// Serialises the `GetBucketAcl` and `GetObjectAcl` response.
+/// Serializes the `GetBucketAcl` and `GetObjectAcl` response.
 pub fn access_control_policy(owner: &Owner) -> String {
     let mut document = Document::new("AccessControlPolicy");
     owner.write(&mut document, "Owner");

@@ -8,7 +8,7 @@ use crate::op::{Attribute, GetObjectAttributes};
 use crate::xml::multipart::{ListedPart, write_part_checksum};
 use crate::xml::write::Document;
 
-/// The attributes of an object. Only the requested ones are serialised.
+/// The attributes of an object. Only the requested ones are serialized.
 #[derive(Debug, Clone, Copy)]
 pub struct ObjectAttributes<'a> {
     /// The ETag.
@@ -23,7 +23,7 @@ pub struct ObjectAttributes<'a> {
     pub size: u64,
 }
 
-/// Serialises the `GetObjectAttributes` response. As in AWS, individual parts are listed only if
+/// Serializes the `GetObjectAttributes` response. As in AWS, individual parts are listed only if
 /// they have checksums.
 pub fn object_attributes(request: &GetObjectAttributes, object: &ObjectAttributes<'_>) -> String {
     let is_requested = |attribute| request.attributes.contains(&attribute);

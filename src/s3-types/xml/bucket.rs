@@ -23,7 +23,7 @@ pub struct ListedBucket<'a> {
     pub created: Timestamp,
 }
 
-/// Serialises the `ListBuckets` response. `next` is the page's last name if it is truncated.
+/// Serializes the `ListBuckets` response. `next` is the page's last name if it is truncated.
 pub fn bucket_list(
     request: &ListBuckets,
     buckets: &[ListedBucket<'_>],
@@ -49,7 +49,7 @@ pub fn bucket_list(
     document.finish()
 }
 
-/// Serialises the `GetBucketLocation` response. As in AWS, `us-east-1` is reported as empty.
+/// Serializes the `GetBucketLocation` response. As in AWS, `us-east-1` is reported as empty.
 pub fn location_constraint(region: &str) -> String {
     let mut document = Document::new("LocationConstraint");
     document.body(if region == "us-east-1" { "" } else { region });
@@ -103,7 +103,7 @@ pub enum Versioning {
     Suspended,
 }
 
-/// Serialises the `GetBucketVersioning` response. `None` means it was never configured.
+/// Serializes the `GetBucketVersioning` response. `None` means it was never configured.
 pub fn versioning_configuration(versioning: Option<Versioning>) -> String {
     let mut document = Document::new("VersioningConfiguration");
     match versioning {
@@ -114,7 +114,7 @@ pub fn versioning_configuration(versioning: Option<Versioning>) -> String {
     document.finish()
 }
 
-/// Serialises the `GetBucketPolicyStatus` response.
+/// Serializes the `GetBucketPolicyStatus` response.
 pub fn policy_status(public: bool) -> String {
     let mut document = Document::new("PolicyStatus");
     document.text("IsPublic", if public { "true" } else { "false" });

@@ -5,7 +5,7 @@ use types::{Etag, Timestamp};
 use crate::checksum::{Checksum, ObjectChecksum};
 use crate::xml::write::Document;
 
-/// Serialises the `CopyObject` response.
+/// Serializes the `CopyObject` response.
 pub fn copy_object_result(
     etag: Etag,
     modified: Timestamp,
@@ -21,7 +21,7 @@ pub fn copy_object_result(
     document.finish()
 }
 
-/// Serialises the `UploadPartCopy` response.
+/// Serializes the `UploadPartCopy` response.
 pub fn copy_part_result(etag: Etag, modified: Timestamp, checksum: Option<&Checksum>) -> String {
     let mut document = Document::new("CopyPartResult");
     document.etag(etag);

@@ -127,7 +127,7 @@ pub enum Deleted {
     MarkerRemoved(VersionId),
 }
 
-/// Serialises the `DeleteObjects` response. Omits successes if `quiet` is set.
+/// Serializes the `DeleteObjects` response. Omits successes if `quiet` is set.
 pub fn delete_result(outcomes: &[DeleteOutcome<'_>], quiet: bool) -> String {
     let mut document = Document::new("DeleteResult");
     document.reserve(outcomes.len() * 160);

@@ -7,7 +7,7 @@ use crate::xml::write::{Document, truncate_echo};
 pub(super) const ERROR_TEXT_MAX: usize = 4096;
 
 impl S3Error {
-    /// Serialises the error response. Responses to HEAD, and `NotModified`, must not include it.
+    /// Serializes the error response. Responses to HEAD, and `NotModified`, must not include it.
     pub fn to_xml(&self, resource: &str, request_id: &str, host_id: &str) -> String {
         let mut document = Document::without_namespace("Error");
         document.text("Code", self.code.as_str());

@@ -58,7 +58,7 @@ impl<Entry, Position> Page<'_, Entry, Position> {
     }
 }
 
-/// Serialises the `ListObjects` response. `NextMarker` is sent only with a delimiter; otherwise
+/// Serializes the `ListObjects` response. `NextMarker` is sent only with a delimiter; otherwise
 /// clients continue from the last key.
 pub fn object_list(
     request: &ListObjects,
@@ -81,7 +81,7 @@ pub fn object_list(
     document.finish()
 }
 
-/// Serialises the `ListObjectsV2` response. The page's position is a key or common prefix.
+/// Serializes the `ListObjectsV2` response. The page's position is a key or common prefix.
 pub fn object_list_v2(
     request: &ListObjectsV2,
     page: &Page<'_, ListedObject<'_>, &str>,

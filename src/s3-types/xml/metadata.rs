@@ -39,7 +39,7 @@ impl ListedMetadata {
     }
 }
 
-/// Returns the element for a user metadata name, capitalised as by MinIO: `mc` compares exactly.
+/// Returns the element for a user metadata name, capitalized as by MinIO: `mc` compares exactly.
 ///
 /// Header names can contain characters that XML names cannot. They become `_xHHHH_`, so that one
 /// object cannot make a listing unparsable.

@@ -18,7 +18,7 @@ const PARTS_MAX: u32 = 10_000;
 /// Maximum body size, enough for 10,000 parts with the longest checksum and whitespace.
 const BODY_MAX: usize = 8 << 20;
 
-/// Serialises the `CreateMultipartUpload` response.
+/// Serializes the `CreateMultipartUpload` response.
 pub fn initiate_result(bucket: &BucketName, key: &ObjectKey, upload_id: &str) -> String {
     let mut document = Document::new("InitiateMultipartUploadResult");
     document.text("Bucket", bucket.as_str());
@@ -128,7 +128,7 @@ pub struct CompleteUploadResult<'a> {
     pub checksum: Option<&'a ObjectChecksum>,
 }
 
-/// Serialises the `CompleteMultipartUpload` response.
+/// Serializes the `CompleteMultipartUpload` response.
 pub fn complete_result(result: &CompleteUploadResult<'_>) -> String {
     let mut document = Document::new("CompleteMultipartUploadResult");
     document.text("Location", result.location);
@@ -157,7 +157,7 @@ pub struct ListedUpload<'a> {
     pub checksum: Option<ChecksumSpec>,
 }
 
-/// Serialises the `ListMultipartUploads` response. The page's position is a key and upload ID, or a
+/// Serializes the `ListMultipartUploads` response. The page's position is a key and upload ID, or a
 /// common prefix alone.
 pub fn upload_list(
     request: &ListMultipartUploads,
@@ -219,7 +219,7 @@ pub struct UploadDescription {
     pub truncated: bool,
 }
 
-/// Serialises the `ListParts` response for one page of parts.
+/// Serializes the `ListParts` response for one page of parts.
 pub fn part_list(
     request: &ListParts,
     upload: UploadDescription,

@@ -80,7 +80,7 @@ pub struct NewSession<'a> {
     pub subject: Option<&'a str>,
 }
 
-/// Serialises the response of an `AssumeRole*` operation. This server has no IAM roles, so
+/// Serializes the response of an `AssumeRole*` operation. This server has no IAM roles, so
 /// `AssumedRoleUser` is empty.
 pub fn assume_role_result(session: &NewSession<'_>, request_id: &str) -> String {
     let (response, result) = session.grant.element_names();
@@ -105,7 +105,7 @@ pub fn assume_role_result(session: &NewSession<'_>, request_id: &str) -> String 
 }
 
 impl S3Error {
-    /// Serialises the error in STS's format.
+    /// Serializes the error in STS's format.
     pub fn to_sts_xml(&self, request_id: &str) -> String {
         let is_client_error = self.code.status().is_client_error();
         let mut document = Document::with_namespace(NAMESPACE, "ErrorResponse");

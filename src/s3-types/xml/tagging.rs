@@ -8,7 +8,7 @@ use crate::xml::write::Document;
 /// Maximum body size, enough for 50 maximum-length tags with every character escaped.
 pub(super) const BODY_MAX: usize = 256 << 10;
 
-/// Serialises the `GetObjectTagging` and `GetBucketTagging` response.
+/// Serializes the `GetObjectTagging` and `GetBucketTagging` response.
 pub fn tagging(tags: &TagSet) -> String {
     let mut document = Document::new("Tagging");
     document.element("TagSet", |d| {

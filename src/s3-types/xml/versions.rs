@@ -29,7 +29,7 @@ pub struct ListedVersion<'a> {
     pub is_latest: bool,
 }
 
-/// Serialises the `ListObjectVersions` response. The page's position is a key and version ID, or a
+/// Serializes the `ListObjectVersions` response. The page's position is a key and version ID, or a
 /// common prefix alone.
 pub fn version_list(
     request: &ListObjectVersions,

@@ -11,10 +11,11 @@ use crate::discovery::Topology;
 /// Metadata key of this node's pool numbers, as big-endian `u16` values.
 const POOLS_KEY: &str = "pools";
 
-/// The record that maps the number of each listed pool to its arguments, in JSON.
+/// Metadata key of a JSON map from pool numbers to their command-line drive arguments.
 const PATTERNS_KEY: &str = "patterns";
 
-/// Returns the arguments that named each pool at the last start. Empty for earlier builds.
+/// Returns the arguments that named each pool at the last start. Empty if the release that ran then
+/// did not record them.
 pub(super) async fn stored_patterns(topology: &Topology) -> BTreeMap<u16, String> {
     let mut patterns = BTreeMap::new();
     for drive in topology.open_drives() {

@@ -101,8 +101,8 @@ impl Topology {
 
     /// Writes a share to each of `holders`. Returns whether all writes to open drives succeeded.
     ///
-    /// Old shares are removed only once every holder has its new one, because until then they may
-    /// be the only way to reconstruct the secret.
+    /// Old shares are removed only once each of `holders` has its new one, because until then they
+    /// may be the only way to reconstruct the secret.
     pub(super) fn distribute_shares(&self, holders: &[Arc<DriveHandle>]) -> bool {
         let deployment = self.deployment;
         let has_shares =

@@ -24,13 +24,13 @@ fn is_secret(name: &str) -> bool {
     SECRET_NAME_PARTS.iter().any(|secret| name.contains(secret))
 }
 
-/// Capitalises the first letter of an ASCII word.
+/// Capitalizes the first letter of an ASCII word.
 pub(super) fn capitalize(word: &str) -> String {
     let (first, rest) = word.split_at(word.len().min(1));
     first.to_ascii_uppercase() + rest
 }
 
-/// Returns the redacted values of each header. Names are capitalised like `Content-Type`, as trace
+/// Returns the redacted values of each header. Names are capitalized like `Content-Type`, as trace
 /// clients expect.
 pub(super) fn headers(source: &HeaderMap) -> Map<String, Value> {
     let entries = source.keys().map(|name| {

@@ -18,7 +18,7 @@ use crate::set::leaseholder::{FENCED, Lease};
 use crate::set::{DriveResponses, ErasureSet};
 use crate::shards::missing_shards_error;
 
-/// The result of a request that depends on a record which rule 3 cannot decide.
+/// The result of a request that depends on a record which commit rule 3 cannot decide.
 pub(crate) const UNDECIDABLE: Error = Error::Unavailable(Cause::Undecidable);
 
 /// Whether [`recommit`] failed for lack of readable shards, before it sent anything.
@@ -196,7 +196,7 @@ pub(crate) async fn recover_key_presuming(
     Err(Error::Unavailable(Cause::RecoveryIncomplete))
 }
 
-/// Chooses the next step when rule 3 waits, but no further response will arrive.
+/// Chooses the next step when commit rule 3 waits, but no further response will arrive.
 fn presume(
     responses: &DriveResponses,
     selector: VersionSelector,

@@ -39,7 +39,7 @@ impl BufferPool {
         }
     }
 
-    /// Waits for a buffer of `len` bytes. Its content is initialised but arbitrary.
+    /// Waits for a buffer of `len` bytes. Its content is initialized but arbitrary.
     pub(crate) async fn acquire(&self, len: usize) -> Result<Buffer, Error> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let permit = permit.map_err(|_| Error::Unavailable(Cause::ShuttingDown))?;

@@ -42,7 +42,7 @@ pub struct ScanStats {
     pub repaired: u64,
     /// Tombstones collected.
     pub collected: u64,
-    /// Void and superseded records that were removed.
+    /// Void (provably uncommitted) and superseded records that were removed.
     pub discarded: u64,
     /// Versions with fewer good shards than needed, even if all offline drives return.
     pub lost: u64,
@@ -171,7 +171,8 @@ impl HealScan {
     /// A rebuilding drive among them may count toward quorum (commit rule 10). A record that cannot
     /// be decided or written to a drive excludes that drive. The result is empty unless the scan
     /// started at the beginning and this process holds all slots.
-    /// [`Healer::verified_drives`](crate::Healer::verified_drives) combines the results of all nodes.
+    /// [`Healer::verified_drives`](crate::Healer::verified_drives) combines the results of all
+    /// nodes.
     pub fn verified_drives(&self) -> &[VerifiedDrive] {
         &self.verified_drives
     }

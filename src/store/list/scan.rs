@@ -277,7 +277,7 @@ impl SetScan {
         self.refill().await
     }
 
-    /// Returns the next key with its decision under rule 7, or `None` at the end.
+    /// Returns the next key with its decision under commit rule 7, or `None` at the end.
     pub(crate) async fn next<V: ListView>(&mut self) -> Result<Option<ScanEntry<V::Item>>, Error> {
         self.refill().await?;
         let Some(first) = self

@@ -21,7 +21,7 @@ pub(crate) const LEASE_LOST: Error = Error::Unavailable(Cause::LeaseLost);
 pub(crate) const FENCED: Error = Error::Unavailable(Cause::Fenced);
 
 /// Returns whether an error guarantees that no change was sequenced, so that the request can be
-/// routed to another leaseholder (rule 9).
+/// routed to another leaseholder (commit rule 9).
 pub(crate) fn is_lease_error(error: &Error) -> bool {
     [NOT_LEASEHOLDER, LEASE_LOST, FENCED].contains(error)
 }

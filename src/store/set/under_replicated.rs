@@ -158,7 +158,7 @@ impl ErasureSet {
         }
     }
 
-    /// Prioritises the keys that match `predicate` and that heal can improve now. Returns whether
+    /// Prioritizes the keys that match `predicate` and that heal can improve now. Returns whether
     /// there are any.
     pub(crate) fn prioritize_heal(&self, predicate: impl Fn(&ReplicationState) -> bool) -> bool {
         let writable = self.writable_drives(RecordKind::Object);

@@ -144,7 +144,7 @@ impl StoredVersion {
     }
 
     /// Like [`Self::stream`], with a choice of verification. The ranges of later calls must lie
-    /// within that of the first.
+    /// within that of the first. After an error item, the body is incomplete.
     pub fn stream_with(
         self: Arc<Self>,
         range: ByteRange,

@@ -1,16 +1,16 @@
-//! Distinguished names (RFC 4514), normalised so that equivalent spellings map to one name in the
+//! Distinguished names (RFC 4514), normalized so that equivalent spellings map to one name in the
 //! cluster state.
 
-/// Maximum length of a normalised DN, in bytes.
+/// Maximum length of a normalized DN, in bytes.
 const LEN_MAX: usize = 1024;
 
-/// A normalised DN: its components, most specific first, in lower case and without insignificant
+/// A normalized DN: its components, most specific first, in lower case and without insignificant
 /// spaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DistinguishedName(Vec<String>);
 
 impl DistinguishedName {
-    /// Parses and normalises a DN. Returns `None` if it is invalid or too long.
+    /// Parses and normalizes a DN. Returns `None` if it is invalid or too long.
     pub fn parse(text: &str) -> Option<Self> {
         let part = |text| {
             let pairs = split(text, '+').into_iter().map(normalize_pair);
@@ -46,7 +46,7 @@ fn split(text: &str, separator: char) -> Vec<&str> {
     .collect()
 }
 
-/// Normalises one `attribute=value` pair.
+/// Normalizes one `attribute=value` pair.
 fn normalize_pair(text: &str) -> Option<String> {
     let (attribute, value) = text.split_once('=')?;
     let attribute = attribute.trim_matches(' ').to_ascii_lowercase();

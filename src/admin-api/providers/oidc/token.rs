@@ -165,7 +165,7 @@ impl<'a> Token<'a> {
                 claims.azp.as_deref() == Some(client)
             }
             Audience::One(name) => name == client,
-            // With several audiences, the authorised party (`azp`) must be this client.
+            // With several audiences, the authorized party (`azp`) must be this client.
             Audience::Many(names) => {
                 let azp = claims.azp.as_deref();
                 names.iter().any(|name| name == client) && (names.len() == 1 || azp == Some(client))

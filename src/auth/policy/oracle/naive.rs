@@ -148,7 +148,7 @@ enum Token {
     Never,
 }
 
-/// Tokenises a pattern and substitutes its variables.
+/// Tokenizes a pattern and substitutes its variables.
 fn tokenize(pattern: &str, values: &BTreeMap<&'static str, Vec<&'static str>>) -> Vec<Token> {
     let mut tokens = Vec::new();
     let mut rest = pattern;

@@ -1,4 +1,5 @@
-//! AWS KMS (<https://docs.aws.amazon.com/kms/latest/APIReference/>): master keys never leave the server.
+//! AWS KMS (<https://docs.aws.amazon.com/kms/latest/APIReference/>): master keys never leave the
+//! server.
 
 use async_trait::async_trait;
 use crypto::KeyEncryptionKey;

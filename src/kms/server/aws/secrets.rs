@@ -1,5 +1,5 @@
-//! AWS Secrets Manager (<https://docs.aws.amazon.com/secretsmanager/latest/apireference/>). It discards old versions of a
-//! secret, so the newest holds the whole history of a master key.
+//! AWS Secrets Manager (<https://docs.aws.amazon.com/secretsmanager/latest/apireference/>). It
+//! discards old versions of a secret, so the newest holds the whole history of a master key.
 
 use async_trait::async_trait;
 use serde_json::json;

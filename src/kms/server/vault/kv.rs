@@ -1,5 +1,5 @@
-//! The key-value engine, version 2. It keeps only ten versions of a secret by default, so the newest holds the whole
-//! history of a master key, and every write is a check-and-set.
+//! Vault's key-value secrets engine, version 2. It keeps only ten versions of a secret by default,
+//! so the newest holds the whole history of a master key, and every write is a check-and-set.
 
 use async_trait::async_trait;
 use serde_json::json;

@@ -289,7 +289,8 @@ fn random_worlds_hold_invariants() {
     assert!(failures.is_empty(), "{} seeds failed", failures.len());
 }
 
-/// Selects seeds like the test above. With `SARSEN_SIM_MUTANT`, it counts those that catch a mutant.
+/// Selects seeds like the test above. With `SARSEN_SIM_MUTANT`, it counts those that catch a
+/// mutant.
 #[test]
 #[expect(clippy::print_stdout, reason = "reports the failures per shape")]
 fn keys_stay_available_after_node_loss() {

@@ -20,7 +20,7 @@ pub(crate) enum Mutant {
     Disabled(ProtocolRule),
     /// Reads do not raise the drive's fence (counterexample 1).
     ReadWithoutFencing,
-    /// Drives accept requests with a stale fence (rule 2).
+    /// Drives accept requests with a stale fence (commit rule 2).
     AcceptAnyFence,
     /// Drives drop older records when they store a newer one (counterexample 3).
     DropOlder,

@@ -454,7 +454,7 @@ impl FaultyDrive {
     }
 }
 
-/// Replaces the lost domain with an empty one and waits until its drives vote.
+/// Replaces the lost domain with an empty one and waits until its drives are rebuilt.
 async fn replace_and_rebuild(world: &Arc<World>, loss: &LossPlan) -> Result<(), String> {
     for bay in loss.lost_drives(world) {
         let empty = world.new_drive(bay.set, bay.drive_index);

@@ -36,7 +36,7 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
         }
         let mut states = world.states.lock();
         let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
-        // Equal values could still serialise differently in snapshots and backups.
+        // Equal values could still serialize differently in snapshots and backups.
         if *first != view || serialize_state(first) != serialize_state(&view) {
             tracing::debug!(at = ?world.net.elapsed(), "first {first:?}, now {view:?}");
             let message = format!("cluster state differs between nodes at index {index}");
@@ -45,7 +45,7 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
     }
 }
 
-/// Serialises the state without its leases. Their encoding cannot vary, and it took a tenth of the
+/// Serializes the state without its leases. Their encoding cannot vary, and it took a tenth of the
 /// CPU time.
 fn serialize_state(state: &State) -> Vec<u8> {
     let without_leases = State {
@@ -79,8 +79,8 @@ pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
     }
 }
 
-/// Returns the pool, drive index and header of each intact copy of a key, excluding the victim's.
-/// Returns `None` unless all drives respond.
+/// Returns the pool, drive index and header of each intact copy of a key, except on the drive
+/// chosen for corruption or replacement. Returns `None` unless all drives respond.
 fn copies(world: &World, number: usize) -> Option<Vec<(u16, usize, RecordHeader)>> {
     let mut copies = Vec::new();
     for bay in world

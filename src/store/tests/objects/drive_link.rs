@@ -22,7 +22,7 @@ use crate::schedule::{Schedule, Sender};
 pub(crate) enum Mutant {
     /// A fenced read does not raise the fence, which is equivalent to losing the fence (1).
     NoRaise,
-    /// Commits are accepted under any fence (rule 2).
+    /// Commits are accepted under any fence (commit rule 2).
     NoFence,
     /// A commit drops older records (3).
     DropOlder,
@@ -37,7 +37,7 @@ pub(crate) enum Mutant {
     NoMembershipIndex,
     /// A tombstone is collected at once, in its own epoch (8).
     ForgetTombstone,
-    /// A commit is acknowledged before it is stored (rule 4).
+    /// A commit is acknowledged before it is stored (commit rule 4).
     AckEarly,
     /// Both leaseholders have the same epoch (10). Applied by the test harness.
     SameEpoch,

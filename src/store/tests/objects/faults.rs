@@ -447,8 +447,8 @@ async fn commit_rebuilds_shard_files_needed_for_quorum() {
     }
 }
 
-/// Rule 4 also applies to recovery: while an earlier leaseholder's record is being committed again,
-/// nothing is decided about its key.
+/// Commit rule 4 also applies to recovery: while an earlier leaseholder's record is being committed
+/// again, nothing is decided about its key.
 #[tokio::test(start_paused = true)]
 async fn record_under_recovery_is_not_reported_absent() {
     let fixture = Fixture::new(2, 2);

@@ -221,7 +221,7 @@ async fn exactly_one_conditional_write_wins_across_nodes() {
     }
 }
 
-/// Rule 9: repeating a request that may have been executed could overwrite a newer write.
+/// Commit rule 9: repeating a request that may have been executed could overwrite a newer write.
 #[tokio::test(start_paused = true)]
 async fn forwarded_request_is_retried_only_if_not_executed() {
     let nodes = Nodes::new(2, 2);
