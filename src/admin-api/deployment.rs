@@ -3,6 +3,7 @@
 //! Unknown values are omitted from responses.
 
 pub(crate) mod availability;
+mod codec;
 pub(crate) mod damage;
 pub(crate) mod diagnostics;
 pub(crate) mod heal;
@@ -14,7 +15,6 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use cluster_state::CaVersion;
-use serde::{Deserialize, Serialize};
 use types::{BucketId, BucketUsage, Geometry, Timestamp};
 
 use self::damage::DamageControl;
@@ -85,7 +85,7 @@ pub trait Deployment: DamageControl + Diagnostics {
 }
 
 /// An action on all server processes (`mc admin service`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceAction {
     /// Restarts the nodes one at a time.
     Restart,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use openraft::LogId;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use proto::raft::FetchImageResponse;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +24,7 @@ use crate::record_cipher::StateCipher;
 use crate::recovery::{PeerRaftStatus, query_raft_status};
 use crate::snapshot::{EncodedSnapshot, decode, json_len, offload};
 use crate::state::State;
-use crate::transport::{RaftRequest, RaftResponse, base64_bytes};
+use crate::transport::{RaftRequest, RaftResponse};
 use crate::view::StateImage;
 
 /// Bytes of an image per response.
@@ -44,23 +44,12 @@ pub(crate) struct Detached {
 }
 
 /// Selects the image that a peer returns.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Copy)]
 pub(crate) enum ImageKind {
     /// The last snapshot, which holds only committed entries.
     Snapshot,
     /// The result of applying the whole log, including entries not known to be committed.
     WholeLog,
-}
-
-/// A byte range of a serialised image.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct ImageChunk {
-    /// Identifies the whole image, which may change between two requests.
-    id: String,
-    /// The index of its last entry.
-    index: u64,
-    #[serde(with = "base64_bytes")]
-    bytes: Vec<u8>,
 }
 
 /// What the reachable nodes can do together.
@@ -250,17 +239,17 @@ impl ClusterState {
         &self,
         kind: ImageKind,
         offset: usize,
-    ) -> Result<ImageChunk, Error> {
+    ) -> Result<FetchImageResponse, Error> {
         let stored = match kind {
             ImageKind::Snapshot => self.machine.snapshot(),
             ImageKind::WholeLog => self.encode_logged_image().await?,
         };
         let stored = stored.ok_or(Error::Rejected("this node has no snapshot"))?;
         let rest = stored.image.get(offset..).unwrap_or_default();
-        Ok(ImageChunk {
+        Ok(FetchImageResponse {
             id: stored.meta.snapshot_id,
             index: stored.meta.last_log_id.map_or(0, |last| last.index),
-            bytes: rest[..rest.len().min(CHUNK_LEN)].to_vec(),
+            data: rest[..rest.len().min(CHUNK_LEN)].to_vec().into(),
         })
     }
 
@@ -279,8 +268,8 @@ impl ClusterState {
             {
                 return None;
             }
-            bytes.extend_from_slice(&chunk.bytes);
-            if chunk.bytes.len() < CHUNK_LEN {
+            bytes.extend_from_slice(&chunk.data);
+            if chunk.data.len() < CHUNK_LEN {
                 return offload(json_len(&bytes), move || decode(&bytes)).await.ok();
             }
         }

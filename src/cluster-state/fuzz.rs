@@ -1,5 +1,8 @@
 //! Fuzz targets for the private formats of the Raft group; see `cluster-tests/fuzz`.
 
+use bytes::Bytes;
+use proto::ServiceMessage;
+use proto::raft::{PATHS, Request, Response};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,9 +19,30 @@ fn check_json<T: Serialize + DeserializeOwned>(input: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Parses a Raft request or response.
+/// Parses a Raft request (`q`) or response (`a`). The second byte is the index of the method.
 pub fn raft_message(input: &[u8]) -> Option<()> {
-    check_json::<RaftRequest>(input).or_else(|| check_json::<RaftResponse>(input))
+    let ([kind, method], bytes) = input.split_first_chunk()?;
+    let path = PATHS.get(usize::from(*method))?;
+    let bytes = Bytes::copy_from_slice(bytes);
+    match kind {
+        b'q' => check_message(Request::decode(path, bytes)?, |request| {
+            RaftRequest::decode(request).map(|request| request.encode())
+        }),
+        b'a' => check_message(Response::decode(path, bytes)?, |response| {
+            RaftResponse::decode(response).map(RaftResponse::encode)
+        }),
+        _ => None,
+    }
+}
+
+/// Checks that decoding and encoding a message a second time does not change it.
+fn check_message<M: Clone + PartialEq>(
+    message: M,
+    round_trip: impl Fn(M) -> Option<serde_json::Result<M>>,
+) -> Option<()> {
+    let encoded = round_trip(message)?.expect("a decoded message encodes");
+    assert!(round_trip(encoded.clone()).and_then(Result::ok) == Some(encoded));
+    Some(())
 }
 
 /// Parses the decrypted record of a snapshot.

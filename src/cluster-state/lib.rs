@@ -35,6 +35,7 @@
 mod backup;
 mod buckets;
 mod built_in_keys;
+mod codec;
 mod command;
 mod command_error;
 mod credential;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use bytes::Bytes;
+use proto::{convert, convert_struct};
 use serde::{Deserialize, Serialize};
 
 use crate::command_error::CommandError;
@@ -84,6 +86,10 @@ pub struct NodeCa {
     /// The seeds of the latest generations, oldest first.
     seeds: Vec<CaSeed>,
 }
+
+convert! { CaSeed, Bytes, |seed| seed.0.to_vec().into(), |seed| seed[..].try_into().ok().map(Self) }
+convert! { CaVersion, u64, |version| version.0, |version| Some(Self(version)) }
+convert_struct!(NodeCa => proto::bootstrap::NodeCa { version, seeds });
 
 impl NodeCa {
     /// Returns the version, which every change increases.

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use openraft::error::RaftError;
 use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest};
 use openraft::{Entry, Raft, Vote};
+use proto::raft::{Request, Response};
 use tokio::time::timeout;
 
 use crate::error::Error;
@@ -20,7 +21,7 @@ const HANDLER_TIMEOUT: Duration = Duration::from_secs(3);
 const INSTALLING: &str = "this node is installing a snapshot";
 
 impl ClusterState {
-    /// Handles an encoded request from node `from`, which the caller must have authenticated.
+    /// Handles a request from node `from`, which the caller must have authenticated.
     ///
     /// # Errors
     ///
@@ -29,16 +30,19 @@ impl ClusterState {
     pub fn handle_request(
         &self,
         from: u64,
-        request: Vec<u8>,
-    ) -> BoxFuture<'_, Result<Vec<u8>, Error>> {
+        request: Request,
+    ) -> BoxFuture<'_, Result<Response, Error>> {
         Box::pin(self.handle_request_inner(from, request))
     }
 
-    async fn handle_request_inner(&self, from: u64, request: Vec<u8>) -> Result<Vec<u8>, Error> {
+    async fn handle_request_inner(
+        &self,
+        from: u64,
+        mut request: Request,
+    ) -> Result<Response, Error> {
         let malformed = || Error::Rejected("malformed request");
-        let (request, generation) = request.split_last_chunk().ok_or_else(malformed)?;
-        let request = serde_json::from_slice(request).map_err(|_| malformed())?;
-        let generation = u16::from_be_bytes(*generation);
+        let generation = u16::try_from(*request.generation_mut()).map_err(|_| malformed())?;
+        let request = RaftRequest::decode(request).ok_or_else(malformed)?;
         self.check_generation(generation, &request).await?;
         match &request {
             RaftRequest::Append(append) => {
@@ -50,7 +54,9 @@ impl ClusterState {
             _ => {}
         }
         let reply = self.dispatch(from, request).await?;
-        serde_json::to_vec(&reply).map_err(|error| Error::Raft(error.to_string()))
+        reply
+            .encode()
+            .map_err(|error| Error::Raft(error.to_string()))
     }
 
     /// Rejects requests from another generation, which is a separate Raft group.

@@ -1,4 +1,4 @@
-//! The JSON messages between Raft nodes, and openraft's network layer on top of them.
+//! The messages between Raft nodes, and openraft's network layer on top of them.
 //!
 //! The caller provides delivery and peer authentication through [`RaftTransport`].
 
@@ -16,12 +16,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{BasicNode, Entry, LogId, SnapshotMeta, Vote};
-use serde::{Deserialize, Serialize};
+use openraft::{BasicNode, Entry, LogId, Vote};
+use proto::Message;
+use proto::raft::{FetchImageResponse, Request, Response};
 
 use crate::command::Command;
 use crate::dedup::ApplyResult;
-use crate::degraded::{ImageChunk, ImageKind};
+use crate::degraded::ImageKind;
 use crate::raft::TypeConfig;
 
 /// Message size in bytes above which a batch of entries is halved.
@@ -35,13 +36,13 @@ const INSTALL_TIMEOUT_PER_MIB: Duration = Duration::from_secs(4);
 
 /// The pending response of a [`RaftTransport::call`].
 pub type TransportFuture =
-    Pin<Box<dyn Future<Output = Result<Vec<u8>, RaftTransportError>> + Send>>;
+    Pin<Box<dyn Future<Output = Result<Response, RaftTransportError>> + Send>>;
 
 /// Delivers requests to other nodes.
 pub trait RaftTransport: Send + Sync + 'static {
     /// Sends a request to node `to`, which must pass it to
     /// [`ClusterState::handle_request`](crate::ClusterState::handle_request).
-    fn call(&self, to: u64, request: Vec<u8>, time_limit: Duration) -> TransportFuture;
+    fn call(&self, to: u64, request: Request, time_limit: Duration) -> TransportFuture;
 }
 
 /// The reason why a request got no response.
@@ -59,14 +60,14 @@ pub enum RaftTransportError {
 pub(crate) struct NoTransport;
 
 impl RaftTransport for NoTransport {
-    fn call(&self, _to: u64, _request: Vec<u8>, _time_limit: Duration) -> TransportFuture {
+    fn call(&self, _to: u64, _request: Request, _time_limit: Duration) -> TransportFuture {
         let error =
             RaftTransportError::Unreachable("a single-node deployment has no peers".to_owned());
         Box::pin(std::future::ready(Err(error)))
     }
 }
 
-/// Appends the sender's generation to each request, as two big-endian bytes.
+/// Sets the sender's generation in each request.
 pub(crate) struct GenerationTransport<G> {
     transport: Arc<dyn RaftTransport>,
     generation: G,
@@ -82,102 +83,60 @@ impl<G: Fn() -> u16> GenerationTransport<G> {
 }
 
 impl<G: Fn() -> u16 + Send + Sync + 'static> RaftTransport for GenerationTransport<G> {
-    fn call(&self, to: u64, mut request: Vec<u8>, time_limit: Duration) -> TransportFuture {
-        request.extend((self.generation)().to_be_bytes());
+    fn call(&self, to: u64, mut request: Request, time_limit: Duration) -> TransportFuture {
+        *request.generation_mut() = (self.generation)().into();
         self.transport.call(to, request, time_limit)
     }
 }
 
-/// Serialises bytes as Base64. The default, a list of numbers, is three times as long.
-pub(crate) mod base64_bytes {
-    use base64::Engine;
-    use base64::engine::general_purpose::STANDARD;
-    use serde::{Deserialize, Deserializer, Serializer, de};
-
-    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&STANDARD.encode(bytes))
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
-        let text = String::deserialize(from)?;
-        STANDARD.decode(text).map_err(de::Error::custom)
-    }
-}
-
-/// The encoding of an [`InstallSnapshotRequest`].
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "InstallSnapshotRequest<TypeConfig>")]
-struct SnapshotChunk {
-    vote: Vote<u64>,
-    meta: SnapshotMeta<u64, BasicNode>,
-    offset: u64,
-    #[serde(with = "base64_bytes")]
-    data: Vec<u8>,
-    done: bool,
-}
-
 /// A request between the nodes of the Raft group.
-#[derive(Serialize, Deserialize)]
 pub(crate) enum RaftRequest {
     /// Raft's `AppendEntries` RPC.
     Append(AppendEntriesRequest<TypeConfig>),
     /// Raft's `RequestVote` RPC.
     Vote(VoteRequest<u64>),
     /// Raft's `InstallSnapshot` RPC.
-    Snapshot(#[serde(with = "SnapshotChunk")] InstallSnapshotRequest<TypeConfig>),
+    Snapshot(InstallSnapshotRequest<TypeConfig>),
     /// Forwards a [`Command::Deduplicated`] to the leader.
     Propose(Command),
     /// Requests the leader's commit index.
     Barrier,
     /// Like `Propose`, but the receiver relays it to the leader.
-    #[serde(rename = "ProposeThrough")]
     ProxyPropose(Command),
     /// Like `Barrier`, but the receiver relays it to the leader.
-    #[serde(rename = "BarrierThrough")]
     ProxyBarrier,
     /// Requests committed entries after this index.
-    #[serde(rename = "Lend")]
     FetchCommitted(u64),
     /// Returns once the receiver's view includes this index.
-    #[serde(rename = "Reach")]
     WaitApplied(u64),
     /// Requests the receiver's Raft status.
-    #[serde(rename = "Meet")]
     Status,
     /// A chunk of an image, starting at this byte offset.
     Image(ImageKind, usize),
 }
 
 /// The response to the [`RaftRequest`] variant of the same name.
-#[derive(Serialize, Deserialize)]
 pub(crate) enum RaftResponse {
     Append(AppendEntriesResponse<u64>),
     Vote(VoteResponse<u64>),
     Snapshot(Result<InstallSnapshotResponse<u64>, InstallSnapshotError>),
     Propose(ApplyResult),
     Barrier(u64),
-    #[serde(rename = "Lend")]
     FetchCommitted(Vec<Entry<TypeConfig>>),
-    #[serde(rename = "Reach")]
     WaitApplied,
-    Image(ImageChunk),
-    #[serde(rename = "Meet")]
+    Image(FetchImageResponse),
     Status {
         /// Whether the node's Raft group has ever had a leader.
-        #[serde(rename = "founded")]
         bootstrapped: bool,
         /// Whether the node is allowed to vote.
-        #[serde(rename = "votes")]
         can_vote: bool,
         /// Whether the node can read every log entry that it has acknowledged.
-        #[serde(default)]
         has_log: bool,
         generation: u16,
         last: Option<LogId<u64>>,
         /// The node's stored vote. `None` if it never had one, or lost it.
         vote: Option<Vote<u64>>,
         /// The voters known to the node: two sets during joint consensus.
-        #[serde(default)]
         voters: Vec<BTreeSet<u64>>,
     },
 }
@@ -190,7 +149,7 @@ pub(crate) struct RaftClient {
 }
 
 fn unexpected_response() -> RaftTransportError {
-    RaftTransportError::NoResponse("unexpected response type".to_owned())
+    RaftTransportError::NoResponse("malformed or unexpected response".to_owned())
 }
 
 impl RaftClient {
@@ -202,18 +161,17 @@ impl RaftClient {
     ) -> Result<RaftResponse, RaftTransportError> {
         let encode_error =
             |error: serde_json::Error| RaftTransportError::Unreachable(error.to_string());
-        let request = serde_json::to_vec(request).map_err(encode_error)?;
+        let request = request.encode().map_err(encode_error)?;
         self.send(request, time_limit).await
     }
 
     async fn send(
         &self,
-        request: Vec<u8>,
+        request: Request,
         time_limit: Duration,
     ) -> Result<RaftResponse, RaftTransportError> {
         let reply = self.transport.call(self.to, request, time_limit).await?;
-        serde_json::from_slice(&reply)
-            .map_err(|error| RaftTransportError::NoResponse(error.to_string()))
+        RaftResponse::decode(reply).ok_or_else(unexpected_response)
     }
 }
 
@@ -247,9 +205,13 @@ impl RaftNetwork<TypeConfig> for RaftClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RaftRpcError<Infallible>> {
         let entries = request.entries.len() as u64;
-        let message = serde_json::to_vec(&RaftRequest::Append(request))
+        let message = RaftRequest::Append(request)
+            .encode()
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        if message.len() > MESSAGE_LEN_MAX && entries > 1 {
+        if let Request::AppendEntries(append) = &message
+            && append.encoded_len() > MESSAGE_LEN_MAX
+            && entries > 1
+        {
             return Err(PayloadTooLarge::new_entries_hint(entries / 2).into());
         }
         match self.send(message, option.hard_ttl()).await {

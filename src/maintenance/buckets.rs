@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster_state::{ClusterState, Command, IndexKey, ProposeError};
 use futures_util::future::BoxFuture;
+use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{BucketStateSource, ListRequest, Store, Versioning, VersionsRequest};
 use tokio::time::sleep;
 use types::{BucketId, Epoch, Timestamp};
@@ -181,8 +181,8 @@ pub fn cancel_stale_deletions(cluster_state: Arc<ClusterState>) -> BoxFuture<'st
 pub fn handle_forwarded<'a>(
     buckets: &'a ClusterBucketState,
     store: &'a Store,
-    request: Bytes,
-) -> BoxFuture<'a, Result<Bytes, &'static str>> {
+    request: ForwardRequest,
+) -> BoxFuture<'a, Result<ForwardResponse, &'static str>> {
     Box::pin(async move {
         // This registers the request as a writer of its bucket, so a concurrent deletion is either
         // seen below or waits for the request.

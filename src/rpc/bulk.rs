@@ -15,18 +15,17 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Incoming;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use proto::mux_response::Outcome;
+use proto::stage_request::Step;
 use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
 use crate::channel::{Connection, MESSAGE_LEN_MAX};
-use crate::proto;
-use crate::proto::mux_response::Outcome;
-use crate::proto::stage_request::Step;
 
-/// The paths of the methods of the `Shards` service.
-pub(crate) const FRAMES_PATH: &str = "/sarsen.node.Shards/Frames";
-pub(crate) const STAGE_PATH: &str = "/sarsen.node.Shards/Stage";
+/// The paths of the methods of the `Shard` service.
+pub(crate) const READ_PATH: &str = "/sarsen.node.Shard/Read";
+pub(crate) const STAGE_PATH: &str = "/sarsen.node.Shard/Stage";
 
 /// Length of the gRPC message header: a compression flag and a four-byte length.
 const HEADER_LEN: usize = 5;
@@ -56,7 +55,7 @@ impl BulkMessage for proto::MuxResponse {
     }
 }
 
-impl BulkMessage for proto::FramesRequest {}
+impl BulkMessage for proto::Empty {}
 impl BulkMessage for proto::StageResponse {}
 
 impl BulkMessage for proto::StageRequest {

@@ -13,6 +13,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use proto::drive_client::DriveClient;
 use rustls_pki_types::ServerName;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
@@ -24,7 +25,6 @@ use tonic::body::Body;
 
 use crate::credentials::Credentials;
 use crate::mismatch::MismatchLogger;
-use crate::proto::node_client::NodeClient;
 use crate::protocol;
 use crate::socket::{buffered_socket, enlarge_write_buffer};
 
@@ -124,19 +124,18 @@ impl Channel {
         }
     }
 
-    /// Returns a gRPC client. Waits for an initial attempt or the first reconnect, but fails at
-    /// once if the last attempt failed.
+    /// Returns a client of the `Drive` service. Waits for an initial attempt or the first
+    /// reconnect, but fails at once if the last attempt failed.
     pub(crate) fn client(&self) -> impl Future<Output = Result<Client, NotSent>> + Send + use<> {
         let connection = self.connection();
         async move {
-            let origin = http::Uri::from_static("https://node");
-            Ok(NodeClient::with_origin(connection.await?, origin)
+            Ok(DriveClient::with_origin(connection.await?, origin())
                 .max_decoding_message_size(MESSAGE_LEN_MAX)
                 .max_encoding_message_size(MESSAGE_LEN_MAX))
         }
     }
 
-    /// Like [`Self::client`], but returns the raw connection, for shard streams.
+    /// Like [`Self::client`], but returns the raw connection, for the other services.
     pub(crate) fn connection(
         &self,
     ) -> impl Future<Output = Result<Connection, NotSent>> + Send + use<> {
@@ -150,6 +149,11 @@ impl Channel {
             }
         }
     }
+}
+
+/// Returns the base URI of all requests. Only the connection determines their destination.
+pub(crate) fn origin() -> http::Uri {
+    http::Uri::from_static("https://node")
 }
 
 /// Returns the cause if `status` shows that the request was never sent.
@@ -260,7 +264,7 @@ async fn connect(
 }
 
 /// The generated gRPC client over one connection.
-pub(crate) type Client = NodeClient<Connection>;
+pub(crate) type Client = DriveClient<Connection>;
 
 /// Adapts an HTTP/2 connection to the `tower` service that the generated client needs.
 #[derive(Clone)]

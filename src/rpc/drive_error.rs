@@ -7,12 +7,11 @@ use bytes::Bytes;
 use drive::Error;
 use parking_lot::Mutex;
 use prost::Message;
+use proto::drive_error::Kind;
 use tonic::{Code, Status};
 use types::Epoch;
 
 use crate::channel::as_not_sent;
-use crate::proto;
-use crate::proto::drive_error::Kind;
 
 /// The I/O error kinds that can be sent. The index is on the wire, so only append.
 const IO_ERROR_KINDS: [ErrorKind; 27] = [

@@ -3,14 +3,15 @@
 use bytes::{Buf, Bytes};
 use drive::{DriveRecords, ScanPage};
 use prost::Message;
+use proto::codec;
+use proto::mux_request::Op;
+use proto::mux_response::Outcome;
+use proto::stage_request::Step;
 
 use crate::bulk::ChunkBuffer;
 use crate::drive_error::{self, Interner};
 pub use crate::join::fuzz::join_exchange;
-use crate::proto::mux_request::Op;
-use crate::proto::mux_response::Outcome;
-use crate::proto::stage_request::Step;
-use crate::{codec, pages, proto};
+use crate::pages;
 
 /// Decodes a message and converts it to the types of `drive`. The first byte selects its type.
 pub fn rpc_message(input: &[u8]) -> Option<()> {
@@ -41,7 +42,7 @@ pub fn rpc_message(input: &[u8]) -> Option<()> {
             Some(())
         }
         b'd' => {
-            for drive in proto::DrivesResponse::decode(bytes).ok()?.drives {
+            for drive in proto::ListDrivesResponse::decode(bytes).ok()?.drives {
                 codec::decode_position(drive.position?)?;
                 codec::decode_peers(&drive.peers);
                 codec::decode_status(drive.status(), drive.offline_reason);

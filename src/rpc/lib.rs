@@ -1,4 +1,4 @@
-//! RPC between the nodes of a deployment: gRPC over mutual TLS (`proto/node.proto`).
+//! RPC between the nodes of a deployment: gRPC over mutual TLS (`proto/`).
 //!
 //! [`RpcServer`] serves a node's services and drives. [`Peers`] calls other nodes, and exposes
 //! their drives as [`RemoteDrive`]s. Nodes that do not have the cluster secret yet, and operator
@@ -8,26 +8,25 @@
 //!
 //! A peer is identified by its certificate from the deployment's [`CertificateAuthority`], never by
 //! its address. Every call has a timeout, and its [`CallError`] tells whether it may have been
-//! executed. Payloads are opaque: this crate does not interpret leases or objects.
+//! executed. This crate does not interpret leases or objects.
 //!
 //! # Examples
 //!
 //! ```
 //! use std::time::Duration;
 //!
-//! use bytes::Bytes;
-//! use rpc::{CallError, Peers, Service};
+//! use proto::admin::{HealthRequest, HealthResponse};
+//! use rpc::{CallError, Peers};
 //! use types::NodeId;
 //!
-//! async fn call_node_two(peers: &Peers, request: Bytes) -> Result<Bytes, CallError> {
-//!     peers.call(NodeId::new(2), Service::Node, request, Duration::from_secs(2)).await
+//! async fn fetch_health(peers: &Peers, node: NodeId) -> Result<HealthResponse, CallError> {
+//!     peers.call_admin(node, HealthRequest {}, Duration::from_secs(2)).await
 //! }
 //! ```
 
 mod admissions;
 mod bulk;
 mod channel;
-mod codec;
 mod credentials;
 mod drive_error;
 #[cfg(test)]
@@ -51,19 +50,8 @@ mod socket;
 mod stage;
 #[cfg(test)]
 mod tests;
+mod unary;
 mod watermarks;
-/// The messages of `proto/node.proto`.
-#[allow(
-    missing_docs,
-    unreachable_pub,
-    clippy::wildcard_imports,
-    clippy::too_many_lines,
-    clippy::large_enum_variant,
-    reason = "generated"
-)]
-mod proto {
-    tonic::include_proto!("sarsen.node");
-}
 
 pub use admissions::{Admission, AdmittedDrives};
 pub use credentials::{
@@ -73,5 +61,5 @@ pub use join::{JoinError, JoinKey, join_server_config};
 pub use mismatch::MismatchLogger;
 pub use peers::{CallError, Peers};
 pub use remote_drive::RemoteDrive;
-pub use server::{RpcFuture, RpcHandler, RpcRejection, RpcServer, Service};
+pub use server::{RelayRequest, RpcFuture, RpcHandler, RpcServer};
 pub use socket::{Socket, buffered_socket, enlarge_write_buffer};

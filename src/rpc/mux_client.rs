@@ -12,15 +12,14 @@ use futures_util::stream::{self, Stream};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use prost::Message;
+use proto::mux_request::Op;
+use proto::mux_response::Outcome;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tonic::Status;
 
 use crate::bulk;
 use crate::channel::{Channel, Client, Connection, NotSent};
-use crate::proto;
-use crate::proto::mux_request::Op;
-use crate::proto::mux_response::Outcome;
 
 /// Maximum size of a batch in bytes, unless it holds a single item.
 const BATCH_LEN_MAX: usize = 1 << 20;
@@ -202,15 +201,15 @@ async fn run_session(
 ) {
     let exchange = async {
         let reads = reads.await.map_err(not_sent_status)?;
-        let open_request = stream::iter([proto::FramesRequest {}]);
+        let open_request = stream::iter([proto::Empty {}]);
         let mut frames =
-            bulk::call::<_, proto::MuxResponse>(reads, bulk::FRAMES_PATH, open_request).await?;
+            bulk::call::<_, proto::MuxResponse>(reads, bulk::READ_PATH, open_request).await?;
         let requests = RequestStream {
             session: Arc::clone(&session),
             frame_stream_id: frames.next().await?.map_or(0, |first| first.id),
         };
         let mut calls = calls.await.map_err(not_sent_status)?;
-        let mut responses = calls.ask(requests).await?.into_inner();
+        let mut responses = calls.batch(requests).await?.into_inner();
         // Read the streams in separate tasks, so that frames do not delay small responses. The
         // session ends when either stream does.
         let mut receivers = JoinSet::new();
@@ -277,23 +276,6 @@ impl Stream for RequestStream {
             requests,
             frame_stream_id,
         }))
-    }
-}
-
-impl From<Status> for proto::ErrorStatus {
-    fn from(status: Status) -> Self {
-        Self {
-            code: i32::from(status.code()).try_into().unwrap_or(0),
-            message: status.message().to_owned(),
-            details: status.details().to_vec().into(),
-        }
-    }
-}
-
-impl From<proto::ErrorStatus> for Status {
-    fn from(error: proto::ErrorStatus) -> Self {
-        let code = i32::try_from(error.code).unwrap_or(0);
-        Self::with_details(code.into(), error.message, error.details)
     }
 }
 

@@ -9,18 +9,18 @@ use std::time::Duration;
 use drive::{Commit, Discard, Drive, Error, RecordKey, RecordsRequest, Status};
 use futures_util::Stream;
 use futures_util::stream::FuturesUnordered;
+use proto::codec;
+use proto::forward::ForwardCall;
+use proto::mux_request::Op;
+use proto::mux_response::Outcome;
 use tokio::time::{Sleep, sleep};
 use tonic::{Status as GrpcStatus, Streaming};
-use types::DriveId;
+use types::{DriveId, NodeId, RequestId};
 
-use crate::codec;
 use crate::drive_error::error_to_status;
 use crate::mux_client::take_batch;
 use crate::pages;
-use crate::proto;
-use crate::proto::mux_request::Op;
-use crate::proto::mux_response::Outcome;
-use crate::server::RpcServer;
+use crate::server::{RelayRequest, RpcServer};
 use crate::service::NodeService;
 use crate::shard_pins::ShardPins;
 
@@ -214,10 +214,7 @@ async fn handle_request(
         Some(Op::Records(request)) => read_records(server, request).await,
         Some(Op::MarkCommitted(request)) => mark_committed(server, request),
         Some(Op::Discard(request)) => discard(server, request).await,
-        Some(Op::Call(request)) => {
-            let response = session.dispatch_call(request).await;
-            response.map(|response| vec![Outcome::Call(response)])
-        }
+        Some(Op::Forward(call)) => Box::pin(forward(&session, call)).await,
         Some(Op::Pin(_) | Op::Read(_) | Op::Unpin(_)) | None => Err(malformed_request()),
     };
     let responses = responses.unwrap_or_else(|status| vec![Outcome::Error(status.into())]);
@@ -231,6 +228,20 @@ async fn handle_request(
 }
 
 type OpResult = Result<Vec<Outcome>, GrpcStatus>;
+
+async fn forward(session: &NodeService, call: Box<ForwardCall>) -> OpResult {
+    let request = call.request.ok_or_else(malformed_request)?;
+    let request_id = call.request_id.map(RequestId::new);
+    let response = match call.relay_to.map(NodeId::new) {
+        Some(to) => {
+            session
+                .dispatch_call(RelayRequest { to, request }, request_id)
+                .await?
+        }
+        None => session.dispatch_call(request, request_id).await?,
+    };
+    Ok(vec![Outcome::Forward(Box::new(response))])
+}
 
 async fn commit(server: &RpcServer, request: Box<proto::CommitRequest>) -> OpResult {
     let target = TargetDrive::find(server, request.target)?;

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use futures_util::future::select_all;
 use parking_lot::Mutex;
+use proto::codec::decode_position;
+use proto::gossip_client::GossipClient;
+use proto::mux_request::Op;
+use proto::mux_response::Outcome;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use types::NodeId;
 
-use crate::channel::{Channel, Endpoint, TrafficClass};
-use crate::codec::decode_position;
+use crate::channel::{Channel, Endpoint, TrafficClass, origin};
 use crate::credentials::{Credentials, server_name};
 use crate::mux_client::{MuxClient, MuxSession};
-use crate::proto;
-use crate::proto::mux_request::Op;
-use crate::proto::mux_response::Outcome;
 use crate::remote_drive::{CONTROL_TIMEOUT, DriveClient};
 
 /// Interval and timeout of drive status polls.
@@ -25,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of consecutive failed polls after which the peer's drives are marked offline.
 const FAILED_POLLS_MAX: u32 = 2;
-/// Maximum number of queued one-way messages. Further ones are dropped.
-const ONE_WAY_QUEUE_LEN: usize = 16;
+/// Maximum number of queued gossip messages. Further ones are dropped.
+const GOSSIP_QUEUE_LEN: usize = 16;
 
 /// The client for one peer.
 pub(crate) struct PeerClient {
@@ -40,8 +40,8 @@ pub(crate) struct PeerClient {
     pub(crate) control: Channel,
     /// For small requests.
     pub(crate) calls: Channel,
-    /// The queue of one-way (gossip) messages.
-    one_way: Mutex<Option<mpsc::Sender<proto::CallRequest>>>,
+    /// The queue of gossip messages.
+    gossip: Mutex<Option<mpsc::Sender<proto::GossipMessage>>>,
     /// Multiplexes small requests over `calls`.
     mux: MuxClient,
     /// For shard reads.
@@ -71,7 +71,7 @@ impl PeerClient {
             protocol_error: Mutex::default(),
             control: channel(TrafficClass::Control),
             calls: channel(TrafficClass::Calls),
-            one_way: Mutex::default(),
+            gossip: Mutex::default(),
             mux: MuxClient::default(),
             reads: channel(TrafficClass::Shards),
             writes: channel(TrafficClass::Shards),
@@ -83,17 +83,17 @@ impl PeerClient {
     }
 
     /// Sends a message on a long-lived stream, which is several times cheaper than one call each.
-    pub(crate) fn send_one_way(&self, message: proto::CallRequest) {
+    pub(crate) fn send_gossip(&self, message: proto::GossipMessage) {
         let open_stream = || {
-            let ((sender, messages), client) =
-                (mpsc::channel(ONE_WAY_QUEUE_LEN), self.control.client());
+            let ((sender, messages), connection) =
+                (mpsc::channel(GOSSIP_QUEUE_LEN), self.control.connection());
             tokio::spawn(async move {
-                let mut client = client.await.ok()?;
-                client.tell(ReceiverStream::new(messages)).await.ok()
+                let mut client = GossipClient::with_origin(connection.await.ok()?, origin());
+                client.deliver(ReceiverStream::new(messages)).await.ok()
             });
             sender
         };
-        let mut sender = self.one_way.lock();
+        let mut sender = self.gossip.lock();
         sender.take_if(|sender| sender.is_closed());
         let _ = sender.get_or_insert_with(open_stream).try_send(message);
     }
@@ -155,7 +155,7 @@ impl PeerClient {
         drives.iter().for_each(|drive| drive.on_poll_start());
         let poll = async {
             let mut client = self.calls.client().await.ok()?;
-            let response = client.drives(proto::DrivesRequest {}).await;
+            let response = client.list_drives(proto::ListDrivesRequest {}).await;
             self.record_poll_error(response.as_ref().err());
             Some(response.ok()?.into_inner())
         };

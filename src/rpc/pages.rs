@@ -2,9 +2,7 @@
 
 use drive::{DriveRecords, Error, ScanPage};
 use prost::Message;
-
-use crate::codec;
-use crate::proto;
+use proto::codec;
 
 /// Size in bytes at which a new message is started.
 const PAGE_LEN: usize = 1 << 20;

@@ -6,21 +6,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::Identity;
-use tokio::time::timeout;
-use tonic::{Code, Response, Status};
-use types::{NodeId, RequestId};
+use futures_util::future::BoxFuture;
+use proto::forward::{ForwardCall, ForwardResponse};
+use proto::mux_request::Op;
+use proto::mux_response::Outcome;
+use proto::{GossipMessage, Message, Method, ServiceMessage, admin, raft};
+use tokio::time::{Instant, timeout};
+use tonic::{Code, Status};
+use types::NodeId;
 
 use crate::admissions::AdmittedDrives;
-use crate::channel::{MESSAGE_LEN_MAX, as_not_sent};
+use crate::channel::{Channel, MESSAGE_LEN_MAX, as_not_sent};
 use crate::credentials::Credentials;
 use crate::drive_error::Interner;
-use crate::mux_client::not_sent_status;
 use crate::node_client::PeerClient;
-use crate::proto::CallRequest;
-use crate::proto::mux_request::Op;
-use crate::proto::mux_response::Outcome;
 use crate::remote_drive::{DriveClient, RemoteDrive};
-use crate::server::Service;
+use crate::unary;
 
 /// The reason why a call failed, which tells whether it may have been executed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +35,9 @@ pub enum CallError {
     /// The request may have been executed.
     #[error("no response: {0}")]
     NoResponse(String),
+    /// The handler started the request and failed. It may have had an effect.
+    #[error("{0}")]
+    Failed(String),
 }
 
 impl CallError {
@@ -44,8 +48,24 @@ impl CallError {
         match status.code() {
             // The server uses this code only for calls that it did not execute.
             Code::FailedPrecondition => Self::Rejected(status.message().to_owned()),
+            Code::Aborted => Self::Failed(status.message().to_owned()),
             _ => Self::NoResponse(status.message().to_owned()),
         }
+    }
+
+    /// Converts the error of a handler to the status that its caller receives.
+    pub(crate) fn into_status(self) -> Status {
+        match self {
+            Self::Unreachable(reason) | Self::Rejected(reason) => {
+                Status::failed_precondition(reason)
+            }
+            Self::NoResponse(reason) => Status::unknown(reason),
+            Self::Failed(reason) => Status::aborted(reason),
+        }
+    }
+
+    fn invalid_response() -> Self {
+        Self::NoResponse("malformed response, possibly from an incompatible release".to_owned())
     }
 }
 
@@ -58,7 +78,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Maximum size of a request or response body, in bytes.
+    /// Maximum size of a request or response message, in bytes.
     pub const CALL_LEN_MAX: usize = MESSAGE_LEN_MAX - 64;
 
     /// Starts connecting to all nodes except `local_node`. Addresses have the form `host:port`.
@@ -79,89 +99,99 @@ impl Peers {
         })
     }
 
-    /// Calls a service of another node. Request and response are limited to
-    /// [`Peers::CALL_LEN_MAX`].
+    /// Calls a method of the `Raft` service, on the control connection.
     ///
     /// # Errors
     ///
-    /// Fails if the node is unreachable, rejects the call or does not respond within `time_limit`.
-    pub async fn call(
+    /// Fails if the request exceeds [`Peers::CALL_LEN_MAX`], or if the node is unreachable, returns
+    /// an error or does not respond within `time_limit`.
+    pub async fn call_raft(
         &self,
         to: NodeId,
-        service: Service,
-        request: Bytes,
+        request: raft::Request,
         time_limit: Duration,
-    ) -> Result<Bytes, CallError> {
-        self.call_with_request_id(None, to, service, request, time_limit)
-            .await
+    ) -> Result<raft::Response, CallError> {
+        let path = request.path();
+        let call = self.call_unary(to, |node| &node.control, path, request.encode(), time_limit);
+        raft::Response::decode(path, call.await?).ok_or_else(CallError::invalid_response)
     }
 
-    /// Like [`Peers::call`], and passes on the ID of the client request for the other node's logs
-    /// (see [`RpcHandler::span`](crate::RpcHandler::span)).
-    pub async fn call_with_request_id(
+    /// Calls the method of the `NodeAdmin` service that takes this request.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Peers::call_raft`].
+    pub async fn call_admin<M: Method<admin::Request>>(
         &self,
-        request_id: Option<RequestId>,
         to: NodeId,
-        service: Service,
-        request: Bytes,
+        request: M,
         time_limit: Duration,
-    ) -> Result<Bytes, CallError> {
-        let node = self.nodes.get(&to);
-        let node =
-            node.ok_or_else(|| CallError::Unreachable(format!("node {to} is not a known peer")))?;
-        if request.len() > Self::CALL_LEN_MAX {
-            let reason = format!("a request of {} bytes is too long", request.len());
-            return Err(CallError::Unreachable(reason));
-        }
-        let request = CallRequest {
-            service: service.number(),
-            body: request,
-            request_id: request_id.map(RequestId::as_u64),
-        };
-        let mut connected = false;
-        let call = async {
-            // These calls are frequent and less urgent than Raft heartbeats, so they are batched.
-            if matches!(service, Service::Store | Service::Relay) {
-                connected = true;
-                return match node.call(Op::Call(request)).await?.pop() {
-                    Some(Outcome::Call(response)) => Ok(response),
-                    _ => Err(Status::unknown("unexpected response type")),
-                };
-            }
-            let channel = match service {
-                Service::ClusterState => &node.control,
-                _ => &node.calls,
-            };
-            let mut client = channel.client().await.map_err(not_sent_status)?;
-            connected = true;
-            client.call(request).await.map(Response::into_inner)
-        };
-        match timeout(time_limit, call).await {
-            Ok(Ok(response)) => Ok(response.body),
-            Ok(Err(status)) => Err(CallError::new(&status)),
-            Err(_) => {
-                let reason = format!(
-                    "call to node {to} timed out after {} ms",
-                    time_limit.as_millis()
-                );
-                Err(match connected {
-                    true => CallError::NoResponse(reason),
-                    false => CallError::Unreachable(reason),
-                })
-            }
+    ) -> Result<M::Response, CallError> {
+        let request: admin::Request = request.into();
+        let path = request.path();
+        let call = self.call_unary(to, |node| &node.calls, path, request.encode(), time_limit);
+        let response = admin::Response::decode(path, call.await?).and_then(M::extract_response);
+        response.ok_or_else(CallError::invalid_response)
+    }
+
+    /// Sends a forwarded request once, in a batch with other requests to the node.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Peers::call_raft`].
+    pub async fn forward(
+        &self,
+        to: NodeId,
+        call: Box<ForwardCall>,
+        time_limit: Duration,
+    ) -> Result<ForwardResponse, CallError> {
+        let node = self.check_call(to, call.encoded_len())?;
+        let parts = timeout(time_limit, node.call(Op::Forward(call))).await;
+        let parts = parts.map_err(|_| CallError::NoResponse(timeout_reason(to, time_limit)))?;
+        match parts.map_err(|status| CallError::new(&status))?.pop() {
+            Some(Outcome::Forward(response)) => Ok(*response),
+            _ => Err(CallError::invalid_response()),
         }
     }
 
-    /// Sends a message without waiting. It is dropped if it cannot be queued now.
-    pub fn send_one_way(&self, to: NodeId, service: Service, body: Bytes) {
+    /// Sends a gossip message without waiting. It is dropped if it cannot be queued now.
+    pub fn send_gossip(&self, to: NodeId, payload: Bytes) {
         if let Some(node) = self.nodes.get(&to) {
-            let service = service.number();
-            node.send_one_way(CallRequest {
-                service,
-                body,
-                request_id: None,
-            });
+            node.send_gossip(GossipMessage { payload });
         }
+    }
+
+    fn call_unary(
+        &self,
+        to: NodeId,
+        channel: fn(&PeerClient) -> &Channel,
+        path: &'static str,
+        request: Bytes,
+        time_limit: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        // Boxed so that the gRPC client is compiled in this crate, at its optimisation level.
+        Box::pin(async move {
+            let (node, started) = (self.check_call(to, request.len())?, Instant::now());
+            let connection = timeout(time_limit, channel(node).connection())
+                .await
+                .map_err(|_| CallError::Unreachable(timeout_reason(to, time_limit)))?
+                .map_err(|unsent| CallError::Unreachable(unsent.to_string()))?;
+            let remaining = time_limit.saturating_sub(started.elapsed());
+            timeout(remaining, unary::call(connection, path, request))
+                .await
+                .map_err(|_| CallError::NoResponse(timeout_reason(to, time_limit)))?
+                .map_err(|status| CallError::new(&status))
+        })
+    }
+
+    /// Returns the client of a node, if a request of `len` bytes can be sent to it.
+    fn check_call(&self, to: NodeId, len: usize) -> Result<&PeerClient, CallError> {
+        let reason = match self.nodes.get(&to) {
+            Some(node) if len <= Self::CALL_LEN_MAX => return Ok(node),
+            Some(_) => format!("a request of {len} bytes is too long"),
+            None => format!("node {to} is not a known peer"),
+        };
+        Err(CallError::Unreachable(reason))
     }
 
     /// Whether a node is connected and responded to the last status poll.
@@ -196,4 +226,9 @@ impl Peers {
         node.monitor_drive(&inner);
         Arc::new(RemoteDrive { inner })
     }
+}
+
+fn timeout_reason(to: NodeId, time_limit: Duration) -> String {
+    let millis = time_limit.as_millis();
+    format!("call to node {to} timed out after {millis} ms")
 }

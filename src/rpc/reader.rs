@@ -6,15 +6,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use drive::{DriveFuture, Error, ShardRead, ShardReader};
 use parking_lot::Mutex;
+use proto::codec;
+use proto::mux_request::Op;
+use proto::mux_response::Outcome;
 use tokio::time::timeout;
 use types::DataId;
 
-use crate::codec;
 use crate::mux_client::MuxSession;
 use crate::pages::MALFORMED_RESPONSE;
-use crate::proto;
-use crate::proto::mux_request::Op;
-use crate::proto::mux_response::Outcome;
 use crate::remote_drive::DriveClient;
 
 /// Timeout of a read, including all of its chunks.

@@ -10,19 +10,18 @@ use drive::{
     RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use parking_lot::Mutex;
+use proto::codec;
+use proto::mux_request::Op;
+use proto::mux_response::Outcome;
 use tokio::time::timeout;
 use tonic::Status as GrpcStatus;
 use types::DataId;
 
 use crate::admissions::{Admission, AdmittedDrives};
 use crate::channel::{Channel, Client};
-use crate::codec;
 use crate::drive_error::{Interner, status_to_error};
 use crate::node_client::PeerClient;
 use crate::pages::{self, MALFORMED_RESPONSE};
-use crate::proto;
-use crate::proto::mux_request::Op;
-use crate::proto::mux_response::Outcome;
 use crate::reader::RemoteReader;
 use crate::server::DrivePosition;
 use crate::stage::RemoteStage;

@@ -1,21 +1,20 @@
 //! The RPC server, which exposes this node's services and drives.
 
+use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
 use drive::{Drive, Status};
 use futures_util::future::BoxFuture;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::RwLock;
+use proto::Call;
+use proto::forward::{ForwardRequest, ForwardResponse};
 use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
-use tower::Service as _;
 use tracing::Span;
 use types::{NodeId, RequestId};
 
@@ -24,8 +23,7 @@ use crate::channel::{
     CONNECTION_WINDOW, FRAME_LEN_MAX, MESSAGE_LEN_MAX, PING_INTERVAL, STREAM_WINDOW, TrafficClass,
 };
 use crate::credentials::certificate_node_id;
-use crate::proto::node_server::NodeServer;
-use crate::protocol;
+use crate::peers::CallError;
 use crate::service::NodeService;
 use crate::shard_pins::FrameStreams;
 use crate::socket::{Socket, enlarge_write_buffer};
@@ -35,50 +33,28 @@ const STREAMS_MAX: u32 = 4096;
 /// Maximum number of streams that were reset before the server accepted them.
 const PENDING_RESETS_MAX: usize = STREAMS_MAX as usize;
 
-/// The service that a call is addressed to. The discriminant is on the wire.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Service {
-    /// Raft and cluster state requests.
-    ClusterState = 1,
-    /// Requests forwarded to a leaseholder.
-    Store = 2,
-    /// Gossip.
-    Membership = 3,
-    /// Node administration.
-    Node = 4,
-    /// Store requests to pass on to a third node, which the caller cannot reach.
-    Relay = 5,
+/// A forwarded request to pass on to a third node, which the caller cannot reach.
+pub struct RelayRequest {
+    /// The node that is to execute the request.
+    pub to: NodeId,
+    /// The request.
+    pub request: ForwardRequest,
 }
 
-impl Service {
-    pub(crate) fn from_number(number: u32) -> Option<Self> {
-        let all = [
-            Self::ClusterState,
-            Self::Store,
-            Self::Membership,
-            Self::Node,
-            Self::Relay,
-        ];
-        all.into_iter().find(|service| service.number() == number)
-    }
-
-    pub(crate) fn number(self) -> u32 {
-        self as u32
-    }
+impl Call for RelayRequest {
+    type Response = ForwardResponse;
 }
-
-/// The error of a handler that certainly did not execute the request.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct RpcRejection(pub String);
 
 /// The pending result of an [`RpcHandler`].
-pub type RpcFuture = Pin<Box<dyn Future<Output = Result<Bytes, RpcRejection>> + Send>>;
+pub type RpcFuture<T> = BoxFuture<'static, Result<T, CallError>>;
 
-/// Handles the calls of one [`Service`].
-pub trait RpcHandler: Send + Sync + 'static {
+/// Handles the service whose requests have the type `R`.
+pub trait RpcHandler<R: Call>: Send + Sync + 'static {
     /// Handles one call. The future runs to completion even if the caller cancels.
-    fn handle_call(&self, from: NodeId, request: Bytes) -> RpcFuture;
+    ///
+    /// The caller receives an error unchanged, except that [`CallError::Unreachable`] becomes
+    /// [`CallError::Rejected`]. Return those two only if it is safe to resend the request.
+    fn handle_call(&self, from: NodeId, request: R) -> RpcFuture<R::Response>;
 
     /// Returns the tracing span for a call made on behalf of a client request.
     fn span(&self, _request_id: RequestId) -> Span {
@@ -93,7 +69,8 @@ pub(crate) type DrivePosition = (u16, u16, u8);
 /// are rejected until then.
 pub struct RpcServer {
     local_node: NodeId,
-    services: RwLock<BTreeMap<Service, Arc<dyn RpcHandler>>>,
+    /// An `Arc<dyn RpcHandler<R>>` for each request type `R`.
+    services: RwLock<BTreeMap<TypeId, Box<dyn Any + Send + Sync>>>,
     drives: RwLock<BTreeMap<DrivePosition, Arc<dyn Drive>>>,
     admissions: AdmittedDrives,
     pub(crate) frame_streams: FrameStreams,
@@ -119,8 +96,11 @@ impl RpcServer {
     }
 
     /// Registers the handler of a service.
-    pub fn register_service(&self, service: Service, handler: Arc<dyn RpcHandler>) {
-        self.services.write().insert(service, handler);
+    pub fn register_service<R: Call>(&self, handler: Arc<impl RpcHandler<R>>) {
+        let handler: Arc<dyn RpcHandler<R>> = handler;
+        self.services
+            .write()
+            .insert(TypeId::of::<R>(), Box::new(handler));
     }
 
     /// Exposes a local drive at a position: its pool, set and index.
@@ -150,8 +130,9 @@ impl RpcServer {
         self.staging.closed().await;
     }
 
-    pub(crate) fn service(&self, service: Service) -> Option<Arc<dyn RpcHandler>> {
-        self.services.read().get(&service).cloned()
+    pub(crate) fn handler<R: Call>(&self) -> Option<Arc<dyn RpcHandler<R>>> {
+        let services = self.services.read();
+        services.get(&TypeId::of::<R>())?.downcast_ref().cloned()
     }
 
     pub(crate) fn drive(&self, pos: DrivePosition) -> Option<Arc<dyn Drive>> {
@@ -191,21 +172,7 @@ impl RpcServer {
             return;
         };
         let session = NodeService { server: self, from };
-        let node = NodeServer::new(session.clone())
-            .max_decoding_message_size(MESSAGE_LEN_MAX)
-            .max_encoding_message_size(MESSAGE_LEN_MAX);
-        let service = service_fn(move |request| {
-            let (session, mut node) = (session.clone(), node.clone());
-            async move {
-                if let Err(status) = protocol::check(http::Request::headers(&request)) {
-                    return Ok(status.into_http());
-                }
-                match session.try_bulk(request).await {
-                    Ok(response) => Ok(response),
-                    Err(request) => node.call(request).await,
-                }
-            }
-        });
+        let service = service_fn(move |request| session.clone().route(request));
         let result = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)

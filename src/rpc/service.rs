@@ -1,28 +1,34 @@
 //! The server implementation of the gRPC services.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use drive::{Drive, Scan};
 use futures_util::stream::{self, Stream};
 use hyper::body::Incoming;
+use proto::codec;
+use proto::drive_server::{self, DriveServer};
+use proto::gossip_server::{Gossip, GossipServer};
+use proto::stage_request::Step;
+use proto::{Call, ServiceMessage, admin, raft};
 use tonic::body::Body;
 use tonic::{Request, Response, Status as GrpcStatus, Streaming};
+use tower::Service;
 use tracing::{Instrument, Span};
 use types::{NodeId, RequestId};
 
 use crate::bulk::{self, MessageReader};
-use crate::codec;
+use crate::channel::MESSAGE_LEN_MAX;
 use crate::drive_error::error_to_status;
 use crate::mux_server::{ResponseStream, TargetDrive, malformed_request, parse_record_key};
 use crate::pages;
-use crate::proto;
-use crate::proto::node_server::Node;
-use crate::proto::stage_request::Step;
-use crate::server::{DrivePosition, RpcServer, Service};
+use crate::peers::CallError;
+use crate::server::{DrivePosition, RpcServer};
+use crate::{protocol, unary};
 
-/// The response to a `Shards` request, or the unchanged request if it is for another service.
-type BulkResult = Result<http::Response<Body>, http::Request<Incoming>>;
+const GOSSIP_PATH: &str = "/sarsen.node.Gossip/Deliver";
+
 type GrpcResult<T> = Result<Response<T>, GrpcStatus>;
 type GrpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, GrpcStatus>> + Send>>;
 
@@ -35,41 +41,53 @@ pub(crate) struct NodeService {
 
 impl NodeService {
     /// Passes a call to the handler of its service.
-    pub(crate) async fn dispatch_call(
+    pub(crate) async fn dispatch_call<R: Call>(
         &self,
-        call: proto::CallRequest,
-    ) -> Result<proto::CallResponse, GrpcStatus> {
-        let proto::CallRequest {
-            service,
-            body,
-            request_id,
-        } = call;
-        let service = Service::from_number(service)
-            .ok_or_else(|| GrpcStatus::failed_precondition(format!("no service {service}")))?;
-        let handler = self.server.service(service);
+        request: R,
+        request_id: Option<RequestId>,
+    ) -> Result<R::Response, GrpcStatus> {
+        let handler = self.server.handler::<R>();
         let handler = handler.ok_or_else(|| GrpcStatus::failed_precondition("starting"))?;
-        let span = request_id.map_or_else(Span::none, |request_id| {
-            handler.span(RequestId::new(request_id))
-        });
+        let span = request_id.map_or_else(Span::none, |request_id| handler.span(request_id));
         // Run the handler in its own task. A cancelled call resets the stream, which must not
         // interrupt an operation halfway.
-        let response = tokio::spawn(handler.handle_call(self.from, body).instrument(span)).await;
+        let response = tokio::spawn(handler.handle_call(self.from, request).instrument(span)).await;
         let response = response.map_err(|error| GrpcStatus::internal(error.to_string()))?;
-        let body = response.map_err(|rejection| GrpcStatus::failed_precondition(rejection.0))?;
-        Ok(proto::CallResponse { body })
+        response.map_err(CallError::into_status)
     }
 
-    /// Handles a request for the `Shards` service, and returns any other request.
-    pub(crate) async fn try_bulk(&self, request: http::Request<Incoming>) -> BulkResult {
+    /// Checks the protocol version of a request, and passes it to the service that its path names.
+    pub(crate) async fn route(
+        self,
+        request: http::Request<Incoming>,
+    ) -> Result<http::Response<Body>, Infallible> {
+        if let Err(status) = protocol::check(request.headers()) {
+            return Ok(status.into_http());
+        }
         match request.uri().path() {
-            bulk::FRAMES_PATH => Ok(bulk::streaming_response(
+            bulk::READ_PATH => Ok(bulk::streaming_response(
                 self.server.frame_streams.open(self.from),
             )),
             bulk::STAGE_PATH => match self.stage(MessageReader::new(request.into_body())).await {
                 Ok(staged) => Ok(bulk::streaming_response(stream::iter([staged]))),
                 Err(status) => Ok(status.into_http()),
             },
-            _ => Err(request),
+            GOSSIP_PATH => {
+                let mut server = GossipServer::new(self).max_decoding_message_size(MESSAGE_LEN_MAX);
+                server.call(request).await
+            }
+            path if path.starts_with(raft::Request::PATH_PREFIX) => {
+                Ok(unary::serve::<raft::Request>(self, request).await)
+            }
+            path if path.starts_with(admin::Request::PATH_PREFIX) => {
+                Ok(unary::serve::<admin::Request>(self, request).await)
+            }
+            _ => {
+                let mut server = DriveServer::new(self)
+                    .max_decoding_message_size(MESSAGE_LEN_MAX)
+                    .max_encoding_message_size(MESSAGE_LEN_MAX);
+                server.call(request).await
+            }
         }
     }
 
@@ -117,26 +135,26 @@ fn stream_response<T: Send + 'static>(messages: Vec<T>) -> GrpcResult<GrpcStream
 }
 
 #[tonic::async_trait]
-impl Node for NodeService {
-    async fn call(&self, request: Request<proto::CallRequest>) -> GrpcResult<proto::CallResponse> {
-        self.dispatch_call(request.into_inner())
-            .await
-            .map(Response::new)
-    }
-
-    async fn tell(
+impl Gossip for NodeService {
+    async fn deliver(
         &self,
-        request: Request<Streaming<proto::CallRequest>>,
-    ) -> GrpcResult<proto::CallResponse> {
+        request: Request<Streaming<proto::GossipMessage>>,
+    ) -> GrpcResult<proto::Empty> {
         let mut messages = request.into_inner();
         while let Some(message) = messages.message().await? {
             // One-way messages get no response, even on errors.
-            let _ = self.dispatch_call(message).await;
+            let _ = self.dispatch_call(message, None).await;
         }
-        Ok(Response::new(proto::CallResponse::default()))
+        Ok(Response::new(proto::Empty {}))
     }
+}
 
-    async fn drives(&self, _: Request<proto::DrivesRequest>) -> GrpcResult<proto::DrivesResponse> {
+#[tonic::async_trait]
+impl drive_server::Drive for NodeService {
+    async fn list_drives(
+        &self,
+        _: Request<proto::ListDrivesRequest>,
+    ) -> GrpcResult<proto::ListDrivesResponse> {
         let state = |(pos, drive): (DrivePosition, Arc<dyn Drive>)| {
             // Read the status last, so that a drive attached in between is not reported with its
             // predecessor's online status.
@@ -159,12 +177,12 @@ impl Node for NodeService {
             .into_iter()
             .map(state)
             .collect();
-        Ok(Response::new(proto::DrivesResponse { drives }))
+        Ok(Response::new(proto::ListDrivesResponse { drives }))
     }
 
-    type AskStream = ResponseStream;
+    type BatchStream = ResponseStream;
 
-    async fn ask(
+    async fn batch(
         &self,
         request: Request<Streaming<proto::RequestBatch>>,
     ) -> GrpcResult<ResponseStream> {

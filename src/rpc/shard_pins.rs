@@ -6,16 +6,15 @@ use std::sync::Arc;
 use drive::{Error, ShardRead, ShardReader};
 use futures_util::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
+use proto::codec;
+use proto::mux_response::Outcome;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status as GrpcStatus;
 use types::NodeId;
 
-use crate::codec;
 use crate::drive_error::error_to_status;
 use crate::mux_server::{TargetDrive, malformed_request};
-use crate::proto;
-use crate::proto::mux_response::Outcome;
 use crate::reader::READ_LEN_MAX;
 use crate::server::RpcServer;
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{DriveFuture, Error, RecordKey, ShardStager, StagedShard};
+use proto::codec;
+use proto::stage_request::Step;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -15,10 +17,7 @@ use types::DataId;
 
 use crate::bulk;
 use crate::channel::NotSent;
-use crate::codec;
 use crate::pages::MALFORMED_RESPONSE;
-use crate::proto;
-use crate::proto::stage_request::Step;
 use crate::remote_drive::DriveClient;
 
 /// How long to wait for queue space, or for the final response.

@@ -9,6 +9,10 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use proto::forward::{
+    ForwardCall, ForwardRequest, ForwardResponse, Output, forward_request, forward_response, output,
+};
+use proto::{GossipMessage, Message, admin, raft};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -21,8 +25,8 @@ use types::NodeId;
 
 use crate::credentials::server_name;
 use crate::{
-    CallError, CertificateAuthority, Credentials, Peers, RpcFuture, RpcHandler, RpcRejection,
-    RpcServer, Service,
+    CallError, CertificateAuthority, Credentials, Peers, RelayRequest, RpcFuture, RpcHandler,
+    RpcServer,
 };
 
 pub(crate) const SEED: [u8; 32] = [7; 32];
@@ -165,15 +169,14 @@ async fn retiring_a_ca_revokes_only_connections_whose_key_was_not_reissued() {
 async fn retiring_a_ca_closes_outgoing_connections_with_calls_in_flight() {
     let node = start_node(&SEED).await;
     node.server
-        .register_service(Service::ClusterState, Arc::new(Echo::default()));
+        .register_service::<raft::Request>(Arc::new(Echo::default()));
     let credentials = CertificateAuthority::new(&SEED)
         .unwrap()
         .credentials(ONE)
         .unwrap();
     let addresses = BTreeMap::from([(TWO, node.address.clone())]);
     let peers = Peers::new(ONE, credentials.clone(), addresses);
-    let call =
-        |request: &'static str| peers.call(TWO, Service::ClusterState, request.into(), TIMEOUT * 3);
+    let call = |request: &'static str| peers.call_raft(TWO, propose(request.into()), TIMEOUT * 3);
     let retire = async {
         call("hello").await.unwrap();
         let new = [CertificateAuthority::new(&[8; 32]).unwrap()];
@@ -192,8 +195,8 @@ struct Echo {
     release: Arc<Notify>,
 }
 
-impl RpcHandler for Echo {
-    fn handle_call(&self, from: NodeId, request: Bytes) -> RpcFuture {
+impl Echo {
+    fn respond(&self, from: NodeId, request: Bytes) -> RpcFuture<Bytes> {
         let release = Arc::clone(&self.release);
         Box::pin(async move {
             match &request[..] {
@@ -201,11 +204,75 @@ impl RpcHandler for Echo {
                     release.notified().await;
                     Ok(request)
                 }
-                b"no" => Err(RpcRejection("not today".into())),
+                b"no" => Err(CallError::Rejected("not today".into())),
                 b"never" => std::future::pending().await,
                 _ => Ok([from.to_string().as_bytes(), &request].concat().into()),
             }
         })
+    }
+}
+
+impl RpcHandler<ForwardRequest> for Echo {
+    fn handle_call(&self, from: NodeId, request: ForwardRequest) -> RpcFuture<ForwardResponse> {
+        let Some(forward_request::Kind::ListSuspects(payload)) = request.kind else {
+            panic!("unexpected request: {request:?}");
+        };
+        let response = self.respond(from, payload);
+        Box::pin(async move {
+            let kind = Some(output::Kind::DrainedSlots(response.await?));
+            let kind = Some(forward_response::Kind::Output(Output { kind }));
+            Ok(ForwardResponse { kind })
+        })
+    }
+}
+
+impl RpcHandler<raft::Request> for Echo {
+    fn handle_call(&self, from: NodeId, request: raft::Request) -> RpcFuture<raft::Response> {
+        let raft::Request::Propose(request) = request else {
+            panic!("unexpected request: {request:?}");
+        };
+        let response = self.respond(from, request.command);
+        Box::pin(async move {
+            let outcome = response.await?;
+            Ok(raft::Response::Propose(raft::ProposeResponse {
+                index: 0,
+                outcome,
+            }))
+        })
+    }
+}
+
+fn propose(command: Bytes) -> raft::Request {
+    raft::Request::Propose(raft::ProposeRequest {
+        command,
+        ..Default::default()
+    })
+}
+
+fn echo_call(payload: Bytes) -> Box<ForwardCall> {
+    let kind = Some(forward_request::Kind::ListSuspects(payload));
+    Box::new(ForwardCall {
+        request: Some(ForwardRequest { kind }),
+        ..ForwardCall::default()
+    })
+}
+
+/// Sends `payload` to an [`Echo`] in a forwarded request.
+async fn call_echo(
+    peers: &Peers,
+    to: NodeId,
+    payload: Bytes,
+    time_limit: Duration,
+) -> Result<Bytes, CallError> {
+    match peers
+        .forward(to, echo_call(payload), time_limit)
+        .await?
+        .kind
+    {
+        Some(forward_response::Kind::Output(Output {
+            kind: Some(output::Kind::DrainedSlots(payload)),
+        })) => Ok(payload),
+        other => panic!("unexpected response: {other:?}"),
     }
 }
 
@@ -215,7 +282,7 @@ async fn call_store(
     time_limit: Duration,
 ) -> Result<Bytes, CallError> {
     let request = Bytes::from_static(text.as_bytes());
-    peers.call(TWO, Service::Store, request, time_limit).await
+    call_echo(peers, TWO, request, time_limit).await
 }
 
 #[tokio::test]
@@ -225,7 +292,7 @@ async fn call_succeeds_is_rejected_or_times_out() {
     let early = call_store(&peers, "hello", TIMEOUT).await;
     assert_eq!(early, Err(CallError::Rejected("starting".into())));
     node.server
-        .register_service(Service::Store, Arc::new(Echo::default()));
+        .register_service::<ForwardRequest>(Arc::new(Echo::default()));
     assert_eq!(
         call_store(&peers, "hello", TIMEOUT).await.unwrap(),
         "1hello"
@@ -237,31 +304,30 @@ async fn call_succeeds_is_rejected_or_times_out() {
         matches!(timed_out, Err(CallError::NoResponse(_))),
         "{timed_out:?}"
     );
-    let elsewhere = peers.call(ONE, Service::Store, Bytes::new(), TIMEOUT).await;
+    let elsewhere = call_echo(&peers, ONE, Bytes::new(), TIMEOUT).await;
     assert!(matches!(elsewhere, Err(CallError::Unreachable(_))));
 }
 
 /// Signals every message that it receives.
 struct Notifier(Notify);
 
-impl RpcHandler for Notifier {
-    fn handle_call(&self, _: NodeId, request: Bytes) -> RpcFuture {
+impl RpcHandler<GossipMessage> for Notifier {
+    fn handle_call(&self, _: NodeId, _: GossipMessage) -> RpcFuture<()> {
         self.0.notify_one();
-        Box::pin(async { Ok(request) })
+        Box::pin(async { Ok(()) })
     }
 }
 
 #[tokio::test]
-async fn one_way_messages_resume_after_node_restart() {
+async fn gossip_resumes_after_node_restart() {
     let mut node = start_node(&SEED).await;
     let peers = connect_peers(&SEED, &node.address);
     for _ in 0..2 {
         let notifier = Arc::new(Notifier(Notify::new()));
-        node.server
-            .register_service(Service::Membership, Arc::clone(&notifier) as _);
+        node.server.register_service(Arc::clone(&notifier));
         let send = async {
             loop {
-                peers.send_one_way(TWO, Service::Membership, Bytes::new());
+                peers.send_gossip(TWO, Bytes::new());
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
@@ -279,7 +345,7 @@ async fn one_way_messages_resume_after_node_restart() {
 async fn node_with_another_ca_cannot_connect() {
     let node = start_node(&SEED).await;
     node.server
-        .register_service(Service::Store, Arc::new(Echo::default()));
+        .register_service::<ForwardRequest>(Arc::new(Echo::default()));
     let foreign = connect_peers(&[8; 32], &node.address);
     let rejected = call_store(&foreign, "hello", TIMEOUT).await;
     assert!(
@@ -304,14 +370,14 @@ async fn incompatible_protocol_version_is_reported() {
         .unwrap();
     tokio::spawn(connection);
     let request = http::Request::post("https://node-2/anything")
-        .header("x-sarsen-protocol-oldest", "5")
-        .header("x-sarsen-protocol", "6")
+        .header("x-sarsen-protocol-oldest", "6")
+        .header("x-sarsen-protocol", "7")
         .body(Body::empty())
         .unwrap();
     let response = sender.send_request(request).await.unwrap();
     let error = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(error.code(), Code::FailedPrecondition);
-    let reason = "incompatible protocols: server supports 4 to 4, caller 5 to 6";
+    let reason = "incompatible protocols: server supports 5 to 5, caller 6 to 7";
     assert_eq!(error.message(), reason);
 }
 
@@ -319,7 +385,7 @@ async fn incompatible_protocol_version_is_reported() {
 async fn call_to_stopped_node_is_reported_as_not_delivered() {
     let node = start_node(&SEED).await;
     node.server
-        .register_service(Service::Store, Arc::new(Echo::default()));
+        .register_service::<ForwardRequest>(Arc::new(Echo::default()));
     let peers = connect_peers(&SEED, &node.address);
     let pending = tokio::spawn({
         let peers = Arc::clone(&peers);
@@ -347,7 +413,8 @@ async fn connection_survives_many_cancelled_calls() {
     let node = start_node(&SEED).await;
     let echo = Echo::default();
     let release = Arc::clone(&echo.release);
-    node.server.register_service(Service::Store, Arc::new(echo));
+    node.server
+        .register_service::<ForwardRequest>(Arc::new(echo));
     let peers = connect_peers(&SEED, &node.address);
     assert_eq!(
         call_store(&peers, "hello", TIMEOUT).await.unwrap(),
@@ -373,16 +440,82 @@ async fn connection_survives_many_cancelled_calls() {
 async fn call_size_limit_is_enforced() {
     let node = start_node(&SEED).await;
     node.server
-        .register_service(Service::Store, Arc::new(Echo::default()));
+        .register_service::<ForwardRequest>(Arc::new(Echo::default()));
     let peers = connect_peers(&SEED, &node.address);
+    // Request and response each wrap the payload in two fields with five bytes of overhead.
+    let len_max = Peers::CALL_LEN_MAX - 10;
+    assert_eq!(
+        echo_call(vec![0; len_max].into()).encoded_len(),
+        Peers::CALL_LEN_MAX
+    );
     // The response is one byte longer, because it includes the caller's ID.
-    let longest = Bytes::from(vec![b'x'; Peers::CALL_LEN_MAX - 1]);
-    let response = peers.call(TWO, Service::Store, longest, TIMEOUT).await;
-    assert_eq!(response.unwrap().len(), Peers::CALL_LEN_MAX);
-    let longer = Bytes::from(vec![b'x'; Peers::CALL_LEN_MAX + 1]);
-    let unsent = peers.call(TWO, Service::Store, longer, TIMEOUT).await;
+    let longest = Bytes::from(vec![b'x'; len_max - 1]);
+    let response = call_echo(&peers, TWO, longest, TIMEOUT).await;
+    assert_eq!(response.unwrap().len(), len_max);
+    let longer = Bytes::from(vec![b'x'; len_max + 1]);
+    let unsent = call_echo(&peers, TWO, longer, TIMEOUT).await;
     assert!(
         matches!(unsent, Err(CallError::Unreachable(_))),
         "{unsent:?}"
     );
+}
+
+#[tokio::test]
+async fn unary_call_errors_tell_whether_the_request_was_sent() {
+    let node = start_node(&SEED).await;
+    node.server
+        .register_service::<raft::Request>(Arc::new(Echo::default()));
+    let peers = connect_peers(&SEED, &node.address);
+    let call = |payload: Vec<u8>, limit| peers.call_raft(TWO, propose(payload.into()), limit);
+    for len in [0, Peers::CALL_LEN_MAX - 6] {
+        let Ok(raft::Response::Propose(response)) = call(vec![0; len], TIMEOUT).await else {
+            panic!("call with {len} bytes failed");
+        };
+        assert_eq!(response.outcome.len(), len + 1);
+    }
+    let too_long = call(vec![0; Peers::CALL_LEN_MAX], TIMEOUT).await;
+    assert!(matches!(too_long, Err(CallError::Unreachable(_))));
+    let timed_out = call("never".into(), Duration::from_millis(100)).await;
+    assert!(matches!(timed_out, Err(CallError::NoResponse(_))));
+}
+
+/// Fails every call with the same error.
+struct FailingHandler(CallError);
+
+impl<R: proto::Call> RpcHandler<R> for FailingHandler {
+    fn handle_call(&self, _: NodeId, _: R) -> RpcFuture<R::Response> {
+        Box::pin(std::future::ready(Err(self.0.clone())))
+    }
+}
+
+#[tokio::test]
+async fn unknown_outcome_is_never_relayed_as_rejection() {
+    let node = start_node(&SEED).await;
+    let peers = connect_peers(&SEED, &node.address);
+    let reason = || "reason".to_owned();
+    for (returned, received) in [
+        (
+            CallError::NoResponse(reason()),
+            CallError::NoResponse(reason()),
+        ),
+        (CallError::Failed(reason()), CallError::Failed(reason())),
+        (CallError::Rejected(reason()), CallError::Rejected(reason())),
+        (
+            CallError::Unreachable(reason()),
+            CallError::Rejected(reason()),
+        ),
+    ] {
+        let handler = Arc::new(FailingHandler(returned));
+        node.server
+            .register_service::<RelayRequest>(Arc::clone(&handler));
+        node.server.register_service::<admin::Request>(handler);
+        let mut call = echo_call(Bytes::new());
+        call.relay_to = Some(3);
+        assert_eq!(
+            peers.forward(TWO, call, TIMEOUT).await.unwrap_err(),
+            received
+        );
+        let unary = peers.call_admin(TWO, admin::HealthRequest {}, TIMEOUT);
+        assert_eq!(unary.await.unwrap_err(), received);
+    }
 }

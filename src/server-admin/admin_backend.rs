@@ -15,6 +15,7 @@ use admin_api::{
     Node, NodeState, Pool, ReportedStatus, ServiceAction, Settings, UsageSnapshot,
 };
 use membership::{NodeDriveStatus, NodeStatus};
+use proto::{Convert, admin as pb};
 use server_cluster::{ClusterHandle, ServingStatus};
 use server_config::Config;
 use server_delivery::Outboxes;
@@ -22,13 +23,13 @@ use server_drives::discovery::SetLayout;
 use server_drives::drive_handle::DriveHandle;
 use server_drives::status::drive_report;
 use server_host::interfaces;
-use server_node::local_node::{self, LocalNode};
+use server_node::local_node::LocalNode;
 use server_node::node_admin_client::NodeAdminClient;
-use server_node::node_request::NodeRequest;
 use server_node::rebalance;
 use tokio::sync::Mutex;
 use types::{BucketId, NodeId, Timestamp};
 
+use crate::node_admin::from_document;
 use crate::{pool_admin, rolling_restart};
 
 /// The backend of the admin API, which gathers data from all nodes.
@@ -267,21 +268,22 @@ impl Deployment for ClusterAdmin {
         let addresses = self.addresses();
         Box::pin(async move {
             let peers = match &admin_client {
-                Some(admin_client) => admin_client.broadcast(&NodeRequest::LockedKeys).await,
+                Some(admin_client) => admin_client.broadcast(pb::LockedKeysRequest {}).await,
                 None => Vec::new(),
             };
-            locked.extend(peers.into_iter().filter_map(|(node, response)| {
-                Some((node, serde_json::from_slice(&response.ok()?).ok()?))
-            }));
-            let convert = |(node, keys): (NodeId, Vec<local_node::LockedKeyEntry>)| {
+            locked.extend(
+                peers
+                    .into_iter()
+                    .filter_map(|(node, response)| Some((node, response.ok()?.keys))),
+            );
+            let convert = |(node, keys): (NodeId, Vec<pb::LockedKey>)| {
                 let node = addresses.get(&node).cloned().unwrap_or_default();
-                keys.into_iter()
-                    .map(move |(bucket, key, since_ms)| LockedKey {
-                        bucket: BucketId::from_u64(bucket),
-                        key,
-                        held_for: Duration::from_millis(since_ms),
-                        node: node.clone(),
-                    })
+                keys.into_iter().map(move |locked| LockedKey {
+                    bucket: BucketId::from_u64(locked.bucket),
+                    key: locked.key,
+                    held_for: Duration::from_millis(locked.held_ms),
+                    node: node.clone(),
+                })
             };
             locked.into_iter().flat_map(convert).collect()
         })
@@ -304,7 +306,10 @@ impl Deployment for ClusterAdmin {
             }
             let mut results = BTreeMap::from([(node_id, Ok(()))]);
             if let Some(admin_client) = &admin_client {
-                let peers = admin_client.broadcast(&NodeRequest::Service(action)).await;
+                let action = action.to_proto();
+                let peers = admin_client
+                    .broadcast(pb::ControlServiceRequest { action })
+                    .await;
                 results.extend(
                     peers
                         .into_iter()
@@ -345,13 +350,10 @@ impl Deployment for ClusterAdmin {
                 return local;
             };
             // The job may have been started on another node.
-            let results = admin_client
-                .broadcast(&NodeRequest::Heal(command))
-                .await
-                .into_iter();
-            let results =
-                results.filter_map(|(_, response)| serde_json::from_slice(&response.ok()?).ok());
-            results.into_iter().find(Result::is_ok).unwrap_or(local)
+            let request: pb::HealRequest = command.to_proto();
+            let mut responses = admin_client.broadcast(request).await.into_iter();
+            let report = responses.find_map(|(_, response)| response.and_then(from_document).ok());
+            report.map_or(local, Ok)
         })
     }
 

@@ -22,7 +22,8 @@
 //! ```
 
 pub mod admin_backend;
-pub mod node_admin;
+mod node_admin;
+pub mod operator;
 mod pool_admin;
 mod rolling_restart;
 mod speedtest;

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use admin_api::ServiceAction;
 use membership::Member;
+use proto::Convert;
+use proto::admin::{ControlServiceRequest, HealthRequest};
 use server_node::local_node::{HealthSummary, LocalNode};
 use server_node::node_admin_client::NodeAdminClient;
-use server_node::node_request::NodeRequest;
 use tokio::time::{sleep, timeout};
 
 /// Time limit for a restarted node to serve again.
@@ -28,11 +29,8 @@ pub(crate) async fn start(
     let guard = Arc::clone(&node.control.rolling_restart).try_lock_owned();
     let guard = guard.map_err(|_| in_progress())?;
     if let Some(admin_client) = &admin_client {
-        let mut responses = admin_client
-            .broadcast(&NodeRequest::IsRestarting)
-            .await
-            .into_iter();
-        if responses.any(|(_, response)| response.is_ok_and(|response| response == b"true")) {
+        let mut responses = admin_client.broadcast(HealthRequest {}).await.into_iter();
+        if responses.any(|(_, response)| response.is_ok_and(|health| health.coordinates_restart)) {
             return Err(in_progress());
         }
     }
@@ -75,8 +73,10 @@ async fn restart_peer(
     member: &Member,
     before: HealthSummary,
 ) -> Result<(), String> {
-    let request = NodeRequest::Service(ServiceAction::Restart);
-    admin_client.call(member.node, &request).await?;
+    let request = ControlServiceRequest {
+        action: ServiceAction::Restart.to_proto(),
+    };
+    admin_client.call(member.node, request).await?;
     let has_restarted = |peer: Member| {
         peer.node == member.node && peer.incarnation != member.incarnation && peer.status.ready
     };
@@ -105,11 +105,11 @@ async fn wait_for_health(admin_client: &NodeAdminClient, node: &LocalNode, targe
 /// Returns the fewest online drives that any node sees, and whether all nodes have finished
 /// healing. Until then, objects written without one node may be unreadable without the next.
 async fn cluster_health(admin_client: &NodeAdminClient, node: &LocalNode) -> HealthSummary {
-    let responses = admin_client
-        .broadcast(&NodeRequest::HealthSummary)
-        .await
-        .into_iter();
-    let responses = responses.map(|(_, response)| serde_json::from_slice(&response.ok()?).ok());
+    let responses = admin_client.broadcast(HealthRequest {}).await.into_iter();
+    let responses = responses.map(|(_, response)| {
+        let health = response.ok()?;
+        Some((health.online_drives.try_into().ok()?, health.healed))
+    });
     let responses = responses.map(Option::unwrap_or_default);
     responses.fold(
         node.health_summary(),

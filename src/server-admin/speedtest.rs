@@ -1,8 +1,8 @@
 //! Object, drive and network speed tests. They run on all nodes at once, alongside client traffic.
 
-mod drives;
-mod network;
-mod objects;
+pub(crate) mod drives;
+pub(crate) mod network;
+pub(crate) mod objects;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,35 +11,15 @@ use std::time::Duration;
 use admin_api::SpeedTestRequest;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use serde::de::DeserializeOwned;
+use proto::Method;
+use proto::admin::Request;
 use serde_json::{Value, json};
 use server_node::local_node::LocalNode;
-use server_node::node_request::{NodeRequest, NodeTask};
 use tokio::sync::mpsc;
 use types::NodeId;
 
 /// Time allowed beyond the test duration, for operations in flight to finish.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(60);
-
-/// Runs a task on this node. Returns JSON, or raw bytes for [`NodeTask::Send`].
-pub(crate) async fn run(node: &LocalNode, task: NodeTask) -> Result<Vec<u8>, String> {
-    let encoded = match task {
-        NodeTask::Objects(phase) => {
-            // The test bucket was just created, possibly through another node.
-            node.cluster_state
-                .barrier()
-                .await
-                .map_err(|error| error.to_string())?;
-            serde_json::to_vec(&objects::run(&node.store, node.topology.node_id, &phase).await?)
-        }
-        NodeTask::Drives(file_params) => {
-            serde_json::to_vec(&drives::run(&node.topology, &file_params).await)
-        }
-        NodeTask::Receive(time) => serde_json::to_vec(&network::receive(node, time).await),
-        NodeTask::Send(len) => return network::send(len),
-    };
-    encoded.map_err(|error| error.to_string())
-}
 
 /// Coordinates a speed test across all nodes.
 pub(crate) struct SpeedTestRunner {
@@ -60,34 +40,35 @@ impl SpeedTestRunner {
         }
     }
 
-    /// Runs a task on all nodes concurrently. `time` is its expected duration.
-    async fn run_on_all<T: DeserializeOwned>(
+    /// Runs a request on all nodes concurrently. `time` is its expected duration, and `local`
+    /// is this node's part.
+    async fn run_on_all<M: Method<Request>>(
         &self,
         time: Duration,
-        task: impl Fn(&NodeId) -> NodeTask,
-    ) -> BTreeMap<NodeId, Result<T, String>> {
-        let node_id = &self.node.topology.node_id;
-        let read = |response: Result<Vec<u8>, String>| -> Result<T, String> {
-            serde_json::from_slice(&response?).map_err(|error| error.to_string())
-        };
-        let peers = self.nodes.keys().filter(|node| *node != node_id);
-        let peers = peers.map(|node| {
-            let request = NodeRequest::SpeedTest(task(node));
-            async move {
-                let response = match &self.node.admin_client {
-                    Some(admin_client) => {
-                        admin_client
-                            .call_with_timeout(*node, &request, time + TIMEOUT_MARGIN)
-                            .await
-                    }
-                    None => Err("no connection to the node".to_owned()),
-                };
-                (*node, response)
-            }
-        });
-        let (local, peers) = join(run(&self.node, task(node_id)), join_all(peers)).await;
-        let all = peers.into_iter().chain([(*node_id, local)]);
-        all.map(|(node, response)| (node, read(response))).collect()
+        request: impl Fn(&NodeId) -> M,
+        local: impl Future<Output = Result<M::Response, String>>,
+    ) -> BTreeMap<NodeId, Result<M::Response, String>> {
+        let node_id = self.node.topology.node_id;
+        let mut peers: Vec<NodeId> = self.nodes.keys().copied().collect();
+        peers.retain(|node| *node != node_id);
+        let call = |node: &NodeId| self.run_on_peer(*node, request(node), time);
+        let calls = join_all(peers.iter().map(call));
+        let (local, responses) = join(local, calls).await;
+        let responses = peers.into_iter().zip(responses);
+        responses.chain([(node_id, local)]).collect()
+    }
+
+    async fn run_on_peer<M: Method<Request>>(
+        &self,
+        node: NodeId,
+        request: M,
+        time: Duration,
+    ) -> Result<M::Response, String> {
+        let client = self.node.admin_client.as_ref();
+        let client = client.ok_or("no connection to the node")?;
+        client
+            .call_with_timeout(node, request, time + TIMEOUT_MARGIN)
+            .await
     }
 }
 

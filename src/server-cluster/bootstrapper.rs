@@ -26,7 +26,9 @@ use types::{DeploymentId, NodeId};
 use crate::ResolvedConfig;
 use crate::acceptor_storage::AcceptorStorage;
 use crate::join_log::{Denial, JoinCaller, JoinLog};
-use crate::messages::{BootstrapDecision, Hello, JoinMessage, JoinRequest, JoinResponse};
+use crate::messages::{
+    BootstrapDecision, BootstrapRequest, Hello, JoinMessage, JoinRequest, JoinResponse,
+};
 use crate::wait_log::{WaitLogTimer, format_addresses};
 
 /// Time limit for a peer's response.
@@ -173,7 +175,7 @@ impl Bootstrapper {
             address: self.nodes.get(&self.node_id).cloned().unwrap_or_default(),
             token: self.token,
         };
-        serde_json::to_vec(&message).unwrap_or_default()
+        BootstrapRequest::Join(Box::new(message)).encode()
     }
 
     /// Handles a peer's request. Promises are durable before the response is returned.
@@ -181,18 +183,11 @@ impl Bootstrapper {
     /// If `may_release` returns false, the response names the deployment but omits its secret.
     pub(crate) async fn handle_request(
         self: Arc<Self>,
-        message: &[u8],
+        message: JoinMessage,
         caller: &JoinCaller,
         may_release: impl Fn(&BootstrapDecision) -> bool,
         log: &JoinLog,
     ) -> JoinResponse {
-        let message = match serde_json::from_slice::<JoinMessage>(message) {
-            Ok(message) => message,
-            Err(error) => {
-                tracing::warn!(%error, "failed to parse a join request");
-                return JoinResponse::Unknown;
-            }
-        };
         if let JoinRequest::ConfirmJoin(token) = message.request {
             return self.confirm_join(token);
         }
@@ -253,9 +248,9 @@ impl Bootstrapper {
         let Ok(Ok(response)) = timeout(CALLBACK_TIMEOUT, callback).await else {
             return Err(Denial::Unreachable);
         };
-        match serde_json::from_slice(&response) {
-            Ok(JoinResponse::Joining) => Ok(true),
-            Ok(JoinResponse::Joined) => Ok(false),
+        match JoinResponse::decode(&response) {
+            JoinResponse::Joining => Ok(true),
+            JoinResponse::Joined => Ok(false),
             _ => Err(Denial::NotJoining),
         }
     }
@@ -474,7 +469,7 @@ impl Bootstrapper {
         let mut inconclusive = BTreeSet::new();
         while let Some((node, response)) = pending.next().await {
             let response = match response {
-                Ok(response) => serde_json::from_slice(&response).unwrap_or(JoinResponse::Unknown),
+                Ok(response) => JoinResponse::decode(&response),
                 // A slow node is running, and may belong to a deployment.
                 Err(JoinError::NotReady | JoinError::Timeout) => {
                     inconclusive.insert(node);

@@ -10,12 +10,14 @@ use cluster_state::{CaPhase, CaVersion};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use proto::Message;
+use proto::bootstrap::NodeCaResponse;
 use rpc::{JOIN_ALPN, JoinError, Peers, Probe};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
 use crate::join_log::{JoinCaller, JoinLog};
+use crate::messages::BootstrapRequest;
 use crate::node_ca::CaManager;
 use crate::{PeerAcceptor, ResolvedConfig};
 
@@ -27,26 +29,19 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Asks for the node CA. The response is empty unless the peer has a newer one.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct CaRequest {
-    known_ca: CaVersion,
-}
-
-impl CaRequest {
-    /// Returns the response for an authenticated caller.
-    pub(crate) fn respond(
-        &self,
-        ca: Option<&CaManager>,
-        caller: &JoinCaller,
-        log: &JoinLog,
-    ) -> Vec<u8> {
-        let record = ca.and_then(|ca| ca.export(self.known_ca));
-        if record.is_some() {
-            log.record_ca_release(caller);
-        }
-        record.unwrap_or_default()
+/// Returns the encoded response to [`BootstrapRequest::GetNodeCa`] for an authenticated caller.
+pub(crate) fn export_ca(
+    known: CaVersion,
+    ca: Option<&CaManager>,
+    caller: &JoinCaller,
+    log: &JoinLog,
+) -> Vec<u8> {
+    let record = ca.and_then(|ca| ca.export(known));
+    if record.is_some() {
+        log.record_ca_release(caller);
     }
+    let record = record.unwrap_or_default().into();
+    NodeCaResponse { record }.encode_to_vec()
 }
 
 /// Keeps this node's CA compatible with that of its peers.
@@ -131,8 +126,7 @@ impl CaSync {
         if nodes.is_empty() {
             return false;
         }
-        let known_ca = self.ca.version();
-        let request = serde_json::to_vec(&CaRequest { known_ca }).unwrap_or_default();
+        let request = BootstrapRequest::GetNodeCa(self.ca.version()).encode();
         let keys = self.acceptor.root_keys().await;
         for address in nodes
             .iter()
@@ -140,7 +134,8 @@ impl CaSync {
         {
             let response =
                 rpc::join::call(JOIN_ALPN, address, &keys, &request, FETCH_TIMEOUT).await;
-            let remedy = match response {
+            let decode = |bytes: Vec<u8>| NodeCaResponse::decode(&bytes[..]).unwrap_or_default();
+            let remedy = match response.map(|bytes| decode(bytes).record) {
                 Ok(record) if record.is_empty() => continue,
                 Ok(record) if self.ca.import(&record, address) => return true,
                 Ok(_) => {

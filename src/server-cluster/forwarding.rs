@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use cluster_state::ClusterState;
 use futures_util::future::join_all;
 use membership::Membership;
+use proto::forward::{ForwardRequest, ForwardResponse};
 use rpc::CallError;
 use store::{ForwardError, ForwardFuture, ForwardTransport};
 use tokio::sync::watch;
@@ -23,17 +23,25 @@ pub(crate) struct LeaseRouter {
     pub(crate) applied: watch::Receiver<u64>,
 }
 
-fn map_call_error(response: Result<Bytes, CallError>) -> Result<Bytes, ForwardError> {
+fn map_call_error(
+    response: Result<ForwardResponse, CallError>,
+) -> Result<ForwardResponse, ForwardError> {
     response.map_err(|error| match error {
         CallError::Unreachable(reason) | CallError::Rejected(reason) => {
             ForwardError::NotExecuted(reason)
         }
-        CallError::NoResponse(reason) => ForwardError::OutcomeUnknown(reason),
+        CallError::NoResponse(reason) | CallError::Failed(reason) => {
+            ForwardError::OutcomeUnknown(reason)
+        }
     })
 }
 
 impl ForwardTransport for LeaseRouter {
-    fn send(&self, slot: Slot, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+    fn send(
+        &self,
+        slot: Slot,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         let lease = self.cluster_state.view().leases.get(slot.index()).copied();
         let leaseholder = lease.map(|lease| NodeId::new(lease.node));
         let Some(leaseholder) =
@@ -46,7 +54,10 @@ impl ForwardTransport for LeaseRouter {
         Box::pin(async move { map_call_error(relay.send(leaseholder, request).await) })
     }
 
-    fn broadcast(&self, request: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>> {
+    fn broadcast(
+        &self,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Vec<Result<ForwardResponse, ForwardError>>> {
         let live = self.members.live_members();
         let peers = live.filter(|member| member.node != self.node_id);
         let calls: Vec<_> = peers

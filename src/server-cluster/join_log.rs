@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rpc::JoinKey;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use server_telemetry::request_log::audit::{Audit, AuditEvent};
 use tokio::sync::mpsc;
@@ -21,7 +20,7 @@ const RECENT_DENIALS_MAX: usize = 1024;
 const ADDRESS_LEN_MAX: usize = 300;
 
 /// Why a caller with valid credentials does not get the cluster secret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub(crate) enum Denial {
     #[error("the caller's address is not that of a peer in the drive arguments")]
     NotConfigured,

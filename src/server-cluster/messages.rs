@@ -1,8 +1,13 @@
-//! JSON messages of the bootstrap and join protocol.
+//! The messages of the bootstrap and join protocol (`proto/bootstrap.proto`).
+//!
+//! Decisions and ballots are also stored, as JSON, in the acceptor state.
 
 use std::time::Duration;
 
-use cluster_state::NodeCa;
+use cluster_state::{CaVersion, NodeCa};
+use proto::{
+    Convert, Empty, Message, bootstrap as pb, convert_enum, convert_oneof, convert_struct,
+};
 use quorum::bootstrap;
 use serde::{Deserialize, Serialize};
 use types::{DeploymentId, NodeId};
@@ -47,7 +52,7 @@ impl From<BootstrapDecision> for bootstrap::ProposerAction<BootstrapDecision> {
 }
 
 /// The sender's configuration and clock, which the recipient checks against its own.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Hello {
     /// The sender's node ID.
     pub(crate) from: u64,
@@ -84,25 +89,36 @@ impl Hello {
     }
 }
 
+/// The request of a join connection.
+pub(crate) enum BootstrapRequest {
+    Join(Box<JoinMessage>),
+    /// Requests the node CA, if it is newer than this version.
+    GetNodeCa(CaVersion),
+}
+
+impl BootstrapRequest {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        pb::BootstrapRequest::encode_to_vec(&self.to_proto())
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        Self::from_proto(pb::BootstrapRequest::decode(bytes).ok()?)
+    }
+}
+
 /// A request with the sender's identification.
-#[derive(Serialize, Deserialize)]
 pub(crate) struct JoinMessage {
-    #[serde(rename = "greeting")]
     pub(crate) hello: Hello,
-    #[serde(rename = "question")]
     pub(crate) request: JoinRequest,
     /// The sender's address in the drive arguments.
-    #[serde(default)]
     pub(crate) address: String,
     /// A random value that identifies the sender's process when the recipient connects back.
-    #[serde(default)]
     pub(crate) token: [u8; 32],
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone)]
 pub(crate) enum JoinRequest {
     /// Requests the deployment ID and secret.
-    #[serde(rename = "Founded")]
     GetDecision,
     /// Paxos: `Prepare`.
     Prepare(WireBallot),
@@ -113,22 +129,18 @@ pub(crate) enum JoinRequest {
 }
 
 /// The response to a [`JoinMessage`].
-#[derive(Serialize, Deserialize)]
 pub(crate) enum JoinResponse {
     /// The deployment ID and secret.
-    #[serde(rename = "Founded")]
     Decided(BootstrapDecision),
     /// The responder has no decision or vote to report.
     Unknown,
     /// The responder belongs to this deployment but cannot release its secret.
-    #[serde(rename = "Belongs")]
     MemberOf([u8; 16]),
     /// The configurations are incompatible. Contains the responder's.
-    #[serde(rename = "Differs")]
     Mismatch(Hello),
     Promised(WireBallot, Option<(WireBallot, BootstrapDecision)>),
     Accepted(WireBallot),
-    Refused(WireBallot, Option<WireBallot>),
+    Rejected(WireBallot, Option<WireBallot>),
     /// The caller was not verified as a joining node. Names the responder's deployment, if any.
     Denied(Denial, Option<[u8; 16]>),
     /// To [`JoinRequest::ConfirmJoin`]: the token is this node's, and it is joining.
@@ -193,13 +205,23 @@ impl From<bootstrap::PaxosResponse<BootstrapDecision>> for JoinResponse {
             }
             bootstrap::PaxosResponse::Accepted(ballot) => Self::Accepted(ballot.into()),
             bootstrap::PaxosResponse::Rejected(ballot, promised) => {
-                Self::Refused(ballot.into(), promised.map(WireBallot::from))
+                Self::Rejected(ballot.into(), promised.map(WireBallot::from))
             }
         }
     }
 }
 
 impl JoinResponse {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        pb::JoinResponse::encode_to_vec(&self.to_proto())
+    }
+
+    /// Decodes a response. A malformed one counts as [`Self::Unknown`].
+    pub(crate) fn decode(bytes: &[u8]) -> Self {
+        let message = pb::JoinResponse::decode(bytes).ok();
+        Self::from_proto(message).unwrap_or(Self::Unknown)
+    }
+
     /// Converts to a Paxos response, if it is one.
     pub(crate) fn into_vote(self) -> Option<bootstrap::PaxosResponse<BootstrapDecision>> {
         let convert = |(ballot, value): (WireBallot, _)| (ballot.into(), value);
@@ -208,7 +230,7 @@ impl JoinResponse {
                 bootstrap::PaxosResponse::Promised(ballot.into(), accepted.map(convert))
             }
             Self::Accepted(ballot) => bootstrap::PaxosResponse::Accepted(ballot.into()),
-            Self::Refused(ballot, promised) => bootstrap::PaxosResponse::Rejected(
+            Self::Rejected(ballot, promised) => bootstrap::PaxosResponse::Rejected(
                 ballot.into(),
                 promised.map(bootstrap::ProposalId::from),
             ),
@@ -222,6 +244,36 @@ impl JoinResponse {
         })
     }
 }
+
+convert_oneof!(BootstrapRequest => pb::BootstrapRequest, pb::bootstrap_request::Kind {
+    Join(message) => Join(message),
+    GetNodeCa(known_version) => GetNodeCa(pb::NodeCaRequest { known_version }),
+});
+convert_oneof!(JoinRequest => pb::JoinRequest, pb::join_request::Kind {
+    GetDecision => GetDecision(Empty {}),
+    Prepare(ballot) => Prepare(ballot),
+    Accept(ballot, decision) => Accept(pb::Proposal { ballot, decision }),
+    ConfirmJoin(token) => ConfirmJoin(token),
+});
+convert_oneof!(JoinResponse => pb::JoinResponse, pb::join_response::Kind {
+    Decided(decision) => Decided(decision),
+    Unknown => Unknown(Empty {}),
+    MemberOf(deployment) => MemberOf(deployment),
+    Mismatch(hello) => Mismatch(hello),
+    Promised(ballot, accepted) => Promised(pb::Promise { ballot, accepted }),
+    Accepted(ballot) => Accepted(ballot),
+    Rejected(ballot, promised) => Rejected(pb::Rejection { ballot, promised }),
+    Denied(reason, deployment) => Denied(pb::Denial { reason, deployment }),
+    Joining => Joining(Empty {}),
+    Joined => Joined(Empty {}),
+});
+convert_struct!(JoinMessage => pb::JoinMessage { hello, request, address, token });
+convert_struct!(Hello => pb::Hello { from, drives, clock_ms, deployment });
+convert_struct!(BootstrapDecision => pb::Decision { deployment, secret, layout, node_ca });
+convert_struct!(WireBallot => pb::Ballot { round, node });
+convert_enum!(Denial => pb::DenialReason {
+    NotConfigured, ConfigurationDiffers, Unreachable, NotJoining,
+});
 
 #[cfg(test)]
 mod tests {

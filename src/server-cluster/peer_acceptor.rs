@@ -20,10 +20,10 @@ use tokio_rustls::server::TlsStream;
 use types::{NodeId, StartId};
 
 use crate::bootstrapper::Bootstrapper;
-use crate::ca_sync::CaRequest;
+use crate::ca_sync::export_ca;
 use crate::join_log::{JoinCaller, JoinLog};
 use crate::layout::Layout;
-use crate::messages::{BootstrapDecision, JoinResponse};
+use crate::messages::{BootstrapDecision, BootstrapRequest, JoinResponse};
 use crate::node_ca::CaManager;
 use crate::root_key::RootKey;
 use crate::{ClusterError, ResolvedConfig};
@@ -171,7 +171,7 @@ fn serve_node(
 }
 
 /// Adds a rotated node CA to a response that contains the cluster secret, if the caller proved the
-/// root credential. Such a caller could also fetch it with a [`CaRequest`].
+/// root credential. Such a caller could also fetch it with a [`export_ca`].
 fn attach_ca(
     response: &mut JoinResponse,
     ca: Option<&CaManager>,
@@ -244,18 +244,25 @@ impl AlpnHandler for PeerAcceptor {
             let response = async |message: Vec<u8>, key| {
                 connection.mark_authenticated();
                 let caller = JoinCaller { ip, key };
-                if let Ok(request) = serde_json::from_slice::<CaRequest>(&message) {
-                    return request.respond(ca.as_deref(), &caller, &join_log);
-                }
+                let message = match BootstrapRequest::decode(&message) {
+                    Some(BootstrapRequest::Join(message)) => *message,
+                    Some(BootstrapRequest::GetNodeCa(known)) => {
+                        return export_ca(known, ca.as_deref(), &caller, &join_log);
+                    }
+                    None => {
+                        tracing::warn!(from = caller.ip, "failed to parse a join request");
+                        return JoinResponse::Unknown.encode();
+                    }
+                };
                 // A node that joined with the cluster secret may have a revoked password configured.
                 let may_release = move |decision: &BootstrapDecision| {
                     let layout = Layout::parse(&decision.layout).unwrap_or_default();
                     may_release && (knows_root || layout.revision == 0)
                 };
-                let response = responder.handle_request(&message, &caller, may_release, &join_log);
+                let response = responder.handle_request(message, &caller, may_release, &join_log);
                 let mut response = response.await;
                 attach_ca(&mut response, ca.as_deref(), &caller, &join_log);
-                serde_json::to_vec(&response).unwrap_or_default()
+                response.encode()
             };
             if let Err(error) = rpc::join::serve_request(&mut stream, &keys, response).await {
                 auth_failures.record_handshake(from, "JoinHandshake", &error);

@@ -1,14 +1,14 @@
 //! Adapters that carry Raft, forwarded writes and gossip over node RPC.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_state::{ClusterState, RaftTransport, RaftTransportError};
+use cluster_state::{ClusterState, RaftTransport, RaftTransportError, TransportFuture};
 use membership::{GossipOutbox, Membership};
-use rpc::{CallError, Peers, RpcFuture, RpcHandler, RpcRejection, Service};
+use proto::forward::{ForwardRequest, ForwardResponse};
+use proto::{GossipMessage, raft};
+use rpc::{CallError, Peers, RpcFuture, RpcHandler};
 use store::Store;
 use tracing::Span;
 use types::{NodeId, RequestId};
@@ -17,26 +17,18 @@ use types::{NodeId, RequestId};
 pub(crate) struct RaftRpcClient(pub(crate) Arc<Peers>);
 
 impl RaftTransport for RaftRpcClient {
-    fn call(
-        &self,
-        to: u64,
-        request: Vec<u8>,
-        time_limit: Duration,
-    ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, RaftTransportError>> + Send>> {
+    fn call(&self, to: u64, request: raft::Request, time_limit: Duration) -> TransportFuture {
         let peers = Arc::clone(&self.0);
         Box::pin(async move {
-            let call = peers.call(
-                NodeId::new(to),
-                Service::ClusterState,
-                request.into(),
-                time_limit,
-            );
+            let call = peers.call_raft(NodeId::new(to), request, time_limit);
             match call.await {
-                Ok(response) => Ok(response.into()),
+                Ok(response) => Ok(response),
                 Err(CallError::Unreachable(reason) | CallError::Rejected(reason)) => {
                     Err(RaftTransportError::Unreachable(reason))
                 }
-                Err(CallError::NoResponse(reason)) => Err(RaftTransportError::NoResponse(reason)),
+                Err(CallError::NoResponse(reason) | CallError::Failed(reason)) => {
+                    Err(RaftTransportError::NoResponse(reason))
+                }
             }
         })
     }
@@ -45,15 +37,12 @@ impl RaftTransport for RaftRpcClient {
 /// Handles Raft requests from other nodes.
 pub(crate) struct RaftService(pub(crate) Arc<ClusterState>);
 
-impl RpcHandler for RaftService {
-    fn handle_call(&self, from: NodeId, request: Bytes) -> RpcFuture {
+impl RpcHandler<raft::Request> for RaftService {
+    fn handle_call(&self, from: NodeId, request: raft::Request) -> RpcFuture<raft::Response> {
         let cluster_state = Arc::clone(&self.0);
         Box::pin(async move {
-            let response = cluster_state
-                .handle_request(from.as_u64(), request.into())
-                .await;
-            let response = response.map_err(|error| RpcRejection(error.to_string()))?;
-            Ok(response.into())
+            let response = cluster_state.handle_request(from.as_u64(), request).await;
+            response.map_err(|error| CallError::Rejected(error.to_string()))
         })
     }
 }
@@ -64,12 +53,12 @@ pub(crate) struct StoreService {
     pub(crate) bucket_state: Arc<maintenance::ClusterBucketState>,
 }
 
-impl RpcHandler for StoreService {
-    fn handle_call(&self, _from: NodeId, request: Bytes) -> RpcFuture {
+impl RpcHandler<ForwardRequest> for StoreService {
+    fn handle_call(&self, _from: NodeId, request: ForwardRequest) -> RpcFuture<ForwardResponse> {
         let (store, bucket_state) = (Arc::clone(&self.store), Arc::clone(&self.bucket_state));
         Box::pin(async move {
             let response = maintenance::handle_forwarded(&bucket_state, &store, request).await;
-            response.map_err(|reason| RpcRejection(reason.to_owned()))
+            response.map_err(|reason| CallError::Rejected(reason.to_owned()))
         })
     }
 
@@ -83,16 +72,16 @@ pub(crate) struct GossipSender(pub(crate) Arc<Peers>);
 
 impl GossipOutbox for GossipSender {
     fn send(&self, to: NodeId, message: Bytes) {
-        self.0.send_one_way(to, Service::Membership, message);
+        self.0.send_gossip(to, message);
     }
 }
 
 /// Gossip from other nodes.
 pub(crate) struct GossipService(pub(crate) Arc<Membership>);
 
-impl RpcHandler for GossipService {
-    fn handle_call(&self, from: NodeId, request: Bytes) -> RpcFuture {
-        self.0.receive(from, request);
-        Box::pin(async { Ok(Bytes::new()) })
+impl RpcHandler<GossipMessage> for GossipService {
+    fn handle_call(&self, from: NodeId, request: GossipMessage) -> RpcFuture<()> {
+        self.0.receive(from, request.payload);
+        Box::pin(async { Ok(()) })
     }
 }

@@ -9,7 +9,7 @@ use drive::Drive;
 use futures_util::future::LocalBoxFuture;
 use maintenance::{ClusterBucketState, StoreSync};
 use membership::Membership;
-use rpc::{JoinKey, Peers, RpcServer, Service};
+use rpc::{JoinKey, Peers, RpcServer};
 use server_config::{Config, Credential};
 use server_drives::degraded::{open_cluster_state, prepare_read_only};
 use server_drives::discovery::{
@@ -141,7 +141,7 @@ pub fn start_node<'a>(
         acceptor.set_root_key(keys, configured_root(config));
         let previous_root = cluster_state.logged_state().root;
         let raft_service = Arc::new(RaftService(Arc::clone(&cluster_state)));
-        host.register_service(Service::ClusterState, raft_service);
+        host.register_service(raft_service);
         wait_for_majority(acceptor, &node_config, &cluster_state, &members).await?;
         // A majority is up now, so repeat the rollback check with the nodes that started late.
         let live = members.live_members().map(|member| member.node).collect();
@@ -305,7 +305,7 @@ fn start_store(
     let (applied_tx, applied) = watch::channel(0);
     let cluster_state = &publisher.cluster_state;
     let relay = Relay::new(peers, Arc::clone(&publisher.members));
-    host.register_service(Service::Relay, Arc::<Relay>::clone(&relay));
+    host.register_service(Arc::<Relay>::clone(&relay));
     let router = LeaseRouter {
         node_id,
         cluster_state: Arc::clone(cluster_state),
@@ -324,7 +324,7 @@ fn start_store(
         store: Arc::clone(&store),
         bucket_state: Arc::new(ClusterBucketState::new(cluster_state)),
     };
-    host.register_service(Service::Store, Arc::new(service));
+    host.register_service(Arc::new(service));
     store
 }
 
@@ -481,7 +481,7 @@ async fn start_gossip(
     let members =
         Membership::start(topology.node_id, acceptor.start, cluster, nodes, transport).await?;
     let service = Arc::new(GossipService(Arc::clone(&members)));
-    host.register_service(Service::Membership, service);
+    host.register_service(service);
     Ok(members)
 }
 

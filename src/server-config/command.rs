@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
+use proto::{Empty, convert_oneof, operator};
+use serde::Serialize;
 
 use crate::certs::{self, CertsCommand};
 use crate::credential::{self, Credential};
@@ -68,7 +69,7 @@ pub enum RecoveryMode {
 }
 
 /// A `sarsen pool` action. Pools are numbered from 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum PoolAction {
     /// Reports the status of all pools.
     Status,
@@ -83,6 +84,15 @@ pub enum PoolAction {
     /// Abandons a lost pool.
     Abandon(u16),
 }
+
+convert_oneof!(PoolAction => operator::PoolAction, operator::pool_action::Kind {
+    Status => Status(Empty {}),
+    Decommission(pool) => Decommission(pool),
+    Cancel(pool) => Cancel(pool),
+    Rebalance => Rebalance(Empty {}),
+    PreviewAbandon(pool) => PreviewAbandon(pool),
+    Abandon(pool) => Abandon(pool),
+});
 
 /// A running node and the credentials for sending it a command.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use cluster_state::{Bucket, ClusterState, IndexKey, Shared, State};
 use futures_util::future::BoxFuture;
 use maintenance::{MaintenanceConfigWatch, PartScan, count_bucket_usage};
+use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
 use server_host::clock_ms;
@@ -18,7 +19,6 @@ use tokio::time::{Instant, sleep};
 use types::{BucketId, BucketUsage, NodeId, Timestamp};
 
 use crate::node_admin_client::NodeAdminClient;
-use crate::node_request::NodeRequest;
 
 /// Interval for checking whether anything was written since the last count.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,33 +57,16 @@ pub struct UsageSnapshot {
     stale: BTreeMap<u64, u64>,
 }
 
-/// Requests a page of another node's snapshot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PageRequest {
-    /// The time of the count that the requester has. Its buckets are not sent again.
-    known_ms: u64,
-    /// The lowest bucket ID to return.
-    first: u64,
-}
-
-/// A snapshot reduced to a range of buckets.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Page {
-    part: UsageSnapshot,
-    /// The first bucket ID of the next page.
-    next: Option<u64>,
-}
-
 impl UsageSnapshot {
     /// Returns the page that another node requested.
-    pub fn page(&self, request: PageRequest) -> Page {
-        let mut part = Self {
+    pub fn page(&self, request: BucketUsageRequest) -> BucketUsageResponse {
+        let mut page = BucketUsageResponse {
             counted_ms: self.counted_ms,
             until_ms: self.until_ms,
-            ..Self::default()
+            ..BucketUsageResponse::default()
         };
         if request.known_ms == self.counted_ms {
-            return Page { part, next: None };
+            return page;
         }
         let ends = [
             self.buckets
@@ -97,53 +80,58 @@ impl UsageSnapshot {
         ];
         let next = ends.into_iter().flatten().min();
         let ids = (Included(request.first), next.map_or(Unbounded, Excluded));
-        let buckets = self.buckets.range(ids).map(|(id, totals)| (*id, *totals));
-        part.buckets = buckets.collect::<BTreeMap<_, _>>().into();
-        part.stale = self.stale.range(ids).map(|(id, ms)| (*id, *ms)).collect();
-        part.parts = self
-            .parts
-            .range(ids)
-            .map(|(id, bytes)| (*id, *bytes))
-            .collect();
-        Page { part, next }
+        for (&id, &[objects, versions, delete_markers, bytes]) in self.buckets.range(ids) {
+            let totals = BucketTotals {
+                objects,
+                versions,
+                delete_markers,
+                bytes,
+            };
+            page.buckets.insert(id, totals);
+        }
+        page.stale.extend(self.stale.range(ids));
+        page.parts.extend(self.parts.range(ids));
+        page.next = next;
+        page
     }
 
     /// Fetches another node's snapshot. Returns `None` if that fails or a new count interrupts it.
     pub(crate) async fn fetch(&self, admin_client: &NodeAdminClient, node: NodeId) -> Option<Self> {
-        self.fetch_pages(|request| async move {
-            let response = admin_client
-                .call(node, &NodeRequest::BucketUsage(request))
-                .await;
-            serde_json::from_slice(&response.ok()?).ok()
-        })
-        .await
+        self.fetch_pages(|request| async move { admin_client.call(node, request).await.ok() })
+            .await
     }
 
-    async fn fetch_pages<F>(&self, fetch_page: impl Fn(PageRequest) -> F) -> Option<Self>
+    async fn fetch_pages<F>(&self, fetch_page: impl Fn(BucketUsageRequest) -> F) -> Option<Self>
     where
-        F: Future<Output = Option<Page>>,
+        F: Future<Output = Option<BucketUsageResponse>>,
     {
         let known_ms = self.counted_ms;
-        let Page { mut part, mut next } = fetch_page(PageRequest { known_ms, first: 0 }).await?;
-        if part.counted_ms == known_ms {
+        let mut all = fetch_page(BucketUsageRequest { known_ms, first: 0 }).await?;
+        if all.counted_ms == known_ms {
             return Some(Self {
-                until_ms: part.until_ms,
+                until_ms: all.until_ms,
                 ..self.clone()
             });
         }
-        let mut buckets = BTreeMap::clone(&part.buckets);
-        while let Some(first) = next {
-            let page = fetch_page(PageRequest { known_ms, first }).await?;
-            if page.part.counted_ms != part.counted_ms {
+        while let Some(first) = all.next {
+            let page = fetch_page(BucketUsageRequest { known_ms, first }).await?;
+            if page.counted_ms != all.counted_ms {
                 return None;
             }
-            buckets.extend(page.part.buckets.iter());
-            part.stale.extend(page.part.stale);
-            part.parts.extend(page.part.parts);
-            next = page.next.filter(|next| *next > first);
+            all.buckets.extend(page.buckets);
+            all.stale.extend(page.stale);
+            all.parts.extend(page.parts);
+            all.next = page.next.filter(|next| *next > first);
         }
-        part.buckets = buckets.into();
-        Some(part)
+        let to_array = |it: BucketTotals| [it.objects, it.versions, it.delete_markers, it.bytes];
+        let buckets = all.buckets.into_iter().map(|(id, it)| (id, to_array(it)));
+        Some(Self {
+            counted_ms: all.counted_ms,
+            until_ms: all.until_ms,
+            buckets: buckets.collect::<BTreeMap<_, _>>().into(),
+            parts: all.parts,
+            stale: all.stale,
+        })
     }
 
     /// Builds the next snapshot. Buckets that failed keep their old totals, so that one unreadable
@@ -379,7 +367,7 @@ mod tests {
         let fetch = async |known: &UsageSnapshot, source: &UsageSnapshot| {
             let fetch_page = |request| {
                 let page = source.page(request);
-                let len = serde_json::to_vec(&page).unwrap().len();
+                let len = proto::Message::encoded_len(&page);
                 assert!(len < rpc::Peers::CALL_LEN_MAX, "{len}");
                 sent.set(len);
                 std::future::ready(Some(page))

@@ -9,6 +9,7 @@ use crypto::KeyEncryptionKey;
 use futures_util::future::BoxFuture;
 use kms::{BUILT_IN, BUILT_IN_KEY, Error, GeneratedKey, KeyServer, Keyring, ServerConfig};
 use maintenance::{MaintenanceConfigWatch, Rewrapper};
+use proto::admin::KeyConfigRequest;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use server_certs::trust::client_config;
 use server_cluster::started_node::StartedNode;
@@ -20,7 +21,6 @@ use tokio::task::JoinSet;
 use types::{DeploymentId, NodeId};
 
 use crate::node_admin_client::NodeAdminClient;
-use crate::node_request::NodeRequest;
 
 /// How long a re-wrap waits for a node to report its key configuration.
 const KEY_SETUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,9 +63,9 @@ pub fn spawn_key_tasks(
             let (admin_client, node) = (admin_client.clone(), NodeId::new(node));
             Box::pin(async move {
                 let response = admin_client?
-                    .call_with_timeout(node, &NodeRequest::KeySetup, KEY_SETUP_TIMEOUT)
+                    .call_with_timeout(node, KeyConfigRequest {}, KEY_SETUP_TIMEOUT)
                     .await;
-                String::from_utf8(response.ok()?).ok()
+                Some(response.ok()?.config_id)
             })
         }),
         config_rx: rate_limits.clone(),

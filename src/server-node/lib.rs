@@ -25,7 +25,6 @@ pub mod keyring;
 pub mod local_node;
 pub mod maintenance_context;
 pub mod node_admin_client;
-pub mod node_request;
 pub mod rebalance;
 pub mod rebuild;
 pub mod root_credential;

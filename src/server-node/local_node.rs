@@ -16,6 +16,7 @@ use kms::Keyring;
 use maintenance::MaintenanceStats;
 use membership::{Member, Membership, NodeDriveStatus, NodeHealStatus};
 use placement::StorageClasses;
+use proto::admin::{CanSpareRequest, LockedKey};
 use server_cluster::ServingStatus;
 use server_cluster::node_ca::CaManager;
 use server_drives::discovery::{SetLayout, Topology};
@@ -40,7 +41,6 @@ use crate::bucket_usage::UsageSnapshot;
 use crate::fault_tolerance::has_raft_drives;
 use crate::heal_jobs::HealJobs;
 use crate::node_admin_client::NodeAdminClient;
-use crate::node_request::NodeRequest;
 use crate::rebuild::scan_progress;
 use crate::root_credential::mismatch_reason;
 use crate::streaming::EventSources;
@@ -110,9 +110,6 @@ pub fn all_drives(
     local.chain(remote).collect()
 }
 
-/// A bucket ID, a key, and the milliseconds for which it has had writes in progress.
-pub type LockedKeyEntry = (u64, String, u64);
-
 /// The number of online drives that a node sees, and whether it has finished healing.
 pub type HealthSummary = (usize, bool);
 
@@ -162,12 +159,13 @@ impl LocalNode {
     }
 
     /// Returns the keys with writes in progress on this node.
-    pub fn locked_keys(&self) -> Vec<LockedKeyEntry> {
+    pub fn locked_keys(&self) -> Vec<LockedKey> {
         let locked = self.store.locked_keys().into_iter();
         locked
-            .map(|(bucket, key, since)| {
-                let since_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-                (bucket.as_u64(), key.as_str().to_owned(), since_ms)
+            .map(|(bucket, key, since)| LockedKey {
+                bucket: bucket.as_u64(),
+                key: key.as_str().to_owned(),
+                held_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
             })
             .collect()
     }
@@ -435,14 +433,16 @@ impl MonitoredNode for LocalNode {
         let Some(admin_client) = &self.admin_client else {
             return is_needed_here;
         };
-        let request = NodeRequest::CanSpare(self.topology.node_id.as_u64());
+        let request = CanSpareRequest {
+            node: self.topology.node_id.as_u64(),
+        };
         let call =
-            |peer: Member| admin_client.call_with_timeout(peer.node, &request, CAN_SPARE_TIMEOUT);
+            |peer: Member| admin_client.call_with_timeout(peer.node, request, CAN_SPARE_TIMEOUT);
         let responses = join_all(admin_client.live_peers().map(call)).await;
         // Ignore peers that fail or do not support the request, so that they cannot block all
         // restarts.
         let mut responses = responses.into_iter().flatten();
-        is_needed_here || responses.any(|response| response == b"false")
+        is_needed_here || responses.any(|response| !response.can_spare)
     }
 
     fn metrics_snapshot(&self) -> MetricsSnapshot {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use membership::{Member, Membership};
-use rpc::{Peers, Service};
+use proto::Method;
+use proto::admin::Request;
+use rpc::Peers;
 use server_cluster::ClusterHandle;
 use types::NodeId;
-
-use crate::node_request::{NodeRequest, decode_response};
 
 /// Default time limit for a response.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,46 +59,35 @@ impl NodeAdminClient {
             .filter(move |member| member.node != node_id)
     }
 
-    /// Sends a request to one node.
-    ///
-    /// # Errors
-    ///
-    /// Returns a one-line message if the node does not respond in time or the request fails.
-    pub fn call<'a>(
-        &'a self,
+    /// Sends a request to one node. An error is a one-line message.
+    pub async fn call<M: Method<Request>>(
+        &self,
         node: NodeId,
-        request: &'a NodeRequest,
-    ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
-        Box::pin(async move { self.call_with_timeout(node, request, DEFAULT_TIMEOUT).await })
+        request: M,
+    ) -> Result<M::Response, String> {
+        self.call_with_timeout(node, request, DEFAULT_TIMEOUT).await
     }
 
     /// Like [`Self::call`], with a custom time limit.
-    ///
-    /// # Errors
-    ///
-    /// The same as [`Self::call`].
-    pub fn call_with_timeout<'a>(
-        &'a self,
+    pub async fn call_with_timeout<M: Method<Request>>(
+        &self,
         node: NodeId,
-        request: &'a NodeRequest,
+        request: M,
         time_limit: Duration,
-    ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
-        Box::pin(async move {
-            let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-            let call = self
-                .peers
-                .call(node, Service::Node, request.into(), time_limit);
-            decode_response(call.await.map_err(|error| error.to_string())?.into())
-        })
+    ) -> Result<M::Response, String> {
+        let response = self.peers.call_admin(node, request, time_limit).await;
+        response.map_err(|error| error.to_string())
     }
 
     /// Sends a request to all live peers concurrently.
-    pub fn broadcast<'a>(&'a self, request: &'a NodeRequest) -> BoxFuture<'a, Vec<PeerResponse>> {
-        Box::pin(async move {
-            let calls = self
-                .live_peers()
-                .map(async |member| (member.node, self.call(member.node, request).await));
-            join_all(calls).await
-        })
+    pub async fn broadcast<M: Method<Request> + Clone>(
+        &self,
+        request: M,
+    ) -> Vec<(NodeId, Result<M::Response, String>)> {
+        let calls = self.live_peers().map(move |member| {
+            let call = self.call(member.node, request.clone());
+            async move { (member.node, call.await) }
+        });
+        join_all(calls).await
     }
 }

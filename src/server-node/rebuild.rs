@@ -9,6 +9,7 @@ use drive::{Drive, Identity, LocalDrive, Status};
 use futures_util::future::{BoxFuture, join_all};
 use maintenance::MaintenanceStats;
 use membership::NodeDriveStatus;
+use proto::admin::CheckShardFilesRequest;
 use server_drives::activation::{activate, readmit, rebuild_target};
 use server_drives::discovery::Topology;
 use server_drives::state_init::{StateInitError, rebuilding_drives};
@@ -19,7 +20,6 @@ use tokio::time::{interval, sleep};
 
 use crate::local_node::all_drives;
 use crate::node_admin_client::NodeAdminClient;
-use crate::node_request::NodeRequest;
 
 /// Interval for checking the drives and logging rebuild progress.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -89,8 +89,9 @@ async fn report_lost_files(
     for Identity { pool, set, .. } in affected {
         store.healer().request_full_file_check(pool, set);
         if let Some(admin_client) = admin_client {
+            let (pool, set) = (pool.into(), set.into());
             admin_client
-                .broadcast(&NodeRequest::CheckShardFiles(pool, set))
+                .broadcast(CheckShardFilesRequest { pool, set })
                 .await;
         }
     }

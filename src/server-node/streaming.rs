@@ -13,6 +13,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex as SyncMutex;
+use proto::Convert;
+use proto::admin::PollEventsRequest;
 use serde_json::{Value, json};
 use server_telemetry::broadcast::{Received, Subscription};
 use server_telemetry::log_buffer::LogBuffer;
@@ -24,7 +26,6 @@ use tokio::time::{Instant, sleep, timeout};
 use types::NodeId;
 
 use crate::node_admin_client::NodeAdminClient;
-use crate::node_request::NodeRequest;
 
 /// Capacity of the queue to the client. Beyond it, the subscriptions lag and may drop events.
 const LINES_MAX: usize = 64;
@@ -264,12 +265,15 @@ pub fn stream_events(
         peers.filter(|(node, address)| **node != admin_client.node_id() && is_wanted(address));
     for (node, _) in peers {
         let (node, admin_client, sender) = (*node, admin_client.clone(), sender.clone());
-        let request = NodeRequest::PollEvents(feed_id, filter.clone());
+        let request = PollEventsRequest {
+            feed_id,
+            filter: filter.to_proto(),
+        };
         spawn_until_closed(draining, sender.clone(), async move {
             loop {
-                match admin_client.call(node, &request).await {
-                    Ok(batch) if batch.is_empty() => {}
-                    Ok(batch) => drop(sender.send(batch.into()).await),
+                match admin_client.call(node, request.clone()).await {
+                    Ok(batch) if batch.lines.is_empty() => {}
+                    Ok(batch) => drop(sender.send(batch.lines).await),
                     Err(_) => sleep(RETRY_DELAY).await,
                 }
             }

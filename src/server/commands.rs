@@ -5,11 +5,10 @@ use std::io::{self, Write, stdout};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use server_admin::node_admin::{self, NodeAdminError};
+use server_admin::operator::{self, NodeAdminError, OperatorRequest};
 use server_cluster::recovery::{self, RecoverError};
 use server_config::{Command, PoolAction, RemoteNode};
 use server_http::tls;
-use server_node::node_request::NodeRequest;
 use tokio::runtime::Runtime;
 
 use crate::startup::{self, serve};
@@ -68,9 +67,9 @@ pub fn run(command: Command) -> Result<(), CommandError> {
 }
 
 fn send_pool_command(contact: &RemoteNode, command: PoolAction) -> Result<String, CommandError> {
-    let output = Runtime::new()?.block_on(node_admin::send_request(
+    let output = Runtime::new()?.block_on(operator::send_request(
         contact,
-        &NodeRequest::Pools(command),
+        &OperatorRequest::Pools(command),
     ))?;
     Ok(String::from_utf8_lossy(&output).into_owned())
 }
@@ -98,7 +97,10 @@ fn back_up(contact: &RemoteNode, path: &Path) -> Result<String, CommandError> {
     // Create the file first, so that a bad path fails immediately.
     let mut file = new_file(path).map_err(file_error)?;
     let runtime = Runtime::new()?;
-    let backup = runtime.block_on(node_admin::send_request(contact, &NodeRequest::BackUpState));
+    let backup = runtime.block_on(operator::send_request(
+        contact,
+        &OperatorRequest::BackUpState,
+    ));
     let saved = backup.map_err(CommandError::from).and_then(|backup| {
         let written = write_durably(&mut file, path, &backup);
         written.map(|()| backup.len()).map_err(file_error)
@@ -109,9 +111,9 @@ fn back_up(contact: &RemoteNode, path: &Path) -> Result<String, CommandError> {
     }
     let bytes = saved?;
     // The backup is complete even if the node does not respond again.
-    let location = runtime.block_on(node_admin::send_request(
+    let location = runtime.block_on(operator::send_request(
         contact,
-        &NodeRequest::SecretLocation,
+        &OperatorRequest::SecretLocation,
     ));
     let location = location.map(|location| {
         let location = String::from_utf8_lossy(&location);

@@ -18,7 +18,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use s3_api::Quotas;
 use s3_types::Domains;
 use server_admin::admin_backend::ClusterAdmin;
-use server_admin::node_admin::NodeAdminServer;
+use server_admin::operator::NodeAdminServer;
 use server_certs::trust::client_config;
 use server_cluster::initial_buckets::create_initial_buckets;
 use server_cluster::started_node::{StartedNode, start_single_node};

@@ -116,7 +116,7 @@ pub enum Cause {
     /// A forwarded request got no response. It may still take effect.
     #[error("the key's leaseholder did not respond")]
     LeaseholderUnreachable,
-    /// A forwarded request or its response could not be decoded, or had the wrong type.
+    /// The response to a forwarded request could not be decoded, or had the wrong type.
     #[error("the key's leaseholder sent an invalid response")]
     InvalidResponse,
     /// The bucket could not be drained.
@@ -158,6 +158,9 @@ pub enum Cause {
     /// The hashing task ended without a result.
     #[error("failed to compute the MD5 of the body")]
     HashFailed,
+    /// The leaseholder could not decode the request. It was not sequenced.
+    #[error("the key's leaseholder does not support the operation; upgrade all nodes")]
+    UnsupportedOperation,
 }
 
 impl From<NameError> for Error {

@@ -1,29 +1,21 @@
 //! Fuzz targets for the messages between a node and a leaseholder; see `cluster-tests/fuzz`.
 
-use std::fmt::Debug;
+use proto::forward::{ForwardRequest, ForwardResponse};
+use proto::{Convert, Message};
 
-use bytes::Bytes;
-
-use crate::error::Error;
-use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
-use crate::protocol::wire::{Wire, decode_message, encode_message};
-
-/// Decodes a message, and checks that it survives encoding.
-fn decode<T: Wire + Debug + PartialEq>(input: &[u8]) -> Option<T> {
-    let message: T = decode_message(Bytes::copy_from_slice(input)).ok()?;
-    assert_eq!(
-        decode_message::<T>(encode_message(&message)).as_ref(),
-        Ok(&message)
-    );
-    Some(message)
-}
+use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::codec::{decode_response, encode_response};
+use crate::protocol::messages::{ForwardedRequest, KeyOp};
 
 /// Parses a forwarded request, including the frames of an inline object.
 pub fn forwarded_request(input: &[u8]) -> Option<()> {
+    let request = ForwardedRequest::from_proto(ForwardRequest::decode(input).ok()?)?;
+    let encoded: ForwardRequest = request.to_proto();
+    assert_eq!(Convert::from_proto(encoded), Some(request.clone()));
     if let ForwardedRequest::KeyOp {
         op: KeyOp::Put(staged) | KeyOp::PutPart(staged),
         ..
-    } = decode(input)?
+    } = request
     {
         staged.content().ok()?;
     }
@@ -32,5 +24,7 @@ pub fn forwarded_request(input: &[u8]) -> Option<()> {
 
 /// Parses the response to a forwarded request.
 pub fn forwarded_response(input: &[u8]) -> Option<()> {
-    decode::<Result<ForwardedResponse, Error>>(input).map(drop)
+    let result = decode_response(ForwardResponse::decode(input).ok()?);
+    assert_eq!(decode_response(encode_response(&result)), result);
+    (result != Err(UNEXPECTED_MESSAGE)).then_some(())
 }

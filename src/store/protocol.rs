@@ -1,10 +1,10 @@
 //! The parameters and results of operations, and the messages that carry them to a leaseholder.
 
+pub(crate) mod codec;
 pub(crate) mod heal;
 pub(crate) mod messages;
 pub(crate) mod preconditions;
 pub(crate) mod transport;
-pub(crate) mod wire;
 pub(crate) mod write;
 
 use crate::error::{Cause, Error};

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use auth::Session;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use types::{BucketId, ObjectKey};
 
@@ -57,17 +56,15 @@ pub trait Diagnostics: Send + Sync + 'static {
 }
 
 /// A subscription to trace events or logs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamRequest {
     /// Trace events (`mc admin trace`).
     Trace {
         /// The event kinds to include.
         kinds: BTreeSet<TraceKind>,
         /// Whether to include only failed operations.
-        #[serde(rename = "failed")]
         errors_only: bool,
         /// Operations faster than this are omitted.
-        #[serde(rename = "took_min")]
         min_duration: Duration,
     },
     /// Log lines (`mc admin logs`).
@@ -80,12 +77,11 @@ pub enum StreamRequest {
 }
 
 /// A kind of trace event. The values are MinIO's trace type bits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TraceKind {
     /// Requests to the node's own drives.
     Storage = 1 << 1,
     /// Client requests.
-    #[serde(rename = "Clients")]
     S3 = 1 << 2,
     /// Health probes and metrics scrapes.
     Internal = 1 << 3,
@@ -94,27 +90,21 @@ pub enum TraceKind {
     /// Keys that needed healing.
     Healing = 1 << 6,
     /// Log events about migration between pools.
-    #[serde(rename = "Moves")]
     Rebalance = 1 << 10,
     /// Log events about the server itself, from startup onwards.
-    #[serde(rename = "Start")]
     Bootstrap = 1 << 12,
     /// Log events about master keys and re-wrap jobs.
-    #[serde(rename = "Keys")]
     Kms = 1 << 15,
 }
 
 /// Controls the profiler of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProfileRequest {
     /// Profiles for the given duration.
-    #[serde(rename = "For")]
     Timed(Duration),
     /// Starts profiling. Clients from before 2022 start and stop it separately.
-    #[serde(rename = "Begin")]
     Start,
     /// Stops profiling and returns the profile.
-    #[serde(rename = "End")]
     Stop,
 }
 
@@ -134,30 +124,25 @@ pub enum SpeedTestRequest {
 }
 
 /// Parameters of an object speed test.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectTestParams {
     /// Object size in bytes.
     pub size: u64,
     /// Duration of the write phase, and of the read phase.
-    #[serde(rename = "time")]
     pub duration: Duration,
     /// Number of concurrent requests per node.
-    #[serde(rename = "at_once")]
     pub concurrency: usize,
     /// Whether to repeat the test with higher concurrency while throughput improves.
-    #[serde(rename = "tune")]
     pub autotune: bool,
 }
 
 /// Parameters of a drive speed test.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveTestParams {
     /// Size of the file on each drive, in bytes.
     pub size: u64,
     /// Size of each read and write, in bytes.
-    #[serde(rename = "block")]
     pub block_size: usize,
     /// Whether a node tests its drives one at a time.
-    #[serde(rename = "in_turn")]
     pub serial: bool,
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The objects that a heal job covers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealScope {
     /// The bucket, or `None` for all buckets.
     pub bucket: Option<String>,
@@ -12,26 +12,22 @@ pub struct HealScope {
 }
 
 /// A request to start, poll or stop a heal job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HealRequest {
     /// Starts a job.
-    #[serde(rename = "Begin")]
     Start {
         /// The objects to heal.
         scope: HealScope,
         /// Whether to scan objects. A bucket itself has nothing to heal.
-        #[serde(rename = "keys")]
         include_objects: bool,
         /// Whether to read every shard instead of only checking that it exists.
         deep: bool,
         /// Whether to report damage without repairing it.
-        #[serde(rename = "dry")]
         dry_run: bool,
         /// Whether to replace a job that is already running.
         force: bool,
     },
     /// Fetches the new results of the job with this token.
-    #[serde(rename = "Look")]
     Status(String),
     /// Stops the job with this scope.
     Stop(HealScope),
@@ -43,7 +39,6 @@ pub struct HealReport {
     /// The token that identifies the job.
     pub token: String,
     /// Start time, in milliseconds since the Unix epoch.
-    #[serde(rename = "began_ms")]
     pub started_ms: u64,
     /// Whether the job is still running.
     pub state: HealState,
@@ -75,18 +70,15 @@ pub struct HealedKey {
     pub shards: (usize, usize),
     /// Number of drives with all their records and shards before and after healing, or the reason
     /// it is unknown.
-    #[serde(rename = "whole")]
     pub healthy_drives: Result<(usize, usize), String>,
 }
 
 /// The reason a heal request failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealJobError {
     /// A job is already running for this scope.
-    #[serde(rename = "Running")]
     AlreadyRunning,
     /// No job matches the request.
-    #[serde(rename = "Unknown")]
     NoSuchJob,
     /// There is no such bucket.
     NoSuchBucket,

@@ -12,7 +12,6 @@ pub struct HostMetrics {
     /// Number of CPUs available to the process.
     pub processors: usize,
     /// User, system and idle time of all CPUs since boot, in milliseconds.
-    #[serde(rename = "worked_ms")]
     pub cpu_time_ms: [u64; 3],
     /// The 1, 5 and 15 minute load averages, in hundredths.
     pub load: [u64; 3],
@@ -23,15 +22,12 @@ pub struct HostMetrics {
     /// Operating system name, kernel release and architecture.
     pub system: [String; 3],
     /// Uptime of the host, in seconds.
-    #[serde(rename = "up_s")]
     pub uptime_secs: u64,
     /// Number of scrubs completed since the process started.
     pub scrubs: u64,
     /// Number of objects checked by scrubs and heal scans.
-    #[serde(rename = "seen")]
     pub objects_scanned: u64,
     /// Objects checked by the current heal scan, and the estimated total.
-    #[serde(rename = "recount")]
     pub heal_scan: (u64, u64),
     /// The online drives, by path.
     pub drives: BTreeMap<String, HostDriveMetrics>,

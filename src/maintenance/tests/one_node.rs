@@ -13,6 +13,7 @@ use maintenance::{
     ClusterBucketState, DeleteBucketError, Maintenance, MaintenanceConfig, StoreSync,
     delete_bucket, renew_leases,
 };
+use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{
     BucketStateSource, DeleteParams, ForwardError, ForwardFuture, ForwardTransport, NewUpload,
     NoPeers, ObjectMetadata, Preconditions, PutParams, SetConfig, Store, Versioning,
@@ -28,11 +29,18 @@ use types::{
 struct Lagging;
 
 impl ForwardTransport for Lagging {
-    fn send(&self, slot: Slot, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+    fn send(
+        &self,
+        slot: Slot,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         NoPeers.send(slot, request)
     }
 
-    fn broadcast(&self, request: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>> {
+    fn broadcast(
+        &self,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Vec<Result<ForwardResponse, ForwardError>>> {
         NoPeers.broadcast(request)
     }
 

@@ -9,7 +9,7 @@ use types::{
     RecordHeader, RecordKind, SequenceNumber, StorageClass, Timestamp, VersionId,
 };
 
-use super::{NodeService, Op, Outcome, RpcServer, codec, handle_request, proto};
+use super::{NodeService, Op, Outcome, RpcServer, codec, handle_request};
 use crate::tests::{ONE, TWO};
 
 const DRIVE: [u8; 16] = [2; 16];

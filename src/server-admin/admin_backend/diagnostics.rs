@@ -13,10 +13,10 @@ use bytes::Bytes;
 use drive::{NEARLY_FULL_PERCENT, used_percent};
 use futures_util::future::join_all;
 use membership::NodeDriveStatus;
+use proto::{Convert, admin as pb};
 use serde_json::json;
 use server_node::fault_tolerance;
 use server_node::local_node::{LocalNode, all_drives};
-use server_node::node_request::NodeRequest;
 use server_node::streaming::stream_events;
 use server_telemetry::router::MonitoredNode;
 use store::DriveInspection;
@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 use types::{BucketId, NodeId, ObjectKey};
 
 use crate::admin_backend::ClusterAdmin;
+use crate::node_admin::from_document;
 use crate::speedtest::SpeedTestRunner;
 
 /// Time allowed for a response beyond the profiling duration.
@@ -93,15 +94,11 @@ impl Diagnostics for ClusterAdmin {
             let mut results: BTreeMap<NodeId, Result<HostMetrics, String>> = BTreeMap::new();
             if let Some(admin_client) = admin_client {
                 let peers = admin_client
-                    .broadcast(&NodeRequest::HostMetrics)
+                    .broadcast(pb::HostMetricsRequest {})
                     .await
                     .into_iter();
-                results.extend(peers.map(|(node, response)| {
-                    let read = |response: Vec<u8>| serde_json::from_slice(&response);
-                    let response = response
-                        .and_then(|response| read(response).map_err(|error| error.to_string()));
-                    (node, response)
-                }));
+                results
+                    .extend(peers.map(|(node, response)| (node, response.and_then(from_document))));
             }
             results.insert(node.topology.node_id, Ok(node.host_metrics().await));
             let no_response = || Err("node is unreachable".to_owned());
@@ -124,13 +121,11 @@ impl Diagnostics for ClusterAdmin {
             let results = addresses.into_iter().map(async |(target, address)| {
                 let results = match &node.admin_client {
                     Some(admin_client) if target != node.topology.node_id => {
-                        let request = NodeRequest::Profile(mode);
-                        let text = admin_client
-                            .call_with_timeout(target, &request, time + PROFILE_TIMEOUT_MARGIN)
+                        let request: pb::ProfileRequest = mode.to_proto();
+                        let response = admin_client
+                            .call_with_timeout(target, request, time + PROFILE_TIMEOUT_MARGIN)
                             .await;
-                        text.and_then(|text| {
-                            serde_json::from_slice(&text).map_err(|error| error.to_string())
-                        })
+                        response.map(|response| response.reports)
                     }
                     _ => node.profiler.run(mode).await,
                 };
@@ -197,9 +192,10 @@ async fn list_sessions(target: NodeId, only: Option<&str>, node: &LocalNode) -> 
             .map_or_else(String::new, |last| last.access_key.clone());
         let page = match &node.admin_client {
             Some(admin_client) if target != node.topology.node_id => {
-                let request = NodeRequest::Sessions(after, only.map(str::to_owned));
-                let response = admin_client.call(target, &request).await;
-                serde_json::from_slice(&response.unwrap_or_default()).unwrap_or_default()
+                let only = only.map(str::to_owned);
+                let request = pb::SessionsRequest { after, only };
+                let response = admin_client.call(target, request).await;
+                response.and_then(from_document).unwrap_or_default()
             }
             _ => node.sessions(&after, only),
         };

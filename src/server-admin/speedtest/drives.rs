@@ -6,10 +6,10 @@ use std::time::Duration;
 use admin_api::DriveTestParams;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use serde::{Deserialize, Serialize};
+use proto::Convert;
+use proto::admin::{DriveSpeed, DriveTestRequest, DriveTestResponse};
 use serde_json::{Value, json};
 use server_drives::discovery::Topology;
-use server_node::node_request::NodeTask;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
@@ -18,15 +18,8 @@ use super::{SpeedTestRunner, error_json, per_second, send_line};
 /// The lowest drive throughput that the timeout allows for.
 const BYTES_PER_SEC_MIN: u64 = 10 << 20;
 
-/// A drive's write and read throughput in bytes per second, or the error.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct DriveSpeed {
-    path: String,
-    speed: Result<(u64, u64), String>,
-}
-
 /// Measures the drives of this node.
-pub(super) async fn run(topology: &Arc<Topology>, params: &DriveTestParams) -> Vec<DriveSpeed> {
+pub(crate) async fn run(topology: &Arc<Topology>, params: &DriveTestParams) -> DriveTestResponse {
     // Use random data, which the storage cannot compress.
     let mut block = vec![0; params.block_size];
     let filled = getrandom::fill(&mut block).map_err(|error| error.to_string());
@@ -44,13 +37,18 @@ pub(super) async fn run(topology: &Arc<Topology>, params: &DriveTestParams) -> V
             let measured = measured.await.map_err(std::io::Error::from).flatten();
             let speed =
                 measured.map(|(write, read)| (per_second(size, write), per_second(size, read)));
+            let speed = filled.and_then(|()| speed.map_err(|error| error.to_string()));
+            let (write, read) = speed.clone().unwrap_or_default();
             DriveSpeed {
                 path: display_path,
-                speed: filled.and_then(|()| speed.map_err(|error| error.to_string())),
+                write,
+                read,
+                error: speed.err(),
             }
         }
     });
-    measured.buffered(concurrency).collect().await
+    let drives = measured.buffered(concurrency).collect().await;
+    DriveTestResponse { drives }
 }
 
 /// Runs the test on all nodes and sends one result line per node.
@@ -65,9 +63,10 @@ pub(super) async fn measure(
         1
     };
     let time = Duration::from_secs(2 * rounds * params.size / BYTES_PER_SEC_MIN);
-    let results = test.run_on_all::<Vec<DriveSpeed>>(time, |_| NodeTask::Drives(params.clone()));
-    for (node, drives) in results.await {
-        let mut line = match drives {
+    let local = async { Ok(run(&test.node.topology, &params).await) };
+    let results = test.run_on_all::<DriveTestRequest>(time, |_| params.to_proto(), local);
+    for (node, response) in results.await {
+        let mut line = match response.map(|response| response.drives) {
             Ok(drives) => json!({ "drivePerf": drives.iter().map(to_json).collect::<Vec<_>>() }),
             Err(reason) => error_json(&reason),
         };
@@ -80,10 +79,11 @@ pub(super) async fn measure(
 }
 
 fn to_json(drive: &DriveSpeed) -> Value {
-    match &drive.speed {
-        Ok((write, read)) => {
+    let (write, read) = (drive.write, drive.read);
+    match &drive.error {
+        None => {
             json!({ "path": drive.path, "writeThroughput": write, "readThroughput": read })
         }
-        Err(reason) => json!({ "path": drive.path, "error": reason }),
+        Some(reason) => json!({ "path": drive.path, "error": reason }),
     }
 }

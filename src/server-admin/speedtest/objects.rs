@@ -10,9 +10,11 @@ use bytes::Bytes;
 use cluster_state::Command;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use proto::Convert;
+use proto::admin::{ObjectTestRequest, ObjectTestResponse};
 use serde_json::{Value, json};
 use server_host::clock_ms;
-use server_node::node_request::{NodeTask, ObjectTestPhase};
+use server_node::local_node::LocalNode;
 use store::{
     Body, DeleteParams, ListItem, ListRequest, ObjectMetadata, Preconditions, PutParams, Store,
     Versioning, WriteError,
@@ -30,9 +32,7 @@ const BLOCK_LEN: usize = 1 << 20;
 /// Concurrent deletes during cleanup.
 const DELETE_CONCURRENCY: usize = 32;
 
-/// The number of objects processed, and the elapsed microseconds.
-type NodeResult = (u64, u64);
-type NodeResults = BTreeMap<NodeId, Result<NodeResult, String>>;
+type NodeResults = BTreeMap<NodeId, Result<ObjectTestResponse, String>>;
 
 fn key(node: NodeId, number: u64) -> Result<ObjectKey, String> {
     let key = ObjectKey::parse(&format!("{}/{number}", node.as_u64()));
@@ -40,11 +40,14 @@ fn key(node: NodeId, number: u64) -> Result<ObjectKey, String> {
 }
 
 /// Runs one phase on this node.
-pub(super) async fn run(
-    store: &Store,
-    node_id: NodeId,
-    phase: &ObjectTestPhase,
-) -> Result<NodeResult, String> {
+pub(crate) async fn run(
+    node: &LocalNode,
+    phase: ObjectTestRequest,
+) -> Result<ObjectTestResponse, String> {
+    // The test bucket was just created, possibly through another node.
+    let barrier = node.cluster_state.barrier().await;
+    barrier.map_err(|error| error.to_string())?;
+    let (store, node_id) = (&node.store, node.topology.node_id);
     let bucket = BucketId::from_u64(phase.bucket);
     let (started, next, done) = (Instant::now(), AtomicU64::new(0), AtomicU64::new(0));
     // Use random data, which the storage cannot compress.
@@ -52,10 +55,10 @@ pub(super) async fn run(
     getrandom::fill(&mut block).map_err(|error| error.to_string())?;
     let body = RepeatingBody {
         block: block.into(),
-        remaining: phase.params.size,
+        remaining: phase.size,
     };
     let worker = async || {
-        while started.elapsed() < phase.params.duration {
+        while started.elapsed() < Duration::from_nanos(phase.duration_ns) {
             let number = next.fetch_add(1, Ordering::Relaxed);
             match phase.written {
                 None => write(store, bucket, &key(node_id, number)?, body.clone()).await?,
@@ -66,11 +69,13 @@ pub(super) async fn run(
         }
         Ok::<_, String>(())
     };
-    let workers = (0..phase.params.concurrency).map(|_| worker());
+    let workers = (0..phase.concurrency).map(|_| worker());
     let results: Result<Vec<()>, String> = join_all(workers).await.into_iter().collect();
     results?;
-    let duration = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
-    Ok((done.load(Ordering::Relaxed), duration))
+    Ok(ObjectTestResponse {
+        objects: done.load(Ordering::Relaxed),
+        elapsed_ns: started.elapsed().to_proto(),
+    })
 }
 
 /// A body that repeats one block, so that memory use is independent of the object size.
@@ -160,21 +165,24 @@ async fn measure_once(test: &SpeedTestRunner, params: &ObjectTestParams) -> Resu
         .get(&name)
         .map(cluster_state::Bucket::id);
     let bucket = bucket.ok_or("the test bucket was deleted")?;
-    let task = |written| {
-        NodeTask::Objects(ObjectTestPhase {
-            bucket: bucket.as_u64(),
-            params: params.clone(),
-            written,
-        })
+    let task = |written| ObjectTestRequest {
+        bucket: bucket.as_u64(),
+        size: params.size,
+        concurrency: params.concurrency.to_proto(),
+        duration_ns: params.duration.to_proto(),
+        written,
     };
-    let writes: NodeResults = test.run_on_all(params.duration, |_| task(None)).await;
+    let local = run(&test.node, task(None));
+    let writes = test
+        .run_on_all(params.duration, |_| task(None), local)
+        .await;
     let written = |node: &NodeId| match writes.get(node) {
-        Some(Ok((objects, _))) => *objects,
+        Some(Ok(response)) => response.objects,
         _ => 0,
     };
-    let reads: NodeResults = test
-        .run_on_all(params.duration, |node| task(Some(written(node))))
-        .await;
+    let read = |node: &NodeId| task(Some(written(node)));
+    let local = run(&test.node, read(&test.node.topology.node_id));
+    let reads = test.run_on_all(params.duration, read, local).await;
     let cleared = delete_bucket(test, &name, bucket).await;
     cleared.map_err(|reason| format!("failed to delete the test bucket {name}: {reason}"))?;
     let mut failures = writes.values().map(|result| result.as_ref().err());
@@ -197,8 +205,8 @@ async fn measure_once(test: &SpeedTestRunner, params: &ObjectTestParams) -> Resu
 fn stats(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> Value {
     let (mut bytes, mut objects) = (0, 0);
     let servers = results.iter().map(|(node, result)| {
-        let (count, micros) = result.as_ref().map_or((0, 1), |result| *result);
-        let duration = Duration::from_micros(micros);
+        let response = result.clone().unwrap_or_default();
+        let (count, duration) = (response.objects, Duration::from_nanos(response.elapsed_ns));
         let (speed, rate) = (
             per_second(count * size, duration),
             per_second(count, duration),

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 18] = [
+const LAYERS: [&[&str]; 19] = [
     &["types"],
     &[
         "erasure",
@@ -24,6 +24,7 @@ const LAYERS: [&[&str]; 18] = [
         "crypto",
     ],
     &["drive", "membership", "kms", "cli"],
+    &["proto"],
     &["rpc"],
     &["cluster-state", "store"],
     &["maintenance", "iam"],

@@ -3,7 +3,6 @@
 use quorum::DriveMask;
 use types::{Epoch, RecordHeader, Timestamp};
 
-use crate::protocol::wire::{fields, variants};
 use crate::record::location::SlotMask;
 
 /// How thoroughly heal checks a key.
@@ -113,15 +112,3 @@ pub struct Resolution {
     /// Wall-clock time of the decision.
     pub now: Timestamp,
 }
-
-variants!(DamageKind { Lost = 1, Undecidable = 2 });
-fields!(DamagedVersion {
-    header,
-    kind,
-    previous
-});
-fields!(Resolution {
-    damaged,
-    revert_to,
-    now
-});

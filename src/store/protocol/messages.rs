@@ -11,17 +11,14 @@ use types::{
 
 use crate::encoding::block::EncodedBlock;
 use crate::error::Error;
-use crate::protocol::heal::{
-    DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
-};
+use crate::protocol::heal::{DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution};
 use crate::protocol::preconditions::Preconditions;
-use crate::protocol::wire::{DecodeError, Reader, Wire, fields, variants};
 use crate::protocol::write::{
-    CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, MetadataUpdate, NewUpload, Part,
-    PutOutput, StagedData, Versioning, WriteParams,
+    CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, MetadataUpdate, NewUpload, PutOutput,
+    StagedData, Versioning, WriteParams,
 };
 use crate::record::location::SlotMask;
-use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
+use crate::record::metadata::{Extent, ObjectMetadata};
 
 /// A request from the store of another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -206,150 +203,9 @@ impl StagedVersion {
     }
 }
 
-variants!(ForwardedRequest {
-    KeyOp { set, record_key, op } = 1,
-    Drain(bucket) = 2,
-    GetScanCoverage = 3,
-    ListSuspects(start) = 4,
+proto::convert_struct!(StagedVersion => proto::forward::StagedVersion {
+    versioning, preconditions, etag, class, now, metadata, data_location, ready, frames,
 });
-variants!(KeyOp {
-    Put(staged) = 1,
-    Delete(delete) = 2,
-    UpdateMetadata(version, update) = 3,
-    CreateUpload(new) = 4,
-    PutPart(staged) = 5,
-    CompleteUpload(complete) = 6,
-    FindCompleted(etag, now) = 7,
-    AbortUpload(now) = 8,
-    ReadVersion(selector) = 9,
-    ReadHistory = 10,
-    Heal(depth) = 11,
-    HealDryRun(depth) = 12,
-    FindDamage(depth) = 13,
-    ResolveDamage(resolution) = 14,
-});
-variants!(MetadataUpdate {
-    Tags(tags) = 1,
-    Envelope { old, new } = 2,
-});
-variants!(ForwardedResponse {
-    Done = 1,
-    Written(written) = 2,
-    Deleted(deleted) = 3,
-    Version(version) = 4,
-    Upload(id) = 5,
-    Current(header) = 6,
-    History(headers) = 7,
-    Healed(report) = 8,
-    Drained(slots) = 9,
-    ScanCoverage(shares) = 10,
-    Suspects(record_keys) = 11,
-    Damage(versions) = 12,
-});
-fields!(StagedVersion {
-    versioning,
-    preconditions,
-    etag,
-    class,
-    now,
-    metadata,
-    data_location,
-    ready,
-    frames
-});
-fields!(DeleteParams {
-    versioning,
-    version,
-    preconditions,
-    now
-});
-fields!(NewUpload {
-    metadata,
-    class,
-    now
-});
-fields!(CompleteParams {
-    versioning,
-    preconditions,
-    parts,
-    etag,
-    checksum,
-    now
-});
-fields!(Part { modified, extent });
-fields!(PutOutput {
-    version,
-    etag,
-    seq,
-    checksums
-});
-fields!(DeleteOutput { version, marker });
-fields!(KeyHealReport {
-    versions,
-    healthy,
-    lost,
-    undecidable,
-    repaired,
-    collected,
-    discarded,
-    stale_before,
-    stale,
-    clean
-});
-fields!(DriveCoverage { drive, slots });
-fields!(VerifiedDrive {
-    set,
-    drive_index,
-    membership
-});
-
-impl<T: Wire> Wire for Box<T> {
-    fn put(&self, out: &mut Vec<u8>) {
-        T::put(self, out);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
-        T::take(reader).map(Self::new)
-    }
-}
-
-/// Reuses the on-disk encoding.
-impl Wire for Extent {
-    fn put(&self, out: &mut Vec<u8>) {
-        let extents = vec![self.clone()];
-        ObjectMetadata {
-            extents,
-            ..ObjectMetadata::default()
-        }
-        .put(out);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
-        ObjectMetadata::take(reader)?
-            .extents
-            .pop()
-            .ok_or(DecodeError)
-    }
-}
-
-/// Reuses the on-disk encoding.
-impl Wire for Checksum {
-    fn put(&self, out: &mut Vec<u8>) {
-        let checksums = vec![self.clone()];
-        ObjectMetadata {
-            checksums,
-            ..ObjectMetadata::default()
-        }
-        .put(out);
-    }
-
-    fn take(reader: &mut Reader) -> Result<Self, DecodeError> {
-        ObjectMetadata::take(reader)?
-            .checksums
-            .pop()
-            .ok_or(DecodeError)
-    }
-}
 
 #[cfg(test)]
 mod tests;

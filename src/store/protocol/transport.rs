@@ -3,7 +3,7 @@
 use std::future::{Future, ready};
 use std::pin::Pin;
 
-use bytes::Bytes;
+use proto::forward::{ForwardRequest, ForwardResponse};
 use types::Slot;
 
 /// The future that the methods of [`ForwardTransport`] return.
@@ -19,15 +19,22 @@ pub enum ForwardError {
     OutcomeUnknown(String),
 }
 
-/// Carries opaque requests to other nodes, where
+/// Carries requests to other nodes, where
 /// [`Store::handle_forwarded`](crate::Store::handle_forwarded) executes them.
 pub trait ForwardTransport: Send + Sync + 'static {
     /// Sends a request once to the slot's current leaseholder. The response can take as long as a
     /// write, about 45 seconds.
-    fn send(&self, slot: Slot, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>>;
+    fn send(
+        &self,
+        slot: Slot,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>>;
 
     /// Sends a request to every other live node.
-    fn broadcast(&self, request: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>>;
+    fn broadcast(
+        &self,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Vec<Result<ForwardResponse, ForwardError>>>;
 
     /// Returns whether this process has no peers and will never have any.
     fn is_standalone(&self) -> bool {
@@ -53,13 +60,20 @@ impl ForwardTransport for NoPeers {
         true
     }
 
-    fn send(&self, _: Slot, _: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+    fn send(
+        &self,
+        _: Slot,
+        _: ForwardRequest,
+    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         Box::pin(ready(Err(ForwardError::OutcomeUnknown(
             "this deployment has no other node".into(),
         ))))
     }
 
-    fn broadcast(&self, _: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>> {
+    fn broadcast(
+        &self,
+        _: ForwardRequest,
+    ) -> ForwardFuture<Vec<Result<ForwardResponse, ForwardError>>> {
         Box::pin(ready(Vec::new()))
     }
 }

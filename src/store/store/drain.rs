@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use proto::Convert;
+use proto::forward::ForwardRequest;
 use tokio::time::{Instant, sleep};
 use types::BucketId;
 
 use crate::error::{Cause, Error};
+use crate::protocol::codec::decode_response;
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
-use crate::protocol::wire::{decode_message, encode_message};
 use crate::record::location::SlotMask;
 use crate::set::fences::fence_earlier_leaseholders;
 use crate::store::Store;
@@ -37,15 +39,13 @@ impl Store {
     pub fn drain(&self, bucket: BucketId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let deadline = Instant::now() + DRAIN_TIMEOUT;
-            let request = encode_message(&ForwardedRequest::Drain(bucket));
+            let request: ForwardRequest = ForwardedRequest::Drain(bucket).to_proto();
             loop {
                 let local = self.drain_local(bucket).await?;
                 let remote = self.transport.broadcast(request.clone()).await;
                 let drained = remote.into_iter().try_fold(local, |drained, response| {
-                    match decode_message(response.ok()?).ok()? {
-                        Ok::<_, Error>(ForwardedResponse::Drained(slots)) => {
-                            Some(drained.or(slots))
-                        }
+                    match decode_response(response.ok()?) {
+                        Ok(ForwardedResponse::Drained(slots)) => Some(drained.or(slots)),
                         _ => None,
                     }
                 });

@@ -4,9 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use drive::{KeySpace, RecordKey};
 use futures_util::future::BoxFuture;
+use proto::Convert;
+use proto::forward::{ForwardRequest, ForwardResponse};
 use tokio::time::{Instant, sleep};
 use types::{BucketId, SequenceNumber, Slot};
 
@@ -15,9 +16,9 @@ use crate::heal::damage::resolve_damage;
 use crate::heal::{HealMode, heal, heal_and_report};
 use crate::multipart::SetUploads;
 use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::codec::{decode_response, encode_response};
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::protocol::transport::ForwardError;
-use crate::protocol::wire::{DecodeError, decode_message, encode_message};
 use crate::protocol::write::PutOutput;
 use crate::record::location::{KeyLocation, UploadLocation, locate_record};
 use crate::set::ErasureSet;
@@ -71,17 +72,18 @@ impl ErasureSet {
     }
 
     /// Encodes an operation on a key of this set.
-    fn encode_request(&self, loc: &KeyLocation, op: &KeyOp) -> Bytes {
-        encode_message(&ForwardedRequest::KeyOp {
+    fn encode_request(&self, loc: &KeyLocation, op: &KeyOp) -> ForwardRequest {
+        let request = ForwardedRequest::KeyOp {
             set: self.global_id,
             record_key: Arc::clone(&loc.record_key),
             op: op.clone(),
-        })
+        };
+        request.to_proto()
     }
 
-    async fn forward(&self, slot: Slot, request: Bytes) -> ForwardResult {
+    async fn forward(&self, slot: Slot, request: ForwardRequest) -> ForwardResult {
         match self.transport.send(slot, request).await {
-            Ok(response) => decode_message(response).unwrap_or(Err(UNEXPECTED_MESSAGE)),
+            Ok(response) => decode_response(response),
             Err(ForwardError::NotExecuted(reason)) => {
                 tracing::debug!(
                     slot = slot.number(),
@@ -220,10 +222,10 @@ impl Store {
 
     /// Decodes a request that another node sent through its
     /// [`ForwardTransport`](crate::ForwardTransport).
-    pub fn decode_forwarded(&self, request: Bytes) -> IncomingRequest {
-        let request = decode_message(request);
+    pub fn decode_forwarded(&self, request: ForwardRequest) -> IncomingRequest {
+        let request = ForwardedRequest::from_proto(request);
         let bucket = match &request {
-            Ok(ForwardedRequest::KeyOp { record_key, op, .. }) => written_bucket(record_key, op),
+            Some(ForwardedRequest::KeyOp { record_key, op, .. }) => written_bucket(record_key, op),
             _ => None,
         };
         let guard = bucket.map(|bucket| self.start_bucket_write(bucket));
@@ -231,18 +233,18 @@ impl Store {
     }
 
     /// Executes a forwarded request and returns the encoded response or error.
-    pub fn handle_forwarded(&self, incoming: IncomingRequest) -> BoxFuture<'_, Bytes> {
+    pub fn handle_forwarded(&self, incoming: IncomingRequest) -> BoxFuture<'_, ForwardResponse> {
         // Boxed so that the future is compiled in this crate and not in the caller's.
         Box::pin(self.process_forwarded(incoming))
     }
 
-    async fn process_forwarded(&self, incoming: IncomingRequest) -> Bytes {
+    async fn process_forwarded(&self, incoming: IncomingRequest) -> ForwardResponse {
         let IncomingRequest {
             request,
             guard: _guard,
         } = incoming;
         let response: ForwardResult = match request {
-            Ok(ForwardedRequest::KeyOp {
+            Some(ForwardedRequest::KeyOp {
                 set,
                 record_key,
                 op,
@@ -250,24 +252,24 @@ impl Store {
                 Some(set) => self.execute(set, &record_key, &op).await,
                 None => Err(UNEXPECTED_MESSAGE),
             },
-            Ok(ForwardedRequest::Drain(bucket)) => self
+            Some(ForwardedRequest::Drain(bucket)) => self
                 .drain_local(bucket)
                 .await
                 .map(ForwardedResponse::Drained),
-            Ok(ForwardedRequest::ListSuspects(start)) => Ok(ForwardedResponse::Suspects(
+            Some(ForwardedRequest::ListSuspects(start)) => Ok(ForwardedResponse::Suspects(
                 self.healer().local_suspects(&start),
             )),
-            Ok(ForwardedRequest::GetScanCoverage) => Ok(ForwardedResponse::ScanCoverage(
+            Some(ForwardedRequest::GetScanCoverage) => Ok(ForwardedResponse::ScanCoverage(
                 self.healer().coverage_for_peers(),
             )),
-            Err(_) => {
-                tracing::warn!("failed to decode forwarded request");
-                Err(UNEXPECTED_MESSAGE)
+            None => {
+                tracing::warn!("rejected an unsupported or malformed forwarded request");
+                Err(Error::Unavailable(Cause::UnsupportedOperation))
             }
         };
         let error = response.as_ref().err().map(tracing::field::display);
         tracing::debug!(error, "handled forwarded request");
-        encode_message(&response)
+        encode_response(&response)
     }
 
     async fn execute(
@@ -296,7 +298,8 @@ impl Store {
 /// A decoded request from another node. If it adds data to a bucket, it holds the guard from
 /// [`Store::start_bucket_write`].
 pub struct IncomingRequest {
-    request: Result<ForwardedRequest, DecodeError>,
+    /// `None` if this release cannot decode it.
+    request: Option<ForwardedRequest>,
     guard: Option<BucketWriteGuard>,
 }
 
@@ -304,7 +307,7 @@ impl IncomingRequest {
     /// Returns whether the request drains a bucket. Before handling it, the caller must ensure that
     /// no new write to that bucket can start.
     pub fn is_drain(&self) -> bool {
-        matches!(self.request, Ok(ForwardedRequest::Drain(_)))
+        matches!(self.request, Some(ForwardedRequest::Drain(_)))
     }
 
     /// Returns the bucket to which the request may add data. Before handling it, the caller must

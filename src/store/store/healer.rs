@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drive::{KeySpace, RecordKey, Status};
 use futures_util::future::BoxFuture;
+use proto::Convert;
 use quorum::DriveMask;
 use types::{BucketId, ObjectKey, Slot};
 
@@ -15,11 +16,11 @@ use crate::heal::damage::damaged_versions;
 use crate::heal::scan::HealScan;
 use crate::heal::{HealMode, heal};
 use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::codec::decode_response;
 use crate::protocol::heal::{
     DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
 };
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
-use crate::protocol::wire::{decode_message, encode_message};
 use crate::record::location::{KeyLocation, locate_record};
 use crate::set::ErasureSet;
 use crate::set::heal_queue::QueuedHeal;
@@ -214,13 +215,11 @@ impl<'a> Healer<'a> {
             for response in self
                 .store
                 .transport
-                .broadcast(encode_message(&ForwardedRequest::GetScanCoverage))
+                .broadcast(ForwardedRequest::GetScanCoverage.to_proto())
                 .await
             {
-                let response = response
-                    .ok()
-                    .and_then(|response| decode_message(response).ok());
-                if let Some(Ok::<_, Error>(ForwardedResponse::ScanCoverage(remote))) = response {
+                let response = response.ok().map(decode_response);
+                if let Some(Ok(ForwardedResponse::ScanCoverage(remote))) = response {
                     let localize = |mut coverage: DriveCoverage| {
                         coverage.drive.set = self.store.local_set_index(coverage.drive.set)?;
                         Some(coverage)
@@ -244,10 +243,10 @@ impl<'a> Healer<'a> {
         start.push(1);
         Box::pin(async move {
             let mut record_keys = BTreeSet::from_iter(self.local_suspects(&start));
-            let request = encode_message(&ForwardedRequest::ListSuspects(start.into()));
+            let request = ForwardedRequest::ListSuspects(start.into()).to_proto();
             for response in self.store.transport.broadcast(request).await {
-                let response = response.ok().and_then(|bytes| decode_message(bytes).ok());
-                let Some(Ok::<_, Error>(ForwardedResponse::Suspects(remote))) = response else {
+                let response = response.ok().map(decode_response);
+                let Some(Ok(ForwardedResponse::Suspects(remote))) = response else {
                     return Err(Error::Unavailable(Cause::DamageReportMissing));
                 };
                 record_keys.extend(remote);

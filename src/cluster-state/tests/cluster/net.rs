@@ -13,6 +13,7 @@ use cluster_state::{
 use drive::{Drive, MemoryDrive};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use proto::raft::Request;
 use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -64,17 +65,24 @@ impl Net {
             .collect()
     }
 
-    fn drops_request(&self, request: &[u8]) -> bool {
-        let text = String::from_utf8_lossy(request);
-        let is_joint = text.starts_with("{\"Append\"") && text.contains("\"configs\":[[1],[");
+    fn drops_request(&self, request: &Request) -> bool {
+        let Request::AppendEntries(append) = request else {
+            return false;
+        };
+        let mut entries = append
+            .entries
+            .iter()
+            .map(|json| String::from_utf8_lossy(json));
+        let is_joint = entries.any(|text| text.contains("\"configs\":[[1],["));
         let mut lost = self.dropped_joint_configs.lock();
         let lost = lost.as_mut().filter(|_| is_joint);
         lost.map(|lost| *lost += 1).is_some()
     }
 
     /// Whether to drop the response to a proposal.
-    fn drops_response(&self, to: u64, request: &[u8]) -> bool {
-        let proposes = request.starts_with(b"{\"Propose\"") && *self.lossy_node.lock() == to;
+    fn drops_response(&self, to: u64, request: &Request) -> bool {
+        let proposes = matches!(request, Request::Propose(propose) if !propose.proxy)
+            && *self.lossy_node.lock() == to;
         let decrement = |left: u32| left.checked_sub(1);
         let (set, fetch) = (Ordering::SeqCst, Ordering::SeqCst);
         proposes
@@ -91,18 +99,18 @@ struct TestTransport {
 }
 
 impl RaftTransport for TestTransport {
-    fn call(&self, to: u64, request: Vec<u8>, time_limit: Duration) -> TransportFuture {
+    fn call(&self, to: u64, request: Request, time_limit: Duration) -> TransportFuture {
         let (net, node) = (Arc::clone(&self.net), self.node);
         let lost = || RaftTransportError::NoResponse("lost".to_owned());
         let response = async move {
             if !net.is_connected(node, to) || net.drops_request(&request) {
                 return std::future::pending().await;
             }
-            if request.starts_with(b"{\"Vote\"") {
+            if matches!(request, Request::RequestVote(_)) {
                 net.vote_requests.fetch_add(1, Ordering::SeqCst);
             }
             let delay = *net.snapshot_delay.lock();
-            if request.starts_with(b"{\"Snapshot\"") && !delay.is_zero() {
+            if matches!(request, Request::InstallSnapshot(_)) && !delay.is_zero() {
                 sleep(delay).await;
             }
             let handle = net.nodes.lock().get(&to).cloned();

@@ -22,7 +22,7 @@ struct Net {
 struct TestTransport(Arc<Net>, u64);
 
 impl RaftTransport for TestTransport {
-    fn call(&self, to: u64, request: Vec<u8>, within: Duration) -> TransportFuture {
+    fn call(&self, to: u64, request: proto::raft::Request, within: Duration) -> TransportFuture {
         let (net, from) = (Arc::clone(&self.0), self.1);
         Box::pin(async move {
             let unreachable = |reason: &str| RaftTransportError::Unreachable(reason.to_owned());

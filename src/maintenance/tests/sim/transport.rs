@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster_state::{ClusterState, RaftTransport, RaftTransportError, TransportFuture};
 use futures_util::future::join_all;
+use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{ForwardError, ForwardFuture, ForwardTransport};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -27,7 +27,12 @@ pub(crate) fn node_id(node: usize) -> u64 {
 pub(crate) struct SimRaftTransport(pub(crate) Arc<World>, pub(crate) Process);
 
 impl RaftTransport for SimRaftTransport {
-    fn call(&self, to: u64, request: Vec<u8>, time_limit: Duration) -> TransportFuture {
+    fn call(
+        &self,
+        to: u64,
+        request: proto::raft::Request,
+        time_limit: Duration,
+    ) -> TransportFuture {
         let (world, local) = (Arc::clone(&self.0), self.1);
         let node = usize::try_from(to - 1).unwrap();
         let handler = move || async move {
@@ -62,8 +67,8 @@ impl SimForwarder {
     fn send_to_node(
         &self,
         node: usize,
-        request: Bytes,
-    ) -> ForwardFuture<Result<Bytes, ForwardError>> {
+        request: ForwardRequest,
+    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         let world = Arc::clone(&self.world);
         let handler = move || async move {
             let services = world.services(node)?;
@@ -95,7 +100,11 @@ impl SimForwarder {
 }
 
 impl ForwardTransport for SimForwarder {
-    fn send(&self, slot: Slot, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+    fn send(
+        &self,
+        slot: Slot,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         let lease = self.cluster_state.view().leases.get(slot.index()).copied();
         let nodes = 0..self.world.net.nodes();
         let leaseholder =
@@ -122,7 +131,10 @@ impl ForwardTransport for SimForwarder {
         }
     }
 
-    fn broadcast(&self, request: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>> {
+    fn broadcast(
+        &self,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Vec<Result<ForwardResponse, ForwardError>>> {
         let nodes = 0..self.world.net.nodes();
         let others = nodes.filter(|node| *node != self.local.node);
         let responses: Vec<_> = others

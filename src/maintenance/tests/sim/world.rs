@@ -11,6 +11,7 @@ use drive::{
 };
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use proto::raft::{Response, StatusRequest};
 use store::Versioning;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -381,9 +382,9 @@ impl World {
 /// Returns whether a node reports itself as a Raft voter.
 pub(crate) fn is_raft_voter(cluster_state: &ClusterState) -> bool {
     let response = cluster_state
-        .handle_request(0, b"\"Meet\"\0\0".to_vec())
+        .handle_request(0, StatusRequest::default().into())
         .now_or_never();
-    String::from_utf8_lossy(&response.unwrap().unwrap()).contains(r#""votes":true"#)
+    matches!(response.unwrap().unwrap(), Response::GetStatus(status) if status.can_vote)
 }
 
 /// Runs one simulation. Returns a summary of its trace, or the violation.

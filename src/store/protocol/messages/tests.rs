@@ -2,16 +2,37 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use proto::forward::{ForwardRequest, ForwardResponse};
+use proto::{Convert, Message};
 use types::{Epoch, Geometry, ObjectKey, RecordKind, Slot};
 
 use super::*;
 use crate::error::Cause;
+use crate::protocol::codec::{decode_response, encode_response};
+use crate::protocol::heal::VerifiedDrive;
 use crate::protocol::preconditions::EtagPattern;
-use crate::protocol::wire::{decode_message, encode_message};
-use crate::record::metadata::ChecksumKind;
+use crate::protocol::write::Part;
+use crate::record::metadata::{Checksum, ChecksumKind};
 use crate::set::leaseholder::{FENCED, LEASE_LOST, NOT_LEASEHOLDER, is_lease_error};
 
 type ForwardResult = Result<ForwardedResponse, Error>;
+
+fn request_bytes(request: &ForwardedRequest) -> Bytes {
+    ForwardRequest::encode_to_vec(&request.to_proto()).into()
+}
+
+fn response_bytes(response: &ForwardResult) -> Bytes {
+    encode_response(response).encode_to_vec().into()
+}
+
+fn parse_request(bytes: Bytes) -> Option<ForwardedRequest> {
+    Convert::from_proto(ForwardRequest::decode(bytes).ok()?)
+}
+
+fn parse_response(bytes: Bytes) -> Option<ForwardResult> {
+    let response = ForwardResponse::decode(bytes).ok()?;
+    response.kind.is_some().then(|| decode_response(response))
+}
 
 fn record_key(name: &str) -> Arc<RecordKey> {
     let key = ObjectKey::parse(name).unwrap();
@@ -228,11 +249,11 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
 /// Decodes `bytes` as every message type, and uses any frames that result.
 fn decode_any(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
-    let _ = decode_message::<ForwardResult>(bytes.clone());
-    if let Ok(ForwardedRequest::KeyOp {
+    let _ = parse_response(bytes.clone());
+    if let Some(ForwardedRequest::KeyOp {
         op: KeyOp::Put(staged) | KeyOp::PutPart(staged),
         ..
-    }) = decode_message(bytes)
+    }) = parse_request(bytes)
     {
         let content = staged.content();
         let Some(frames) = content.ok().and_then(|content| content.frames) else {
@@ -247,8 +268,8 @@ proptest! {
     #[test]
     fn messages_round_trip(op in arb_op(), set in 1..9usize, response in arb_result()) {
         let request = ForwardedRequest::KeyOp { set, record_key: record_key("a/b"), op };
-        prop_assert_eq!(decode_message::<ForwardedRequest>(encode_message(&request)), Ok(request));
-        prop_assert_eq!(decode_message::<ForwardResult>(encode_message(&response)), Ok(response));
+        prop_assert_eq!(parse_request(request_bytes(&request)), Some(request));
+        prop_assert_eq!(parse_response(response_bytes(&response)), Some(response));
     }
 
     #[test]
@@ -260,16 +281,16 @@ proptest! {
         garbage in vec(any::<u8>(), 0..200),
     ) {
         let request = ForwardedRequest::KeyOp { set: 1, record_key: record_key("k"), op };
-        let (request, response) = (encode_message(&request), encode_message(&response));
-        prop_assert!(decode_message::<ForwardedRequest>(request.slice(..at.index(request.len()))).is_err());
-        prop_assert!(decode_message::<ForwardResult>(response.slice(..at.index(response.len()))).is_err());
+        let (request, response) = (request_bytes(&request), response_bytes(&response));
+        prop_assert!(parse_request(request.slice(..at.index(request.len()))).is_none());
+        prop_assert!(parse_response(response.slice(..at.index(response.len()))).is_none());
         for whole in [request, response] {
             let mut flipped = whole.to_vec();
             flipped[at.index(whole.len())] ^= 1u8 << bit;
             decode_any(&flipped);
         }
         decode_any(&garbage);
-        decode_any(&[&[1, 1], garbage.as_slice()].concat());
+        decode_any(&[&[0x0a], garbage.as_slice()].concat());
     }
 }
 
@@ -278,7 +299,7 @@ proptest! {
 fn lease_errors_survive_encoding() {
     for error in [NOT_LEASEHOLDER, LEASE_LOST, FENCED] {
         let decoded: ForwardResult =
-            decode_message(encode_message(&ForwardResult::Err(error.clone()))).unwrap();
+            parse_response(response_bytes(&ForwardResult::Err(error.clone()))).unwrap();
         assert!(is_lease_error(&error) && decoded == Err(error));
     }
 }
@@ -287,11 +308,28 @@ fn lease_errors_survive_encoding() {
 #[test]
 fn retry_decision_depends_on_the_numeric_code() {
     for code in 0..=u8::MAX {
-        let decoded = decode_message::<ForwardResult>(vec![1, 0, 7, code].into());
-        let error = decoded
-            .unwrap_or(Err(crate::protocol::UNEXPECTED_MESSAGE))
-            .unwrap_err();
+        // `error.unavailable`, as a two-byte varint.
+        let bytes = vec![0x12, 3, 0x38, code | 0x80, code >> 7];
+        let error = parse_response(bytes.into()).unwrap().unwrap_err();
         assert!(matches!(error, Error::Unavailable(_)), "{code}");
         assert_eq!(is_lease_error(&error), (1..=3).contains(&code), "{code}");
     }
+}
+
+/// Protobuf skips unknown fields, which must not turn a conditional delete into a plain one.
+#[test]
+fn unknown_operation_precondition_or_enum_value_is_rejected() {
+    // The keys of length-delimited fields with the numbers 1, 2 and 15.
+    let (unconditional, delete, unknown) = (0x0a, 0x12, 0x7a);
+    let decode = |op: u8, versioning: u8, condition: u8| {
+        let bytes = [op, 6, 0x08, versioning, 0x1a, 2, condition, 0];
+        KeyOp::from_proto(proto::forward::KeyOperation::decode(&bytes[..]).unwrap())
+    };
+    assert!(matches!(
+        decode(delete, 1, unconditional),
+        Some(KeyOp::Delete(_))
+    ));
+    assert_eq!(decode(unknown, 1, unconditional), None);
+    assert_eq!(decode(delete, 99, unconditional), None);
+    assert_eq!(decode(delete, 1, unknown), None);
 }

@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{ForwardError, ForwardFuture, ForwardTransport, Store};
 use types::{Epoch, Slot};
 
@@ -84,7 +84,11 @@ impl Network {
     }
 
     /// Delivers a request to a node, where it runs even if the sender stops waiting.
-    fn deliver(&self, node: usize, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+    fn deliver(
+        &self,
+        node: usize,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         let (store, outcome) = (self.store(node), (self.outcomes.lock())());
         Box::pin(async move {
             let store = store.filter(|_| outcome != RequestOutcome::Rejected);
@@ -109,7 +113,11 @@ struct NodeTransport {
 }
 
 impl ForwardTransport for NodeTransport {
-    fn send(&self, slot: Slot, request: Bytes) -> ForwardFuture<Result<Bytes, ForwardError>> {
+    fn send(
+        &self,
+        slot: Slot,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         let (_, leaseholder) = self.network.leases.lock()[&(self.node, slot)];
         match leaseholder == self.node {
             true => Box::pin(async { Err(ForwardError::NotExecuted("not taken over yet".into())) }),
@@ -117,7 +125,10 @@ impl ForwardTransport for NodeTransport {
         }
     }
 
-    fn broadcast(&self, request: Bytes) -> ForwardFuture<Vec<Result<Bytes, ForwardError>>> {
+    fn broadcast(
+        &self,
+        request: ForwardRequest,
+    ) -> ForwardFuture<Vec<Result<ForwardResponse, ForwardError>>> {
         let nodes = 0..self.network.stores.lock().len();
         let others = nodes.filter(|node| *node != self.node);
         let responses = others.map(|node| self.network.deliver(node, request.clone()));

@@ -11,12 +11,14 @@ use drive::{
     WatermarkUpdate,
 };
 use types::{
-    DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, RecordHeader, RecordKind,
-    SequenceNumber, Slot, StorageClass, Timestamp, VersionId, WriteSet,
+    DataId, DeploymentId, DriveId, Epoch, Etag, Geometry, RecordHeader, SequenceNumber, Slot,
+    Timestamp, VersionId, WriteSet,
 };
 
-use crate::proto;
-use crate::server::DrivePosition;
+use crate::{self as proto, Convert};
+
+/// A drive's pool, erasure set and index within the set.
+type DrivePosition = (u16, u16, u8);
 
 const ID_LEN: usize = 16;
 
@@ -73,7 +75,8 @@ impl From<DrivePosition> for proto::DrivePosition {
     }
 }
 
-pub(crate) fn decode_position(pos: proto::DrivePosition) -> Option<DrivePosition> {
+/// Decodes a drive's pool, erasure set and index.
+pub fn decode_position(pos: proto::DrivePosition) -> Option<DrivePosition> {
     let pool = u16::try_from(pos.pool).ok()?;
     let set = u16::try_from(pos.set).ok()?;
     Some((pool, set, u8::try_from(pos.index).ok()?))
@@ -93,22 +96,26 @@ impl From<Fence> for proto::Fence {
     }
 }
 
-pub(crate) fn decode_fence(fence: proto::Fence) -> Option<Fence> {
+/// Decodes a fence, whose slot must exist.
+pub fn decode_fence(fence: proto::Fence) -> Option<Fence> {
     Some(Fence {
         slot: decode_slot(fence.slot)?,
         epoch: Epoch::from_u64(fence.epoch),
     })
 }
 
-pub(crate) fn encode_record_key(record_key: &RecordKey) -> Bytes {
+/// Encodes a record key as it is stored in the index.
+pub fn encode_record_key(record_key: &RecordKey) -> Bytes {
     Bytes::copy_from_slice(record_key.as_bytes())
 }
 
-pub(crate) fn decode_record_key(bytes: &Bytes) -> Option<Arc<RecordKey>> {
+/// Decodes and validates a record key.
+pub fn decode_record_key(bytes: &Bytes) -> Option<Arc<RecordKey>> {
     RecordKey::from_bytes(bytes).map(Arc::new)
 }
 
-pub(crate) fn encode_files(files: &[DataId]) -> Bytes {
+/// Concatenates data IDs.
+pub fn encode_files(files: &[DataId]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(files.len() * ID_LEN);
     for file in files {
         bytes.extend_from_slice(&file.to_bytes());
@@ -116,7 +123,8 @@ pub(crate) fn encode_files(files: &[DataId]) -> Bytes {
     bytes.freeze()
 }
 
-pub(crate) fn decode_files(bytes: &Bytes) -> Option<Arc<[DataId]>> {
+/// Splits concatenated data IDs.
+pub fn decode_files(bytes: &Bytes) -> Option<Arc<[DataId]>> {
     let (files, rest) = bytes.as_chunks::<ID_LEN>();
     let files = files.iter().map(|id| DataId::from_bytes(*id));
     rest.is_empty().then(|| files.collect())
@@ -124,19 +132,14 @@ pub(crate) fn decode_files(bytes: &Bytes) -> Option<Arc<[DataId]>> {
 
 impl From<&RecordHeader> for proto::RecordHeader {
     fn from(header: &RecordHeader) -> Self {
-        let (digest, parts, encrypted) = match header.etag {
-            Etag::Md5(digest) => (digest, None, false),
-            Etag::Multipart(digest, parts) => (digest, Some(parts.into()), false),
-            Etag::EncryptedMd5(digest) => (digest, None, true),
-            Etag::EncryptedMultipart(digest, parts) => (digest, Some(parts.into()), true),
-        };
+        let proto::Etag {
+            digest,
+            parts,
+            encrypted,
+        } = header.etag.to_proto();
         let shards = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         Self {
-            kind: match header.kind {
-                RecordKind::Object => 1,
-                RecordKind::DeleteMarker => 2,
-                RecordKind::Tombstone => 3,
-            },
+            kind: header.kind.to_proto(),
             version: match header.version {
                 VersionId::Null => None,
                 VersionId::Versioned(seq) => Some(seq.into()),
@@ -146,38 +149,25 @@ impl From<&RecordHeader> for proto::RecordHeader {
             prev: Some(header.prev.into()),
             size: header.size,
             modified_ms: header.modified.as_millis(),
-            etag: Some(digest.into()),
+            etag: digest,
             etag_parts: parts,
             etag_encrypted: encrypted,
             data_shards: shards(header.geometry.data()),
             parity_shards: shards(header.geometry.parity()),
             rotation: header.rotation.into(),
             write_set: u32::from_le_bytes(header.write_set.to_bytes()),
-            class: match header.class {
-                StorageClass::Standard => 1,
-                StorageClass::Reduced => 2,
-            },
-            location: match header.location {
-                DataLocation::None => 1,
-                DataLocation::Inline => 2,
-                DataLocation::File => 3,
-                DataLocation::Parts => 4,
-            },
+            class: header.class.to_proto(),
+            location: header.location.to_proto(),
             data_id: Some(header.data_id.to_bytes().into()),
         }
     }
 }
 
-pub(crate) fn decode_header(header: &proto::RecordHeader) -> Option<RecordHeader> {
-    let digest = header.etag?.into();
+/// Decodes and validates a record header.
+pub fn decode_header(header: &proto::RecordHeader) -> Option<RecordHeader> {
     let shards = |count: u32| u8::try_from(count).ok();
     Some(RecordHeader {
-        kind: match header.kind {
-            1 => RecordKind::Object,
-            2 => RecordKind::DeleteMarker,
-            3 => RecordKind::Tombstone,
-            _ => return None,
-        },
+        kind: Convert::from_proto(header.kind)?,
         version: match header.version {
             None => VersionId::Null,
             Some(seq) => VersionId::Versioned(seq.into()),
@@ -187,27 +177,16 @@ pub(crate) fn decode_header(header: &proto::RecordHeader) -> Option<RecordHeader
         prev: header.prev?.into(),
         size: header.size,
         modified: Timestamp::from_millis(header.modified_ms),
-        etag: match (header.etag_parts, header.etag_encrypted) {
-            (None, false) => Etag::Md5(digest),
-            (None, true) => Etag::EncryptedMd5(digest),
-            (Some(parts), false) => Etag::Multipart(digest, u16::try_from(parts).ok()?),
-            (Some(parts), true) => Etag::EncryptedMultipart(digest, u16::try_from(parts).ok()?),
-        },
+        etag: Etag::from_proto(proto::Etag {
+            digest: header.etag,
+            parts: header.etag_parts,
+            encrypted: header.etag_encrypted,
+        })?,
         geometry: Geometry::new(shards(header.data_shards)?, shards(header.parity_shards)?).ok()?,
         rotation: u8::try_from(header.rotation).ok()?,
         write_set: WriteSet::from_bytes(header.write_set.to_le_bytes())?,
-        class: match header.class {
-            1 => StorageClass::Standard,
-            2 => StorageClass::Reduced,
-            _ => return None,
-        },
-        location: match header.location {
-            1 => DataLocation::None,
-            2 => DataLocation::Inline,
-            3 => DataLocation::File,
-            4 => DataLocation::Parts,
-            _ => return None,
-        },
+        class: Convert::from_proto(header.class)?,
+        location: Convert::from_proto(header.location)?,
         data_id: header.data_id?.into(),
     })
 }
@@ -221,14 +200,16 @@ fn encode_record_body(record: &Record) -> proto::Record {
     }
 }
 
-pub(crate) fn encode_record(record: &Record) -> proto::Record {
+/// Encodes a record with its header.
+pub fn encode_record(record: &Record) -> proto::Record {
     proto::Record {
         header: Some((&record.header).into()),
         ..encode_record_body(record)
     }
 }
 
-pub(crate) fn decode_record(header: RecordHeader, record: proto::Record) -> Option<Arc<Record>> {
+/// Decodes a record whose header is already decoded.
+pub fn decode_record(header: RecordHeader, record: proto::Record) -> Option<Arc<Record>> {
     Some(Arc::new(Record {
         header,
         files: decode_files(&record.files)?,
@@ -247,7 +228,8 @@ impl From<DriveRecord> for proto::StoredRecord {
     }
 }
 
-pub(crate) fn decode_stored_record(stored: proto::StoredRecord) -> Option<DriveRecord> {
+/// Decodes a record as one drive stores it.
+pub fn decode_stored_record(stored: proto::StoredRecord) -> Option<DriveRecord> {
     let header = decode_header(&stored.header?)?;
     let record = match stored.record {
         Some(record) => Some(decode_record(header, record)?),
@@ -274,10 +256,7 @@ impl From<&ScanRecord> for proto::ScanRecord {
 }
 
 /// Decodes a scan record, whose key must lie within the `names_len` bytes of the page's names.
-pub(crate) fn decode_scan_record(
-    record: &proto::ScanRecord,
-    names_len: usize,
-) -> Option<ScanRecord> {
+pub fn decode_scan_record(record: &proto::ScanRecord, names_len: usize) -> Option<ScanRecord> {
     let end = usize::try_from(record.key_end).ok()?;
     (record.key_start <= record.key_end && end <= names_len).then_some(())?;
     Some(ScanRecord {
@@ -307,7 +286,8 @@ impl From<VersionSelector> for proto::VersionSelector {
     }
 }
 
-pub(crate) fn decode_selector(selector: Option<proto::VersionSelector>) -> Option<VersionSelector> {
+/// Decodes a version selector, which must be present.
+pub fn decode_selector(selector: Option<proto::VersionSelector>) -> Option<VersionSelector> {
     Some(match selector?.selector? {
         proto::version_selector::Selector::Latest(_) => VersionSelector::Latest,
         proto::version_selector::Selector::CreatedSeq(seq) => {
@@ -331,11 +311,13 @@ impl From<(SequenceNumber, SequenceNumber)> for proto::RecordId {
     }
 }
 
-pub(crate) fn decode_record_id(id: proto::RecordId) -> Option<(SequenceNumber, SequenceNumber)> {
+/// Decodes a record's `(created_seq, seq)`.
+pub fn decode_record_id(id: proto::RecordId) -> Option<(SequenceNumber, SequenceNumber)> {
     Some((id.created_seq?.into(), id.seq?.into()))
 }
 
-pub(crate) fn encode_peers(peers: &[(u8, u64)]) -> Vec<proto::PeerLogPosition> {
+/// Encodes pairs of drive index and log position.
+pub fn encode_peers(peers: &[(u8, u64)]) -> Vec<proto::PeerLogPosition> {
     let peer = |(drive_index, position): &(u8, u64)| proto::PeerLogPosition {
         drive_index: (*drive_index).into(),
         log_position: *position,
@@ -343,7 +325,8 @@ pub(crate) fn encode_peers(peers: &[(u8, u64)]) -> Vec<proto::PeerLogPosition> {
     peers.iter().map(peer).collect()
 }
 
-pub(crate) fn decode_peers(peers: &[proto::PeerLogPosition]) -> Vec<(u8, u64)> {
+/// Decodes pairs of drive index and log position, and skips invalid ones.
+pub fn decode_peers(peers: &[proto::PeerLogPosition]) -> Vec<(u8, u64)> {
     let peer = |peer: &proto::PeerLogPosition| {
         Some((u8::try_from(peer.drive_index).ok()?, peer.log_position))
     };
@@ -370,7 +353,8 @@ impl From<&WatermarkUpdate> for proto::Watermarks {
     }
 }
 
-pub(crate) fn decode_watermarks(watermarks: &proto::Watermarks) -> Option<WatermarkUpdate> {
+/// Decodes commit watermarks, whose slots must exist.
+pub fn decode_watermarks(watermarks: &proto::Watermarks) -> Option<WatermarkUpdate> {
     let mark = |mark: &proto::CommitWatermark| {
         Some(CommitWatermark {
             slot: decode_slot(mark.slot)?,
@@ -388,7 +372,7 @@ pub(crate) fn decode_watermarks(watermarks: &proto::Watermarks) -> Option<Waterm
 }
 
 /// Encodes a drive's status, with the reason if it is offline.
-pub(crate) fn encode_status(status: Status) -> (proto::Status, String) {
+pub fn encode_status(status: Status) -> (proto::Status, String) {
     let status = match status {
         Status::Online => proto::Status::Online,
         Status::Rebuilding => proto::Status::Rebuilding,
@@ -399,12 +383,30 @@ pub(crate) fn encode_status(status: Status) -> (proto::Status, String) {
     (status, String::new())
 }
 
-pub(crate) fn decode_status(status: proto::Status, reason: String) -> Status {
+/// Decodes a drive's status. `reason` applies only if it is offline.
+pub fn decode_status(status: proto::Status, reason: String) -> Status {
     match status {
         proto::Status::Online => Status::Online,
         proto::Status::Rebuilding => Status::Rebuilding,
         proto::Status::ReadOnly => Status::ReadOnly,
         proto::Status::Full => Status::Full,
         proto::Status::Offline => Status::Offline(reason.into()),
+    }
+}
+
+impl From<tonic::Status> for proto::ErrorStatus {
+    fn from(status: tonic::Status) -> Self {
+        Self {
+            code: i32::from(status.code()).try_into().unwrap_or(0),
+            message: status.message().to_owned(),
+            details: status.details().to_vec().into(),
+        }
+    }
+}
+
+impl From<proto::ErrorStatus> for tonic::Status {
+    fn from(error: proto::ErrorStatus) -> Self {
+        let code = i32::try_from(error.code).unwrap_or(0);
+        Self::with_details(code.into(), error.message, error.details)
     }
 }

@@ -1,0 +1,151 @@
+//! Conversions between forwarded messages and the protobuf messages of `proto/forward.proto`.
+
+use bytes::Bytes;
+use proto::forward::{self as pb, ForwardResponse, forward_response};
+use proto::{Convert, Empty, convert, convert_enum, convert_oneof, convert_struct};
+
+use crate::error::{Cause, Error};
+use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::heal::{
+    DamageKind, DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
+};
+use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
+use crate::protocol::preconditions::{EtagPattern, Preconditions};
+use crate::protocol::write::{
+    CompleteParams, DeleteOutput, DeleteParams, MetadataUpdate, NewUpload, Part, PutOutput,
+    Versioning,
+};
+use crate::record::location::SlotMask;
+use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
+
+/// Encodes the result of a forwarded request.
+pub(crate) fn encode_response(result: &Result<ForwardedResponse, Error>) -> ForwardResponse {
+    let kind = match result {
+        Ok(output) => forward_response::Kind::Output(output.to_proto()),
+        Err(error) => forward_response::Kind::Error(error.to_proto()),
+    };
+    ForwardResponse { kind: Some(kind) }
+}
+
+/// Decodes the result of a forwarded request.
+///
+/// An unknown output, error or cause becomes [`UNEXPECTED_MESSAGE`], which does not permit a retry:
+/// the request may have been sequenced.
+pub(crate) fn decode_response(response: ForwardResponse) -> Result<ForwardedResponse, Error> {
+    let result = response.kind.and_then(|kind| match kind {
+        forward_response::Kind::Output(output) => Convert::from_proto(output).map(Ok),
+        forward_response::Kind::Error(error) => Convert::from_proto(error).map(Err),
+    });
+    result.unwrap_or(Err(UNEXPECTED_MESSAGE))
+}
+
+convert_oneof!(ForwardedRequest => pb::ForwardRequest, pb::forward_request::Kind {
+    KeyOp { set, record_key, op } => Key(pb::KeyRequest { set, record_key, op }),
+    Drain(bucket) => DrainBucket(bucket),
+    GetScanCoverage => GetScanCoverage(Empty {}),
+    ListSuspects(start) => ListSuspects(start),
+});
+convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
+    Put(staged) => Put(staged),
+    Delete(params) => Delete(params),
+    UpdateMetadata(version, update) => UpdateMetadata(pb::UpdateMetadata { version, update }),
+    CreateUpload(upload) => CreateUpload(upload),
+    PutPart(staged) => PutPart(staged),
+    CompleteUpload(params) => CompleteUpload(params),
+    FindCompleted(etag, now) => FindCompleted(pb::FindCompleted { etag, now }),
+    AbortUpload(now) => AbortUpload(pb::AbortUpload { now }),
+    ReadVersion(selector) => ReadVersion(selector),
+    ReadHistory => ReadHistory(Empty {}),
+    Heal(depth) => Heal(depth),
+    HealDryRun(depth) => HealDryRun(depth),
+    FindDamage(depth) => FindDamage(depth),
+    ResolveDamage(resolution) => ResolveDamage(resolution),
+});
+convert_oneof!(Preconditions => pb::Preconditions, pb::preconditions::Kind {
+    Unconditional => Unconditional(Empty {}),
+    IfMatch(pattern) => IfMatch(pattern),
+    IfNoneMatch(pattern) => IfNoneMatch(pattern),
+});
+convert_oneof!(EtagPattern => pb::EtagPattern, pb::etag_pattern::Kind {
+    Any => Any(Empty {}),
+    OneOf(etags) => OneOf(pb::EtagList { etags }),
+});
+convert_oneof!(MetadataUpdate => pb::MetadataUpdate, pb::metadata_update::Kind {
+    Tags(tags) => Tags(pb::ReplaceTags { tags }),
+    Envelope { old, new } => Envelope(pb::ReplaceEnvelope { old, new }),
+});
+convert_enum!(Versioning => pb::Versioning { Off, Enabled, Suspended });
+convert_enum!(HealDepth => pb::HealDepth { Records, Shards });
+convert_struct!(DeleteParams => pb::Delete { versioning, version, preconditions, now });
+convert_struct!(NewUpload => pb::CreateUpload { metadata, class, now });
+convert_struct!(CompleteParams => pb::CompleteUpload {
+    versioning, preconditions, parts, etag, checksum, now,
+});
+convert_struct!(Part => pb::Part { modified, extent });
+convert_struct!(Resolution => pb::ResolveDamage { damaged, revert_to, now });
+
+convert_oneof!(ForwardedResponse => pb::Output, pb::output::Kind {
+    Done => Done(Empty {}),
+    Written(output) => Written(output),
+    Deleted(output) => Deleted(output),
+    Version(version) => Version(version),
+    Upload(id) => UploadId(id),
+    Current(header) => Current(pb::CurrentVersion { header }),
+    History(headers) => History(pb::VersionHistory { headers }),
+    Healed(report) => Healed(report),
+    Drained(slots) => DrainedSlots(slots),
+    ScanCoverage(drives) => ScanCoverage(pb::ScanCoverage { drives }),
+    Suspects(record_keys) => Suspects(pb::SuspectList { record_keys }),
+    Damage(versions) => Damage(pb::DamageList { versions }),
+});
+convert_struct!(PutOutput => pb::PutOutput { version, etag, seq, checksums });
+convert_struct!(DeleteOutput => pb::DeleteOutput { version, marker });
+convert_struct!(KeyHealReport => pb::HealReport {
+    versions, healthy, lost, undecidable, repaired, collected, discarded, stale_before, stale,
+    clean,
+});
+convert_struct!(DriveCoverage => pb::DriveCoverage { drive, slots });
+convert_struct!(VerifiedDrive => pb::VerifiedDrive { set, drive_index, membership });
+convert_struct!(DamagedVersion => pb::DamagedVersion { header, kind, previous });
+convert_enum!(DamageKind => pb::DamageKind { Lost, Undecidable });
+convert! {
+    SlotMask, Bytes,
+    |slots| slots.to_bytes().to_vec().into(),
+    |bytes| bytes[..].try_into().ok().map(Self::from_bytes)
+}
+
+convert_oneof!(Error => pb::StoreError, pb::store_error::Kind {
+    NoSuchKey => NoSuchKey(Empty {}),
+    DeleteMarker { version, modified } => DeleteMarker(pb::DeleteMarker { version, modified }),
+    NoSuchVersion => NoSuchVersion(Empty {}),
+    NoSuchUpload => NoSuchUpload(Empty {}),
+    InvalidPart(number) => InvalidPart(number),
+    PreconditionFailed => PreconditionFailed(Empty {}),
+    Unavailable(cause) => Unavailable(cause),
+    Damaged => Damaged(Empty {}),
+    Full => Full(Empty {}),
+    BodyLength { got, want } => BodyLength(pb::BodyLengthMismatch { got, want }),
+    CorruptName(bucket) => CorruptName(bucket),
+});
+convert_enum!(Cause => pb::Cause {
+    NotLeaseholder, LeaseLost, Fenced, FencedDuringCommit, KeyLockTimeout, Undecidable, ReadQuorum,
+    TooFewWritableDrives, CommitQuorum, CommitTimeout, StagingQuorum, NotAllDrivesResponded,
+    DriveTimeout, ShardUnreadable, ConflictingRecords, RecoveryIncomplete, HealPreempted,
+    DamageReportMissing, LeaseholderUnreachable, InvalidResponse, BucketBusy, BucketDeleted,
+    StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyMigrated, MigrationInProgress,
+    MigrationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
+    HashFailed, UnsupportedOperation,
+});
+
+// Object metadata and its parts keep their stored encoding.
+convert! { ObjectMetadata, Bytes, |metadata| metadata.encode(), |bytes| Self::decode(&bytes).ok() }
+convert! {
+    Extent, Bytes,
+    |extent| ObjectMetadata { extents: vec![extent.clone()], ..Default::default() }.encode(),
+    |bytes| ObjectMetadata::from_proto(bytes)?.extents.pop()
+}
+convert! {
+    Checksum, Bytes,
+    |checksum| ObjectMetadata { checksums: vec![checksum.clone()], ..Default::default() }.encode(),
+    |bytes| ObjectMetadata::from_proto(bytes)?.checksums.pop()
+}
