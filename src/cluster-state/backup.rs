@@ -8,6 +8,7 @@
 
 use std::str;
 
+use drive::TooNew;
 use futures_util::future::BoxFuture;
 use tokio::task::spawn_blocking;
 
@@ -31,6 +32,9 @@ pub enum BackupError {
     /// The format version is unknown.
     #[error("backup format {0} is not supported by this release")]
     UnsupportedFormat(String),
+    /// The state is above the format level that this release supports.
+    #[error("the backup was {0}")]
+    TooNew(TooNew),
     /// The file is corrupt or truncated.
     #[error("the backup is corrupt or truncated")]
     Corrupt,
@@ -84,19 +88,22 @@ impl<'a> Backup<'a> {
     ///
     /// # Errors
     ///
-    /// [`BackupError::WrongSecret`] if decryption fails, or [`BackupError::Corrupt`] if decoding
-    /// does.
+    /// [`BackupError::WrongSecret`] if decryption fails, and [`BackupError::TooNew`] or
+    /// [`BackupError::Corrupt`] if decoding does.
     pub fn decrypt(&self, secret: &ClusterSecret) -> Result<(u64, State), BackupError> {
         let decrypted = StateCipher::new(secret).decrypt(self.header, self.record);
         let (index, state) = decrypted.ok_or(BackupError::WrongSecret)?;
-        let state = decode(&state).map_err(|_| BackupError::Corrupt)?;
+        let state = decode(&state).map_err(|error| match error {
+            Error::TooNew(error) => BackupError::TooNew(error),
+            _ => BackupError::Corrupt,
+        })?;
         Ok((index, state))
     }
 }
 
 fn encode_backup(cipher: &StateCipher, index: u64, state: &State) -> Result<Vec<u8>, Error> {
     let mut file = format!("{MAGIC}{FORMAT} {}\n", state.deployment).into_bytes();
-    let record = cipher.encrypt(&file, index, &encode(state)?)?;
+    let record = cipher.encrypt(&file, index, &encode(state, state.format_level)?)?;
     file.extend(record);
     let hash: [u8; HASH_LEN] = *blake3::hash(&file).as_bytes();
     file.extend(hash);
@@ -185,5 +192,14 @@ mod tests {
         assert_eq!(backup.decrypt(&secret).unwrap(), (9, state));
         let leaked = file.windows(6).any(|bytes| bytes == b"photos");
         assert!(!leaked, "bucket names must be encrypted");
+    }
+
+    #[test]
+    fn too_new_backup_is_not_reported_as_corrupt() {
+        let (secret, mut state, _) = sample();
+        state.format_level.0 = u8::MAX;
+        let file = encode_backup(&StateCipher::new(&secret), 9, &state).unwrap();
+        let decrypted = Backup::parse(&file).unwrap().decrypt(&secret);
+        assert!(matches!(decrypted, Err(BackupError::TooNew(_))));
     }
 }

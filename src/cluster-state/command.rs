@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use auth::SessionKey;
+use drive::FormatLevel;
 use serde::{Deserialize, Serialize};
 use types::BucketId;
 
 use crate::buckets::{Encryption, Versioning};
 use crate::command_error::CommandError;
 use crate::credential::Credential;
+use crate::format_level::LeveledCommand;
 use crate::identities::{AssignMode, IdentityChange};
 use crate::keys::KeysChange;
 use crate::limits::{Limits, Principal};
@@ -191,6 +193,16 @@ pub enum Command {
     RevokeSessionKeys,
     /// Replaces the node CA with a newer one.
     SetNodeCa(NodeCa),
+    /// Raises the format level. Only
+    /// [`ClusterState::raise_format_level`](crate::ClusterState::raise_format_level) creates this.
+    #[non_exhaustive]
+    RaiseFormatLevel {
+        /// The new level.
+        level: FormatLevel,
+    },
+    /// A command above format level 1. [`ClusterState::propose`](crate::ClusterState::propose) adds
+    /// this wrapper.
+    AtFormatLevel(LeveledCommand),
     /// Applies a command at most once, even if it is resent after a lost response.
     /// [`ClusterState::propose`](crate::ClusterState::propose) adds this wrapper.
     #[serde(rename = "Once")]
@@ -226,6 +238,7 @@ impl Command {
             | Self::Limited { command, .. }
             | Self::ForBucket { command, .. }
             | Self::RotateRoot(command) => command.innermost(),
+            Self::AtFormatLevel(it) => it.command().map_or(self, Self::innermost),
             Self::Bootstrap { .. }
             | Self::Pools(_)
             | Self::GrantAllSlots { .. }
@@ -247,6 +260,7 @@ impl Command {
             | Self::Keys(_)
             | Self::RevokeSessionKeys
             | Self::SetNodeCa(_)
+            | Self::RaiseFormatLevel { .. }
             | Self::AddSessionKey { .. } => self,
         }
     }

@@ -94,4 +94,7 @@ pub enum CommandError {
     /// The revision is not in the settings history.
     #[error("no such revision of the settings")]
     NoSuchRevision,
+    /// The command is newer than the cluster's format level.
+    #[error("the change needs a higher format level: finish the upgrade of all nodes first")]
+    FormatLevelTooLow,
 }

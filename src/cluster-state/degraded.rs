@@ -109,6 +109,7 @@ impl ClusterState {
         Box::pin(async move {
             let cipher = StateCipher::new(&config.secret);
             let image = match read_local_image(&config, &cipher).await {
+                Err(error @ Error::TooNew(_)) => return Err(error),
                 Err(error) if config.nodes.len() <= 1 => return Err(error),
                 image => image.ok(),
             };
@@ -270,7 +271,9 @@ impl ClusterState {
             }
             bytes.extend_from_slice(&chunk.data);
             if chunk.data.len() < CHUNK_LEN {
-                return offload(json_len(&bytes), move || decode(&bytes)).await.ok();
+                let image = offload(json_len(&bytes), move || decode(&bytes)).await;
+                let view = &self.machine.view;
+                return image.inspect_err(|error| view.report_too_new(error)).ok();
             }
         }
     }

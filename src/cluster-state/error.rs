@@ -1,5 +1,7 @@
 //! Errors of storage, replication and proposals.
 
+use drive::TooNew;
+
 use crate::command_error::CommandError;
 
 /// A failure to open, store or replicate the cluster state.
@@ -22,6 +24,9 @@ pub enum Error {
     /// A required record is missing or corrupt on every drive that responds.
     #[error("the cluster state is incomplete: {0} is missing or corrupt on all drives")]
     MissingRecord(&'static str),
+    /// A log entry or snapshot is above the format level that this release supports.
+    #[error("the cluster state was {0}")]
+    TooNew(#[from] TooNew),
     /// The operating system's random number generator failed.
     #[error("the system random number generator failed")]
     Randomness,

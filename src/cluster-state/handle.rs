@@ -361,7 +361,7 @@ impl ClusterState {
         let command = Command::Limited {
             principal: principal.clone(),
             limits: self.limits(),
-            command: Box::new(command),
+            command: Box::new(command.with_level()),
         };
         Box::pin(async move {
             let result = self.propose_inner(command).await;
@@ -386,6 +386,8 @@ impl ClusterState {
     async fn propose_inner(&self, command: Command) -> Result<Epoch, ProposeError> {
         let unavailable = |text: &str| ProposeError::Unavailable(text.to_owned());
         command.check_len()?;
+        // Rejecting the entry when it is applied would be too late: it stops older nodes.
+        self.view().check_level(&command)?;
         if self.is_read_only() {
             return Err(unavailable(
                 "the cluster state is read-only: too many drives are offline",
@@ -419,6 +421,12 @@ impl ClusterState {
         &self,
         command: Command,
     ) -> Result<Option<ApplyResult>, ProposeError> {
+        // Appending such a command would stop this node, although nothing newer is committed.
+        if let Err(error) = command.check_supported() {
+            return Err(ProposeError::Unavailable(format!(
+                "the command was {error}"
+            )));
+        }
         match self.raft.client_write(command).await {
             Ok(written) => Ok(Some(written.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Ok(None),

@@ -12,7 +12,8 @@
 //! its drives.
 //!
 //! Entries and snapshots are JSON, keyed by the serialised names of fields and variants. Those
-//! names must never change; the files in `golden/` check this.
+//! names must never change; the files in `golden/` check this. A new command or field needs a new
+//! [`FormatLevel`], and a node never stores or applies anything above the level that it supports.
 //!
 //! # Epochs
 //!
@@ -42,6 +43,7 @@ mod credential;
 mod dedup;
 mod degraded;
 mod error;
+mod format_level;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 #[cfg(test)]
@@ -79,7 +81,9 @@ pub use built_in_keys::{KeyMaterial, KeyVersions};
 pub use command::{Command, LeaseGrant, PoolChange};
 pub use command_error::CommandError;
 pub use credential::{Credential, MINIO_DEFAULT_CREDENTIAL, weak_password_warning};
+pub use drive::{FormatLevel, TooNew};
 pub use error::{Error, ProposeError};
+pub use format_level::{LeveledCommand, RaiseLevelError};
 pub use handle::{ClusterState, ClusterStateConfig, NodeConfig, SNAPSHOT_INTERVAL_ENTRIES};
 pub use identities::{
     AssignMode, FederatedRevocations, Group, Identities, IdentityChange, NamedPolicy, PolicyTarget,

@@ -25,6 +25,7 @@ use crate::error::Error;
 use crate::mirror::catch_up::{INCOMPLETE_KEY, Update, is_incomplete, update_drive};
 use crate::mirror::chunks::ChunkSet;
 use crate::mirror::exclusion::{Exclusions, HISTORY_RECORD, PoolReplies};
+use crate::raft::check_record;
 use crate::record_cipher::StateCipher;
 
 pub(crate) use catch_up::{into_batches, repair_drives};
@@ -215,7 +216,7 @@ fn find_outdated(lineages: &[Option<Vec<u8>>]) -> Vec<bool> {
 }
 
 impl DriveCopies {
-    /// Reads all copies. Fails if fewer than `quorum` drives respond.
+    /// Reads all copies. Fails if fewer than `quorum` drives respond, or if a record is too new.
     async fn read(
         drives: &[Arc<dyn Drive>],
         cipher: &StateCipher,
@@ -254,6 +255,9 @@ impl DriveCopies {
         }
         if seen > 0 && decrypted == 0 {
             return Err(Error::WrongSecret);
+        }
+        for (key, (_, content)) in &newest {
+            check_record(&record_name(key), content)?;
         }
         Ok(Self {
             scans,

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use drive::TooNew;
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage, RaftStateMachine, Snapshot};
 use openraft::{
     AnyError, BasicNode, Entry, LogId, LogIdOptionExt, Membership, OptionalSend, RaftLogReader,
@@ -32,9 +33,10 @@ use types::DriveId;
 use crate::command::Command;
 use crate::dedup::{ApplyResult, DedupTable};
 use crate::error::Error;
+use crate::format_level::check_entry;
 use crate::mirror::{self, Mirror, RecordChange, Records, SNAPSHOT, into_batches};
 use crate::raft::compaction::Schedule;
-use crate::snapshot::{EncodedSnapshot, SnapshotData, decode, json_len};
+use crate::snapshot::{EncodedSnapshot, SnapshotData, check_snapshot_record, decode, json_len};
 use crate::state::State;
 use crate::view::{StateImage, View};
 
@@ -121,6 +123,23 @@ pub(crate) struct LogStore {
     mirror: Arc<Mutex<Mirror>>,
     snapshot_end: SnapshotEnd,
     log: Arc<RwLock<Log>>,
+    view: Arc<View>,
+}
+
+/// Fails if a decrypted record holds a log entry or snapshot that is too new.
+pub(crate) fn check_record(name: &str, content: &[u8]) -> Result<(), TooNew> {
+    if name == SNAPSHOT {
+        return check_snapshot_record(content);
+    }
+    // Both commands that carry a level have this in their name. It saves decoding the log twice.
+    let has_level = || str::from_utf8(content).is_ok_and(|json| json.contains("FormatLevel"));
+    if name.starts_with(ENTRY)
+        && has_level()
+        && let Ok(entry) = serde_json::from_slice(content)
+    {
+        check_entry(&entry)?;
+    }
+    Ok(())
 }
 
 /// Decodes the log from its records. A gap is treated as corruption.
@@ -179,6 +198,7 @@ impl LogStore {
             mirror: Arc::clone(&machine.mirror),
             snapshot_end: machine.snapshot_end.clone(),
             log: Arc::new(RwLock::new(read_log(records)?)),
+            view: Arc::clone(&machine.view),
         })
     }
 
@@ -320,6 +340,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry<TypeConfig>> = entries.into_iter().collect();
+        self.view.check_entries(&entries).map_err(write_failed)?;
         let mut records = Vec::with_capacity(entries.len());
         for entry in &entries {
             let index = entry.log_id.index;
@@ -564,7 +585,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot: Box<SnapshotData>,
     ) -> Result<(), RaftStorageError> {
         let installed = self.install(meta.clone(), snapshot.into_bytes()).await;
-        if installed.is_err() {
+        if let Err(error) = &installed {
+            self.view.report_too_new(error);
             self.snapshot_end.send_replace(None);
         }
         installed.map_err(write_failed)

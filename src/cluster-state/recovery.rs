@@ -283,6 +283,8 @@ impl LocalRaftState {
         let generation = next_generation(known.max(highest_used), local_node)
             .ok_or(Error::GenerationsExhausted)?;
         state.generation = generation;
+        // The drives may hold records of a level that was reached after the backup.
+        state.format_level = state.format_level.max(self.state().format_level);
         let previous_keys = self.state().keys.clone();
         state
             .keys

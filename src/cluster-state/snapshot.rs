@@ -1,10 +1,14 @@
 //! Encoding of snapshots: JSON, compressed with gzip if it is large.
+//!
+//! Above format level 1, `"level" ‖ level (1 byte)` comes first. A release can therefore recognise
+//! a newer snapshot without knowing its encoding.
 
 use std::io::{self, Cursor, Read, SeekFrom, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use drive::{FormatLevel, TooNew};
 use flate2::Compression;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
@@ -15,11 +19,13 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
 use crate::error::Error;
+use crate::format_level::SUPPORTED;
 use crate::raft::TypeConfig;
 use crate::view::StateImage;
 
 /// JSON up to this many bytes is neither compressed nor processed on a separate thread.
 const SMALL_LEN_MAX: usize = 1 << 20;
+const LEVEL_MAGIC: &[u8] = b"level";
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 /// The fastest level that still shrinks random text, such as keys.
 const GZIP_LEVEL: u32 = 2;
@@ -63,8 +69,30 @@ impl Write for Encoder {
     }
 }
 
-/// Serialises an image or a state.
-pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Error> {
+/// Serialises an image or a state that is at format level `level`.
+pub(crate) fn encode(value: &impl Serialize, level: FormatLevel) -> Result<Vec<u8>, Error> {
+    let body = encode_body(value)?;
+    Ok(match level {
+        FormatLevel::INITIAL => body,
+        _ => [LEVEL_MAGIC, &[level.0], &body].concat(),
+    })
+}
+
+/// Returns the output of [`encode`] without its level, unless it is too new.
+fn strip_level(encoded: &[u8]) -> Result<&[u8], TooNew> {
+    match encoded.strip_prefix(LEVEL_MAGIC) {
+        Some([level, body @ ..]) => TooNew::check(FormatLevel(*level), SUPPORTED).map(|()| body),
+        _ => Ok(encoded),
+    }
+}
+
+/// Fails if the image in an [`EncodedSnapshot::record`] is too new.
+pub(crate) fn check_snapshot_record(record: &[u8]) -> Result<(), TooNew> {
+    let image = record.splitn(2, |byte| *byte == b'\n').nth(1);
+    strip_level(image.unwrap_or_default()).map(drop)
+}
+
+fn encode_body(value: &impl Serialize) -> Result<Vec<u8>, Error> {
     let mut encoder = Encoder::default();
     serde_json::to_writer(&mut encoder, value).map_err(Error::snapshot)?;
     let Some(mut gzip) = encoder.gzip else {
@@ -76,6 +104,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Error> {
 
 /// Reverses [`encode`]. Also reads plain JSON of any size, as earlier builds wrote it.
 pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, Error> {
+    let encoded = strip_level(encoded)?;
     if !encoded.starts_with(GZIP_MAGIC) {
         return serde_json::from_slice(encoded).map_err(Error::snapshot);
     }
@@ -87,6 +116,7 @@ pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, Error> {
 
 /// Returns the uncompressed length of the output of [`encode`] (RFC 1952, 2.3.1: `ISIZE`).
 pub(crate) fn json_len(encoded: &[u8]) -> usize {
+    let encoded = strip_level(encoded).unwrap_or_default();
     match encoded.last_chunk() {
         Some(len) if encoded.starts_with(GZIP_MAGIC) => u32::from_le_bytes(*len) as usize,
         _ => encoded.len(),
@@ -115,7 +145,7 @@ impl EncodedSnapshot {
     }
 
     pub(crate) fn build(image: &StateImage) -> Result<Self, Error> {
-        let encoded = encode(image)?;
+        let encoded = encode(image, image.state.format_level)?;
         // Two nodes may encode one image differently. A receiver must not mix their bytes.
         let snapshot_id = format!("{:016x}-{}", image.index(), blake3::hash(&encoded));
         let meta = SnapshotMeta {
@@ -239,7 +269,10 @@ mod tests {
     fn only_large_values_are_compressed_and_all_decode() {
         for len in [2, SMALL_LEN_MAX, SMALL_LEN_MAX + 1, 2 * SMALL_LEN_MAX + 9] {
             let text = "x".repeat(len - 2);
-            let encoded = encode(&text).unwrap();
+            let leveled = encode(&text, SUPPORTED).unwrap();
+            assert_eq!(json_len(&leveled), len);
+            assert!(decode::<String>(&leveled).unwrap() == text);
+            let encoded = encode(&text, FormatLevel::INITIAL).unwrap();
             assert_eq!(encoded.len() < len, len > SMALL_LEN_MAX);
             assert_eq!(json_len(&encoded), len);
             assert!(decode::<String>(&encoded).unwrap() == text);

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drive::FormatLevel;
 use serde::{Deserialize, Serialize};
 use types::{Epoch, Slot};
 
@@ -144,6 +145,9 @@ pub struct State {
     /// The CA of the node certificates.
     #[serde(default, skip_serializing_if = "NodeCa::is_initial")]
     pub node_ca: NodeCa,
+    /// The highest level of the formats that nodes may write. It never decreases.
+    #[serde(default, skip_serializing_if = "FormatLevel::is_initial")]
+    pub format_level: FormatLevel,
 }
 
 impl State {
@@ -153,78 +157,76 @@ impl State {
     ///
     /// Returns the reason if the command is invalid in this state.
     pub fn apply(&mut self, index: u64, command: &Command) -> Result<(), CommandError> {
+        self.check_level(command)?;
         let epoch = Epoch::new(self.generation, index);
+        let revision = epoch.as_u64();
         match command {
             Command::Bootstrap {
                 deployment,
                 drives,
                 slot_owners,
-            } => self.bootstrap(epoch, deployment, drives, slot_owners),
-            Command::Pools(change) => self.apply_pool_change(epoch, change),
+            } => self.bootstrap(epoch, deployment, drives, slot_owners)?,
+            Command::Pools(change) => self.apply_pool_change(epoch, change)?,
             Command::GrantAllSlots { node, incarnation } => {
-                self.grant_all(epoch, *node, *incarnation);
-                Ok(())
+                self.grant_all(epoch, *node, *incarnation)
             }
-            Command::GrantLeases { grants } => {
-                self.grant_leases(epoch, grants);
-                Ok(())
-            }
-            Command::AdmitDrive { drive: positioned } => self.admit_drive(epoch, positioned),
-            Command::ActivateDrive { drive: positioned } => self.activate_drive(positioned),
+            Command::GrantLeases { grants } => self.grant_leases(epoch, grants),
+            Command::AdmitDrive { drive } => self.admit_drive(epoch, drive)?,
+            Command::ActivateDrive { drive } => self.activate_drive(drive)?,
             Command::SetRoot {
                 credential,
                 from_environment,
                 replaces,
-            } => self.change_root(credential, *from_environment, replaces.as_ref()),
+            } => self.change_root(credential, *from_environment, replaces.as_ref())?,
             Command::PresentRoot {
                 node,
                 credential,
                 electorate,
-            } => self.present_root(*node, credential, electorate),
-            Command::RotateRoot(command) => self.rotate_root(index, command),
+            } => self.present_root(*node, credential, electorate)?,
+            Command::RotateRoot(command) => self.rotate_root(index, command)?,
             Command::CreateBucket { name, created_ms } => {
-                self.create_bucket(epoch, name, *created_ms)
+                self.create_bucket(epoch, name, *created_ms)?
             }
-            Command::BeginDeleteBucket { name, id } => self.close_bucket(epoch, name, *id),
+            Command::BeginDeleteBucket { name, id } => self.close_bucket(epoch, name, *id)?,
             Command::EndDeleteBucket {
                 name,
                 id,
                 empty,
                 since,
-            } => self.finish_bucket_deletion(name, *id, *empty, *since),
+            } => self.finish_bucket_deletion(name, *id, *empty, *since)?,
             Command::SetVersioning { name, .. }
             | Command::SetBucketTags { name, .. }
             | Command::SetBucketPolicy { name, .. }
             | Command::SetBucketEncryption { name, .. }
             | Command::SetBucketQuota { name, .. } => {
-                self.update_bucket(name, |it| it.configure(command))
+                self.update_bucket(name, |it| it.configure(command))?
             }
             Command::ForBucket { name, id, command } => match self.buckets.get(name) {
-                Some(bucket) if bucket.id().as_u64() == *id => self.apply(index, command),
-                _ => Err(CommandError::NoSuchBucket),
+                Some(bucket) if bucket.id().as_u64() == *id => self.apply(index, command)?,
+                _ => return Err(CommandError::NoSuchBucket),
             },
             Command::Identity { change, now_ms } => {
-                self.apply_identity_change(epoch, change, *now_ms)
+                self.apply_identity_change(epoch, change, *now_ms)?
             }
             Command::Settings { change, now_ms } => {
-                let settings = self.settings.make_mut();
-                settings.apply(change, epoch.as_u64(), *now_ms)
+                self.settings.make_mut().apply(change, revision, *now_ms)?
             }
-            Command::Keys(change) => self.keys.make_mut().apply(change, epoch.as_u64()),
+            Command::Keys(change) => self.keys.make_mut().apply(change, revision)?,
             Command::AddSessionKey { key, now_ms } => {
-                self.session_keys
-                    .make_mut()
-                    .add(key, epoch.as_u64(), *now_ms)
+                self.session_keys.make_mut().add(key, revision, *now_ms)?
             }
-            Command::RevokeSessionKeys => self.session_keys.make_mut().revoke_all(),
-            Command::SetNodeCa(next) => self.node_ca.advance_to(next),
-            Command::Deduplicated { command, .. } => self.apply(index, command),
+            Command::RevokeSessionKeys => self.session_keys.make_mut().revoke_all()?,
+            Command::SetNodeCa(next) => self.node_ca.advance_to(next)?,
+            Command::RaiseFormatLevel { level } => self.raise_level(*level),
+            Command::AtFormatLevel(leveled) => self.apply(index, leveled.command()?)?,
+            Command::Deduplicated { command, .. } => self.apply(index, command)?,
             Command::Limited {
                 principal,
                 limits,
                 command,
-            } => self.apply_within_limits(index, command, principal, limits),
+            } => self.apply_within_limits(index, command, principal, limits)?,
         }
+        Ok(())
     }
 
     fn grant_all(&mut self, epoch: Epoch, node: u64, incarnation: u64) {

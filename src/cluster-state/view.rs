@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use drive::TooNew;
 use openraft::{BasicNode, Entry, EntryPayload, LogId, StoredMembership};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,8 @@ use tokio::sync::watch;
 
 use crate::command::Command;
 use crate::dedup::{ApplyResult, DedupTable, Outcome};
+use crate::error::Error;
+use crate::format_level::check_entry;
 use crate::raft::TypeConfig;
 use crate::state::State;
 
@@ -71,6 +74,8 @@ pub(crate) struct View {
     applied: watch::Sender<u64>,
     /// The image built from fetched entries, while it is ahead of the local one.
     fetched: Mutex<Option<StateImage>>,
+    /// Set once a peer has sent something that this release cannot read.
+    pub(crate) too_new: watch::Sender<Option<TooNew>>,
 }
 
 impl View {
@@ -79,7 +84,23 @@ impl View {
             state: RwLock::new(Arc::new(local.state.clone())),
             applied: watch::Sender::new(local.index()),
             fetched: Mutex::default(),
+            too_new: watch::Sender::new(None),
         }
+    }
+
+    /// Asks the node to stop if `error` is an [`Error::TooNew`].
+    pub(crate) fn report_too_new(&self, error: &Error) {
+        if let Error::TooNew(too_new) = error {
+            self.too_new.send_replace(Some(*too_new));
+        }
+    }
+
+    /// Fails, and asks the node to stop, if a received entry is too new.
+    pub(crate) fn check_entries(&self, entries: &[Entry<TypeConfig>]) -> Result<(), Error> {
+        let checked = entries.iter().try_for_each(check_entry);
+        checked
+            .map_err(Error::from)
+            .inspect_err(|error| self.report_too_new(error))
     }
 
     pub(crate) fn state(&self) -> Arc<State> {
@@ -124,6 +145,9 @@ impl View {
         let Some(first) = first.filter(|_| visible.state.generation == generation) else {
             return;
         };
+        if self.check_entries(entries).is_err() {
+            return;
+        }
         let image = fetched.get_or_insert_with(|| local.clone());
         for entry in entries.iter().skip(first) {
             image.apply(entry);

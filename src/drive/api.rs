@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use types::{DataId, DeploymentId, DriveId, Epoch, RecordHeader, RecordKind, SequenceNumber, Slot};
 
+use crate::format_level::FormatLevel;
 use crate::record_key::RecordKey;
 
 /// A failed drive operation. No variant is evidence that a key is absent.
@@ -100,8 +101,17 @@ pub struct Record {
     /// The data IDs of the record's shard files: one for `DataLocation::File`, and one per part for
     /// `DataLocation::Parts`.
     pub files: Arc<[DataId]>,
-    /// Encoded object metadata, opaque to the drive. Empty if no drive could read it.
+    /// Encoded object metadata, of which the drive interprets only the first byte: the record's
+    /// format level. Empty if no drive could read it.
     pub metadata: Bytes,
+}
+
+impl Record {
+    /// Returns the level that a release must support to read this record.
+    pub fn format_level(&self) -> FormatLevel {
+        let first = self.metadata.first().copied();
+        first.map_or(FormatLevel::INITIAL, FormatLevel)
+    }
 }
 
 /// A request to make one record durable and visible.

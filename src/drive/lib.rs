@@ -31,6 +31,7 @@ mod encryption;
 mod engine;
 mod failpoint;
 mod files;
+mod format_level;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod index;
@@ -57,6 +58,7 @@ pub use files::{
     BootstrapFile, DriveFormat, FormatError, PathState, format, inspect, inspect_unused,
     measure_speed, precreated_buckets, unformat,
 };
+pub use format_level::{FormatLevel, TooNew};
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{Fault, MemoryDrive};
 pub use record_key::{KeySpace, RecordKey};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, IndexKey, ProposeError};
+use cluster_state::{ClusterState, Command, FormatLevel, IndexKey, ProposeError};
 use futures_util::future::BoxFuture;
 use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{BucketStateSource, ListRequest, Store, Versioning, VersionsRequest};
@@ -226,6 +226,10 @@ impl ClusterBucketState {
 }
 
 impl BucketStateSource for ClusterBucketState {
+    fn format_level(&self) -> FormatLevel {
+        self.cluster_state.view().format_level
+    }
+
     fn bucket_name(&self, id: BucketId) -> Option<String> {
         Some(self.cluster_state.view().buckets.by_id(id)?.0.clone())
     }

@@ -1,6 +1,7 @@
 //! The gossip service and this node's view of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,6 +148,13 @@ impl Membership {
     /// Returns the members that are alive.
     pub fn live_members(&self) -> impl Iterator<Item = Member> + use<> {
         self.view().into_iter().filter(|member| member.alive)
+    }
+
+    /// Returns the format levels that each live node supports. An offline node is omitted, because
+    /// it may return with another release.
+    pub fn format_levels(&self) -> BTreeMap<u64, RangeInclusive<u8>> {
+        let levels = |it: Member| Some((it.node.as_u64(), it.status.format_levels?));
+        self.live_members().filter_map(levels).collect()
     }
 
     /// Subscribes to a counter of the changes of [`Membership::view`].

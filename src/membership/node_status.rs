@@ -1,6 +1,7 @@
 //! The status that each node publishes, and its encoding as gossip key-value pairs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -21,6 +22,8 @@ const VALUE_LEN_MAX: usize = 32 << 10;
 pub struct NodeStatus {
     /// The release that it runs.
     pub version: String,
+    /// The format levels that this release supports. `None` until the node publishes its status.
+    pub format_levels: Option<RangeInclusive<u8>>,
     /// The address for clients.
     pub address: String,
     /// Whether it is ready to hold slot leases.

@@ -134,7 +134,8 @@ impl store::Body for CopyBody {
 }
 
 /// Builds the copy's body, applying the metadata and tagging directives and deciding whether to
-/// recompute the checksum.
+/// recompute the checksum. Unknown metadata sections describe the source version and are not
+/// copied.
 fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> CopyBody {
     let requested = new_metadata(op.new.clone());
     let (headers, user) = match op.metadata {

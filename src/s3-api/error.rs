@@ -39,6 +39,9 @@ pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error 
         ProposeError::Rejected(full @ (CommandError::BucketsFull | CommandError::Limit(_))) => {
             S3Error::new(ErrorCode::TooManyBuckets, full.to_string())
         }
+        ProposeError::Rejected(cause @ CommandError::FormatLevelTooLow) => {
+            S3Error::invalid_request(cause.to_string())
+        }
         ProposeError::Rejected(reason) => {
             tracing::error!(%reason, "cluster state command was rejected");
             ErrorCode::InternalError.into()

@@ -76,6 +76,9 @@ pub(crate) async fn discard_damage(
         };
         let local_state =
             LocalRaftState::read_accepting_stale(vec![Arc::new(drive)], &secret).await;
+        if let Err(error @ cluster_state::Error::TooNew(_)) = local_state {
+            return Err(error.into());
+        }
         let state = local_state.ok().map(|local_state| local_state.state());
         let state = state.filter(|state| !state.deployment.is_empty());
         let names = bucket_names(state.as_deref().into_iter().chain(backup));

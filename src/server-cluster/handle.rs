@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use cluster_state::ClusterState;
+use cluster_state::{ClusterState, FormatLevel};
 use futures_util::future::BoxFuture;
 use membership::{Membership, NodeHealStatus, NodeStatus};
 use placement::LeaseholderId;
@@ -96,6 +96,7 @@ impl StatusPublisher {
             ..NodeHealStatus::default()
         };
         self.members.publish(&NodeStatus {
+            format_levels: Some(FormatLevel::INITIAL.0..=FormatLevel::NEWEST.0),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             address: address.cloned().unwrap_or_default(),
             ready: self.is_serving.load(Ordering::Relaxed),

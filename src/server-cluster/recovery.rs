@@ -451,6 +451,7 @@ impl StoppedNode {
         // make it readable.
         let local_state = match local_state {
             Ok(local_state) => local_state,
+            Err(error @ cluster_state::Error::TooNew(_)) => return Err(error.into()),
             Err(error) => {
                 tracing::error!(%error, "discarding this node's unreadable replica of the cluster state");
                 LocalRaftState::clear(self.topology.drives(), &self.topology.secret).await?

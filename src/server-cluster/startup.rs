@@ -20,6 +20,7 @@ use server_drives::drive_handle::{UNKNOWN_DRIVE_ID, is_online};
 use server_drives::offline_drive::OfflineDrive;
 use server_drives::state_init::{self, StateInitError, configured_root, establish_root};
 use server_drives::store_setup::open_store;
+use server_host::shutdown::ServiceControl;
 use store::Store;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -105,6 +106,7 @@ pub enum ClusterError {
 pub fn start_node<'a>(
     config: &'a Config,
     acceptor: &'a Arc<PeerAcceptor>,
+    control: &'a Arc<ServiceControl>,
 ) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
         let root = config.root.as_ref().ok_or(ClusterError::NoCredential)?;
@@ -128,6 +130,7 @@ pub fn start_node<'a>(
         let opened_at = exchange_log_positions(&topology, &host).await;
         let members = start_gossip(acceptor, &topology, &host, &peers).await?;
         let cluster_state = start_raft(&node_config, &topology, &members, &peers).await?;
+        tasks.spawn(abort_on_too_new(&cluster_state, control));
         tasks.spawn(Arc::clone(&node_ca).follow(Arc::clone(&cluster_state)));
         let configured = config.cluster_secret.as_ref();
         let configured =
@@ -225,6 +228,15 @@ async fn connect(
         handle.connect(peers.drive(handle.node(), handle.identity()));
     }
     (host, peers)
+}
+
+/// Stops the node when it receives a Raft entry or snapshot of a newer release.
+fn abort_on_too_new(
+    cluster_state: &ClusterState,
+    control: &Arc<ServiceControl>,
+) -> impl Future<Output = ()> + use<> {
+    let (too_new, control) = (cluster_state.wait_too_new(), Arc::clone(control));
+    async move { control.abort(cluster_state::Error::TooNew(too_new.await).to_string()) }
 }
 
 /// Offers this node as a leaseholder, and waits until every slot has one.

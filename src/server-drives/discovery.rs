@@ -215,6 +215,7 @@ pub struct DriveDiscovery {
 pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
     let mut sets = configured_sets(&config.pools);
     let mut dirs = inspect_dirs(&sets, node_id);
+    inspect::check_not_too_new(&dirs)?;
     let has_peers = config.nodes.len() > 1;
     if !has_peers {
         reset_interrupted_formats(&mut dirs);

@@ -56,7 +56,7 @@ pub struct DriveMonitor {
     /// Allows only one working drive to be reopened at a time, because the Raft log needs a
     /// majority of the local drives.
     pub close_lock: Mutex<()>,
-    /// Restarts the process.
+    /// Restarts or stops the process.
     pub control: Arc<ServiceControl>,
 }
 
@@ -226,6 +226,10 @@ impl DriveMonitor {
         let acked = self.position_seen_by_peers(set, index);
         let mut guard = None;
         if let Some(drive) = handle.local() {
+            // Makes older releases refuse the drive before they open its Raft log. The next probe
+            // retries on failure.
+            let level = self.cluster_state.view().format_level;
+            let _ = drive.raise_format_level(level).await;
             let (dead, status) = (drive.is_failed(), drive.status());
             let behind = drive.log_positions().0 < acked;
             if behind && self.is_new_replacement(&drive) {
@@ -324,6 +328,10 @@ impl DriveMonitor {
         let path = handle.path().to_owned();
         let inspected = run_on_thread(move || (inspect(&path), unsupported_fs(&path))).await;
         let (found, fs_problem) = inspected.ok_or("failed to inspect the directory")?;
+        if matches!(found, PathState::TooNew(_)) {
+            self.control
+                .abort(format!("{}: {found}", handle.path().display()));
+        }
         let policy = self.topology.dir_policy;
         if let Some(reason) = fs_problem.filter(|reason| !policy.fs_policy.allows(reason)) {
             return Err(reason.to_owned());

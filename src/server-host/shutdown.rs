@@ -22,6 +22,7 @@ pub struct ServiceControl {
     /// Whether the server itself has requested a restart.
     recovering: AtomicBool,
     frozen: watch::Sender<bool>,
+    abort_reason: watch::Sender<Option<String>>,
     /// Held while this node restarts the others.
     pub rolling_restart: Arc<tokio::sync::Mutex<()>>,
 }
@@ -47,6 +48,22 @@ impl ServiceControl {
         {
             self.stop.notify_one();
         }
+    }
+
+    /// Makes the process exit with an error, without draining requests or flushing the drives.
+    pub fn abort(&self, reason: String) {
+        self.abort_reason.send_replace(Some(reason));
+    }
+
+    /// Waits for a call of [`Self::abort`], and returns its reason.
+    pub async fn wait_aborted(&self) -> String {
+        // Cannot fail, because `self` owns the sender.
+        let _ = self
+            .abort_reason
+            .subscribe()
+            .wait_for(Option::is_some)
+            .await;
+        self.abort_reason.borrow().clone().unwrap_or_default()
     }
 
     /// Subscribes to whether S3 requests are frozen.

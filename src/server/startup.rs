@@ -89,6 +89,9 @@ pub enum Error {
         "the erasure coding and hashing self-test failed: this machine may have faulty hardware"
     )]
     SelfTest,
+    /// The node must not continue, for example because it found data of a newer release.
+    #[error("{0}")]
+    Aborted(String),
     /// An operating system call failed.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
@@ -102,7 +105,13 @@ pub(crate) fn serve(config: Config) -> Result<(), Error> {
     let control = Arc::<ServiceControl>::default();
     let runtime = Runtime::new()?;
     runtime.spawn(keep_blocking_thread_alive());
-    let result = runtime.block_on(run(config, &control));
+    let result = runtime.block_on(async {
+        tokio::select! {
+            biased;
+            reason = control.wait_aborted() => Err(Error::Aborted(reason)),
+            result = Box::pin(run(config, &control)) => result,
+        }
+    });
     runtime.shutdown_background();
     match result {
         Ok(()) if control.should_restart() => Err(reexec(&program).into()),
@@ -153,7 +162,7 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     let (stop_tx, stop_rx) = watch::channel(false);
     let mut serving = tokio::spawn(server.serve(listeners, stop_rx));
     let (mut started, keyring) = tokio::select! {
-        started = start_node(&config, acceptor.as_ref()) => started?,
+        started = start_node(&config, acceptor.as_ref(), control) => started?,
         () = stop.next() => return Ok(()),
     };
 
@@ -366,9 +375,10 @@ async fn peer_acceptor(
 async fn start_node(
     config: &Config,
     acceptor: Option<&Arc<PeerAcceptor>>,
+    control: &Arc<ServiceControl>,
 ) -> Result<(StartedNode, Arc<Keyring>), Error> {
     let started = match acceptor {
-        Some(acceptor) => server_cluster::start_node(config, acceptor).await?,
+        Some(acceptor) => server_cluster::start_node(config, acceptor, control).await?,
         None => start_single_node(config).await?,
     };
     let keyring = open_keyring(config, &started).await;

@@ -73,6 +73,7 @@ impl ErasureSet {
         lease: Lease,
         mut payload: CommitPayload,
     ) -> Result<RecordHeader, Error> {
+        self.check_format_level(&payload.record)?;
         let mut header = payload.record.header;
         let write_set = self.wait_until_committable(&header, payload.ready).await?;
         let keeps_old_seq = is_rule_disabled(ProtocolRule::RecommitWithNewSeq)

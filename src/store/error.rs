@@ -161,6 +161,12 @@ pub enum Cause {
     /// The leaseholder could not decode the request. It was not sequenced.
     #[error("the key's leaseholder does not support the operation; upgrade all nodes")]
     UnsupportedOperation,
+    /// The version is intact, but this release must neither serve nor change it.
+    #[error("the version was written by a newer release of Sarsen: upgrade this node")]
+    RecordTooNew,
+    /// The record is above the cluster's format level. It was not sequenced.
+    #[error("the write needs a higher format level: finish the upgrade of all nodes first")]
+    FormatLevelTooLow,
 }
 
 impl From<NameError> for Error {

@@ -68,7 +68,7 @@ impl ErasureSet {
             .prepare_recommit(loc, &header, &responses, may_reencode)
             .await?;
         let record = Arc::make_mut(&mut payload.record);
-        let mut metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let mut metadata = ObjectMetadata::decode(&record.metadata)?;
         update.apply(&mut metadata)?;
         record.metadata = metadata.encode();
         self.commit(guard, lease, payload).await?;

@@ -225,7 +225,7 @@ impl<'a> SetUploads<'a> {
             .set
             .load_record(loc, &header, &recovered.responses)
             .await?;
-        let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let metadata = ObjectMetadata::decode(&record.metadata)?;
         let is_completing = metadata.upload.is_some();
         let resolved = ResolvedUpload {
             upload: Upload { header, metadata },
@@ -262,7 +262,7 @@ impl<'a> SetUploads<'a> {
                 .set
                 .load_record(loc, &version.header, &recovered.responses)
                 .await?;
-            let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+            let metadata = ObjectMetadata::decode(&record.metadata)?;
             if metadata.upload == Some(upload_loc.id) {
                 if recovered.history.presumed.contains(&version.header) {
                     return Err(UNDECIDABLE);

@@ -481,7 +481,7 @@ impl Store {
                 set,
             ) = self.locate_object(bucket, key).await?;
             let record = fetch_record(set, &record_key, slot, &header).await?;
-            let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+            let metadata = ObjectMetadata::decode(&record.metadata)?;
             Ok(StoredVersion::new(
                 set,
                 &KeyRef { record_key, slot },

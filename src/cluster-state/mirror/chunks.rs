@@ -25,6 +25,7 @@ use super::catch_up::encrypted_write;
 use super::{Mirror, NewestRecords, RawRecord, RecordChange, record_key, scan_all};
 use crate::error::Error;
 use crate::record_cipher::StateCipher;
+use crate::snapshot::check_snapshot_record;
 
 /// Name of the record that holds the snapshot or its manifest.
 pub(crate) const SNAPSHOT: &str = "snapshot";
@@ -107,6 +108,8 @@ impl ChunkSet {
                 chunk = scan_all(drives, &key).await.into_iter().find_map(verify);
             }
             content.extend(chunk.ok_or(Error::MissingRecord("a chunk of its snapshot"))?);
+            // Checked at once, because a damaged later chunk would have the copy discarded.
+            check_snapshot_record(&content)?;
         }
         content.shrink_to_fit();
         let content = content.into();

@@ -32,6 +32,7 @@ use crate::api::{
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use crate::files::{StagingQueue, Workers};
+use crate::format_level::FormatLevel;
 use crate::record_key::RecordKey;
 
 /// How often a waiting request checks whether the drive is hung.
@@ -243,6 +244,19 @@ impl LocalDrive {
             .predecessor_position
             .fetch_max(position, Ordering::AcqRel);
         self.probe_write()
+    }
+
+    /// Durably raises the level in `sarsen.json`, so that older releases refuse the drive. A commit
+    /// does this by itself for the level of its record.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this release does not support the level, or the file cannot be written.
+    pub fn raise_format_level(&self, level: FormatLevel) -> DriveFuture<()> {
+        if self.shared.root.level() >= level {
+            return Box::pin(ready(Ok(())));
+        }
+        self.submit_read(move |shared| shared.root.raise_level(level))
     }
 
     /// Checks that the drive's files still exist, which otherwise only a write would notice.

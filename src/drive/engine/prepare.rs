@@ -90,6 +90,7 @@ impl Committer {
         {
             return Err(Error::Full);
         }
+        self.shared.root.raise_level(record.format_level())?;
         let seq = record.header.seq;
         let hash = self.shared.run_keys.filter_hash(record_key.as_bytes());
         let is_newest = self

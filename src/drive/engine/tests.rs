@@ -79,7 +79,7 @@ pub(super) fn commit(key: &str, sequence: u64, len: usize) -> Commit {
         location: DataLocation::Inline,
         data_id: DataId::from_bytes(seq_at(sequence).to_bytes()),
     };
-    let metadata = Bytes::from(format!("tail of {sequence}"));
+    let metadata = Bytes::from(format!("\x01record {sequence}"));
     Commit {
         fence: Fence {
             slot: Slot::new(SLOT),
@@ -445,4 +445,29 @@ fn scan_pages_through_many_deletions() {
         }
         assert_eq!((found, pages), (vec![4, 14], 6));
     });
+}
+
+#[test]
+fn format_level_is_stored_with_first_newer_record_and_never_lowered() {
+    let dir = formatted_dir();
+    let levels = || {
+        ["sarsen.json", "index/sarsen.json"].map(|name| {
+            let json = fs::read(dir.path().join(name)).unwrap();
+            serde_json::from_slice::<serde_json::Value>(&json).unwrap()["level"].as_u64()
+        })
+    };
+    let write = |drive: &LocalDrive, sequence, level| {
+        let mut commit = commit("key", sequence, 40);
+        Arc::make_mut(&mut commit.record).metadata = vec![level].into();
+        runtime().block_on(async { drive.commit(commit).await })
+    };
+    let drive = open_drive(dir.path());
+    write(&drive, 1, 1).unwrap();
+    write(&drive, 2, u8::MAX).unwrap_err();
+    assert_eq!(levels(), [None; 2]);
+    write(&drive, 3, 2).unwrap();
+    assert_eq!(levels(), [Some(2); 2]);
+    drop(drive);
+    write(&open_drive(dir.path()), 4, 1).unwrap();
+    assert_eq!(levels(), [Some(2); 2]);
 }

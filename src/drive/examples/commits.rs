@@ -130,7 +130,7 @@ async fn put(drives: &[LocalDrive], sequence: u64) {
     let record = Arc::new(Record {
         header,
         files: Arc::new([]),
-        metadata: Bytes::from(vec![3; 80]),
+        metadata: Bytes::from(vec![1; 80]),
     });
     let frame = Bytes::from(vec![5; FRAME_LEN]);
     let commits: Vec<_> = drives

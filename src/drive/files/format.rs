@@ -17,6 +17,7 @@ use super::inspect::{self, IDENTITY_TEMP, PathState, TMP};
 use super::probe;
 use crate::api::Identity;
 use crate::encryption::Secret;
+use crate::format_level::FormatLevel;
 
 /// A failure to format a drive. Each variant displays as one line for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -125,6 +126,7 @@ fn format_locked(
         geometry,
         mounted,
         key_check: Some(secret.key_check_value(identity)),
+        level: FormatLevel::INITIAL,
     };
     BootstrapFile::SecretShare.set(root, share).map_err(io)?;
     populate(root, &formatted).map_err(io)?;

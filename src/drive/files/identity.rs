@@ -3,8 +3,10 @@
 use serde::{Deserialize, Serialize};
 use types::{DeploymentId, DriveId, Geometry};
 
+use super::inspect::PathState::{self, Damaged};
 use crate::api::Identity;
 use crate::encryption::{DriveKeys, MAC_LEN, Secret, requires_encryption};
+use crate::format_level::{FormatLevel, SUPPORTED, TooNew};
 
 /// The file's name in the root of a drive. Its presence makes a directory a drive.
 pub(super) const FILE_NAME: &str = "sarsen.json";
@@ -32,6 +34,8 @@ pub struct DriveFormat {
     pub mounted: bool,
     /// The check value of the drive's secret. `None` in format 1, which is not encrypted.
     pub key_check: Option<[u8; MAC_LEN]>,
+    /// The highest format level of anything that the drive may hold.
+    pub level: FormatLevel,
 }
 
 /// The fields of the file, in the order in which they are written.
@@ -39,6 +43,8 @@ pub struct DriveFormat {
 #[serde(deny_unknown_fields)]
 struct IdentityJson {
     format: u32,
+    #[serde(default, skip_serializing_if = "FormatLevel::is_initial")]
+    level: FormatLevel,
     deployment: String,
     drive: String,
     pool: u16,
@@ -51,10 +57,12 @@ struct IdentityJson {
     check: Option<String>,
 }
 
-/// The one field that every format has.
+/// The fields that keep their meaning in every format.
 #[derive(Deserialize)]
 struct VersionOnly {
     format: u32,
+    #[serde(default)]
+    level: FormatLevel,
 }
 
 impl DriveFormat {
@@ -79,6 +87,7 @@ impl DriveFormat {
     pub(super) fn render(&self) -> String {
         let document = IdentityJson {
             format: FORMATS[usize::from(self.key_check.is_some())],
+            level: self.level,
             deployment: self.identity.deployment.to_string(),
             drive: self.identity.drive.to_string(),
             pool: self.identity.pool,
@@ -94,21 +103,35 @@ impl DriveFormat {
         format!("{body}{CHECKSUM_FIELD}{}{END}", checksum(body))
     }
 
-    /// Parses the file, accepting only the exact output of [`Self::render`]. The error is a message
-    /// for the operator.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
-        let text = std::str::from_utf8(bytes).map_err(|_| DAMAGED)?;
-        let (body, sum) = text.rsplit_once(CHECKSUM_FIELD).ok_or(DAMAGED)?;
+    /// Parses the file, accepting only the exact output of [`Self::render`]. The error is
+    /// [`PathState::TooNew`] or [`PathState::Damaged`].
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, PathState> {
+        let text = std::str::from_utf8(bytes).map_err(|_| Damaged(DAMAGED))?;
+        let (body, sum) = text.rsplit_once(CHECKSUM_FIELD).ok_or(Damaged(DAMAGED))?;
         if sum.strip_suffix(END) != Some(&checksum(body)) {
-            return Err(DAMAGED);
+            return Err(Damaged(DAMAGED));
         }
         let json = format!("{body}\n}}");
-        let version: VersionOnly =
-            serde_json::from_str(&json).map_err(|_| "sarsen.json has no format version")?;
-        if !FORMATS.contains(&version.format) {
+        let version: VersionOnly = serde_json::from_str(&json)
+            .map_err(|_| Damaged("sarsen.json has no format version"))?;
+        let [.., newest] = FORMATS;
+        if version.format > newest {
+            return Err(PathState::TooNew(TooNew {
+                field: "drive format",
+                found: version.format,
+                supported: newest,
+            }));
+        }
+        TooNew::check(version.level, SUPPORTED).map_err(PathState::TooNew)?;
+        Self::parse_supported(text, &json, version.format).map_err(Damaged)
+    }
+
+    /// Parses `json`, which is the file `text` without its checksum.
+    fn parse_supported(text: &str, json: &str, format: u32) -> Result<Self, &'static str> {
+        if !FORMATS.contains(&format) {
             return Err("sarsen.json has an unsupported format version");
         }
-        let document = serde_json::from_str(&json).map_err(|_| "sarsen.json has invalid fields")?;
+        let document = serde_json::from_str(json).map_err(|_| "sarsen.json has invalid fields")?;
         let formatted = Self::from_document(&document).ok_or("sarsen.json has invalid values")?;
         if formatted.key_check.is_none() && requires_encryption(formatted.identity.deployment) {
             return Err(
@@ -139,6 +162,7 @@ impl DriveFormat {
             geometry,
             mounted: document.mounted,
             key_check: check.transpose().ok()?,
+            level: document.level,
         })
     }
 }
@@ -172,6 +196,7 @@ pub(super) mod tests {
             identity,
             geometry: Geometry::new(2, 2).unwrap(),
             mounted: false,
+            level: FormatLevel::INITIAL,
         }
     }
 
@@ -216,7 +241,7 @@ pub(super) mod tests {
         assert!(DriveFormat::parse(forged.render().as_bytes()).is_ok());
         forged.key_check = None;
         let result = DriveFormat::parse(forged.render().as_bytes());
-        assert!(result.unwrap_err().contains("not encrypted"));
+        assert!(result.unwrap_err().to_string().contains("not encrypted"));
     }
 
     #[test]
@@ -227,7 +252,7 @@ pub(super) mod tests {
                 let mut flipped = encoded.clone();
                 flipped[pos] ^= 1 << bit;
                 assert!(
-                    DriveFormat::parse(&flipped).is_err(),
+                    DriveFormat::parse(&flipped) == Err(Damaged(DAMAGED)),
                     "bit {bit} of byte {pos}"
                 );
             }
@@ -255,7 +280,7 @@ pub(super) mod tests {
             ),
             (
                 "\"format\": 2",
-                "\"format\": 3",
+                "\"format\": 0",
                 "sarsen.json has an unsupported format version",
             ),
             (
@@ -297,8 +322,14 @@ pub(super) mod tests {
         for (from, to, reason) in cases {
             assert_eq!(
                 DriveFormat::parse(with_checksum(&body.replace(from, to)).as_bytes()),
-                Err(reason)
+                Err(Damaged(reason))
             );
+        }
+        for newer in ["3", "2,\n  \"level\": 200"] {
+            let fields = format!("\"format\": {newer},\n  \"extra\": 1");
+            let text = with_checksum(&body.replace("\"format\": 2", &fields));
+            let parsed = DriveFormat::parse(text.as_bytes());
+            assert!(matches!(parsed, Err(PathState::TooNew(_))), "{parsed:?}");
         }
     }
 }

@@ -13,6 +13,7 @@ use super::bootstrap_file::is_bootstrap_file;
 use super::fs_util;
 use super::identity::{self, DriveFormat};
 use crate::AUDIT_QUEUES;
+use crate::format_level::TooNew;
 
 /// The directories of a drive.
 pub(super) const INDEX: &str = "index";
@@ -48,8 +49,10 @@ pub enum PathState {
         /// The first unexpected name in byte order, or empty if the path is not a directory.
         entry: String,
     },
-    /// A drive whose identity file is missing, damaged or of an unknown version.
+    /// A drive whose identity file is missing or damaged.
     Damaged(&'static str),
+    /// A drive whose intact identity file names a newer format or format level.
+    TooNew(TooNew),
     /// The path cannot be read.
     Unreadable(Errno),
 }
@@ -79,6 +82,7 @@ impl fmt::Display for PathState {
                 write!(f, "not empty and not a Sarsen drive: contains {entry:?}")
             }
             Self::Damaged(reason) => f.write_str(reason),
+            Self::TooNew(error) => write!(f, "the drive was {error}"),
             Self::Unreadable(errno) => write!(f, "cannot be read: {errno}"),
         }
     }
@@ -161,12 +165,14 @@ pub(super) fn examine_root(root: &OwnedFd) -> Result<(PathState, Option<OwnedFd>
     };
     let bytes = fs_util::read_up_to(&identity_file, 0, identity::MAX_LEN + 1);
     let parsed = match bytes.map(|bytes| DriveFormat::parse(&bytes)) {
-        Err(errno) => Ok(read_identity_copy(root).ok_or(errno)?),
-        Ok(Err(identity::DAMAGED)) => read_identity_copy(root).ok_or(identity::DAMAGED),
+        Err(errno) => read_identity_copy(root).ok_or(errno)?,
+        Ok(damaged @ Err(PathState::Damaged(identity::DAMAGED))) => {
+            read_identity_copy(root).unwrap_or(damaged)
+        }
         Ok(parsed) => parsed,
     };
     let state = match parsed {
-        Err(reason) => return Ok((PathState::Damaged(reason), None)),
+        Err(state) => return Ok((state, None)),
         Ok(formatted) if formatted.mounted && !mounted => PathState::Unmounted(formatted),
         Ok(formatted) if is_read_only(root)? || rejects_sync(root) => {
             PathState::ReadOnly(formatted)
@@ -176,12 +182,12 @@ pub(super) fn examine_root(root: &OwnedFd) -> Result<(PathState, Option<OwnedFd>
     Ok((state, Some(identity_file)))
 }
 
-/// Reads the backup copy of the identity from `index/`.
-fn read_identity_copy(root: &OwnedFd) -> Option<DriveFormat> {
+/// Reads the backup copy of the identity from `index/`, unless it is damaged too.
+fn read_identity_copy(root: &OwnedFd) -> Option<Result<DriveFormat, PathState>> {
     let index = fs_util::open_directory(root, INDEX).ok()?;
     let file = fs_util::open_file(&index, identity::FILE_NAME).ok()?;
     let bytes = fs_util::read_up_to(&file, 0, identity::MAX_LEN + 1).ok()?;
-    DriveFormat::parse(&bytes).ok()
+    Some(DriveFormat::parse(&bytes)).filter(|parsed| !matches!(parsed, Err(PathState::Damaged(_))))
 }
 
 /// Returns the names of the empty directories that the user created at `path` to become buckets.

@@ -3,7 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use rustix::fs::Stat;
 use rustix::io::Errno;
@@ -15,6 +15,7 @@ use super::fs_util;
 use super::identity::{self, DriveFormat};
 use super::inspect::{self, INDEX, PathState, RootHandles};
 use crate::api::{Error, Identity};
+use crate::format_level::{FormatLevel, SUPPORTED, TooNew};
 use crate::os_error::from_errno;
 
 /// Whether a drive is writable.
@@ -52,6 +53,8 @@ pub(crate) struct DriveRoot {
     path: PathBuf,
     handles: RootHandles,
     formatted: DriveFormat,
+    /// The format level in the identity file. It changes only while that file is locked.
+    level: AtomicU8,
     access: MountMode,
     device: u64,
     inode: u64,
@@ -88,6 +91,7 @@ impl DriveRoot {
         let root = Self {
             path: path.to_owned(),
             handles,
+            level: AtomicU8::new(formatted.level.0),
             formatted,
             access,
             device,
@@ -109,24 +113,50 @@ impl DriveRoot {
     /// Restores both copies of the identity and, on a standalone drive, of the bootstrap files.
     pub(crate) fn repair_bootstrap_files(&self) -> Result<(), Error> {
         self.check_attached()?;
-        self.repair_identity().map_err(from_errno)?;
+        self.store_identity(self.level()).map_err(from_errno)?;
         if self.formatted.is_standalone() {
             BootstrapFile::repair_all(&self.handles.root, |file| self.record_repair(file));
         }
         Ok(())
     }
 
-    fn repair_identity(&self) -> Result<(), Errno> {
+    /// Returns the format level in the identity file.
+    pub(crate) fn level(&self) -> FormatLevel {
+        FormatLevel(self.level.load(Ordering::Acquire))
+    }
+
+    /// Durably raises the format level in both copies of the identity. Never lowers it.
+    pub(crate) fn raise_level(&self, level: FormatLevel) -> Result<(), Error> {
+        if level <= self.level() {
+            return Ok(());
+        }
+        TooNew::check(level, SUPPORTED)
+            .map_err(|error| Error::Offline(format!("the record was {error}").into()))?;
+        self.check_attached()?;
+        self.store_identity(level).map_err(from_errno)
+    }
+
+    /// Rewrites each copy of the identity that is damaged or below `min_level`.
+    fn store_identity(&self, min_level: FormatLevel) -> Result<(), Errno> {
         let root = &self.handles.root;
         let mut identity_file = self.handles.identity_file.lock();
-        if format::ensure_identity(root, &self.formatted)? {
+        let formatted = DriveFormat {
+            level: self.level().max(min_level),
+            ..self.formatted.clone()
+        };
+        let on_replaced = |file| {
+            if formatted.level == self.level() {
+                self.record_repair(file);
+            }
+        };
+        if format::ensure_identity(root, &formatted)? {
             *identity_file = fs_util::open_file(root, identity::FILE_NAME)?;
-            self.record_repair(identity::FILE_NAME);
+            on_replaced(identity::FILE_NAME);
         }
-        drop(identity_file);
-        if format::ensure_identity(&fs_util::open_directory(root, INDEX)?, &self.formatted)? {
-            self.record_repair("index/sarsen.json");
+        if format::ensure_identity(&fs_util::open_directory(root, INDEX)?, &formatted)? {
+            on_replaced("index/sarsen.json");
         }
+        self.level.store(formatted.level.0, Ordering::Release);
         Ok(())
     }
 
@@ -412,5 +442,26 @@ mod tests {
         let space = root.space().unwrap();
         assert!(space.total >= space.free && space.total > 0 && space.inodes_free > 0);
         assert_eq!(root.is_read_only(), Ok(false));
+    }
+
+    #[test]
+    fn too_new_drive_is_not_opened_formatted_or_repaired() {
+        let level = FormatLevel(SUPPORTED.0 + 1);
+        let (old, new) = (
+            sample().render(),
+            DriveFormat { level, ..sample() }.render(),
+        );
+        let too_new = TooNew::check(level, SUPPORTED).unwrap_err();
+        for contents in [[&*new, &*old], ["damaged", &*new]] {
+            let dir = formatted_dir();
+            let files = ["sarsen.json", "index/sarsen.json"].map(|name| dir.path().join(name));
+            for (file, content) in files.iter().zip(contents) {
+                fs::write(file, content).unwrap();
+            }
+            assert_eq!(inspect::inspect(dir.path()), PathState::TooNew(too_new));
+            assert!(open_error(dir.path(), &sample().identity).contains("newer release"));
+            assert!(format_at(dir.path()).is_err());
+            assert_eq!(files.map(|it| fs::read_to_string(it).unwrap()), contents);
+        }
     }
 }

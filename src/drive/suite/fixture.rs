@@ -137,7 +137,7 @@ impl RecordBuilder {
     }
 
     pub(super) fn build(&self) -> Arc<Record> {
-        let metadata = format!("tail of {:?}", self.header.seq).into();
+        let metadata = format!("\x01record {:?}", self.header.seq).into();
         Arc::new(Record {
             header: self.header,
             files: self.files.clone().into(),

@@ -125,6 +125,7 @@ async fn status_reaches_all_nodes() {
     let all = network.cluster(5).await;
     let status = NodeStatus {
         version: "1.0.0".to_owned(),
+        format_levels: Some(1..=2),
         ready: true,
         drives: vec![NodeDriveStatus::default(); 100],
         ..NodeStatus::default()
@@ -132,6 +133,10 @@ async fn status_reaches_all_nodes() {
     all[2].publish(&status);
     for members in &all {
         wait_for_view(members, 1_000, |view| view[2].status == status).await;
+        assert_eq!(
+            Vec::from_iter(members.format_levels().into_values()),
+            [1..=2]
+        );
         assert_eq!(members.rejected_messages(), 0);
     }
     let fewer = NodeStatus {

@@ -9,7 +9,7 @@ use crate::discovery::{MissingKey, SecretError};
 /// An error in discovering, formatting or opening drives. Displays as one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
-    /// A path is neither blank nor a drive, and no existing deployment can start without it.
+    /// A path is neither blank nor a usable drive, and the node cannot start without it.
     #[error("{}: {found}", path.display())]
     Unusable {
         /// The path.

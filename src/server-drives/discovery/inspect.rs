@@ -117,6 +117,21 @@ pub(super) fn inspect_dirs(sets: &[SetLayout<Endpoint>], node_id: NodeId) -> Vec
     configured.into_iter().zip(inspected).map(dir).collect()
 }
 
+/// Fails if a newer release has used any of the drives. Starting without that drive could serve
+/// outdated data, or lead to its replacement.
+pub(super) fn check_not_too_new(dirs: &[DriveDir]) -> Result<(), DiscoveryError> {
+    match dirs
+        .iter()
+        .find(|dir| matches!(dir.found, PathState::TooNew(_)))
+    {
+        Some(dir) => Err(DiscoveryError::Unusable {
+            path: dir.path.clone(),
+            found: dir.found.to_string(),
+        }),
+        None => Ok(()),
+    }
+}
+
 /// Treats a pool as blank if its formatting was interrupted: some directories are blank and no
 /// drive was ever opened.
 pub(super) fn reset_interrupted_formats(dirs: &mut [DriveDir]) {

@@ -475,6 +475,7 @@ fn classifies_directory_contents() {
         geometry: Geometry::new(2, 2).unwrap(),
         mounted: true,
         key_check: None,
+        level: drive::FormatLevel::INITIAL,
     };
     let policy = |requires_mount| DirPolicy {
         requires_mount,

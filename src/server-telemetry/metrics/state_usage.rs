@@ -1,6 +1,6 @@
-//! Gauges for the size of the cluster state and its limits.
+//! Gauges for the size of the cluster state, its limits and its format level.
 
-use cluster_state::{Limit, Limits, State};
+use cluster_state::{FormatLevel, Limit, Limits, State};
 
 use crate::metrics::page::{Kind, Page};
 
@@ -11,6 +11,7 @@ pub struct StateUsage {
     bytes: Vec<(&'static str, u64)>,
     limits: Vec<(&'static str, u64)>,
     used: Vec<(&'static str, u64)>,
+    levels: Vec<(&'static str, u64)>,
 }
 
 impl StateUsage {
@@ -26,6 +27,10 @@ impl StateUsage {
             gauges.limits.push((limit.name(), limits.get(limit)));
             gauges.used.push((limit.name(), state.highest_use(limit)));
         }
+        gauges.levels = vec![
+            ("active", state.format_level.0.into()),
+            ("supported", FormatLevel::NEWEST.0.into()),
+        ];
         gauges
     }
 
@@ -44,5 +49,7 @@ impl StateUsage {
         gauge("sarsen_cluster_state_limit", help, "limit", &self.limits);
         let help = "Use of each limit; for a per-user limit, the highest of any user.";
         gauge("sarsen_cluster_state_limit_used", help, "limit", &self.used);
+        let help = "The cluster's format level, and the highest that this node supports.";
+        gauge("sarsen_cluster_format_level", help, "kind", &self.levels);
     }
 }

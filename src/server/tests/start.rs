@@ -8,6 +8,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use rustix::process::{Pid, Signal, kill_process};
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -231,6 +232,58 @@ fn rejects_change_of_set_size_or_set_count() {
         line,
         "sarsen: this deployment has 2 erasure sets, but the configured drives form 1"
     );
+}
+
+/// Returns the modification time of `path` and of everything below it.
+fn modification_times(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
+    let entries = std::fs::read_dir(path).into_iter().flatten();
+    let below = entries.flat_map(|entry| modification_times(&entry.unwrap().path()));
+    let modified = path.metadata().unwrap().modified().unwrap();
+    below.chain([(path.to_owned(), modified)]).collect()
+}
+
+#[test]
+fn too_new_drive_stops_node_without_writes_but_corrupt_one_does_not() {
+    let mut running = start(&[]);
+    let home = Arc::clone(&running.home);
+    let file = home.path().join("d3/sarsen.json");
+    let original = std::fs::read_to_string(&file).unwrap();
+    let with_format =
+        |format: &str| original.replace("\"format\": 2", &format!("\"format\": {format}"));
+    let install = |text: String| {
+        let (body, _) = text.split_once(",\n  \"checksum\"").unwrap();
+        let sum = blake3::Hash::from(blake3::derive_key(
+            "sarsen drive identity v1",
+            body.as_bytes(),
+        ));
+        let temp = home.path().join("identity");
+        std::fs::write(&temp, format!("{body},\n  \"checksum\": \"{sum}\"\n}}\n")).unwrap();
+        std::fs::rename(temp, &file).unwrap();
+    };
+
+    install(with_format("9"));
+    let exit = (0..600).find_map(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        running.child.try_wait().unwrap()
+    });
+    assert_eq!(exit.expect("a running node should exit").code(), Some(1));
+
+    for (format, cause) in [
+        ("9", "drive format 9"),
+        ("2,\n  \"level\": 200", "format level 200"),
+    ] {
+        install(with_format(format));
+        let before = modification_times(home.path());
+        let line = startup_error(home.path(), &[], &["d{1...4}"]);
+        let expected = format!("d3: the drive was written by a newer release of Sarsen ({cause};");
+        assert!(line.contains(&expected), "{line}");
+        assert!(modification_times(home.path()) == before);
+    }
+
+    // Without a matching checksum, the same number is corruption.
+    std::fs::write(&file, with_format("9")).unwrap();
+    start_in(Arc::clone(&home), &[], &["d{1...4}"]).stop();
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), original);
 }
 
 #[test]

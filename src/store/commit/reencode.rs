@@ -128,7 +128,7 @@ pub(crate) async fn reencode(
     frames: &[Option<Bytes>],
 ) -> Result<CommitPayload, Error> {
     let (record_key, header) = (&key_ref.record_key, &record.header);
-    let mut metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+    let mut metadata = ObjectMetadata::decode(&record.metadata)?;
     let old = first_extent(record)?;
     let (_, _, location) = locate_record(set.deployment, record_key).ok_or(Error::Damaged)?;
     let loc = KeyLocation::new(record_key.as_ref().clone(), &location, old.number);

@@ -78,9 +78,7 @@ pub(crate) async fn check_extents_readable(
     header: &RecordHeader,
 ) -> Result<(), Error> {
     let record = fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?;
-    let mut extents = ObjectMetadata::decode(&record.metadata)
-        .map_err(|_| Error::Damaged)?
-        .extents;
+    let mut extents = ObjectMetadata::decode(&record.metadata)?.extents;
     extents.retain(|extent| extent.data_location == DataLocation::File);
     let check = |extent: Extent| {
         let shards = set.extent_reader(&key_ref.record_key, key_ref.slot, &extent);
@@ -182,7 +180,7 @@ pub(crate) async fn rebuild_payload(
 
 /// Returns the extent of a single-part record.
 pub(crate) fn first_extent(record: &Record) -> Result<Extent, Error> {
-    let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+    let metadata = ObjectMetadata::decode(&record.metadata)?;
     metadata.extents.into_iter().next().ok_or(Error::Damaged)
 }
 
@@ -292,7 +290,7 @@ impl ErasureSet {
         record: &Arc<Record>,
     ) -> Result<CommitPayload, Error> {
         let (header, update) = (&record.header, &reusing_files(&record.header));
-        let metadata = &ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let metadata = &ObjectMetadata::decode(&record.metadata)?;
         let all = DriveMask::all(self.len());
         let present = match header.location {
             DataLocation::Inline => DriveMask::NONE,

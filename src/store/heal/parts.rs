@@ -54,7 +54,7 @@ impl HealTarget<'_> {
     ) -> Result<VersionRepair, Error> {
         let (set, key_ref) = (self.set, &self.key_ref);
         let record = fetch_record(set, &key_ref.record_key, key_ref.slot, &version.header).await?;
-        let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let metadata = ObjectMetadata::decode(&record.metadata)?;
         let plan = quorum::plan_heal(&responses.votes, version, &[]);
         let mut repair = VersionRepair {
             healthy: plan == HealPlan::Healthy,

@@ -192,7 +192,7 @@ impl KeyMigration {
             });
         }
         let record = fetch_record(&self.source, &key_ref.record_key, key_ref.slot, header).await?;
-        let mut metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let mut metadata = ObjectMetadata::decode(&record.metadata)?;
         let parts = match header.location {
             DataLocation::Parts => Some(
                 self.copy_parts(&key_ref, header, &mut metadata, skip_lost_parts)
@@ -361,7 +361,10 @@ impl KeyMigration {
         });
         let metadata = match fetch_record(&self.source, &loc.record_key, loc.slot, header).await {
             Err(Error::Damaged) => None,
-            original => ObjectMetadata::decode(&original?.metadata).ok(),
+            original => match ObjectMetadata::decode(&original?.metadata).map_err(Error::from) {
+                Err(Error::Damaged) => None,
+                decoded => Some(decoded?),
+            },
         };
         if let Some(mut metadata) = metadata {
             if header.location == DataLocation::Parts {

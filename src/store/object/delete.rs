@@ -15,10 +15,22 @@ use crate::commit::rewrite::shardless_payload;
 use crate::error::Error;
 use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
 use crate::record::location::KeyLocation;
-use crate::record::metadata::ObjectMetadata;
-use crate::set::ErasureSet;
+use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
+use crate::set::{DriveResponses, ErasureSet};
+
+impl DriveResponses {
+    /// Fails if a version needs a newer release, whose rules may forbid its deletion.
+    fn check_not_too_new(&self, header: &RecordHeader) -> Result<(), Error> {
+        let record =
+            (0..self.records.len()).find_map(|it| self.replica(it, header)?.record.as_ref());
+        match record.map(|record| ObjectMetadata::decode(&record.metadata)) {
+            Some(Err(error @ MetadataDecodeError::TooNew)) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+}
 
 impl ErasureSet {
     /// Deletes an object or one of its versions.
@@ -61,7 +73,10 @@ impl ErasureSet {
             (None, Versioning::Enabled | Versioning::Suspended, _) => {
                 self.marker_header(delete, history.prev().unwrap_or(SequenceNumber::ZERO))
             }
-            (_, _, Some(current)) => self.tombstone_header(&current, delete.now),
+            (_, _, Some(current)) => {
+                recovered.responses.check_not_too_new(&current)?;
+                self.tombstone_header(&current, delete.now)
+            }
             (_, _, None) if !confirmed => {
                 let (version, prev) = (
                     VersionId::Null,

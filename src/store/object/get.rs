@@ -52,7 +52,7 @@ impl ErasureSet {
                 record => break (header, responses, record?),
             }
         };
-        let metadata = ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+        let metadata = ObjectMetadata::decode(&record.metadata)?;
         if let Some(version_mac) = self.version_mac.get()
             && version_mac::verify(version_mac, &header, &metadata).is_err()
         {

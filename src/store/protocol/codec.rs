@@ -134,7 +134,7 @@ convert_enum!(Cause => pb::Cause {
     DamageReportMissing, LeaseholderUnreachable, InvalidResponse, BucketBusy, BucketDeleted,
     StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyMigrated, MigrationInProgress,
     MigrationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
-    HashFailed, UnsupportedOperation,
+    HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow,
 });
 
 // Object metadata and its parts keep their stored encoding.

@@ -1,12 +1,19 @@
 //! The metadata part of a version record, and its binary encoding.
 //!
-//! The layout is `format version (1) ‖ sections`, where a section is `tag (1) ‖ length (4) ‖
-//! content` and a string is `length (4) ‖ UTF-8`. Integers are little endian. The decoder skips
-//! unknown sections, so that newer releases can add some. A truncated section is corruption.
+//! The layout is `format level (1) ‖ sections`, where a section is `tag (1) ‖ length (4) ‖
+//! content` and a string is `length (4) ‖ UTF-8`. Integers are little endian. A truncated
+//! section is corruption.
+//!
+//! Sections with unknown tags are preserved, unless the tag has the must-understand bit: then only
+//! a newer release may use the record (decision 0048).
 
 use bytes::Bytes;
 use crypto::{EncryptedPart, EnvelopeContext, Salt, VersionMacTag};
+use drive::FormatLevel;
 use types::{BucketId, DataId, DataLocation, DeploymentId, Geometry, ObjectKey, SequenceNumber};
+
+use self::MetadataDecodeError::{Corrupt, TooNew};
+use crate::error::{Cause, Error};
 
 /// A checksum algorithm of S3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -146,14 +153,34 @@ pub struct ObjectMetadata {
     /// For uploads: whether clients must present the authentication tag of the upload ID. False for
     /// uploads that earlier builds created.
     pub has_tagged_id: bool,
+    /// The tag and content of each section that a newer release added. They stay with the version
+    /// through every rewrite, but a copy is a new version and does not inherit them.
+    pub unknown_sections: Vec<(u8, Vec<u8>)>,
 }
 
 /// The metadata of a record cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("object metadata is corrupt")]
-pub struct MetadataDecodeError;
+pub enum MetadataDecodeError {
+    /// A section is truncated or invalid.
+    #[error("object metadata is corrupt")]
+    Corrupt,
+    /// The record has a higher format level, or an unknown section that must be understood.
+    #[error("{}", Cause::RecordTooNew)]
+    TooNew,
+}
 
-const FORMAT: u8 = 1;
+impl From<MetadataDecodeError> for Error {
+    fn from(error: MetadataDecodeError) -> Self {
+        match error {
+            Corrupt => Self::Damaged,
+            TooNew => Self::Unavailable(Cause::RecordTooNew),
+        }
+    }
+}
+
+/// Set in the tag of a section that a release must not ignore.
+const MUST_UNDERSTAND: u8 = 0x80;
+
 const HEADERS: u8 = 1;
 const USER: u8 = 2;
 const TAGS: u8 = 3;
@@ -166,6 +193,17 @@ const VERSION_MAC: u8 = 9;
 /// An empty section.
 const TAGGED_ID: u8 = 10;
 
+/// Returns the level that the cluster must have reached before a section is stored.
+///
+/// Every release preserves optional sections. A new must-understand section needs its own arm with
+/// a new level; without one it can never be committed.
+fn section_level(tag: u8) -> FormatLevel {
+    match tag {
+        ..MUST_UNDERSTAND => FormatLevel::INITIAL,
+        MUST_UNDERSTAND.. => FormatLevel(u8::MAX),
+    }
+}
+
 /// Flags for the optional fields at the end of an extent.
 const HAS_CHECKSUM: u8 = 1;
 const HAS_SALT: u8 = 2;
@@ -174,7 +212,7 @@ impl ObjectMetadata {
     /// Encodes the metadata for storage in a record.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(192 + self.envelope.as_ref().map_or(0, Vec::len));
-        out.push(FORMAT);
+        out.push(FormatLevel::INITIAL.0);
         for (tag, pairs) in [
             (HEADERS, &self.headers),
             (USER, &self.user),
@@ -222,6 +260,9 @@ impl ObjectMetadata {
         if self.has_tagged_id {
             put_section(&mut out, TAGGED_ID, |_| {});
         }
+        for (tag, content) in &self.unknown_sections {
+            put_section(&mut out, *tag, |out| out.extend_from_slice(content));
+        }
         out.into()
     }
 
@@ -250,11 +291,13 @@ impl ObjectMetadata {
     ///
     /// # Errors
     ///
-    /// Fails if the format version is unknown or a section is truncated or invalid.
+    /// Fails if the metadata is corrupt or needs a newer release. The latter is not damage.
     pub fn decode(bytes: &[u8]) -> Result<Self, MetadataDecodeError> {
         let mut input = Decoder(bytes);
-        if input.byte()? != FORMAT {
-            return Err(MetadataDecodeError);
+        match input.byte()? {
+            0 => return Err(Corrupt),
+            level if level > FormatLevel::NEWEST.0 => return Err(TooNew),
+            _ => {}
         }
         let mut metadata = Self::default();
         while !input.0.is_empty() {
@@ -281,14 +324,19 @@ impl ObjectMetadata {
                 VERSION_MAC => metadata.version_mac = Some(content.array()?),
                 UPLOAD => metadata.upload = Some(SequenceNumber::from_bytes(content.array()?)),
                 TAGGED_ID => metadata.has_tagged_id = true,
-                _ => {}
+                MUST_UNDERSTAND.. => return Err(TooNew),
+                _ => metadata.unknown_sections.push((tag, content.0.to_vec())),
             }
         }
         Ok(metadata)
     }
 }
 
+/// Appends a section, and raises the level in the first byte of `out` to that of the section.
 fn put_section(out: &mut Vec<u8>, tag: u8, fill: impl FnOnce(&mut Vec<u8>)) {
+    if let Some(level) = out.first_mut() {
+        *level = section_level(tag).0.max(*level);
+    }
     out.push(tag);
     let len_offset = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -338,13 +386,13 @@ struct Decoder<'a>(&'a [u8]);
 
 impl<'a> Decoder<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], MetadataDecodeError> {
-        let (front, rest) = self.0.split_at_checked(len).ok_or(MetadataDecodeError)?;
+        let (front, rest) = self.0.split_at_checked(len).ok_or(Corrupt)?;
         self.0 = rest;
         Ok(front)
     }
 
     fn array<const LEN: usize>(&mut self) -> Result<[u8; LEN], MetadataDecodeError> {
-        let (front, rest) = self.0.split_first_chunk().ok_or(MetadataDecodeError)?;
+        let (front, rest) = self.0.split_first_chunk().ok_or(Corrupt)?;
         self.0 = rest;
         Ok(*front)
     }
@@ -355,14 +403,14 @@ impl<'a> Decoder<'a> {
 
     fn bytes(&mut self) -> Result<&'a [u8], MetadataDecodeError> {
         let len = u32::from_le_bytes(self.array()?);
-        self.take(usize::try_from(len).map_err(|_| MetadataDecodeError)?)
+        self.take(usize::try_from(len).map_err(|_| Corrupt)?)
     }
 
     fn text(&mut self) -> Result<String, MetadataDecodeError> {
         let bytes = self.bytes()?;
         std::str::from_utf8(bytes)
             .map(str::to_owned)
-            .map_err(|_| MetadataDecodeError)
+            .map_err(|_| Corrupt)
     }
 
     fn pairs(&mut self) -> Result<Vec<(String, String)>, MetadataDecodeError> {
@@ -374,7 +422,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn checksum(&mut self) -> Result<Checksum, MetadataDecodeError> {
-        let kind = ChecksumKind::from_code(self.byte()?).ok_or(MetadataDecodeError)?;
+        let kind = ChecksumKind::from_code(self.byte()?).ok_or(Corrupt)?;
         let composite = Some(u16::from_le_bytes(self.array()?)).filter(|parts| *parts > 0);
         Ok(Checksum {
             kind,
@@ -384,11 +432,11 @@ impl<'a> Decoder<'a> {
     }
 
     fn checksum_requirement(&mut self) -> Result<ChecksumRequirement, MetadataDecodeError> {
-        let kind = ChecksumKind::from_code(self.byte()?).ok_or(MetadataDecodeError)?;
+        let kind = ChecksumKind::from_code(self.byte()?).ok_or(Corrupt)?;
         let form = match self.byte()? {
             1 => ChecksumForm::Composite,
             2 => ChecksumForm::FullObject,
-            _ => return Err(MetadataDecodeError),
+            _ => return Err(Corrupt),
         };
         Ok(ChecksumRequirement { kind, form })
     }
@@ -397,21 +445,20 @@ impl<'a> Decoder<'a> {
         let number = u16::from_le_bytes(self.array()?);
         let size = u64::from_le_bytes(self.array()?);
         let data = DataId::from_bytes(self.array()?);
-        let geometry =
-            Geometry::new(self.byte()?, self.byte()?).map_err(|_| MetadataDecodeError)?;
+        let geometry = Geometry::new(self.byte()?, self.byte()?).map_err(|_| Corrupt)?;
         let rotation = self.byte()?;
         let data_location = match self.byte()? {
             0 => DataLocation::None,
             1 => DataLocation::Inline,
             2 => DataLocation::File,
             3 => DataLocation::Parts,
-            _ => return Err(MetadataDecodeError),
+            _ => return Err(Corrupt),
         };
         let crc = u64::from_le_bytes(self.array()?);
         let md5 = self.array()?;
         let has = self.byte()?;
         if has & !(HAS_CHECKSUM | HAS_SALT) != 0 {
-            return Err(MetadataDecodeError);
+            return Err(Corrupt);
         }
         let has = |bit: u8| has & bit != 0;
         let checksum = has(HAS_CHECKSUM).then(|| self.checksum()).transpose()?;
@@ -469,6 +516,7 @@ mod tests {
             version_mac: Some([9; 16]),
             upload: Some(SequenceNumber::new(types::Epoch::new(0, 2), 3)),
             has_tagged_id: true,
+            unknown_sections: Vec::new(),
         }
     }
 
@@ -488,14 +536,24 @@ mod tests {
             .filter(|len| ObjectMetadata::decode(&bytes[..*len]).is_ok())
             .count();
         assert_eq!(decodable, 10);
-        assert_eq!(ObjectMetadata::decode(&[]), Err(MetadataDecodeError));
-        assert_eq!(ObjectMetadata::decode(&[9]), Err(MetadataDecodeError));
+        assert_eq!(ObjectMetadata::decode(&[]), Err(Corrupt));
+        assert_eq!(ObjectMetadata::decode(&[0]), Err(Corrupt));
     }
 
     #[test]
-    fn unknown_sections_are_skipped() {
+    fn unknown_optional_sections_are_preserved() {
         let mut bytes = sample().encode().to_vec();
-        bytes.extend_from_slice(&[200, 2, 0, 0, 0, 1, 2]);
-        assert_eq!(ObjectMetadata::decode(&bytes), Ok(sample()));
+        bytes.extend_from_slice(&[127, 2, 0, 0, 0, 1, 2, 100, 0, 0, 0, 0]);
+        let mut decoded = ObjectMetadata::decode(&bytes).unwrap();
+        assert_eq!(decoded.encode(), bytes);
+        decoded.unknown_sections.clear();
+        assert_eq!(decoded, sample());
+    }
+
+    #[test]
+    fn higher_level_or_must_understand_section_is_too_new() {
+        for bytes in [&[FormatLevel::NEWEST.0 + 1][..], &[1, 200, 0, 0, 0, 0]] {
+            assert_eq!(ObjectMetadata::decode(bytes), Err(TooNew));
+        }
     }
 }

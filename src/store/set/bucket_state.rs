@@ -3,7 +3,7 @@
 //! The sender's view of the bucket may be stale, because the body was slow or the sending node was
 //! paused or partitioned.
 
-use drive::{KeySpace, RecordKey};
+use drive::{FormatLevel, KeySpace, Record, RecordKey};
 use types::{BucketId, Epoch};
 
 use crate::error::{Cause, Error};
@@ -15,7 +15,7 @@ use crate::set::leaseholder::Lease;
 /// The error for a change whose bucket was deleted while it was in progress.
 const BUCKET_DELETED: Error = Error::Unavailable(Cause::BucketDeleted);
 
-/// Provides the current state of buckets.
+/// Provides the current state of buckets, and the cluster's format level.
 pub trait BucketStateSource: Send + Sync + 'static {
     /// Returns the versioning state of a bucket, or `None` if the bucket accepts no changes under a
     /// lease of this epoch.
@@ -23,9 +23,21 @@ pub trait BucketStateSource: Send + Sync + 'static {
 
     /// Returns the name of a bucket, or `None` if it has been deleted.
     fn bucket_name(&self, bucket: BucketId) -> Option<String>;
+
+    /// Returns the highest format level that a record may have.
+    fn format_level(&self) -> FormatLevel;
 }
 
 impl ErasureSet {
+    /// Rejects a record that some node of the cluster may be unable to read.
+    pub(crate) fn check_format_level(&self, record: &Record) -> Result<(), Error> {
+        let (level, source) = (record.format_level(), self.bucket_state.get());
+        match level.is_initial() || source.is_some_and(|it| level <= it.format_level()) {
+            true => Ok(()),
+            false => Err(Error::Unavailable(Cause::FormatLevelTooLow)),
+        }
+    }
+
     /// Returns `bucket/key` for log lines.
     pub(crate) fn object_name(&self, record_key: &RecordKey) -> String {
         let id = record_key.bucket();

@@ -105,8 +105,7 @@ impl<'a> Multipart<'a> {
                     let record = set
                         .load_record(&upload_loc.upload, &header, &responses)
                         .await?;
-                    let metadata =
-                        ObjectMetadata::decode(&record.metadata).map_err(|_| Error::Damaged)?;
+                    let metadata = ObjectMetadata::decode(&record.metadata)?;
                     Ok(Upload { header, metadata })
                 })
                 .await

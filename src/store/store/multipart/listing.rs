@@ -281,7 +281,7 @@ async fn load_entry((name, upload): ScannedEntry) -> Result<ListedUpload, Error>
     {
         // An upload with damaged metadata is listed, so that it can be aborted.
         Err(Error::Damaged) => ObjectMetadata::default(),
-        record => ObjectMetadata::decode(&record?.metadata).map_err(|_| Error::Damaged)?,
+        record => ObjectMetadata::decode(&record?.metadata)?,
     };
     let upload = Box::new(Upload { header, metadata });
     Ok(ListedUpload::Upload(name, upload_loc.id, upload))

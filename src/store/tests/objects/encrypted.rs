@@ -8,7 +8,9 @@ use drive::Fault;
 use store::{Body, Error, NewUpload, ObjectMetadata, PutParams, Store, Versioning};
 use types::{RecordHeader, StorageClass, VersionId};
 
-use crate::fixture::{Fixture, bucket, deployment, key, list_keys, put_params, quiesce};
+use crate::fixture::{
+    Fixture, bucket, deployment, key, list_keys, newer_metadata, put_params, quiesce,
+};
 use crate::upload_crashes::crashing_store;
 use crate::uploads::{complete, now, part};
 
@@ -31,7 +33,7 @@ impl Body for EncryptedBody {
     fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Infallible> {
         Ok(ObjectMetadata {
             envelope: Some(self.1.clone()),
-            ..ObjectMetadata::default()
+            ..newer_metadata()
         })
     }
 }
@@ -79,6 +81,10 @@ async fn rewrap_fails_if_object_was_overwritten() {
     rewrap(envelope(2, 1), envelope(2, 2)).await.unwrap();
     let found = store.find(bucket(), &key, None).await.unwrap();
     assert_eq!(found.metadata.envelope, Some(envelope(2, 2).to_bytes()));
+    assert_eq!(
+        found.metadata.unknown_sections,
+        newer_metadata().unknown_sections
+    );
     // Substitute another version's envelope, as an attacker with access to the drives could.
     rewrap(envelope(2, 2), envelope(1, 2)).await.unwrap();
     assert_eq!(

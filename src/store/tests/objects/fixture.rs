@@ -52,6 +52,15 @@ pub(crate) fn content(len: usize, seed: u64) -> Vec<u8> {
     words.as_flattened()[..len].to_vec()
 }
 
+/// Returns metadata with an optional section of a newer release. Test objects and uploads carry it,
+/// so that every test of a rewrite also checks that it is preserved; see [`read_range`].
+pub(crate) fn newer_metadata() -> ObjectMetadata {
+    ObjectMetadata {
+        unknown_sections: vec![(100, b"newer".to_vec())],
+        ..ObjectMetadata::default()
+    }
+}
+
 /// A body that arrives in chunks, optionally slowly or with a stall.
 pub(crate) struct ChunkedBody {
     bytes: Bytes,
@@ -111,7 +120,7 @@ impl Body for ChunkedBody {
         let user = vec![("colour".to_owned(), "grey".to_owned())];
         Ok(ObjectMetadata {
             user,
-            ..ObjectMetadata::default()
+            ..newer_metadata()
         })
     }
 }
@@ -229,6 +238,11 @@ pub(crate) async fn find(store: &Store, name: &str) -> Result<StoredVersion, Err
 }
 
 pub(crate) async fn read_range(found: StoredVersion, range: ByteRange) -> Result<Vec<u8>, Error> {
+    let metadata = &found.metadata;
+    // Objects from a plain `Bytes` body have no metadata.
+    if !metadata.user.is_empty() || !metadata.headers.is_empty() {
+        assert_eq!(metadata.unknown_sections, newer_metadata().unknown_sections);
+    }
     let mut out = Vec::new();
     let mut chunks = std::pin::pin!(found.stream(range));
     while let Some(chunk) = chunks.next().await {

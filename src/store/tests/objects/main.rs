@@ -12,6 +12,7 @@ mod encrypted;
 mod faults;
 mod fencing;
 mod fixture;
+mod format_level;
 mod heal_scan;
 mod heal_yield;
 mod lease_change;

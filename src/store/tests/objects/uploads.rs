@@ -11,8 +11,8 @@ use store::{
 use types::{ByteRange, DataId, Etag, SequenceNumber, StorageClass, Timestamp};
 
 use crate::fixture::{
-    ChunkedBody, Fixture, bucket, content, delete, find, get, key, list_keys, put, put_if_absent,
-    quiesce, read_range,
+    ChunkedBody, Fixture, bucket, content, delete, find, get, key, list_keys, newer_metadata, put,
+    put_if_absent, quiesce, read_range,
 };
 use crate::heal_scan::run_scan;
 
@@ -24,7 +24,7 @@ pub(crate) async fn create(store: &Store, name: &str) -> Result<SequenceNumber, 
     let new = NewUpload {
         metadata: ObjectMetadata {
             headers: vec![("content-type".into(), "text/plain".into())],
-            ..ObjectMetadata::default()
+            ..newer_metadata()
         },
         class: StorageClass::Standard,
         now: now(),

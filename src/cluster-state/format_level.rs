@@ -1,0 +1,251 @@
+//! The cluster's format level: which commands it allows, how it rises, and how a node recognises
+//! the log entries of a newer release (decision 0048).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use drive::{FormatLevel, TooNew};
+use futures_util::future::BoxFuture;
+use openraft::{Entry, EntryPayload};
+use serde::{Deserialize, Deserializer, Serialize, de};
+
+use crate::command::{Command, PoolChange};
+use crate::command_error::CommandError;
+use crate::error::ProposeError;
+use crate::handle::ClusterState;
+use crate::identities::IdentityChange;
+use crate::keys::KeysChange;
+use crate::raft::TypeConfig;
+use crate::settings::SettingsChange;
+use crate::state::State;
+
+/// The highest level that this node reads. Unit tests get one more, so that they can raise it.
+pub(crate) const SUPPORTED: FormatLevel = FormatLevel(FormatLevel::NEWEST.0 + cfg!(test) as u8);
+
+/// A command with its format level. Every release can decode this, whatever the command is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct LeveledCommand {
+    level: FormatLevel,
+    /// `None` if this release does not support the level.
+    command: Option<Box<Command>>,
+}
+
+impl LeveledCommand {
+    pub(crate) fn command(&self) -> Result<&Command, CommandError> {
+        self.command
+            .as_deref()
+            .ok_or(CommandError::FormatLevelTooLow)
+    }
+}
+
+impl<'de> Deserialize<'de> for LeveledCommand {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Undecoded {
+            level: FormatLevel,
+            command: serde_json::Value,
+        }
+        let Undecoded { level, command } = Undecoded::deserialize(deserializer)?;
+        // Decoding from the `Value` would compile a second decoder for every command.
+        let decode = || serde_json::from_slice(command.to_string().as_bytes());
+        let command = (level <= SUPPORTED).then(decode).transpose();
+        let command = command.map_err(de::Error::custom)?;
+        Ok(Self { level, command })
+    }
+}
+
+impl Command {
+    /// Returns the level that the cluster must have reached before this command is proposed.
+    ///
+    /// The match is exhaustive on purpose. A new variant needs a new level. So does a new field
+    /// whenever it is set, because older releases would ignore it and diverge.
+    pub(crate) fn required_level(&self) -> FormatLevel {
+        match self {
+            Self::AtFormatLevel(leveled) => leveled.level,
+            Self::Deduplicated { command, .. }
+            | Self::Limited { command, .. }
+            | Self::ForBucket { command, .. }
+            | Self::RotateRoot(command) => command.required_level(),
+            Self::Identity { change, .. } => change.required_level(),
+            Self::Pools(
+                PoolChange::Expand { .. }
+                | PoolChange::Drain { .. }
+                | PoolChange::Rebalance
+                | PoolChange::Stop
+                | PoolChange::SetLayout { .. }
+                | PoolChange::StartMigration { .. }
+                | PoolChange::FinishMigration { .. }
+                | PoolChange::Abandon { .. }
+                | PoolChange::Progress { .. },
+            )
+            | Self::Keys(
+                KeysChange::Create(..)
+                | KeysChange::Rotated(..)
+                | KeysChange::Start(..)
+                | KeysChange::Advance(..)
+                | KeysChange::Cancel(..)
+                | KeysChange::CreateBuiltIn(..)
+                | KeysChange::RotateBuiltIn(..)
+                | KeysChange::Reinstate(..),
+            )
+            | Self::Settings {
+                change: SettingsChange::Set(_) | SettingsChange::ClearHistory(_),
+                ..
+            }
+            | Self::Bootstrap { .. }
+            | Self::GrantAllSlots { .. }
+            | Self::GrantLeases { .. }
+            | Self::AdmitDrive { .. }
+            | Self::ActivateDrive { .. }
+            | Self::SetRoot { .. }
+            | Self::PresentRoot { .. }
+            | Self::CreateBucket { .. }
+            | Self::BeginDeleteBucket { .. }
+            | Self::EndDeleteBucket { .. }
+            | Self::SetVersioning { .. }
+            | Self::SetBucketTags { .. }
+            | Self::SetBucketPolicy { .. }
+            | Self::SetBucketEncryption { .. }
+            | Self::SetBucketQuota { .. }
+            | Self::AddSessionKey { .. }
+            | Self::RevokeSessionKeys
+            | Self::SetNodeCa(..)
+            | Self::RaiseFormatLevel { .. } => FormatLevel::INITIAL,
+        }
+    }
+
+    /// Wraps the command in [`Command::AtFormatLevel`], unless every release knows it.
+    pub(crate) fn with_level(self) -> Self {
+        match self.required_level() {
+            FormatLevel::INITIAL => self,
+            level => Self::AtFormatLevel(LeveledCommand {
+                level,
+                command: Some(Box::new(self)),
+            }),
+        }
+    }
+
+    /// Fails if the command needs, or raises the cluster to, a level that this release lacks.
+    pub(crate) fn check_supported(&self) -> Result<(), TooNew> {
+        if let Self::RaiseFormatLevel { level } = self.innermost() {
+            TooNew::check(*level, SUPPORTED)?;
+        }
+        TooNew::check(self.required_level(), SUPPORTED)
+    }
+}
+
+impl IdentityChange {
+    fn required_level(&self) -> FormatLevel {
+        match self {
+            Self::SetUser { .. }
+            | Self::SetSecret { .. }
+            | Self::SyncLdapUser { .. }
+            | Self::EnableUser { .. }
+            | Self::RemoveUser { .. }
+            | Self::RevokeSessions { .. }
+            | Self::RevokeFederatedSessions { .. }
+            | Self::RevokeSessionsOfKind { .. }
+            | Self::SetServiceAccount { .. }
+            | Self::RemoveServiceAccount { .. }
+            | Self::SetPolicy { .. }
+            | Self::RemovePolicy { .. }
+            | Self::AssignPolicies { .. }
+            | Self::AddGroupMembers { .. }
+            | Self::RemoveGroupMembers { .. }
+            | Self::EnableGroup { .. }
+            | Self::RemoveGroup { .. } => FormatLevel::INITIAL,
+        }
+    }
+}
+
+/// Fails if this release must neither store nor apply an entry.
+pub(crate) fn check_entry(entry: &Entry<TypeConfig>) -> Result<(), TooNew> {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.check_supported(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => Ok(()),
+    }
+}
+
+impl State {
+    pub(crate) fn raise_level(&mut self, level: FormatLevel) {
+        self.format_level = self.format_level.max(level);
+    }
+
+    /// Rejects a command that the cluster's format level does not allow yet.
+    pub(crate) fn check_level(&self, command: &Command) -> Result<(), CommandError> {
+        let is_allowed = command.required_level() <= self.format_level;
+        is_allowed
+            .then_some(())
+            .ok_or(CommandError::FormatLevelTooLow)
+    }
+}
+
+/// The reason why the format level was not raised.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RaiseLevelError {
+    /// The nodes with these addresses are not known to support the level.
+    #[error("some nodes are offline or do not support the format level; start or upgrade them: {}", .0.join(", "))]
+    Unsupported(Vec<String>),
+    /// The change was not confirmed.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+impl ClusterState {
+    /// Raises the format level, after which older releases cannot run. This cannot be undone.
+    ///
+    /// `peer_levels` has the levels that each live peer supports, as published through gossip.
+    /// Nothing changes if the cluster has already reached `level`.
+    ///
+    /// # Errors
+    ///
+    /// [`RaiseLevelError::Unsupported`] unless every configured node and every Raft member supports
+    /// the level. Removed nodes do not count.
+    pub fn raise_format_level(
+        &self,
+        level: FormatLevel,
+        peer_levels: BTreeMap<u64, RangeInclusive<u8>>,
+    ) -> BoxFuture<'_, Result<(), RaiseLevelError>> {
+        Box::pin(async move {
+            if level <= self.view().format_level {
+                return Ok(());
+            }
+            let (_, members) = self.machine.last_applied();
+            let mut lacking: BTreeSet<u64> = members.nodes().map(|(node, _)| *node).collect();
+            lacking.extend(self.nodes.keys());
+            let supports = |node: &u64| match *node == self.node {
+                true => level <= SUPPORTED,
+                false => peer_levels
+                    .get(node)
+                    .is_some_and(|it| it.contains(&level.0)),
+            };
+            lacking.retain(|node| !supports(node) && !self.removed_nodes.contains(node));
+            if !lacking.is_empty() {
+                let name = |node: u64| match self.nodes.get(&node) {
+                    Some(config) if !config.address.is_empty() => config.address.clone(),
+                    _ => format!("node {node}"),
+                };
+                let names = lacking.into_iter().map(name).collect();
+                return Err(RaiseLevelError::Unsupported(names));
+            }
+            self.propose(Command::RaiseFormatLevel { level }).await?;
+            tracing::info!(%level, "raised the cluster's format level");
+            Ok(())
+        })
+    }
+
+    /// Waits until a peer sends a log entry or snapshot that this release cannot read. It was not
+    /// stored, and the view can never be current again, so the caller must stop the node.
+    pub fn wait_too_new(&self) -> BoxFuture<'static, TooNew> {
+        let mut too_new = self.machine.view.too_new.subscribe();
+        Box::pin(async move {
+            match too_new.wait_for(Option::is_some).await.map(|found| *found) {
+                Ok(Some(error)) => error,
+                _ => std::future::pending().await,
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
