@@ -7,7 +7,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::admin::array_items;
 use crate::error::Error;
 use crate::list::Depth;
 use crate::location::{Location, RemotePath};
@@ -273,17 +272,23 @@ fn objects_arn(target: &RemotePath) -> String {
     format!("arn:aws:s3:::{}/{}*", target.bucket, target.key)
 }
 
+/// Returns the items of a policy element, in which a single value stands for a list of one.
+fn as_list(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(values) => values,
+        value => std::slice::from_ref(value),
+    }
+}
+
 /// Returns whether `value` is `expected` or a list of only that element.
 fn is_only(value: &Value, expected: &str) -> bool {
-    match value {
-        Value::Array(values) => values.len() == 1 && values[0] == expected,
-        value => value == expected,
-    }
+    matches!(as_list(value), [only] if only == expected)
 }
 
 /// Returns whether `value` is `expected` or a list that contains it.
 fn contains_value(value: &Value, expected: &str) -> bool {
-    value == expected || array_items(value).any(|item| item == expected)
+    as_list(value).iter().any(|item| item == expected)
 }
 
 /// Removes `unwanted` from the list at the JSON pointer `path`, unless that would empty the list.
@@ -315,7 +320,7 @@ fn with_permission(mut policy: Value, target: &RemotePath, permission: Permissio
             is_only(&statement["Resource"], &bucket) && statement["Condition"] == condition;
         is_public_allow(statement) && (matches_bucket || is_only(&statement["Resource"], &objects))
     };
-    let mut statements: Vec<Value> = policy["Statement"].as_array().cloned().unwrap_or_default();
+    let mut statements = as_list(&policy["Statement"]).to_vec();
     statements.retain(|statement| !is_replaced(statement));
     // `mc` merges the statements of folders that have the same permission.
     for statement in statements.iter_mut().filter(|item| is_public_allow(item)) {
@@ -371,7 +376,7 @@ fn with_permission(mut policy: Value, target: &RemotePath, permission: Permissio
 /// Returns the anonymous permission granted by statements that name exactly this prefix.
 fn granted_permission(policy: &Value, target: &RemotePath) -> Permission {
     let objects = objects_arn(target);
-    let statements = policy["Statement"].as_array().into_iter().flatten();
+    let statements = as_list(&policy["Statement"]).iter();
     let applies = |statement: &&Value| {
         is_public_allow(statement) && contains_value(&statement["Resource"], &objects)
     };
@@ -394,15 +399,12 @@ fn granted_permission(policy: &Value, target: &RemotePath) -> Permission {
 
 /// Returns the key prefixes that anonymous `Allow` statements refer to.
 fn public_prefixes(policy: &Value, bucket: &str) -> Vec<String> {
-    let statements = policy["Statement"].as_array().into_iter().flatten();
+    let statements = as_list(&policy["Statement"]).iter();
     let resources = statements
         .filter(|statement| is_public_allow(statement))
-        .flat_map(|statement| match &statement["Resource"] {
-            Value::Array(resources) => resources.clone(),
-            resource => vec![resource.clone()],
-        });
+        .flat_map(|statement| as_list(&statement["Resource"]));
     let arn_prefix = format!("arn:aws:s3:::{bucket}/");
-    let folder = |resource: Value| {
+    let folder = |resource: &Value| {
         Some(
             resource
                 .as_str()?
@@ -452,5 +454,16 @@ mod tests {
             );
         }
         assert_eq!(policy["Statement"], json!([other]));
+    }
+
+    #[test]
+    fn single_statement_is_treated_as_list() {
+        let statement = |effect: &str| json!({ "Effect": effect, "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::b/in/*" });
+        let deny = json!({ "Statement": statement("Deny") });
+        let updated = with_permission(deny, &remote(""), Permission::Download);
+        assert_eq!(updated["Statement"][0], statement("Deny"));
+        let allow = json!({ "Statement": statement("Allow") });
+        assert_eq!(permission_name(&allow, &remote("in/")), "public");
+        assert_eq!(public_prefixes(&allow, "b"), ["in/"]);
     }
 }
