@@ -78,9 +78,9 @@ fn load_certs(ca_dir: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
 impl CertVerifier {
     /// Creates a verifier that trusts both lists as root CAs.
     ///
-    /// A server may also present one of `user_certs` itself, in which case only the host name is
-    /// checked. Self-signed certificates from `openssl req -x509` are marked as CAs, so normal
-    /// validation would reject them.
+    /// A server may also present one of `user_certs` itself, in which case only the host name and
+    /// the validity period are checked. Self-signed certificates from `openssl req -x509` are
+    /// marked as CAs, so normal validation would reject them.
     pub fn new(
         user_certs: Vec<CertificateDer<'static>>,
         system_certs: Vec<CertificateDer<'static>>,
@@ -92,8 +92,7 @@ impl CertVerifier {
         Self {
             provider,
             verification: TlsVerification::Enabled,
-            // Building fails without any roots. Only exact matches in `user_certs` are accepted
-            // then.
+            // Building fails without any roots. No certificate is trusted then.
             roots: roots.build().ok(),
             user_certs,
         }
@@ -112,14 +111,21 @@ impl ServerCertVerifier for CertVerifier {
         if self.verification == TlsVerification::Disabled {
             return Ok(ServerCertVerified::assertion());
         }
+        let roots = self.roots.as_ref().ok_or(CertificateError::UnknownIssuer)?;
         if self.user_certs.contains(certificate) {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-            return Ok(ServerCertVerified::assertion());
+            // webpki checks the validity period first, so no other error can mask these.
+            return match roots.verify_server_cert(certificate, &[], name, ocsp, now) {
+                Err(rustls::Error::InvalidCertificate(
+                    error @ (CertificateError::Expired
+                    | CertificateError::ExpiredContext { .. }
+                    | CertificateError::NotValidYet
+                    | CertificateError::NotValidYetContext { .. }),
+                )) => Err(error.into()),
+                _ => Ok(ServerCertVerified::assertion()),
+            };
         }
-        match &self.roots {
-            Some(roots) => roots.verify_server_cert(certificate, intermediates, name, ocsp, now),
-            None => Err(CertificateError::UnknownIssuer.into()),
-        }
+        roots.verify_server_cert(certificate, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(
@@ -146,5 +152,38 @@ impl ServerCertVerifier for CertVerifier {
         self.provider
             .signature_verification_algorithms
             .supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use std::time::Duration;
+
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    #[test]
+    fn directly_trusted_certificate_needs_valid_period_and_name() {
+        for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
+            let mut params = CertificateParams::new(["host".to_owned()]).unwrap();
+            params.is_ca = is_ca;
+            params.not_before = date_time_ymd(1970, 1, 10);
+            params.not_after = date_time_ymd(1970, 1, 20);
+            let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            let verifier = CertVerifier::new(vec![certificate.der().clone()], Vec::new());
+            for (name, day, is_valid) in [
+                ("host", 5, false),
+                ("host", 15, true),
+                ("host", 25, false),
+                ("other", 15, false),
+            ] {
+                let name = ServerName::try_from(name).unwrap();
+                let now = UnixTime::since_unix_epoch(Duration::from_secs(day * 86_400));
+                let result = verifier.verify_server_cert(certificate.der(), &[], &name, &[], now);
+                assert_eq!(result.is_ok(), is_valid, "{name:?} on day {day}");
+            }
+        }
     }
 }
