@@ -131,7 +131,7 @@ impl FindArgs {
     ) -> Result<bool, Error> {
         let text = self.exec.as_ref().or(self.print.as_ref());
         let url = match location {
-            Location::Remote(location) if text.is_some_and(|text| text.contains("url")) => {
+            Location::Remote(location) if text.is_some_and(|text| has_url_placeholder(text)) => {
                 share::presign_download(session, location, version_id(entry), share::MAX_LIFETIME)
                     .await?
             }
@@ -284,6 +284,11 @@ fn expand_template(text: &str, (path, url): (&str, &str), entry: &ListEntry) -> 
     segments.fold(first, |output, segment| {
         output + &expand(segment).unwrap_or_else(|| format!("{{{segment}"))
     })
+}
+
+/// Returns whether a template contains `{url}`, with any quoting.
+fn has_url_placeholder(text: &str) -> bool {
+    text.replace(['"', '\'', '\\'], "").contains("{url}")
 }
 
 /// Runs an `--exec` command. It is split into arguments before substitution, so that an object name
@@ -510,5 +515,13 @@ mod tests {
         assert!(!execute("test -e '{}'", for_path("/no; true")).unwrap());
         assert!(execute("test '{}' = 'a b'", for_path("a b")).unwrap());
         assert!(execute("'", for_path("a")).is_err());
+    }
+
+    #[test]
+    fn only_url_placeholder_needs_presigning() {
+        assert!(!has_url_placeholder("curl --url {}"));
+        for text in ["curl {url}", r#"{"url"}"#, r#"echo {\"url\"}"#] {
+            assert!(has_url_placeholder(text), "{text}");
+        }
     }
 }
