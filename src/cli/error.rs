@@ -40,6 +40,9 @@ pub(crate) enum Error {
     /// This many operations failed. Each error has already been printed.
     #[error("{0} failed")]
     PartialFailure(usize),
+    /// Reading standard input failed.
+    #[error("failed to read standard input: {0}")]
+    Input(io::Error),
     /// Writing the output, or other I/O without a path, failed.
     #[error("failed to write output: {0}")]
     Output(#[from] io::Error),

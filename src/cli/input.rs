@@ -16,11 +16,12 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Reads one line. On a terminal, shows `prompt` and disables echo.
 pub(crate) fn read_secret(prompt: &str) -> Result<String, Error> {
     if !stdin().is_terminal() {
-        return Ok(stdin().lines().next().transpose()?.unwrap_or_default());
+        let line = stdin().lines().next().transpose().map_err(Error::Input)?;
+        return Ok(line.unwrap_or_default());
     }
     let terminal = Term::stderr();
     terminal.write_str(prompt)?;
-    Ok(terminal.read_secure_line()?)
+    terminal.read_secure_line().map_err(Error::Input)
 }
 
 /// Reads one line if standard input is not a terminal and provides data in time.

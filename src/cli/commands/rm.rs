@@ -70,7 +70,7 @@ impl RmArgs {
         }
         if self.stdin {
             let lines: Result<Vec<String>, _> = stdin().lock().lines().collect();
-            self.paths.extend(lines?);
+            self.paths.extend(lines.map_err(Error::Input)?);
         }
         let mut failed = 0;
         for path in &self.paths {

@@ -152,7 +152,7 @@ impl ConfigCommand {
                     .print(json!({ "value": STANDARD.encode(&text) }), text.trim_end())
             }
             Self::Import { .. } => {
-                let text = read_to_string(stdin())?;
+                let text = read_to_string(stdin()).map_err(Error::Input)?;
                 send(&client, Method::PUT, "config", &text).await?;
                 print_applied(session)
             }
