@@ -315,4 +315,6 @@ async fn full_drive_fails_staging() {
         }
     };
     assert_eq!(result, Error::Full);
+    assert!(stage.append(frames).await.is_err());
+    assert!(stage.finish().await.is_err());
 }

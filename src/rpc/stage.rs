@@ -1,12 +1,14 @@
 //! Writes a shard file to another node.
 
 use std::future::Future;
+use std::io::ErrorKind;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{DriveFuture, Error, RecordKey, ShardStager, StagedShard};
+use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use proto::codec;
 use proto::stage_request::Step;
 use tokio::sync::mpsc;
@@ -31,7 +33,8 @@ const CHUNK_LEN_MAX: usize = 2 << 20;
 /// `finish`.
 pub(crate) struct RemoteStage {
     steps: mpsc::Sender<proto::StageRequest>,
-    task: JoinHandle<Result<StagedShard, Error>>,
+    /// Fused, because a `JoinHandle` panics if it is polled after completion.
+    task: Fuse<JoinHandle<Result<StagedShard, Error>>>,
 }
 
 impl RemoteStage {
@@ -65,7 +68,10 @@ impl RemoteStage {
                 Err(status) => Err(drive.map_status(&status)),
             }
         });
-        let mut stage = Self { steps, task };
+        let mut stage = Self {
+            steps,
+            task: task.fuse(),
+        };
         stage.send(begin).await?;
         Ok(stage)
     }
@@ -81,6 +87,9 @@ impl RemoteStage {
     }
 
     async fn wait_result(&mut self) -> Result<StagedShard, Error> {
+        if self.task.is_terminated() {
+            return Err(Error::Io(ErrorKind::BrokenPipe));
+        }
         match timeout(STAGE_TIMEOUT, &mut self.task).await {
             Ok(Ok(result)) => result,
             // The file may or may not have been staged.
