@@ -13,11 +13,12 @@ const UNPACKED_LEN_MAX: u64 = 64 << 20;
 /// File contents by name.
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
-/// Builds a zip archive.
+/// Builds a zip archive. Names may contain object keys, so path traversal in them is escaped.
 pub(crate) fn pack(files: Files) -> Result<Vec<u8>, S3Error> {
     let build = || {
         let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
         for (name, file) in files {
+            let name = name.replace('\\', "%5C").replace("../", "%2E%2E/");
             archive.start_file(name, SimpleFileOptions::default())?;
             archive.write_all(&file)?;
         }
@@ -66,5 +67,12 @@ mod tests {
         let bomb = pack(Files::from(bomb)).unwrap();
         assert!(bomb.len() < 1 << 20);
         assert_eq!(code(&bomb), Err(ErrorCode::XMinioAdminConfigTooLarge));
+    }
+
+    #[test]
+    fn escapes_path_traversal_in_names() {
+        let file = |name: &str| Files::from([(name.to_owned(), Vec::new())]);
+        let archive = pack(file(r"b/../../..\a..b/c")).unwrap();
+        assert_eq!(unpack(&archive), Ok(file("b/%2E%2E/%2E%2E/..%5Ca..b/c")));
     }
 }
