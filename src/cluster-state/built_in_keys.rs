@@ -9,9 +9,9 @@ use crypto::KeyEncryptionKey;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize;
 
-/// The secret bytes of one key version.
+/// The secret bytes of a master key version or a node CA seed. They are zeroized on drop.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyMaterial([u8; 32]);
+pub struct KeyMaterial(pub(crate) [u8; 32]);
 
 impl KeyMaterial {
     /// Generates random material.
@@ -23,6 +23,11 @@ impl KeyMaterial {
         let mut material = Self([0; 32]);
         getrandom::fill(&mut material.0)?;
         Ok(material)
+    }
+
+    /// Returns the secret bytes.
+    pub fn expose(&self) -> &[u8; 32] {
+        &self.0
     }
 
     fn to_key(&self) -> KeyEncryptionKey {

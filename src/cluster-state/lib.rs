@@ -95,7 +95,7 @@ pub use keys::{
 };
 pub use limits::{ANONYMOUS_PRINCIPAL, Limit, LimitExceeded, Limits, Principal, ROOT_PRINCIPAL};
 pub use mirror::{can_decrypt_records, can_read_records, without_failed_pools};
-pub use node_ca::{CaPhase, CaSeed, CaVersion, NodeCa};
+pub use node_ca::{CaPhase, CaVersion, NodeCa};
 pub use policy_text::PolicyText;
 pub use pools::{MigrationStats, Pools, Transfer};
 pub use raft::SnapshotStats;

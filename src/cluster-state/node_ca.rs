@@ -1,40 +1,15 @@
 //! The CA of the node certificates, and its rotation (decision 0045).
 
-use std::fmt;
-
 use bytes::Bytes;
 use proto::{convert, convert_struct};
 use serde::{Deserialize, Serialize};
 
+use crate::built_in_keys::KeyMaterial;
 use crate::command_error::CommandError;
 
 /// How many seeds are kept. A node that missed more rotations than this must be erased.
 const SEEDS_MAX: usize = 64;
 const PHASES: u64 = 3;
-
-/// The random bytes from which the key of a CA derives.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CaSeed([u8; 32]);
-
-impl CaSeed {
-    /// Generates a seed from the operating system's randomness.
-    pub fn random() -> Result<Self, getrandom::Error> {
-        let mut seed = Self([0; 32]);
-        getrandom::fill(&mut seed.0)?;
-        Ok(seed)
-    }
-
-    /// Returns the secret bytes.
-    pub fn expose(&self) -> &[u8; 32] {
-        &self.0
-    }
-}
-
-impl fmt::Debug for CaSeed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CaSeed").finish_non_exhaustive()
-    }
-}
 
 /// A phase of a rotation. Nodes in adjacent phases accept each other's certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,10 +59,12 @@ impl CaVersion {
 pub struct NodeCa {
     version: CaVersion,
     /// The seeds of the latest generations, oldest first.
-    seeds: Vec<CaSeed>,
+    seeds: Vec<KeyMaterial>,
 }
 
-convert! { CaSeed, Bytes, |seed| seed.0.to_vec().into(), |seed| seed[..].try_into().ok().map(Self) }
+convert! {
+    KeyMaterial, Bytes, |seed| seed.0.to_vec().into(), |seed| seed[..].try_into().ok().map(Self)
+}
 convert! { CaVersion, u64, |version| version.0, |version| Some(Self(version)) }
 convert_struct!(NodeCa => proto::bootstrap::NodeCa { version, seeds });
 
@@ -103,19 +80,19 @@ impl NodeCa {
     }
 
     /// Returns the seed of the CA that signs a node's own certificate.
-    pub fn issuer(&self) -> Option<&CaSeed> {
+    pub fn issuer(&self) -> Option<&KeyMaterial> {
         let is_previous = self.version.phase() == CaPhase::Trusting;
         self.seeds.iter().nth_back(usize::from(is_previous))
     }
 
     /// Returns the seeds of the trusted CAs, newest first.
-    pub fn trusted(&self) -> impl Iterator<Item = Option<&CaSeed>> {
+    pub fn trusted(&self) -> impl Iterator<Item = Option<&KeyMaterial>> {
         let is_rotating = self.version.phase() != CaPhase::Complete;
         (0..=usize::from(is_rotating)).map(|age| self.seeds.iter().nth_back(age))
     }
 
     /// Returns the first phase of a rotation to `seed`, or `None` during a rotation.
-    pub fn start_rotation(&self, seed: CaSeed) -> Option<Self> {
+    pub fn start_rotation(&self, seed: KeyMaterial) -> Option<Self> {
         (self.version.phase() == CaPhase::Complete).then(|| {
             let mut next = self.with_next_version();
             next.seeds.push(seed);
@@ -165,7 +142,7 @@ mod tests {
     fn history(count: u8, first_seed: u8) -> Vec<NodeCa> {
         let seed = |ca: &NodeCa| {
             let generation = u8::try_from(ca.version.generation()).unwrap();
-            CaSeed([first_seed + generation; 32])
+            KeyMaterial([first_seed + generation; 32])
         };
         let next = |ca: &NodeCa| ca.next_phase().or_else(|| ca.start_rotation(seed(ca)));
         let phases = std::iter::successors(Some(NodeCa::default()), next);
@@ -191,7 +168,7 @@ mod tests {
         let (accepted, competing) = (history(1, 0), history(1, 100));
         let mut ca = NodeCa::default();
         ca.advance_to(&accepted[1]).unwrap();
-        assert_eq!(ca.start_rotation(CaSeed([9; 32])), None);
+        assert_eq!(ca.start_rotation(KeyMaterial([9; 32])), None);
         assert_eq!(ca.advance_to(&competing[1]), Err(CommandError::Conflict));
         assert_eq!(ca.advance_to(&accepted[0]), Err(CommandError::Conflict));
         assert_eq!(ca, accepted[1]);
@@ -203,5 +180,11 @@ mod tests {
         assert!(accepted[9].is_successor_of(&accepted[3]));
         assert!(!forged[9].is_successor_of(&accepted[3]));
         assert!(!accepted[3].is_successor_of(&accepted[9]));
+    }
+
+    #[test]
+    fn seeds_are_stored_as_byte_arrays() {
+        let stored = serde_json::json!({ "version": 1, "seeds": [vec![7; 32]] });
+        assert_eq!(serde_json::to_value(&history(1, 7)[1]).unwrap(), stored);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_state::{CaPhase, CaSeed, CaVersion, ClusterState, NodeCa, StateCipher};
+use cluster_state::{CaPhase, CaVersion, ClusterState, KeyMaterial, NodeCa, StateCipher};
 use drive::{Drive, MetaWrite};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -49,8 +49,9 @@ fn authorities(
     ca: &NodeCa,
 ) -> Result<(CertificateAuthority, Vec<CertificateAuthority>), rpc::Error> {
     let initial = topology.secret.node_seed(topology.deployment);
-    let build =
-        |seed: Option<&CaSeed>| CertificateAuthority::new(seed.map_or(&*initial, CaSeed::expose));
+    let build = |seed: Option<&KeyMaterial>| {
+        CertificateAuthority::new(seed.map_or(&*initial, KeyMaterial::expose))
+    };
     let trusted = ca.trusted().map(build).collect::<Result<_, _>>()?;
     Ok((build(ca.issuer())?, trusted))
 }
@@ -252,7 +253,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let node = TestNode::start(dir.path()).await;
         let manager = CaManager::load(&node.topology).await.unwrap();
-        let first = NodeCa::default().start_rotation(CaSeed::random().unwrap());
+        let first = NodeCa::default().start_rotation(KeyMaterial::generate().unwrap());
         let (first, mut copies) = (first.unwrap(), BTreeMap::new());
         assert!(manager.adopt_successor(&first, "test"));
         manager.store(&mut copies).await;

@@ -1,6 +1,6 @@
 //! Rotation of the CA that signs the node certificates.
 
-use cluster_state::{CaSeed, CaVersion, Command};
+use cluster_state::{CaVersion, Command, KeyMaterial};
 use s3_types::{ErrorCode, S3Error};
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ pub(crate) async fn rotate(
     revoke_sessions: bool,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let seed = CaSeed::random().map_err(|_| ErrorCode::InternalError)?;
+    let seed = KeyMaterial::generate().map_err(|_| ErrorCode::InternalError)?;
     let next = ctx.state.node_ca.start_rotation(seed).ok_or_else(|| {
         let message = "The node CA is already being rotated. Wait until `sarsen admin node-ca status` reports the phase `complete`.";
         S3Error::new(ErrorCode::OperationAborted, message)
