@@ -98,9 +98,10 @@ pub(crate) fn read(
         }
     }
     let endpoints = servers.iter().flat_map(|server| &server.endpoints);
-    for url in endpoints.filter(|url| !url.starts_with("https:")) {
+    let urls = endpoints.chain(servers.iter().filter_map(ServerConfig::login_url));
+    for url in urls.filter(|url| !url.starts_with("https:")) {
         warnings.push(format!(
-            "key server {url} is plain HTTP: keys are sent unencrypted"
+            "key server {url} is plain HTTP: keys or credentials are sent unencrypted"
         ));
     }
     Ok(servers)
@@ -369,6 +370,25 @@ mod tests {
                 error.contains(expected) && !error.contains("canary"),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn warns_about_plain_http_login_url() {
+        for (authority, expected) in [("https://login", 0), ("http://login", 1)] {
+            let variables = [
+                ("SARSEN_KMS_AZURE_ENDPOINT", "https://vault"),
+                ("SARSEN_KMS_AZURE_KEY_NAME", "k"),
+                ("SARSEN_KMS_AZURE_TENANT_ID", "t"),
+                ("SARSEN_KMS_AZURE_CLIENT_ID", "c"),
+                ("SARSEN_KMS_AZURE_CLIENT_SECRET", "s"),
+                ("AZURE_AUTHORITY_HOST", authority),
+            ];
+            let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let (variables, mut warnings) = (BTreeMap::from(variables), Vec::new());
+            let settings = Settings::new(&variables, Path::new("/none")).unwrap();
+            read(&settings, None, &mut warnings).unwrap();
+            assert_eq!(warnings.len(), expected, "{warnings:?}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use rustls::ClientConfig;
 
-use super::aws::{AwsConfig, AwsKms, SecretsManager};
+use super::aws::{AwsConfig, AwsKms, AwsLogin, SecretsManager};
 use super::azure::{AzureLogin, KeyVault};
 use super::gcp::{GcpLogin, SecretManager};
 use super::kes::Kes;
@@ -80,6 +80,26 @@ impl ServerConfig {
             Service::GcpSecrets { .. } => "gcp-secrets",
             Service::AzureVault { .. } => "azure-vault",
             Service::Kes => "kes",
+        }
+    }
+
+    /// Returns the URL of the separate login service, if there is one. Metadata services are
+    /// omitted, because they are local to the host and offer no TLS.
+    pub fn login_url(&self) -> Option<&String> {
+        match &self.service {
+            Service::AwsKms(aws) | Service::AwsSecrets { aws, .. } => match &aws.login {
+                AwsLogin::WebIdentity { url, .. } => Some(url),
+                _ => None,
+            },
+            Service::GcpSecrets {
+                login: GcpLogin::ServiceAccount(account),
+                ..
+            } => Some(&account.token_url),
+            Service::AzureVault {
+                login: AzureLogin::ClientSecret { url, .. },
+                ..
+            } => Some(url),
+            _ => None,
         }
     }
 

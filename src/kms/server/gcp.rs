@@ -40,7 +40,7 @@ pub struct ServiceAccount {
     email: String,
     key_id: String,
     private_key: SecretKey,
-    token_url: String,
+    pub(super) token_url: String,
 }
 
 impl ServiceAccount {
