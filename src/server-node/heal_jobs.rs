@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 const PENDING_RESULTS_MAX: usize = 1_000;
 /// How long a job waits for the client to fetch results before it discards all further ones.
 const RESULT_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a finished job is retained, measured from its start.
+/// How long a finished job is retained.
 const FINISHED_JOB_TTL: Duration = Duration::from_secs(600);
 
 /// This node's heal jobs, by client token.
@@ -39,10 +39,10 @@ struct JobOptions {
 
 struct JobEntry {
     scope: HealScope,
-    started: Instant,
     started_ms: u64,
     keys: Receiver<HealedKey>,
-    state: watch::Receiver<HealState>,
+    /// The state, and when the job entered it.
+    state: watch::Receiver<(HealState, Instant)>,
     task: AbortHandle,
 }
 
@@ -101,11 +101,10 @@ impl HealJobs {
             return Err(HealJobError::NoSuchBucket);
         }
         let mut jobs = self.jobs.lock();
-        let is_running = |job: &JobEntry| *job.state.borrow() == HealState::Running;
-        jobs.retain(|_, job| is_running(job) || job.started.elapsed() < FINISHED_JOB_TTL);
+        jobs.retain(|_, job| !job.is_expired());
         let same = jobs
             .iter()
-            .find(|(_, job)| job.scope == scope && is_running(job));
+            .find(|(_, job)| job.scope == scope && job.is_running());
         if let Some((token, job)) = same.map(|(token, job)| (token.clone(), job)) {
             if !force {
                 return Err(HealJobError::AlreadyRunning);
@@ -125,7 +124,7 @@ impl HealJobs {
         let job = jobs.get_mut(token).ok_or(HealJobError::NoSuchJob)?;
         // Read the state before the results, so that a final state is never reported ahead of the
         // last key.
-        let state = job.state.borrow().clone();
+        let (state, _) = job.state.borrow().clone();
         let keys = std::iter::from_fn(|| job.keys.try_recv().ok()).collect();
         Ok(HealReport {
             keys,
@@ -135,15 +134,19 @@ impl HealJobs {
 
     fn stop(&self, scope: &HealScope) -> Result<HealReport, HealJobError> {
         let mut jobs = self.jobs.lock();
-        let token = jobs.iter().find(|(_, job)| job.scope == *scope);
-        let token = token
-            .map(|(token, _)| token.clone())
-            .ok_or(HealJobError::NoSuchJob)?;
+        let token = find_job_to_stop(&jobs, scope).ok_or(HealJobError::NoSuchJob)?;
         let job = jobs.remove(&token).ok_or(HealJobError::NoSuchJob)?;
         job.task.abort();
         let reason = "stopped by an operator".to_owned();
         Ok(job.report(&token, HealState::Stopped(reason)))
     }
+}
+
+/// Returns the token of the running job of `scope`, or else of a finished one.
+fn find_job_to_stop(jobs: &BTreeMap<String, JobEntry>, scope: &HealScope) -> Option<String> {
+    let matching = jobs.iter().filter(|(_, job)| job.scope == *scope);
+    let (token, _) = matching.max_by_key(|(_, job)| job.is_running())?;
+    Some(token.clone())
 }
 
 impl JobEntry {
@@ -155,7 +158,7 @@ impl JobEntry {
         options: Option<JobOptions>,
     ) -> Self {
         let (results, keys) = channel(PENDING_RESULTS_MAX);
-        let (state_tx, state_rx) = watch::channel(HealState::Running);
+        let (state_tx, state_rx) = watch::channel((HealState::Running, Instant::now()));
         let target = scope.clone();
         let task = tokio::spawn(async move {
             let healed = match options {
@@ -163,16 +166,24 @@ impl JobEntry {
                 None => Ok(()),
             };
             let stopped = |error: store::Error| HealState::Stopped(error.to_string());
-            state_tx.send_replace(healed.map_or_else(stopped, |()| HealState::Finished));
+            let outcome = healed.map_or_else(stopped, |()| HealState::Finished);
+            state_tx.send_replace((outcome, Instant::now()));
         });
         Self {
             scope,
-            started: Instant::now(),
             started_ms: clock_ms(),
             keys,
             state: state_rx,
             task: task.abort_handle(),
         }
+    }
+
+    fn is_running(&self) -> bool {
+        self.state.borrow().0 == HealState::Running
+    }
+
+    fn is_expired(&self) -> bool {
+        !self.is_running() && self.state.borrow().1.elapsed() >= FINISHED_JOB_TTL
     }
 
     fn report(&self, token: &str, state: HealState) -> HealReport {
@@ -234,5 +245,49 @@ fn to_result(bucket: &str, (key, header, healed): KeyHealResult) -> HealedKey {
             )),
             Err(error) => Err(error.to_string()),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use tokio::time::sleep;
+
+    use super::*;
+
+    fn job(state: watch::Receiver<(HealState, Instant)>) -> JobEntry {
+        JobEntry {
+            scope: HealScope {
+                bucket: None,
+                prefix: String::new(),
+            },
+            started_ms: 0,
+            keys: channel(1).1,
+            state,
+            task: tokio::spawn(async {}).abort_handle(),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ttl_starts_when_job_finishes() {
+        let (state_tx, state) = watch::channel((HealState::Running, Instant::now()));
+        let job = job(state);
+        sleep(2 * FINISHED_JOB_TTL).await;
+        assert!(!job.is_expired());
+        state_tx.send_replace((HealState::Finished, Instant::now()));
+        assert!(!job.is_expired());
+        sleep(FINISHED_JOB_TTL).await;
+        assert!(job.is_expired());
+    }
+
+    #[tokio::test]
+    async fn stop_prefers_running_job() {
+        let states = [HealState::Finished, HealState::Running, HealState::Finished];
+        let jobs = states.map(|state| job(watch::channel((state, Instant::now())).1));
+        let jobs = (0..)
+            .map(|token: u8| token.to_string())
+            .zip(jobs)
+            .collect::<BTreeMap<_, _>>();
+        assert_eq!(find_job_to_stop(&jobs, &jobs["0"].scope).unwrap(), "1");
     }
 }
