@@ -11,6 +11,7 @@ use std::fmt::Write;
 use drive::BootstrapFile;
 use serde::{Deserialize, Serialize};
 use server_config::{Config, NodeAddress, Pool};
+use server_drives::discovery::{DiscoveryError, INSPECT_TIMEOUT, run_parallel};
 use sha2::{Digest, Sha256};
 use types::NodeId;
 
@@ -61,22 +62,37 @@ const MATCH_RULES: [fn(&Similarity) -> bool; 3] = [
 
 impl Layout {
     /// Reads the newest layout of the most common deployment on a node's drives, or returns an
-    /// empty one. Blocks without a timeout.
-    pub(crate) fn load(config: &Config, node_id: NodeId) -> Self {
+    /// empty one. Blocks, and skips drives that time out.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no layout is found and at least half of the drives time out. They might respond
+    /// later, and the node would then start under a wrong number.
+    pub(crate) fn load(config: &Config, node_id: NodeId) -> Result<Self, DiscoveryError> {
         let drives = config
             .pools
             .iter()
             .flat_map(|pool| pool.sets.iter().flatten());
         let local = drives.filter(|drive| drive.node == node_id);
-        let files = local.filter_map(|drive| BootstrapFile::Layout.read(&drive.path).ok()?);
-        let layouts: Vec<Self> = files.filter_map(|file| decode_layout_file(&file)).collect();
+        let reads = local.map(|drive| {
+            let path = drive.path.clone();
+            move || decode_layout_file(&BootstrapFile::Layout.read(&path).ok()??)
+        });
+        let results = run_parallel(reads.collect(), INSPECT_TIMEOUT);
+        let drives = results.len();
+        let hung = results.iter().filter(|result| result.is_none()).count();
+        let layouts: Vec<Self> = results.into_iter().flatten().flatten().collect();
+        if layouts.is_empty() && 2 * hung >= drives {
+            let reason = format!("{hung} timed out reading the cluster layout");
+            return Err(DiscoveryError::NoDrive { drives, reason });
+        }
         let copies = |layout: &Self| {
             let same = |other: &&Self| other.deployment == layout.deployment;
             layouts.iter().filter(same).count()
         };
         let newest = layouts.iter();
         let newest = newest.max_by_key(|layout| (copies(layout), layout.revision));
-        newest.cloned().unwrap_or_default()
+        Ok(newest.cloned().unwrap_or_default())
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -360,7 +376,7 @@ mod tests {
                 .unwrap();
         }
         let config = config(&format!("{}/{{1...4}}", dir.path().display()));
-        let loaded = Layout::load(&config, NodeId::new(1));
+        let loaded = Layout::load(&config, NodeId::new(1)).unwrap();
         assert_eq!((loaded.deployment.as_str(), loaded.revision), ("own", 2));
     }
 

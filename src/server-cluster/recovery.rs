@@ -190,7 +190,7 @@ async fn discover_node(config: &Config) -> Result<(ResolvedConfig, DriveDiscover
     logging::start(&config.output, &LogBuffer::new())?;
     let configured_id = find_local_node(&config.nodes, &config.address, &interfaces()).await?;
     let node_config =
-        ResolvedConfig::new(config, configured_id, Layout::load(config, configured_id));
+        ResolvedConfig::new(config, configured_id, Layout::load(config, configured_id)?);
     let mut discovery = discover(&node_config.config, node_config.node_id)?;
     discovery.disable_formatting();
     discovery.keys = None;

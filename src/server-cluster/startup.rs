@@ -115,7 +115,7 @@ pub fn start_node<'a>(
         let node_config = ResolvedConfig::new(
             config,
             configured_id,
-            layout.map_err(|_| DiscoveryError::Interrupted)?,
+            layout.map_err(|_| DiscoveryError::Interrupted)??,
         );
         let discovery = discover_drives(&node_config).await?;
         let bootstrapper = Arc::new(new_bootstrapper(&node_config, root, &discovery).await?);

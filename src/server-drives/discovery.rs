@@ -35,7 +35,7 @@ use crate::discovery::deployment_record::DeploymentRecord;
 use crate::discovery::inspect::{
     DriveDir, assign_positions, check_any_usable, check_file_systems, check_read_quorum,
     check_set_sizes, check_unambiguous, count_deployments, formatted, has_mounts, inspect_dirs,
-    is_blank, most_common_deployment, reject_unusable, reset_interrupted_formats, run_parallel,
+    is_blank, most_common_deployment, reject_unusable, reset_interrupted_formats,
     write_mount_markers,
 };
 use crate::discovery::required_keys::RequiredKeys;
@@ -49,6 +49,7 @@ pub use bootstrap_files::{
 pub use error::DiscoveryError;
 pub use expansion::check_strength;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
+pub use inspect::{INSPECT_TIMEOUT, run_parallel};
 pub use pools::{has_fewer_pools, persist_pools};
 pub use required_keys::MissingKey;
 pub use rollback::{accept_stale_drive, demote_rolled_back, log_positions, reopen_rolled_back};

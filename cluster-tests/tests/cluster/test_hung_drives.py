@@ -161,3 +161,18 @@ def test_writes_continue_without_loss_while_disks_hang(plan):
         for other in lab.nodes:
             other.stop()
         run_census(lab.front)
+
+
+@pytest.mark.root
+@pytest.mark.min_nodes(3)
+def test_node_starts_while_one_disk_hangs(plan):
+    with plan.lab() as lab, pausable_disks(lab.nodes[1]) as disks:
+        node, data = lab.start().nodes[1], body("k", 300 * KIB)
+        bucket = node.bucket()
+        node.client().put_object(Bucket=bucket, Key="k", Body=data)
+        node.kill()
+        disks[0].hang()
+        node.start()
+        assert_equal(node.client().get_object(Bucket=bucket, Key="k")["Body"].read(), data)
+        disks[0].resume()
+        wait_until("the drive is back online", lambda: offline_drives(node) == 0)

@@ -16,7 +16,7 @@ use crate::discovery::DiscoveryError;
 use crate::discovery::sets::{SetLayout, find_position};
 
 /// Time limit for inspecting a directory, so that a hung drive cannot block startup.
-pub(super) const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A configured drive directory and its contents.
 pub(super) struct DriveDir {
@@ -51,7 +51,7 @@ impl DriveDir {
 }
 
 /// Runs each job on its own thread. The result is `None` for jobs that exceed `timeout`.
-pub(super) fn run_parallel<T: Send + 'static>(
+pub fn run_parallel<T: Send + 'static>(
     jobs: Vec<impl FnOnce() -> T + Send + 'static>,
     timeout: Duration,
 ) -> Vec<Option<T>> {
