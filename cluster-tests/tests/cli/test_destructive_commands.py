@@ -164,3 +164,9 @@ def test_command_completes_when_stdout_is_closed(server):
     mirror = mc.spawn("mirror", "--remove", "--allow-empty-source", remote, "down")
     mirror.stdout.close()
     assert_equal((mirror.wait(60), read_tree(mc.home / "down")), (0, {}))
+
+
+def test_unreadable_standard_input_is_reported(server):
+    mc = client(server)
+    for command in ("rm --force --stdin", "admin config import mycluster1"):
+        mc.assert_fails("failed to read standard input", *command.split(), stdin=b"\xff\n")
