@@ -565,6 +565,7 @@ impl ReadHandle {
             }
         }));
         if let Err(error) = submitted {
+            read_pool.queued.fetch_sub(1, Ordering::Relaxed);
             return Box::pin(ready(Err(error)));
         }
         // Reads do not advance the log, so stall detection does not apply.
