@@ -316,18 +316,7 @@ impl Identities {
                 user.changed_ms = now_ms;
                 Ok(())
             }
-            IdentityChange::RemoveUser { name } => {
-                let removed = self.users.remove(name);
-                self.kind_revocations
-                    .remove(&RevocationTarget::User(name.clone()));
-                for key in self
-                    .service_accounts
-                    .find_names(IndexKey::Owner(Some(name.clone())))
-                {
-                    self.service_accounts.remove(&key);
-                }
-                removed.map(drop).ok_or(CommandError::NoSuchUser)
-            }
+            IdentityChange::RemoveUser { name } => self.remove_user(name),
             IdentityChange::RevokeSessions { owner } => {
                 self.revoke_sessions(owner.as_deref(), epoch)
             }
@@ -371,15 +360,30 @@ impl Identities {
                 group.changed_ms = now_ms;
                 Ok(())
             }
-            IdentityChange::RemoveGroup { name } => {
-                self.group_mut(name)?;
-                if self.members(name).next().is_some() {
-                    return Err(CommandError::GroupNotEmpty);
-                }
-                self.groups.remove(name);
-                Ok(())
-            }
+            IdentityChange::RemoveGroup { name } => self.remove_group(name),
         }
+    }
+
+    fn remove_user(&mut self, name: &str) -> Result<(), CommandError> {
+        let removed = self.users.remove(name);
+        self.kind_revocations
+            .remove(&RevocationTarget::User(name.to_owned()));
+        for key in self
+            .service_accounts
+            .find_names(IndexKey::Owner(Some(name.to_owned())))
+        {
+            self.service_accounts.remove(&key);
+        }
+        removed.map(drop).ok_or(CommandError::NoSuchUser)
+    }
+
+    fn remove_group(&mut self, name: &str) -> Result<(), CommandError> {
+        self.group_mut(name)?;
+        if self.members(name).next().is_some() {
+            return Err(CommandError::GroupNotEmpty);
+        }
+        self.groups.remove(name);
+        Ok(())
     }
 
     /// Revokes the sessions of all users at `epoch`.

@@ -19,6 +19,7 @@ use crate::transport::{RaftRequest, RaftResponse};
 /// How long a handler waits for Raft before it fails the request.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(3);
 const INSTALLING: &str = "this node is installing a snapshot";
+const NOT_LEADER: &str = "this node is not the Raft leader";
 
 impl ClusterState {
     /// Handles a request from node `from`, which the caller must have authenticated.
@@ -122,15 +123,11 @@ impl ClusterState {
                 let written = timeout(HANDLER_TIMEOUT, self.write_local(command)).await;
                 let written = written.map_err(|error| failed(&error))?;
                 let applied = written.map_err(|error| failed(&error))?;
-                RaftResponse::Propose(
-                    applied.ok_or(Error::Rejected("this node is not the Raft leader"))?,
-                )
+                RaftResponse::Propose(applied.ok_or(Error::Rejected(NOT_LEADER))?)
             }
             RaftRequest::Barrier => {
                 let committed = self.local_read_index().await;
-                RaftResponse::Barrier(
-                    committed.ok_or(Error::Rejected("this node is not the Raft leader"))?,
-                )
+                RaftResponse::Barrier(committed.ok_or(Error::Rejected(NOT_LEADER))?)
             }
             RaftRequest::ProxyPropose(command) => {
                 let written = timeout(HANDLER_TIMEOUT, self.write_at_leader(&command)).await;

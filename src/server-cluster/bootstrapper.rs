@@ -363,22 +363,7 @@ impl Bootstrapper {
                 return Ok(decision);
             }
             if log_timer.is_due() {
-                if let BootstrapState::AwaitingSecret(deployment) = self.state.lock().0 {
-                    tracing::warn!(
-                        %deployment,
-                        "this node lacks the drives or the cluster secret of its deployment and will not create another; mount the drives, restore the secret or start an intact node"
-                    );
-                }
-                for (node, reason) in denials {
-                    let peer = self.nodes.get(&node);
-                    tracing::warn!(peer, %reason, "a peer denied this node's request to join");
-                }
-                for (node, deployment) in &peer_deployments {
-                    tracing::warn!(
-                        "node {node} belongs to deployment {deployment} but cannot admit this \
-                         node yet; no new deployment is created while it runs"
-                    );
-                }
+                self.log_join_failures(denials, &peer_deployments);
                 for node in &outcome.inconclusive {
                     tracing::warn!(
                         "node {node} responds too slowly or rejects this node's credential, and may belong to a deployment: no new deployment is created while it runs"
@@ -398,6 +383,30 @@ impl Bootstrapper {
             }
             let jitter = u64::from_be_bytes(random()?) % BACKOFF_JITTER_MS;
             sleep(Duration::from_millis(BACKOFF_MIN_MS + jitter)).await;
+        }
+    }
+
+    /// Logs why this node cannot join an existing deployment yet.
+    fn log_join_failures(
+        &self,
+        denials: Vec<(NodeId, Denial)>,
+        peer_deployments: &BTreeMap<NodeId, DeploymentId>,
+    ) {
+        if let BootstrapState::AwaitingSecret(deployment) = self.state.lock().0 {
+            tracing::warn!(
+                %deployment,
+                "this node lacks the drives or the cluster secret of its deployment and will not create another; mount the drives, restore the secret or start an intact node"
+            );
+        }
+        for (node, reason) in denials {
+            let peer = self.nodes.get(&node);
+            tracing::warn!(peer, %reason, "a peer denied this node's request to join");
+        }
+        for (node, deployment) in peer_deployments {
+            tracing::warn!(
+                "node {node} belongs to deployment {deployment} but cannot admit this \
+                 node yet; no new deployment is created while it runs"
+            );
         }
     }
 

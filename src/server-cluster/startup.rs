@@ -16,7 +16,7 @@ use server_drives::discovery::{
     DiscoveryError, DriveDiscovery, SecretError, Topology, demote_rolled_back, discover,
     has_fewer_pools, log_positions, random, reopen_rolled_back, update_shares,
 };
-use server_drives::drive_handle::{UNKNOWN_DRIVE_ID, is_online};
+use server_drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, is_online};
 use server_drives::offline_drive::OfflineDrive;
 use server_drives::state_init::{self, StateInitError, configured_root, establish_root};
 use server_drives::store_setup::open_store;
@@ -110,13 +110,7 @@ pub fn start_node<'a>(
 ) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
         let root = config.root.as_ref().ok_or(ClusterError::NoCredential)?;
-        let (task_config, configured_id) = (config.clone(), acceptor.configured_id);
-        let layout = spawn_blocking(move || Layout::load(&task_config, configured_id)).await;
-        let node_config = ResolvedConfig::new(
-            config,
-            configured_id,
-            layout.map_err(|_| DiscoveryError::Interrupted)??,
-        );
+        let node_config = resolve_config(config, acceptor.configured_id).await?;
         let discovery = discover_drives(&node_config).await?;
         let bootstrapper = Arc::new(new_bootstrapper(&node_config, root, &discovery).await?);
         acceptor.accept_joins(Arc::clone(&bootstrapper), node_config.layout.revision > 0);
@@ -132,15 +126,7 @@ pub fn start_node<'a>(
         let cluster_state = start_raft(&node_config, &topology, &members, &peers).await?;
         tasks.spawn(abort_on_too_new(&cluster_state, control));
         tasks.spawn(Arc::clone(&node_ca).follow(Arc::clone(&cluster_state)));
-        let configured = config.cluster_secret.as_ref();
-        let configured =
-            configured.map(|configured| ClusterSecret::from_bytes(*configured.expose()));
-        let keys = RootKey::new(
-            Arc::clone(&cluster_state),
-            &node_ca,
-            &topology.secret,
-            configured,
-        );
+        let keys = new_root_key(config, &cluster_state, &node_ca, &topology);
         acceptor.set_root_key(keys, configured_root(config));
         let previous_root = cluster_state.logged_state().root;
         let raft_service = Arc::new(RaftService(Arc::clone(&cluster_state)));
@@ -156,18 +142,7 @@ pub fn start_node<'a>(
             prepare_read_only(&cluster_state, &topology)?;
             (Vec::new(), None)
         } else {
-            initial_drives::initialize_deployment(
-                &cluster_state,
-                &members,
-                &topology,
-                &node_config.nodes,
-                || publisher.publish(),
-            )
-            .await?;
-            expansion::prepare_pending_pools(&cluster_state, &topology, &node_config.config)
-                .await?;
-            let admitted = state_init::admit(&cluster_state, &topology).await?;
-            update_shares(&topology, &cluster_state).await;
+            let admitted = register_drives(&publisher).await?;
             (admitted, establish_root(config, &cluster_state).await?)
         };
         acceptor.unpresented_root.lock().take();
@@ -207,6 +182,54 @@ pub fn start_node<'a>(
             follower: None,
         })
     })
+}
+
+/// Applies the node and pool numbers that are stored on the local drives to `config`.
+async fn resolve_config(
+    config: &Config,
+    configured_id: NodeId,
+) -> Result<ResolvedConfig, DiscoveryError> {
+    let task_config = config.clone();
+    let layout = spawn_blocking(move || Layout::load(&task_config, configured_id)).await;
+    let layout = layout.map_err(|_| DiscoveryError::Interrupted)??;
+    Ok(ResolvedConfig::new(config, configured_id, layout))
+}
+
+fn new_root_key(
+    config: &Config,
+    cluster_state: &Arc<ClusterState>,
+    ca: &Arc<CaManager>,
+    topology: &Topology,
+) -> RootKey {
+    let configured = config.cluster_secret.as_ref();
+    let configured = configured.map(|secret| ClusterSecret::from_bytes(*secret.expose()));
+    RootKey::new(Arc::clone(cluster_state), ca, &topology.secret, configured)
+}
+
+/// Records a new deployment, new pools and new local drives in the cluster state. Returns the
+/// drives that were admitted.
+async fn register_drives(
+    publisher: &StatusPublisher,
+) -> Result<Vec<Arc<DriveHandle>>, ClusterError> {
+    let StatusPublisher {
+        node_config,
+        topology,
+        cluster_state,
+        members,
+        ..
+    } = publisher;
+    initial_drives::initialize_deployment(
+        cluster_state,
+        members,
+        topology,
+        &node_config.nodes,
+        || publisher.publish(),
+    )
+    .await?;
+    expansion::prepare_pending_pools(cluster_state, topology, &node_config.config).await?;
+    let admitted = state_init::admit(cluster_state, topology).await?;
+    update_shares(topology, cluster_state).await;
+    Ok(admitted)
 }
 
 /// Starts accepting and making node connections, under the newest CA that can be found.

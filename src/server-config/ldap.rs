@@ -46,22 +46,7 @@ pub(crate) fn read(
             "{name} is on: passwords are sent to the LDAP server unencrypted"
         ));
     }
-    let port = if transport == LdapTransport::Tls {
-        636
-    } else {
-        389
-    };
-    let address = |text: &str| {
-        let host = Some(text).filter(|text| is_host(text)).map(str::to_owned);
-        let address = host.map(|host| Address { host, port });
-        address.or_else(|| Address::parse(text).filter(|address| !address.host.is_empty()))
-    };
-    let Address { host, port } = server.parse_with(address, "HOST or HOST:PORT")?;
-    if transport != LdapTransport::Plain && host.contains(':') {
-        return Err(
-            server.error("with TLS, the LDAP server must be a host name or an IPv4 address")
-        );
-    }
+    let Address { host, port } = parse_address(&server, transport)?;
     let required =
         |name: &str| value(name).ok_or_else(|| server.requires(&format!("IDENTITY_LDAP_{name}")));
     let search = |bases: Setting, filter: Setting| {
@@ -95,6 +80,27 @@ pub(crate) fn read(
             .transpose()?
             .unwrap_or(Duration::from_secs(600)),
     }))
+}
+
+/// Parses the server address. The default port depends on `transport`.
+fn parse_address(server: &Setting, transport: LdapTransport) -> Result<Address, Error> {
+    let port = if transport == LdapTransport::Tls {
+        636
+    } else {
+        389
+    };
+    let address = |text: &str| {
+        let host = Some(text).filter(|text| is_host(text)).map(str::to_owned);
+        let address = host.map(|host| Address { host, port });
+        address.or_else(|| Address::parse(text).filter(|address| !address.host.is_empty()))
+    };
+    let Address { host, port } = server.parse_with(address, "HOST or HOST:PORT")?;
+    if transport != LdapTransport::Plain && host.contains(':') {
+        return Err(
+            server.error("with TLS, the LDAP server must be a host name or an IPv4 address")
+        );
+    }
+    Ok(Address { host, port })
 }
 
 #[cfg(test)]

@@ -124,12 +124,7 @@ pub(crate) fn serve(config: Config) -> Result<(), Error> {
 }
 
 async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error> {
-    let log_buffer = LogBuffer::new();
-    logging::start(&config.output, &log_buffer)?;
-    // Log these first, because they may explain why startup fails or hangs.
-    for warning in &config.warnings {
-        tracing::warn!("{warning}");
-    }
+    let log_buffer = start_logging(&config)?;
     let mut stop = StopSignals::listen(control)?;
     let hangups = hangups()?;
     raise_file_limit();
@@ -146,16 +141,12 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     let auth_failures = Arc::<AuthFailures>::default();
     let acceptor = peer_acceptor(&config, &interfaces, &auth_failures).await?;
     let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
-    let nodes = acceptor
-        .clone()
-        .map(|acceptor| acceptor as Arc<dyn AlpnHandler>);
-    let handlers = nodes.into_iter().chain([Arc::clone(&admin_server) as _]);
-    let handlers = handlers.chain(certificates.as_deref().and_then(Certificates::acme_handler));
+    let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
     let (metrics, startup_gate) = (Arc::new(Metrics::new()), StartupGate::new());
     let server = HttpServer::new(
         startup_gate.clone(),
         tls,
-        handlers.collect(),
+        handlers,
         Arc::clone(&metrics),
         &config.limits,
     );
@@ -169,43 +160,24 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     // Apply the stored settings before maintenance starts, as they may extend the upload expiry.
     let rate =
         effective_config(&config, &started.cluster_state.view().settings.current).maintenance;
-    let (rate_tx, rate_limits) = watch::channel(rate);
-    let background = BackgroundTasks::start(
-        &config,
-        &rate_limits.into(),
-        &metrics,
-        &mut started,
-        keyring,
-        control,
-    );
+    let (rate_tx, rate_rx) = watch::channel(rate);
+    let rate: MaintenanceConfigWatch = rate_rx.into();
+    let background =
+        BackgroundTasks::start(&config, &rate, &metrics, &mut started, keyring, control);
     let (drain, draining) = watch::channel(false);
     let sources = event_sources(&config, &started, &listening, log_buffer, auth_failures)?;
+    let events = (draining, sources);
     let port = (listening, certificates.clone());
-    let node = build_node(
-        &config,
-        &started,
-        &background,
-        (draining, sources),
-        port,
-        control,
-    );
-    let host = started
-        .cluster_handle
-        .as_ref()
-        .map(|cluster_handle| &*cluster_handle.host);
+    let node = build_node(&config, &started, &background, events, port, control);
+    let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
     admin_server.open(Arc::clone(&node), host);
     let (service, reloadable) = build_service(&config, &started, &node, metrics, rate_tx);
     tokio::spawn(reloadable.watch_settings());
     spawn_reporters(&node, acceptor, started.previous_root.take());
     startup_gate.open(service);
     let transport = client_transport(certificates.as_deref());
-    announce(
-        &config,
-        transport,
-        &node,
-        started.generated_root.take(),
-        interfaces,
-    )?;
+    let generated_root = started.generated_root.take();
+    announce(&config, transport, &node, generated_root, interfaces)?;
     if let Some(certificates) = certificates {
         tokio::spawn(certificates.run_reload_loop(hangups));
     }
@@ -221,6 +193,28 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     background.stop(&started).await;
     close(started).await;
     Ok(())
+}
+
+fn start_logging(config: &Config) -> Result<Arc<LogBuffer>, Error> {
+    let log_buffer = LogBuffer::new();
+    logging::start(&config.output, &log_buffer)?;
+    // Log these first, because they may explain why startup fails or hangs.
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    Ok(log_buffer)
+}
+
+/// Returns the handlers of the other protocols on the S3 port: peers, operator commands and ACME.
+fn alpn_handlers(
+    acceptor: Option<Arc<PeerAcceptor>>,
+    admin_server: &Arc<NodeAdminServer>,
+    certificates: Option<&Certificates>,
+) -> Vec<Arc<dyn AlpnHandler>> {
+    let peers = acceptor.map(|acceptor| acceptor as Arc<dyn AlpnHandler>);
+    let operator: Arc<dyn AlpnHandler> = Arc::<NodeAdminServer>::clone(admin_server);
+    let acme = certificates.and_then(Certificates::acme_handler);
+    peers.into_iter().chain([operator]).chain(acme).collect()
 }
 
 /// Starts the tasks that log and audit root changes, joins, CA rotations and the cluster's status.
@@ -528,7 +522,7 @@ impl BackgroundTasks {
             store,
             cluster_handle,
             ..
-        } = started;
+        } = &*started;
         let admin_client = cluster_handle.as_ref().map(NodeAdminClient::new);
         let conditions = ClusterConditions::new(cluster_handle.as_ref(), &metrics.demand);
         let maintenance =
@@ -541,18 +535,7 @@ impl BackgroundTasks {
             admin_client.clone(),
             maintenance.up_to_date_drives(),
         ));
-        let mut tasks = reattach::spawn_probes(&Arc::new(DriveMonitor {
-            topology: Arc::clone(topology),
-            cluster_state: Arc::clone(cluster_state),
-            store: Arc::clone(store),
-            close_lock: Mutex::default(),
-            control: Arc::clone(control),
-        }));
-        tasks.spawn(degraded::restart_when_recovered(
-            Arc::clone(topology),
-            Arc::clone(cluster_state),
-            Arc::clone(control),
-        ));
+        let mut tasks = spawn_drive_monitors(started, control);
         if let Some(follower) = follower {
             let (cluster_state, store) = (Arc::clone(cluster_state), Arc::clone(store));
             tasks.spawn(follower.run(cluster_state, store, watch::Sender::new(0)));
@@ -563,21 +546,7 @@ impl BackgroundTasks {
             Arc::clone(cluster_state),
             Arc::clone(store),
         );
-        let (usage_tx, usage) = watch::channel(UsageSnapshot::default());
-        let (usage_store, usage_state) = (Arc::clone(&store), Arc::clone(&cluster_state));
-        if let Some(client) = admin_client.clone() {
-            tasks.spawn(bucket_usage::follow_leader(
-                Arc::clone(&usage_state),
-                client,
-                usage_tx.clone(),
-            ));
-        }
-        tasks.spawn(bucket_usage::run_scanner(
-            usage_state,
-            usage_store,
-            rate_limits.clone(),
-            usage_tx,
-        ));
+        let usage = spawn_usage_tasks(started, admin_client.clone(), rate_limits, &mut tasks);
         let components = (&cluster_state, &store, admin_client);
         spawn_key_tasks((config, &keyring), components, rate_limits, &mut tasks);
         let used = keyring.watch_used_keys();
@@ -616,6 +585,47 @@ impl BackgroundTasks {
         flush_bootstrap_files(&started.topology, &started.cluster_state, used).await;
         self.maintenance.stop().await;
     }
+}
+
+/// Starts the tasks that reattach drives, and restart a read-only node once it has enough of them.
+fn spawn_drive_monitors(started: &StartedNode, control: &Arc<ServiceControl>) -> JoinSet<()> {
+    let mut tasks = reattach::spawn_probes(&Arc::new(DriveMonitor {
+        topology: Arc::clone(&started.topology),
+        cluster_state: Arc::clone(&started.cluster_state),
+        store: Arc::clone(&started.store),
+        close_lock: Mutex::default(),
+        control: Arc::clone(control),
+    }));
+    tasks.spawn(degraded::restart_when_recovered(
+        Arc::clone(&started.topology),
+        Arc::clone(&started.cluster_state),
+        Arc::clone(control),
+    ));
+    tasks
+}
+
+/// Starts the tasks that count bucket usage, and returns a receiver for their results.
+fn spawn_usage_tasks(
+    started: &StartedNode,
+    admin_client: Option<NodeAdminClient>,
+    rate_limits: &MaintenanceConfigWatch,
+    tasks: &mut JoinSet<()>,
+) -> watch::Receiver<UsageSnapshot> {
+    let (usage_tx, usage) = watch::channel(UsageSnapshot::default());
+    if let Some(client) = admin_client {
+        tasks.spawn(bucket_usage::follow_leader(
+            Arc::clone(&started.cluster_state),
+            client,
+            usage_tx.clone(),
+        ));
+    }
+    tasks.spawn(bucket_usage::run_scanner(
+        Arc::clone(&started.cluster_state),
+        Arc::clone(&started.store),
+        rate_limits.clone(),
+        usage_tx,
+    ));
+    usage
 }
 
 /// Stops the cluster tasks and Raft, then flushes and closes the drives.

@@ -128,15 +128,7 @@ impl Op {
                 Self::PolicyInfo(required("name")?, detail)
             }
             ("PUT", "set-user-or-group-policy") => {
-                let name = required("userOrGroup")?;
-                let target = match query.value("isGroup") {
-                    Some("true") => PolicyTarget::Group(name),
-                    _ => PolicyTarget::User(name),
-                };
-                Self::SetPolicies(
-                    target,
-                    split_names(query.value("policyName").unwrap_or_default()),
-                )
+                Self::parse_set_policies(required("userOrGroup")?, &query)
             }
             ("PUT", "update-group-members") => Self::UpdateGroup,
             ("GET", "group") => Self::GroupInfo(required("group")?),
@@ -161,6 +153,18 @@ impl Op {
             ("PUT", "set-group-status") => Self::SetGroupStatus(required("group")?, status()?),
             _ => return Self::parse_cluster_route(method, path, &query),
         }))
+    }
+
+    /// Parses a request to replace the policies of the user or group `name`.
+    fn parse_set_policies(name: String, query: &Query) -> Self {
+        let target = match query.value("isGroup") {
+            Some("true") => PolicyTarget::Group(name),
+            _ => PolicyTarget::User(name),
+        };
+        Self::SetPolicies(
+            target,
+            split_names(query.value("policyName").unwrap_or_default()),
+        )
     }
 
     /// Parses the routes that do not manage users.

@@ -194,6 +194,10 @@ fn rejects_invalid_bucket_policy_with_reason() {
         let message = statement(change, to);
         assert!(message.contains(reason), "{to}: {message}");
     }
+}
+
+#[test]
+fn rejects_bucket_policy_that_is_empty_or_of_unknown_version() {
     assert!(
         bucket_policy("[]")
             .unwrap_err()

@@ -151,18 +151,10 @@ pub(super) async fn acknowledged_writes_survive_restart(factory: &mut impl Drive
         harness
             .stage(data(base + 2), &record_key, &[7; 9_000])
             .await;
-        harness
-            .commit(
-                &record_key,
-                &RecordBuilder::new(base + 2).file(data(base + 2)),
-            )
-            .await;
-        harness
-            .commit(
-                &record_key,
-                &RecordBuilder::new(base + 3).kind(RecordKind::DeleteMarker),
-            )
-            .await;
+        let with_file = RecordBuilder::new(base + 2).file(data(base + 2));
+        harness.commit(&record_key, &with_file).await;
+        let marker = RecordBuilder::new(base + 3).kind(RecordKind::DeleteMarker);
+        harness.commit(&record_key, &marker).await;
         harness
             .commit(&record_key, &RecordBuilder::new(base + 4))
             .await;

@@ -151,12 +151,8 @@ pub(super) async fn file_is_removed_with_its_last_record(factory: &mut impl Driv
         .commit(&record_key, &RecordBuilder::new(1).file(data(1)))
         .await;
     // A tag update: a new record of the same version, with the same file.
-    harness
-        .commit(
-            &record_key,
-            &RecordBuilder::with_seqs(seq_at(1), seq_at(2)).file(data(1)),
-        )
-        .await;
+    let tag_update = RecordBuilder::with_seqs(seq_at(1), seq_at(2)).file(data(1));
+    harness.commit(&record_key, &tag_update).await;
     harness.mark_committed(2).await;
     assert_eq!(
         harness.summary(&record_key, VersionSelector::All).await,
@@ -171,12 +167,8 @@ pub(super) async fn file_is_removed_with_its_last_record(factory: &mut impl Driv
     harness
         .commit(&record_key, &RecordBuilder::new(3).file(data(3)))
         .await;
-    harness
-        .commit(
-            &record_key,
-            &RecordBuilder::with_seqs(seq_at(1), seq_at(4)).kind(RecordKind::Tombstone),
-        )
-        .await;
+    let tombstone = RecordBuilder::with_seqs(seq_at(1), seq_at(4)).kind(RecordKind::Tombstone);
+    harness.commit(&record_key, &tombstone).await;
     assert!(
         harness.read(data(1), 0, 1).await.is_ok(),
         "the tombstone is not marked committed"
@@ -330,12 +322,8 @@ pub(super) async fn completed_upload_keeps_part_files(factory: &mut impl DriveFa
         harness
             .stage(data(sequence), &part(number), &pattern(2))
             .await;
-        harness
-            .commit(
-                &part(number),
-                &RecordBuilder::new(sequence).null().file(data(sequence)),
-            )
-            .await;
+        let record = RecordBuilder::new(sequence).null().file(data(sequence));
+        harness.commit(&part(number), &record).await;
     }
     // The third part never reached this drive: heal will bring it.
     let parts = [data(2), data(3), data(4)];
@@ -381,12 +369,8 @@ pub(super) async fn completed_upload_keeps_part_files(factory: &mut impl DriveFa
             "part file {number}"
         );
     }
-    harness
-        .commit(
-            &movie,
-            &RecordBuilder::with_seqs(seq_at(5), seq_at(6)).kind(RecordKind::Tombstone),
-        )
-        .await;
+    let tombstone = RecordBuilder::with_seqs(seq_at(5), seq_at(6)).kind(RecordKind::Tombstone);
+    harness.commit(&movie, &tombstone).await;
     harness.mark_committed(6).await;
     for number in 2..=4 {
         let read = harness.read(data(number), 0, 1).await;

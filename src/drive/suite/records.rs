@@ -210,37 +210,29 @@ pub(super) async fn each_selector_returns_matching_records(factory: &mut impl Dr
             .map(|(created_seq, seq)| (*created_seq, *seq, false))
             .collect()
     };
+    let summary = |selector: VersionSelector| harness.summary(&record_key, selector);
     let all = records(&[(5, 5), (4, 6), (4, 4), (2, 2), (1, 3), (1, 1)]);
     assert_eq!(
-        harness.summary(&record_key, VersionSelector::All).await,
+        summary(VersionSelector::All).await,
         all,
         "sorted by descending created_seq, then seq"
     );
     assert_eq!(
-        harness.summary(&record_key, VersionSelector::Latest).await,
+        summary(VersionSelector::Latest).await,
         all,
         "no record is marked committed"
     );
     assert_eq!(
-        harness
-            .summary(&record_key, VersionSelector::CreatedAt(seq_at(1)))
-            .await,
+        summary(VersionSelector::CreatedAt(seq_at(1))).await,
         records(&[(1, 3), (1, 1)])
     );
+    assert_eq!(summary(VersionSelector::CreatedAt(seq_at(9))).await, []);
     assert_eq!(
-        harness
-            .summary(&record_key, VersionSelector::CreatedAt(seq_at(9)))
-            .await,
-        []
-    );
-    assert_eq!(
-        harness.summary(&record_key, VersionSelector::Null).await,
+        summary(VersionSelector::Null).await,
         records(&[(5, 5), (2, 2)])
     );
     assert_eq!(
-        harness
-            .summary(&record_key, VersionSelector::Exact(seq_at(4), seq_at(6)))
-            .await,
+        summary(VersionSelector::Exact(seq_at(4), seq_at(6))).await,
         records(&[(4, 6)])
     );
     let missing = harness
@@ -378,12 +370,8 @@ pub(super) async fn watermark_drops_only_superseded_records(factory: &mut impl D
         [(2, 7, true), (1, 5, true)],
         "a record below the watermark supersedes older ones on arrival"
     );
-    harness
-        .commit(
-            &record_key,
-            &RecordBuilder::with_seqs(seq_at(1), seq_at(9)).kind(RecordKind::Tombstone),
-        )
-        .await;
+    let tombstone = RecordBuilder::with_seqs(seq_at(1), seq_at(9)).kind(RecordKind::Tombstone);
+    harness.commit(&record_key, &tombstone).await;
     harness.barrier().await;
     let records = harness.summary(&record_key, VersionSelector::All).await;
     assert_eq!(

@@ -137,19 +137,8 @@ pub(crate) async fn recover_key_presuming(
             selector,
         };
         let drive_indices: Vec<usize> = (0..set.len()).collect();
-        let decide = |responses: &DriveResponses| match decide_recovery_excluding(
-            &responses.votes,
-            quorum_scope(selector),
-            &unreadable,
-        ) {
-            RecoveryDecision::Wait if responses.votes.pending().is_empty() => {
-                presume(responses, selector, min_responses, &unreadable)
-            }
-            _ if responses.votes.responded().len() < min_responses => None,
-            RecoveryDecision::Wait => None,
-            // The pending drives may have the record too, which would prove it committed.
-            RecoveryDecision::Recommit { .. } if !responses.votes.pending().is_empty() => None,
-            decided => Some(decided),
+        let decide = |responses: &DriveResponses| {
+            decide_step(responses, selector, min_responses, &unreadable)
         };
         let query = set.query_drives(&request, &drive_indices, min_responses, decide);
         let query_result = wait_for.wait(set, query).await;
@@ -194,6 +183,25 @@ pub(crate) async fn recover_key_presuming(
         }
     }
     Err(Error::Unavailable(Cause::RecoveryIncomplete))
+}
+
+/// Chooses the next step of a fenced read, or returns `None` if it needs more responses.
+fn decide_step(
+    responses: &DriveResponses,
+    selector: VersionSelector,
+    min_responses: usize,
+    unreadable: &[SequenceNumber],
+) -> Option<RecoveryDecision> {
+    match decide_recovery_excluding(&responses.votes, quorum_scope(selector), unreadable) {
+        RecoveryDecision::Wait if responses.votes.pending().is_empty() => {
+            presume(responses, selector, min_responses, unreadable)
+        }
+        _ if responses.votes.responded().len() < min_responses => None,
+        RecoveryDecision::Wait => None,
+        // The pending drives may have the record too, which would prove it committed.
+        RecoveryDecision::Recommit { .. } if !responses.votes.pending().is_empty() => None,
+        decided => Some(decided),
+    }
 }
 
 /// Chooses the next step when commit rule 3 waits, but no further response will arrive.

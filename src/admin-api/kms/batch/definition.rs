@@ -1,5 +1,7 @@
 //! The YAML of a `keyrotate` job (MinIO manual, "Batch Key Rotation").
 
+use std::ops::Range;
+
 use cluster_state::{Encryption, KeyRotateSpec};
 use http::Uri;
 use s3_types::{ErrorCode, S3Error, parse_iso8601};
@@ -133,24 +135,7 @@ pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3
         ));
     }
     let filter = flags.filter.unwrap_or_default();
-    let ago = |text: &str| {
-        let age_ms = u64::try_from(parse_duration(text)?.as_millis()).ok()?;
-        Some(now.as_millis().saturating_sub(age_ms))
-    };
-    let date = |text: &str| {
-        let at = parse_iso8601(text).or_else(|| parse_iso8601(&format!("{text}T00:00:00Z")));
-        at.map(Timestamp::as_millis)
-    };
-    let from = parse_time_bound(filter.newer_than, ago, 0)?.max(parse_time_bound(
-        filter.created_after,
-        date,
-        0,
-    )?);
-    let until = parse_time_bound(filter.older_than, ago, u64::MAX)?.min(parse_time_bound(
-        filter.created_before,
-        date,
-        u64::MAX,
-    )?);
+    let written_ms = parse_time_range(&filter, now)?;
     let header = |Pair { key, value }| {
         let key = key.to_ascii_lowercase();
         (
@@ -165,11 +150,28 @@ pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3
         prefix: job.prefix.unwrap_or_default(),
         encryption,
         context: context.unwrap_or_default(),
-        written_ms: from..until,
+        written_ms,
         tags: tags.map(|Pair { key, value }| (key, value)).collect(),
         metadata: filter.metadata.into_iter().flatten().map(header).collect(),
         master: master_key_name(filter.kmskey),
     })
+}
+
+/// Returns the write times that `filter` selects, in Unix milliseconds.
+fn parse_time_range(filter: &Filter, now: Timestamp) -> Result<Range<u64>, S3Error> {
+    let ago = |text: &str| {
+        let age_ms = u64::try_from(parse_duration(text)?.as_millis()).ok()?;
+        Some(now.as_millis().saturating_sub(age_ms))
+    };
+    let date = |text: &str| {
+        let at = parse_iso8601(text).or_else(|| parse_iso8601(&format!("{text}T00:00:00Z")));
+        at.map(Timestamp::as_millis)
+    };
+    let newer_than = parse_time_bound(filter.newer_than.clone(), ago, 0)?;
+    let after = parse_time_bound(filter.created_after.clone(), date, 0)?;
+    let older_than = parse_time_bound(filter.older_than.clone(), ago, u64::MAX)?;
+    let before = parse_time_bound(filter.created_before.clone(), date, u64::MAX)?;
+    Ok(newer_than.max(after)..older_than.min(before))
 }
 
 fn parse_notify(text: &str) -> Option<Notify> {

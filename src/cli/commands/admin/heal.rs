@@ -89,15 +89,7 @@ impl HealArgs {
                     .filter(|_| item["type"] == "object")
                     .unwrap_or(0);
                 failed += usize::from(!is_healthy(item));
-                let name = format!(
-                    "{}/{}",
-                    str_field(item, "bucket"),
-                    str_field(item, "object")
-                );
-                session.output.print(
-                    item_record(item, &name),
-                    format!("{name}: {}", describe(item)),
-                )?;
+                print_item(session, item)?;
             }
             match str_field(&status, "summary") {
                 "finished" => {
@@ -176,6 +168,19 @@ fn count_drives(snapshot: &Value, state: &str) -> usize {
 /// Returns the number of drives on which the item is intact. `phase` is `before` or `after`.
 fn healthy_drives(item: &Value, phase: &str) -> usize {
     count_drives(&item[phase], "ok")
+}
+
+/// Prints the result for one bucket or object.
+fn print_item(session: &Session, item: &Value) -> Result<(), Error> {
+    let name = format!(
+        "{}/{}",
+        str_field(item, "bucket"),
+        str_field(item, "object")
+    );
+    session.output.print(
+        item_record(item, &name),
+        format!("{name}: {}", describe(item)),
+    )
 }
 
 /// Converts a heal result to `mc`'s JSON format.

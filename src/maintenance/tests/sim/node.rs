@@ -127,14 +127,7 @@ impl Node {
             local,
             Arc::clone(&cluster_state),
         ));
-        let maintenance_config = MaintenanceConfig {
-            scrub_interval: Duration::MAX,
-            upload_max_age: Duration::MAX,
-            poll_interval: world.plan.poll_interval,
-            max_retry_delay: Duration::from_secs(30),
-            ..MaintenanceConfig::default()
-        };
-        let maintenance = Maintenance::start(Arc::clone(&store), maintenance_config);
+        let maintenance = Maintenance::start(Arc::clone(&store), maintenance_config(world));
         let services = self.services.get_or_init(|| {
             Arc::new(Services {
                 process: local,
@@ -163,6 +156,17 @@ fn as_dyn_drives(clients: &[DriveClient]) -> Vec<Arc<dyn Drive>> {
         .iter()
         .map(|client| Arc::new(client.clone()) as _)
         .collect()
+}
+
+/// Returns settings under which healing runs, but the scrub and upload expiry do not.
+fn maintenance_config(world: &World) -> MaintenanceConfig {
+    MaintenanceConfig {
+        scrub_interval: Duration::MAX,
+        upload_max_age: Duration::MAX,
+        poll_interval: world.plan.poll_interval,
+        max_retry_delay: Duration::from_secs(30),
+        ..MaintenanceConfig::default()
+    }
 }
 
 /// Opens the cluster state, retrying until enough mirror drives are available.

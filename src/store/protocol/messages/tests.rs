@@ -214,7 +214,6 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
         membership: Epoch::new(3, 4),
     };
     let (version, marker) = (Some(VersionId::Null), true);
-    let modified = Timestamp::from_millis(1);
     let outcome = prop_oneof![
         Just(ForwardedResponse::Done),
         written.prop_map(ForwardedResponse::Written),
@@ -232,7 +231,12 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
             slots
         }])),
     ];
-    let error = prop_oneof![
+    prop_oneof![outcome.prop_map(Ok), arb_error().prop_map(Err)]
+}
+
+fn arb_error() -> impl Strategy<Value = Error> {
+    let modified = Timestamp::from_millis(1);
+    prop_oneof![
         Just(Error::NoSuchKey),
         Just(Error::DeleteMarker {
             version: VersionId::Null,
@@ -242,8 +246,7 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
         Just(Error::BodyLength { got: 1, want: 2 }),
         Just(Error::CorruptName(BucketId::from_u64(3))),
         Just(Error::Unavailable(Cause::ReadQuorum)),
-    ];
-    prop_oneof![outcome.prop_map(Ok), error.prop_map(Err)]
+    ]
 }
 
 /// Decodes `bytes` as every message type, and uses any frames that result.

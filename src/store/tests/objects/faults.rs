@@ -557,13 +557,8 @@ async fn power_cut_keeps_acknowledged_writes_and_reads_stay_monotonic() {
         let new = content(size(round), 1_000 + round);
         let (task_store, task_key, task_new) = (store.clone(), change.clone(), new.clone());
         let writing = tokio::spawn(async move {
-            try_put(
-                &task_store,
-                &task_key,
-                &put_params(task_new.len()),
-                &task_new,
-            )
-            .await
+            let params = put_params(task_new.len());
+            try_put(&task_store, &task_key, &params, &task_new).await
         });
         tokio::time::sleep(std::time::Duration::from_secs(round % 3)).await;
         fixture.crash();
