@@ -155,9 +155,8 @@ pub fn start_node<'a>(
             &mut tasks,
         );
         initial_drives::fence_admitted(&store, &cluster_state, &admitted).await;
-        topology
-            .local_handles()
-            .for_each(|handle| export_drive(&host, Arc::clone(handle) as _));
+        let local_drives = topology.local_handles();
+        local_drives.for_each(|handle| export_drive(&host, Arc::clone(handle) as _));
         tasks.spawn(Arc::clone(&publisher).run());
         tasks.spawn(expansion::run(Arc::clone(&publisher), bootstrapper));
         if !cluster_state.is_read_only() {
