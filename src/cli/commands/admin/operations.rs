@@ -431,18 +431,22 @@ impl ClusterArgs {
             (true, report) => session.output.print_line(report)?,
             (false, report) => session.output.print_line(format!("{report:#}"))?,
         }
-        let failed = match self.kind {
-            ArchiveKind::Iam => values(&report["failed"]).flat_map(array_items).count(),
-            ArchiveKind::Bucket => {
-                let has_error = |entry: &Value| !str_field(entry, "error").is_empty();
-                values(&report)
-                    .filter(|bucket| has_error(bucket) || values(bucket).any(has_error))
-                    .count()
-            }
-        };
-        match failed {
+        match count_failures(self.kind, &report) {
             0 => Ok(()),
             failed => Err(Error::PartialFailure(failed)),
+        }
+    }
+}
+
+/// Counts the entries of an import report that the server rejected.
+fn count_failures(kind: ArchiveKind, report: &Value) -> usize {
+    match kind {
+        ArchiveKind::Iam => values(&report["failed"]).flat_map(array_items).count(),
+        ArchiveKind::Bucket => {
+            let has_error = |entry: &Value| !str_field(entry, "error").is_empty();
+            values(report)
+                .filter(|bucket| has_error(bucket) || values(bucket).any(has_error))
+                .count()
         }
     }
 }

@@ -91,15 +91,25 @@ async fn rotate(session: &Session, name: &str, chosen: Option<String>) -> Result
         return Err(error);
     }
     save(&new)?;
+    print_rotation(session, name, &new, chosen.is_none()).await
+}
+
+/// Prints the result of a rotation, with the secret key if it was generated.
+async fn print_rotation(
+    session: &Session,
+    name: &str,
+    new: &Alias,
+    is_generated: bool,
+) -> Result<(), Error> {
     let mut record = json!({ "alias": name, "accessKey": new.access_key });
     let mut line = format!("Rotated the root secret key of `{name}` and updated the alias.");
-    if chosen.is_none() {
+    if is_generated {
         line = format!("{line}\nSecret Key: {}", new.secret_key);
         record["secretKey"] = new.secret_key.as_str().into();
     }
     line.push_str("\nRoot's sessions are revoked.");
     // The rotation has succeeded, so a failure here must not hide the new secret key.
-    match list_access_keys(session, name, &new).await {
+    match list_access_keys(session, name, new).await {
         Ok(keys) => {
             line = match keys.is_empty() {
                 true => format!("{line} Root has no access keys."),
