@@ -249,8 +249,8 @@ impl Bootstrapper {
             return Err(Denial::Unreachable);
         };
         match JoinResponse::decode(&response) {
-            JoinResponse::Joining => Ok(true),
-            JoinResponse::Joined => Ok(false),
+            Some(JoinResponse::Joining) => Ok(true),
+            Some(JoinResponse::Joined) => Ok(false),
             _ => Err(Denial::NotJoining),
         }
     }
@@ -470,7 +470,7 @@ impl Bootstrapper {
                 let response =
                     rpc::join::call(JOIN_ALPN, address, &self.keys(), message, RESPONSE_TIMEOUT)
                         .await;
-                (*node, response)
+                (*node, response.map(|bytes| JoinResponse::decode(&bytes)))
             })
             .collect();
         let peers = pending.len();
@@ -478,9 +478,9 @@ impl Bootstrapper {
         let mut inconclusive = BTreeSet::new();
         while let Some((node, response)) = pending.next().await {
             let response = match response {
-                Ok(response) => JoinResponse::decode(&response),
-                // A slow node is running, and may belong to a deployment.
-                Err(JoinError::NotReady | JoinError::Timeout) => {
+                Ok(Some(response)) => response,
+                // A slow node, or one that runs another release, may belong to a deployment.
+                Ok(None) | Err(JoinError::NotReady | JoinError::Timeout) => {
                     inconclusive.insert(node);
                     JoinResponse::Unknown
                 }

@@ -216,10 +216,9 @@ impl JoinResponse {
         pb::JoinResponse::encode_to_vec(&self.to_proto())
     }
 
-    /// Decodes a response. A malformed one counts as [`Self::Unknown`].
-    pub(crate) fn decode(bytes: &[u8]) -> Self {
-        let message = pb::JoinResponse::decode(bytes).ok();
-        Self::from_proto(message).unwrap_or(Self::Unknown)
+    /// Decodes a response. Returns `None` if it is malformed or of an unknown kind.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        Self::from_proto(pb::JoinResponse::decode(bytes).ok())
     }
 
     /// Converts to a Paxos response, if it is one.
@@ -278,6 +277,15 @@ convert_enum!(Denial => pb::DenialReason {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Otherwise empty nodes would create a second deployment beside a node of another release.
+    #[test]
+    fn undecodable_response_does_not_count_as_no_deployment() {
+        for bytes in [&b""[..], br#""Unknown""#] {
+            assert!(JoinResponse::decode(bytes).is_none());
+        }
+        assert!(JoinResponse::decode(&JoinResponse::Unknown.encode()).is_some());
+    }
 
     fn hello(drives: &str, minutes: u64) -> Hello {
         Hello {

@@ -251,7 +251,8 @@ impl AlpnHandler for PeerAcceptor {
                     }
                     None => {
                         tracing::warn!(from = caller.ip, "failed to parse a join request");
-                        return JoinResponse::Unknown.encode();
+                        // `Unknown` would claim that this node has no deployment.
+                        return Vec::new();
                     }
                 };
                 // A node that joined with the cluster secret may have a revoked password configured.
