@@ -240,6 +240,10 @@ async fn forward(session: &NodeService, call: Box<ForwardCall>) -> OpResult {
         }
         None => session.dispatch_call(request, request_id).await?,
     };
+    // An oversized message would end the stream for all requests in flight.
+    if prost::Message::encoded_len(&response) > crate::peers::Peers::CALL_LEN_MAX {
+        return Err(GrpcStatus::aborted("the response is too long"));
+    }
     Ok(vec![Outcome::Forward(Box::new(response))])
 }
 

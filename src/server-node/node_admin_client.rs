@@ -15,9 +15,6 @@ use types::NodeId;
 /// Default time limit for a response.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A peer, and its response or a one-line error message.
-pub type PeerResponse = (NodeId, Result<Vec<u8>, String>);
-
 /// Sends admin requests to the other nodes of the cluster.
 #[derive(Clone)]
 pub struct NodeAdminClient {
