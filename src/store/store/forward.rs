@@ -58,11 +58,11 @@ impl ErasureSet {
     ) -> Pin<Box<dyn Future<Output = ForwardResult> + Send + 'a>> {
         // Boxed because of recursion: an operation may dispatch another.
         Box::pin(async move {
-            let (request, deadline) = (self.encode_request(loc, &op), RetryDeadline::new());
+            let deadline = RetryDeadline::new();
             loop {
                 let response = match self.leaseholder.holds(loc.slot) {
                     true => self.execute(&loc.record_key, &op).await,
-                    false => self.forward(loc.slot, request.clone()).await,
+                    false => self.forward(loc.slot, self.encode_request(loc, &op)).await,
                 };
                 if !deadline.wait_for_retry(&response).await {
                     return response;
@@ -204,14 +204,14 @@ impl Store {
         op: KeyOp,
     ) -> BoxFuture<'a, ForwardResult> {
         Box::pin(async move {
-            let (request, deadline) = (set.encode_request(loc, &op), RetryDeadline::new());
+            let deadline = RetryDeadline::new();
             // Makes bucket deletion wait for this write.
             let _guard =
                 written_bucket(&loc.record_key, &op).map(|bucket| self.start_bucket_write(bucket));
             loop {
                 let response = match set.leaseholder.holds(loc.slot) {
                     true => Box::pin(self.execute(set.number, &loc.record_key, &op)).await,
-                    false => set.forward(loc.slot, request.clone()).await,
+                    false => set.forward(loc.slot, set.encode_request(loc, &op)).await,
                 };
                 if !deadline.wait_for_retry(&response).await {
                     return response;
