@@ -37,6 +37,9 @@ pub enum LossError {
     /// The drives cannot be decrypted.
     #[error(transparent)]
     Secret(#[from] SecretError),
+    /// The cluster state on a drive was written by a newer release.
+    #[error(transparent)]
+    ClusterState(#[from] cluster_state::Error),
     /// The list or the prompt failed.
     #[error("cannot ask for confirmation: {0}")]
     Terminal(#[from] io::Error),

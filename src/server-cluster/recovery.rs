@@ -362,6 +362,10 @@ impl StoppedNode {
             true => LocalRaftState::read_accepting_stale(drives, secret).await,
             false => LocalRaftState::read(drives, secret).await,
         };
+        // A too-new replica must not be discarded like an unreadable one.
+        if let Err(error @ cluster_state::Error::TooNew(_)) = local_state {
+            return Err(error.into());
+        }
         // A replica that is older than the backup adds nothing.
         let newer = local_state
             .as_ref()
@@ -451,7 +455,6 @@ impl StoppedNode {
         // make it readable.
         let local_state = match local_state {
             Ok(local_state) => local_state,
-            Err(error @ cluster_state::Error::TooNew(_)) => return Err(error.into()),
             Err(error) => {
                 tracing::error!(%error, "discarding this node's unreadable replica of the cluster state");
                 LocalRaftState::clear(self.topology.drives(), &self.topology.secret).await?

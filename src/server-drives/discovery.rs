@@ -216,14 +216,14 @@ pub struct DriveDiscovery {
 pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
     let mut sets = configured_sets(&config.pools);
     let mut dirs = inspect_dirs(&sets, node_id);
-    inspect::check_not_too_new(&dirs)?;
+    let record = DeploymentRecord::load(config.state_dir.as_deref());
+    inspect::check_not_too_new(&dirs, record.deployment())?;
     let has_peers = config.nodes.len() > 1;
     if !has_peers {
         reset_interrupted_formats(&mut dirs);
         restore_pool_numbers(&mut sets, &mut dirs);
     }
     check_file_systems(&dirs, config.fs_policy)?;
-    let record = DeploymentRecord::load(config.state_dir.as_deref());
     if most_common_deployment(&dirs).is_none() {
         reject_unusable(&mut dirs, has_peers)?;
         if !has_peers {

@@ -328,7 +328,10 @@ impl DriveMonitor {
         let path = handle.path().to_owned();
         let inspected = run_on_thread(move || (inspect(&path), unsupported_fs(&path))).await;
         let (found, fs_problem) = inspected.ok_or("failed to inspect the directory")?;
-        if matches!(found, PathState::TooNew(_)) {
+        if let PathState::TooNew(_, deployment) = found {
+            if deployment != self.topology.deployment {
+                return Err("drive belongs to another deployment".to_owned());
+            }
             self.control
                 .abort(format!("{}: {found}", handle.path().display()));
         }

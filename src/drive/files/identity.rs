@@ -63,6 +63,8 @@ struct VersionOnly {
     format: u32,
     #[serde(default)]
     level: FormatLevel,
+    #[serde(default)]
+    deployment: String,
 }
 
 impl DriveFormat {
@@ -114,15 +116,18 @@ impl DriveFormat {
         let json = format!("{body}\n}}");
         let version: VersionOnly = serde_json::from_str(&json)
             .map_err(|_| Damaged("sarsen.json has no format version"))?;
+        let deployment = DeploymentId::parse(&version.deployment)
+            .map_err(|_| Damaged("sarsen.json has invalid values"))?;
+        let too_new = |error| PathState::TooNew(error, deployment);
         let [.., newest] = FORMATS;
         if version.format > newest {
-            return Err(PathState::TooNew(TooNew {
+            return Err(too_new(TooNew {
                 field: "drive format",
                 found: version.format,
                 supported: newest,
             }));
         }
-        TooNew::check(version.level, SUPPORTED).map_err(PathState::TooNew)?;
+        TooNew::check(version.level, SUPPORTED).map_err(too_new)?;
         Self::parse_supported(text, &json, version.format).map_err(Damaged)
     }
 
@@ -329,7 +334,7 @@ pub(super) mod tests {
             let fields = format!("\"format\": {newer},\n  \"extra\": 1");
             let text = with_checksum(&body.replace("\"format\": 2", &fields));
             let parsed = DriveFormat::parse(text.as_bytes());
-            assert!(matches!(parsed, Err(PathState::TooNew(_))), "{parsed:?}");
+            assert!(matches!(parsed, Err(PathState::TooNew(..))), "{parsed:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, Mode, OFlags, StatVfsMountFlags, StatxAttributes, StatxFlags};
 use rustix::io::Errno;
-use types::BucketName;
+use types::{BucketName, DeploymentId};
 
 use super::bootstrap_file::is_bootstrap_file;
 use super::fs_util;
@@ -51,8 +51,8 @@ pub enum PathState {
     },
     /// A drive whose identity file is missing or damaged.
     Damaged(&'static str),
-    /// A drive whose intact identity file names a newer format or format level.
-    TooNew(TooNew),
+    /// A drive whose intact identity file names a newer format or format level, and its deployment.
+    TooNew(TooNew, DeploymentId),
     /// The path cannot be read.
     Unreadable(Errno),
 }
@@ -82,7 +82,7 @@ impl fmt::Display for PathState {
                 write!(f, "not empty and not a Sarsen drive: contains {entry:?}")
             }
             Self::Damaged(reason) => f.write_str(reason),
-            Self::TooNew(error) => write!(f, "the drive was {error}"),
+            Self::TooNew(error, _) => write!(f, "the drive was {error}"),
             Self::Unreadable(errno) => write!(f, "cannot be read: {errno}"),
         }
     }

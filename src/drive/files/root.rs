@@ -458,7 +458,10 @@ mod tests {
             for (file, content) in files.iter().zip(contents) {
                 fs::write(file, content).unwrap();
             }
-            assert_eq!(inspect::inspect(dir.path()), PathState::TooNew(too_new));
+            assert_eq!(
+                inspect::inspect(dir.path()),
+                PathState::TooNew(too_new, sample().identity.deployment)
+            );
             assert!(open_error(dir.path(), &sample().identity).contains("newer release"));
             assert!(format_at(dir.path()).is_err());
             assert_eq!(files.map(|it| fs::read_to_string(it).unwrap()), contents);

@@ -117,12 +117,27 @@ pub(super) fn inspect_dirs(sets: &[SetLayout<Endpoint>], node_id: NodeId) -> Vec
     configured.into_iter().zip(inspected).map(dir).collect()
 }
 
-/// Fails if a newer release has used any of the drives. Starting without that drive could serve
-/// outdated data, or lead to its replacement.
-pub(super) fn check_not_too_new(dirs: &[DriveDir]) -> Result<(), DiscoveryError> {
+/// Fails if a newer release has used a drive of this node's deployment. Starting without that drive
+/// could serve outdated data, or lead to its replacement.
+///
+/// The deployment is the `recorded` one if any drive has it, or else any of the most common ones.
+pub(super) fn check_not_too_new(
+    dirs: &[DriveDir],
+    recorded: Option<DeploymentId>,
+) -> Result<(), DiscoveryError> {
+    let mut counts = count_deployments(dirs);
+    for dir in dirs {
+        if let PathState::TooNew(_, deployment) = dir.found {
+            *counts.entry(deployment).or_default() += 1;
+        }
+    }
+    let is_own = |id: DeploymentId| match recorded {
+        Some(recorded) if counts.contains_key(&recorded) => id == recorded,
+        _ => counts.get(&id) == counts.values().max(),
+    };
     match dirs
         .iter()
-        .find(|dir| matches!(dir.found, PathState::TooNew(_)))
+        .find(|dir| matches!(dir.found, PathState::TooNew(_, id) if is_own(id)))
     {
         Some(dir) => Err(DiscoveryError::Unusable {
             path: dir.path.clone(),
@@ -338,6 +353,9 @@ pub(super) fn assign_positions(
             (PathState::Empty { .. }, Some(other)) => dir.reject(occupied_reason(other)),
             (PathState::Empty { mounted: false }, _) if mounts => dir.reject(MOUNT_MISSING),
             (PathState::Empty { .. }, None) => {}
+            (PathState::TooNew(_, id), _) if *id != deployment => {
+                dir.reject("drive belongs to another deployment");
+            }
             (other, _) => dir.reject(other.to_string()),
         }
     }
@@ -390,5 +408,37 @@ pub(super) fn check_any_usable(dirs: &[DriveDir]) -> Result<(), DiscoveryError> 
             })
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drive::{FormatLevel, TooNew};
+
+    use super::*;
+
+    #[test]
+    fn too_new_check_skips_drives_of_other_deployments() {
+        let id = |byte: u8| DeploymentId::from_bytes([byte; 16]);
+        let error = TooNew::check(FormatLevel(2), FormatLevel(1)).unwrap_err();
+        let dirs = [1u8, 2, 2, 3].map(|byte| DriveDir {
+            path: byte.to_string().into(),
+            pool: 0,
+            set: 0,
+            index: 0,
+            found: PathState::TooNew(error, id(byte)),
+            unused: None,
+            partly_formatted: false,
+            fs_problem: None,
+            has_mount_marker: false,
+            rejection: None,
+        });
+        for (recorded, own) in [(None, "2"), (Some(id(3)), "3")] {
+            let Err(DiscoveryError::Unusable { path, .. }) = check_not_too_new(&dirs, recorded)
+            else {
+                panic!("a too-new drive was accepted");
+            };
+            assert_eq!(path, Path::new(own));
+        }
     }
 }

@@ -22,6 +22,7 @@ use crate::set::{DriveResponses, ErasureSet};
 
 impl DriveResponses {
     /// Fails if a version needs a newer release, whose rules may forbid its deletion.
+    /// Passes if no response carries the full record (decision 0048).
     fn check_not_too_new(&self, header: &RecordHeader) -> Result<(), Error> {
         let record =
             (0..self.records.len()).find_map(|it| self.replica(it, header)?.record.as_ref());
@@ -29,6 +30,15 @@ impl DriveResponses {
             Some(Err(error @ MetadataDecodeError::TooNew)) => Err(error.into()),
             _ => Ok(()),
         }
+    }
+}
+
+/// Returns whether `delete` removes the version that it selected, instead of hiding it.
+fn removes_version(delete: &DeleteParams, selected: &RecordHeader) -> bool {
+    match (delete.version, delete.versioning) {
+        (None, Versioning::Enabled) => false,
+        (None, Versioning::Suspended) => selected.version == VersionId::Null,
+        _ => true,
     }
 }
 
@@ -69,26 +79,18 @@ impl ErasureSet {
         recovered.check_preconditions(&delete.preconditions)?;
         let RecoveredKey { lease, history, .. } = recovered;
         let current = history.current().map(|current| current.header);
+        let prev = || history.prev().unwrap_or(SequenceNumber::ZERO);
+        if let Some(removed) = current.filter(|current| removes_version(delete, current)) {
+            recovered.responses.check_not_too_new(&removed)?;
+        }
         let header = match (delete.version, delete.versioning, current) {
             (None, Versioning::Enabled | Versioning::Suspended, _) => {
-                self.marker_header(delete, history.prev().unwrap_or(SequenceNumber::ZERO))
+                self.marker_header(delete, prev())
             }
-            (_, _, Some(current)) => {
-                recovered.responses.check_not_too_new(&current)?;
-                self.tombstone_header(&current, delete.now)
-            }
+            (_, _, Some(current)) => self.tombstone_header(&current, delete.now),
             (_, _, None) if !confirmed => {
-                let (version, prev) = (
-                    VersionId::Null,
-                    history.prev().unwrap_or(SequenceNumber::ZERO),
-                );
-                self.shardless_header(
-                    RecordKind::Tombstone,
-                    version,
-                    SequenceNumber::ZERO,
-                    prev,
-                    delete.now,
-                )
+                let (kind, version) = (RecordKind::Tombstone, VersionId::Null);
+                self.shardless_header(kind, version, SequenceNumber::ZERO, prev(), delete.now)
             }
             (version, _, None) => {
                 return Ok(DeleteOutput {

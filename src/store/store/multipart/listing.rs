@@ -14,7 +14,7 @@ use crate::list::scan::SetScan;
 use crate::list::{CurrentView, prefix_end};
 use crate::multipart::Upload;
 use crate::record::location::UploadLocation;
-use crate::record::metadata::ObjectMetadata;
+use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::store::multipart::Multipart;
 
@@ -281,7 +281,11 @@ async fn load_entry((name, upload): ScannedEntry) -> Result<ListedUpload, Error>
     {
         // An upload with damaged metadata is listed, so that it can be aborted.
         Err(Error::Damaged) => ObjectMetadata::default(),
-        record => ObjectMetadata::decode(&record?.metadata)?,
+        record => match ObjectMetadata::decode(&record?.metadata) {
+            // One upload of a newer release must not fail the page (decision 0048).
+            Err(MetadataDecodeError::TooNew) => ObjectMetadata::default(),
+            decoded => decoded?,
+        },
     };
     let upload = Box::new(Upload { header, metadata });
     Ok(ListedUpload::Upload(name, upload_loc.id, upload))

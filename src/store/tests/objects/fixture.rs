@@ -239,10 +239,7 @@ pub(crate) async fn find(store: &Store, name: &str) -> Result<StoredVersion, Err
 
 pub(crate) async fn read_range(found: StoredVersion, range: ByteRange) -> Result<Vec<u8>, Error> {
     let metadata = &found.metadata;
-    // Objects from a plain `Bytes` body have no metadata.
-    if !metadata.user.is_empty() || !metadata.headers.is_empty() {
-        assert_eq!(metadata.unknown_sections, newer_metadata().unknown_sections);
-    }
+    assert_eq!(metadata.unknown_sections, newer_metadata().unknown_sections);
     let mut out = Vec::new();
     let mut chunks = std::pin::pin!(found.stream(range));
     while let Some(chunk) = chunks.next().await {

@@ -12,8 +12,8 @@ use store::{
 use types::{BucketId, Epoch};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, deployment, get, grant, headers, key, list_keys, put_params,
-    quiesce,
+    Fixture, bucket, content, delete, delete_version, deployment, get, grant, headers, key,
+    list_keys, put_params, quiesce,
 };
 
 struct ClusterAt(FormatLevel);
@@ -82,6 +82,8 @@ async fn too_new_version_is_listed_but_not_served_changed_or_reported_lost() {
         let tagged = store.set_tags(bucket(), &key, None, Vec::new()).await;
         assert_eq!(tagged.err(), too_new);
         assert_eq!(delete(&store, "k").await.err(), too_new);
+        let suspended = delete_version(&store, "k", Versioning::Suspended, None).await;
+        assert_eq!(suspended.err(), too_new);
         let healed = store.healer().heal(bucket(), &key, HealDepth::Shards).await;
         assert_eq!(healed.err(), too_new);
 
