@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 19] = [
+const LAYERS: [&[&str]; 20] = [
     &["types"],
     &[
         "erasure",
@@ -22,7 +22,9 @@ const LAYERS: [&[&str]; 19] = [
         "auth",
         "s3-types",
         "crypto",
+        "admin-types",
     ],
+    &["http-client"],
     &["drive", "membership", "kms", "cli"],
     &["proto"],
     &["rpc"],
