@@ -22,6 +22,7 @@
 //! ```
 
 pub mod admin_backend;
+pub mod backup;
 mod node_admin;
 pub mod operator;
 mod pool_admin;

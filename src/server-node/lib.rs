@@ -1,5 +1,5 @@
-//! The running node and its background tasks: rebuild tracking, rebalancing, bucket usage, key jobs
-//! and CA rotation.
+//! The running node: its S3 service, settings reload, and background tasks such as rebuild
+//! tracking, rebalancing, bucket usage, key jobs and CA rotation.
 //!
 //! Start reading at [`local_node::LocalNode`].
 //!
@@ -27,6 +27,8 @@ pub mod maintenance_context;
 pub mod node_admin_client;
 pub mod rebalance;
 pub mod rebuild;
+pub mod reloadable;
 pub mod root_credential;
+pub mod s3_service;
 pub mod status_log;
 pub mod streaming;

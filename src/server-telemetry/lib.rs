@@ -24,4 +24,5 @@ pub mod metrics;
 pub mod node_context;
 pub mod request_log;
 pub mod router;
+pub mod startup_gate;
 pub mod storage_trace;

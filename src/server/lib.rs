@@ -7,10 +7,7 @@
 mod admin_router;
 mod banner;
 mod commands;
-mod reloadable;
-mod s3_service;
 mod startup;
-mod startup_gate;
 
 pub use commands::{CommandError, run};
 pub use startup::Error as StartError;

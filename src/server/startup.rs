@@ -14,15 +14,13 @@ use drive::AUDIT_QUEUES;
 use kms::Keyring;
 use maintenance::{Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use s3_api::Quotas;
 use s3_types::Domains;
 use server_admin::admin_backend::ClusterAdmin;
 use server_admin::operator::NodeAdminServer;
 use server_certs::trust::client_config;
 use server_cluster::initial_buckets::create_initial_buckets;
-use server_cluster::started_node::{StartedNode, start_single_node};
-use server_cluster::{ClusterError, ClusterHandle, PeerAcceptor};
+use server_cluster::{ClusterError, ClusterHandle, PeerAcceptor, StartedNode, start_single_node};
 use server_config::{Config, IdentityConfig, find_local_node};
 use server_delivery::DiskQueue;
 use server_drives::degraded;
@@ -34,7 +32,7 @@ use server_drives::status::drive_report;
 use server_host::profile::Profiler;
 use server_host::secret::Secret;
 use server_host::shutdown::{ServiceControl, StopSignals, hangups, reexec};
-use server_host::{interfaces, keep_blocking_thread_alive, memory_max};
+use server_host::{interfaces, keep_blocking_thread_alive, memory_max, raise_file_limit};
 use server_http::cors::Cors;
 use server_http::counters::Metrics;
 use server_http::listen::{AlpnHandler, BindError, HttpServer, bind};
@@ -45,6 +43,8 @@ use server_node::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
 use server_node::local_node::LocalNode;
 use server_node::maintenance_context::ClusterConditions;
 use server_node::node_admin_client::NodeAdminClient;
+use server_node::reloadable::{Reloadable, effective_config};
+use server_node::s3_service::{S3Service, default_slots};
 use server_node::streaming::EventSources;
 use server_node::{ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log};
 use server_telemetry::broadcast::Broadcaster;
@@ -53,6 +53,7 @@ use server_telemetry::node_context::NodeContext;
 use server_telemetry::request_log::audit::Audit;
 use server_telemetry::request_log::{AuthFailures, RequestLogger, RequestSinks};
 use server_telemetry::router::Router;
+use server_telemetry::startup_gate::StartupGate;
 use server_telemetry::{logging, storage_trace};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
@@ -62,9 +63,6 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::admin_router::AdminRouter;
 use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
-use crate::reloadable::{Reloadable, effective_config};
-use crate::s3_service::{S3Service, default_slots};
-use crate::startup_gate::StartupGate;
 
 /// An error that prevented the server from starting.
 #[derive(Debug, thiserror::Error)]
@@ -142,7 +140,7 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     let acceptor = peer_acceptor(&config, &interfaces, &auth_failures).await?;
     let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
     let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
-    let (metrics, startup_gate) = (Arc::new(Metrics::new()), StartupGate::new());
+    let (metrics, startup_gate) = (Arc::new(Metrics::new()), StartupGate::default());
     let server = HttpServer::new(
         startup_gate.clone(),
         tls,
@@ -184,7 +182,7 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     tokio::select! {
         abandoned = &mut serving => {
             if let Ok(abandoned @ 1..) = abandoned {
-                tracing::warn!(abandoned, "closed busy connections at shutdown");
+                tracing::warn!(connections = abandoned, "closed busy connections at shutdown");
             }
         }
         () = stop.watch(drain, leave_cluster(started.cluster_handle.as_ref(), &node, &config), stop_tx) => {}
@@ -700,27 +698,6 @@ fn announce(
     // Test fixtures written for MinIO's container wait for this exact text.
     tracing::info!("S3 API: ready");
     Ok(())
-}
-
-/// An open file limit below this is logged, because clients may have to wait for a connection.
-const LOW_FILE_LIMIT: u64 = 4096;
-
-/// Raises the open file limit to the hard limit.
-fn raise_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!(%error, "failed to raise the open file limit");
-    }
-    if let Some(files) = limit.maximum.filter(|files| *files < LOW_FILE_LIMIT) {
-        tracing::warn!(
-            files,
-            "the open file limit is low; connections are limited to half of it"
-        );
-    }
 }
 
 /// Selects where audit records are queued: in the state directory, or else on an online local

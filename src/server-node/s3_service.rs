@@ -23,13 +23,13 @@ const REQUESTS_MIN: usize = 4;
 const REQUESTS_MAX: usize = 512;
 
 /// Returns the default number of request slots for a process that may use `memory` bytes.
-pub(crate) fn default_slots(memory: u64) -> usize {
+pub fn default_slots(memory: u64) -> usize {
     let slots = usize::try_from(memory / MEMORY_PER_REQUEST).unwrap_or(usize::MAX);
     slots.clamp(REQUESTS_MIN, REQUESTS_MAX)
 }
 
 /// Passes requests to the S3 handler, which acquires a slot once it has identified the caller.
-pub(crate) struct S3Service {
+pub struct S3Service {
     handler: Arc<S3Handler>,
     metrics: Arc<Metrics>,
     /// Whether an operator has frozen the service. Requests wait while this is set.
@@ -37,7 +37,8 @@ pub(crate) struct S3Service {
 }
 
 impl S3Service {
-    pub(crate) fn new(
+    /// Creates the service, and applies the request limit to admission control.
+    pub fn new(
         handler: S3Handler,
         metrics: Arc<Metrics>,
         default_slots: usize,
@@ -78,7 +79,7 @@ impl Service for S3Service {
 }
 
 /// A response body that counts as client load until it ends.
-pub(crate) struct TrackedBody {
+pub struct TrackedBody {
     body: ResponseBody,
     operation: Option<&'static str>,
     metrics: Arc<Metrics>,

@@ -11,7 +11,7 @@ use server_config::Config;
 use server_http::listen::{Caller, Service};
 
 /// Applies the runtime settings to the startup configuration. Ignores them if they are invalid.
-pub(crate) fn effective_config(base: &Config, settings: &Revision) -> Config {
+pub fn effective_config(base: &Config, settings: &Revision) -> Config {
     if settings.id == 0 {
         return base.clone();
     }
@@ -37,7 +37,7 @@ fn build_service<S>(base: &Config, settings: &Revision, build: &dyn Fn(&Config) 
 }
 
 /// A service that is rebuilt when settings change. In-flight requests finish on the old instance.
-pub(crate) struct Reloadable<S> {
+pub struct Reloadable<S> {
     base: Config,
     cluster_state: Arc<ClusterState>,
     build: Box<dyn Fn(&Config) -> S + Send + Sync>,
@@ -47,7 +47,7 @@ pub(crate) struct Reloadable<S> {
 
 impl<S: Service> Reloadable<S> {
     /// Calls `build` now and after each change of the settings.
-    pub(crate) fn new(
+    pub fn new(
         base: Config,
         cluster_state: &Arc<ClusterState>,
         build: impl Fn(&Config) -> S + Send + Sync + 'static,
@@ -84,7 +84,7 @@ impl<S: Service> Reloadable<S> {
     }
 
     /// Applies changes without waiting for a request, for settings that affect background work.
-    pub(crate) async fn watch_settings(self: Arc<Self>) {
+    pub async fn watch_settings(self: Arc<Self>) {
         let mut changes = self.cluster_state.watch_applied();
         while changes.changed().await.is_ok() {
             self.current();

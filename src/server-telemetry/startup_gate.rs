@@ -10,10 +10,11 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use server_http::listen::{Caller, Service};
-use server_telemetry::health::{HealthView, Phase, Probe, RaftMargin};
-use server_telemetry::router::probe_response;
 use tokio::sync::watch;
 use tokio::time::timeout;
+
+use crate::health::{HealthView, Phase, Probe, RaftMargin};
+use crate::router::probe_response;
 
 const NOT_INITIALIZED_BODY: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>\
     <Code>XMinioServerNotInitialized</Code>\
@@ -23,7 +24,7 @@ const NOT_INITIALIZED_BODY: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
 
 /// Holds back requests until the real service is installed.
-pub(crate) struct StartupGate<S> {
+pub struct StartupGate<S> {
     service: Arc<OnceLock<S>>,
     open: watch::Sender<bool>,
 }
@@ -37,17 +38,19 @@ impl<S> Clone for StartupGate<S> {
     }
 }
 
-impl<S> StartupGate<S> {
+impl<S> Default for StartupGate<S> {
     /// Creates a closed gate.
-    pub(crate) fn new() -> Self {
+    fn default() -> Self {
         Self {
             service: Arc::default(),
             open: watch::Sender::new(false),
         }
     }
+}
 
+impl<S> StartupGate<S> {
     /// Installs `service` and releases the waiting requests.
-    pub(crate) fn open(&self, service: S) {
+    pub fn open(&self, service: S) {
         // Called once, at the end of startup.
         let _ = self.service.set(service);
         self.open.send_replace(true);
