@@ -1,4 +1,4 @@
-//! Fences local and remote drives that have been replaced but are still running.
+//! Enforces drive admissions: fences new drives, and excludes replaced ones that still run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +7,8 @@ use cluster_state::{ClusterState, State};
 use drive::Drive;
 use rpc::{Admission, Peers, RpcServer};
 use server_drives::discovery::Topology;
+use server_drives::drive_handle::DriveHandle;
+use store::Store;
 use types::{DriveId, Epoch};
 
 use crate::handle::StatusPublisher;
@@ -14,6 +16,24 @@ use crate::handle::StatusPublisher;
 /// Offline reason for a healthy local drive that has been replaced.
 const REPLACED: &str =
     "another drive was admitted to this position; two machines may be running as this node";
+
+/// Fences newly admitted drives against in-flight requests from before their admission. A drive
+/// that cannot be fenced is taken offline.
+pub(crate) async fn fence_admitted(
+    store: &Store,
+    cluster_state: &ClusterState,
+    admitted: &[Arc<DriveHandle>],
+) {
+    for handle in admitted {
+        let identity = handle.identity();
+        let membership = cluster_state
+            .view()
+            .membership_epoch(identity.pool, identity.set);
+        if let Err(error) = store.fence_admitted_drive(&**handle, membership).await {
+            handle.mark_offline(&error.to_string());
+        }
+    }
+}
 
 /// Applies the current drive assignments, and returns a future that applies later changes.
 pub(crate) fn follow(

@@ -29,7 +29,8 @@ use crate::join_log::{Denial, JoinCaller, JoinLog};
 use crate::messages::{
     BootstrapDecision, BootstrapRequest, Hello, JoinMessage, JoinRequest, JoinResponse,
 };
-use crate::wait_log::{WaitLogTimer, format_addresses};
+use crate::resolved_config::format_addresses;
+use crate::startup::WaitLogTimer;
 
 /// Time limit for a peer's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -192,7 +193,7 @@ impl Bootstrapper {
             return self.confirm_join(token);
         }
         let address = message.address.clone();
-        if let Some(local) = self.check_hello(&message.hello) {
+        if let Some(local) = self.check_hello(&message.hello, &address) {
             log.record_denial(caller, &address, Denial::ConfigurationDiffers);
             return JoinResponse::Mismatch(local);
         }
@@ -267,13 +268,13 @@ impl Bootstrapper {
     }
 
     /// Returns this node's [`Hello`] if the peer's is incompatible with it.
-    fn check_hello(&self, other: &Hello) -> Option<Hello> {
+    fn check_hello(&self, other: &Hello, peer: &str) -> Option<Hello> {
         let mut local = self.hello();
         if local.deployment.is_some() && local.shares_pools(other) {
             local.drives.clone_from(&other.drives);
         }
-        let (node, reason) = (other.from, local.difference(other)?);
-        tracing::error!("node {node} {reason}: it cannot join");
+        let reason = local.difference(other)?;
+ tracing::error!(peer, %reason, "peer cannot join: its drive list or clock does not match this node's");
         Some(local)
     }
 
@@ -366,16 +367,17 @@ impl Bootstrapper {
                 self.log_join_failures(denials, &peer_deployments);
                 for node in &outcome.inconclusive {
                     tracing::warn!(
-                        "node {node} responds too slowly or rejects this node's credential, and may belong to a deployment: no new deployment is created while it runs"
+                        peer = self.nodes.get(node),
+ "peer responds too slowly or rejects this node's credential, and may \
+                         belong to a deployment; no new deployment is created while that peer runs"
                     );
                 }
-                let response =
-                    |node: &NodeId| *node == self.node_id || outcome.responded.contains(node);
+                let has_responded = |node: &NodeId| *node == self.node_id || outcome.responded.contains(node);
                 let unreachable =
-                    format_addresses(&self.nodes, |node| voters.contains(node) && !response(node));
-                let response = voters.iter().filter(|node| response(node)).count();
+                    format_addresses(&self.nodes, |node| voters.contains(node) && !has_responded(node));
+                let responding = voters.iter().filter(|node| has_responded(node)).count();
                 tracing::info!(
-                    responding = response,
+                    responding,
                     needed,
                     unreachable,
                     "waiting for more nodes"
@@ -404,8 +406,8 @@ impl Bootstrapper {
         }
         for (node, deployment) in peer_deployments {
             tracing::warn!(
-                "node {node} belongs to deployment {deployment} but cannot admit this \
-                 node yet; no new deployment is created while it runs"
+                peer = self.nodes.get(node), %deployment,
+ "waiting to join an existing deployment: the peer cannot admit this node yet"
             );
         }
     }
@@ -493,7 +495,7 @@ impl Bootstrapper {
                             .to_owned(),
                     );
                     tracing::error!(
-                        "node {node} has a different root credential or cluster secret; \
+                        peer = self.nodes.get(&node), "peer has a different root credential or cluster secret; \
                          configure the current root credential, or copy cluster-secret into \
                          SARSEN_STATE_DIR if the node CA was never rotated"
                     );
@@ -510,7 +512,8 @@ impl Bootstrapper {
                 JoinResponse::Mismatch(other) => {
                     let local = self.hello();
                     let reason = local.difference(&other).unwrap_or_default();
-                    tracing::error!("node {node} {reason}");
+                    let peer = self.nodes.get(&node);
+ tracing::error!(peer, %reason, "peer's drive list or clock does not match this node's");
                     differences.extend(other.difference(&local));
                     other
                         .deployment

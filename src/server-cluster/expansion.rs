@@ -25,7 +25,7 @@ use crate::bootstrapper::Bootstrapper;
 use crate::handle::StatusPublisher;
 use crate::initial_drives::quorum_drives;
 use crate::layout::{Layout, encode_layout_file, short_hex};
-use crate::wait_log::format_addresses;
+use crate::resolved_config::format_addresses;
 
 /// Interval for checking whether a pending pool can be activated.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -167,15 +167,9 @@ fn report_mismatches(
                     .is_some_and(|local| local != fingerprint)
             {
                 differing.insert((member.node, *pool));
-            }
-        }
-    }
-    for (node, pool) in differing.difference(known) {
-        tracing::warn!(
-            "node {node} was started with different addresses or paths for pool {pool} than this \
-             node"
-        );
-    }
+ if !known.contains(&(member.node, *pool)) {
+ tracing::warn!(peer = %member.status.address, pool, "peer was started with different addresses or paths for a pool than this node");
+ } } } }
     differing
 }
 
@@ -256,16 +250,13 @@ impl Blocker {
             |nodes: &BTreeSet<NodeId>| format_addresses(all, |node| nodes.contains(node));
         match self {
             Self::ConfigMismatch(nodes) => tracing::error!(
-                "cannot activate pool {pool}: its drives are configured differently on {}",
-                addresses_of(nodes)
+                pool, nodes = addresses_of(nodes), "cannot activate pool: its drives are configured differently on these nodes"
             ),
             Self::NotConfigured(nodes) => tracing::info!(
-                nodes = addresses_of(nodes),
-                "pool {pool} is pending until these nodes are restarted with it"
+                pool, nodes = addresses_of(nodes), "pool is pending until these nodes are restarted with it"
             ),
             Self::MissingDrives(nodes) => tracing::warn!(
-                nodes = addresses_of(nodes),
-                "pool {pool} is pending until its drives on these nodes are online"
+                pool, nodes = addresses_of(nodes), "pool is pending until its drives on these nodes are online"
             ),
         }
     }
@@ -316,7 +307,7 @@ async fn activate_pool(cluster_state: &ClusterState, pool: u16, live: &[Member])
     // The pool may already hold data if the cluster state was restored from an older backup.
     let used = reports.iter().any(|drive| drive.used);
     let drives = quorum_drives(reports.into_iter());
-    tracing::warn!(pool, drives = drives.len(), used, "activating pool");
+    tracing::warn!(pool, drives = drives.len(), may_hold_data = used, "activating pool");
     let change = PoolChange::Expand { drives, used };
     if let Err(error) = cluster_state.propose(Command::Pools(change)).await {
         tracing::warn!(pool, %error, "failed to activate pool; will retry");

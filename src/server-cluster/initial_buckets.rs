@@ -10,7 +10,7 @@ use server_host::clock_ms;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::started_node::StartedNode;
+use crate::StartedNode;
 
 /// How long a hung drive or a missing Raft majority may delay startup here.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);

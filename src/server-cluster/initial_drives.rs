@@ -1,22 +1,20 @@
-//! Registers the drives of a new deployment, and fences drives that are admitted later.
+//! Registers the drives of a new deployment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError};
 use drive::{Drive, RebuildState};
 use membership::{Membership, NodeDriveStatus};
 use server_drives::discovery::Topology;
-use server_drives::drive_handle::DriveHandle;
 use server_drives::pool_capacity::initial_slot_owners;
 use server_drives::state_init::{StateInitError, rebuilding_drives};
 use server_drives::status::counts_toward_quorum;
-use store::Store;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
-use crate::wait_log::{WaitLogTimer, format_addresses};
+use crate::resolved_config::format_addresses;
+use crate::startup::WaitLogTimer;
 
 /// How long a new deployment waits for all of its drives. Late ones are admitted afterwards.
 const LATE_DRIVE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -108,22 +106,4 @@ fn has_majority_in_every_set(topology: &Topology, drives: &[PositionedDrive]) ->
             .filter(|drive| (drive.pool, drive.set) == set.id);
         2 * present.count() > set.drives.len()
     })
-}
-
-/// Fences newly admitted drives against in-flight requests from before their admission. A drive
-/// that cannot be fenced is taken offline.
-pub(crate) async fn fence_admitted(
-    store: &Store,
-    cluster_state: &ClusterState,
-    admitted: &[Arc<DriveHandle>],
-) {
-    for handle in admitted {
-        let identity = handle.identity();
-        let membership = cluster_state
-            .view()
-            .membership_epoch(identity.pool, identity.set);
-        if let Err(error) = store.fence_admitted_drive(&**handle, membership).await {
-            handle.mark_offline(&error.to_string());
-        }
-    }
 }

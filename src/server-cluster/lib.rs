@@ -14,8 +14,7 @@
 //! ```no_run
 //! use std::sync::Arc;
 //!
-//! use server_cluster::started_node::{StartedNode, start_single_node};
-//! use server_cluster::{ClusterError, PeerAcceptor, start_node};
+//! use server_cluster::{ClusterError, PeerAcceptor, StartedNode, start_node, start_single_node};
 //!
 //! async fn start(
 //!     config: &server_config::Config,
@@ -50,9 +49,8 @@ mod relay;
 mod resolved_config;
 pub mod root_key;
 mod services;
-pub mod started_node;
+mod single_node;
 mod startup;
-mod wait_log;
 
 pub use clock_skew::clock_matches_majority;
 pub use expansion::drives_known_to_all;
@@ -60,4 +58,5 @@ pub use handle::{ClusterHandle, ServingStatus};
 pub use peer_acceptor::{PeerAcceptor, audit_joins};
 pub use resolved_config::ResolvedConfig;
 pub(crate) use services::RaftRpcClient;
-pub use startup::{ClusterError, start_node};
+pub use single_node::start_single_node;
+pub use startup::{ClusterError, StartedNode, start_node};

@@ -62,6 +62,16 @@ impl ResolvedConfig {
     }
 }
 
+/// Returns the configured addresses of the selected nodes, separated by commas.
+pub(crate) fn format_addresses(
+    nodes: &BTreeMap<NodeId, String>,
+    selected: impl Fn(&NodeId) -> bool,
+) -> String {
+    let selected = nodes.iter().filter(|(node, _)| selected(node));
+    let addresses: Vec<&str> = selected.map(|(_, address)| address.as_str()).collect();
+    addresses.join(", ")
+}
+
 fn addresses(config: &Config) -> BTreeMap<NodeId, String> {
     let nodes = config.nodes.iter();
     nodes

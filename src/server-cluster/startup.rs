@@ -36,10 +36,9 @@ use crate::layout::Layout;
 use crate::messages::BootstrapDecision;
 use crate::node_ca::CaManager;
 use crate::relay::Relay;
+use crate::resolved_config::format_addresses;
 use crate::root_key::RootKey;
 use crate::services::{GossipSender, GossipService, RaftRpcClient, RaftService, StoreService};
-use crate::started_node::StartedNode;
-use crate::wait_log::{WaitLogTimer, format_addresses};
 use crate::{
     PeerAcceptor, ResolvedConfig, admitted_drives, expansion, initial_drives, lease_allocator,
 };
@@ -52,6 +51,44 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long startup waits for other nodes to report their drives.
 const DRIVE_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The open components of a node that is ready to serve.
+pub struct StartedNode {
+    /// The erasure sets and their drives.
+    pub topology: Arc<Topology>,
+    /// This node's replica of the cluster state.
+    pub cluster_state: Arc<ClusterState>,
+    /// The object store.
+    pub store: Arc<Store>,
+    /// The CA of the node certificates.
+    pub node_ca: Arc<CaManager>,
+    /// The root credential, if this start generated it.
+    pub generated_root: Option<cluster_state::Credential>,
+    /// The root credential that this node had stored before this start.
+    pub previous_root: Option<cluster_state::Credential>,
+    /// `None` in a single-node deployment.
+    pub cluster_handle: Option<ClusterHandle>,
+    /// Applies cluster state changes to the store. `None` if it is already running.
+    pub follower: Option<StoreSync>,
+}
+
+/// Limits "waiting for" log messages: the first after two seconds, then one every ten.
+pub(crate) struct WaitLogTimer(Instant);
+
+impl WaitLogTimer {
+    pub(crate) fn new() -> Self {
+        Self(Instant::now() + Duration::from_secs(2))
+    }
+
+    pub(crate) fn is_due(&mut self) -> bool {
+        let now = Instant::now();
+        let due = now >= self.0;
+        if due {
+            self.0 = now + Duration::from_secs(10);
+        }
+        due
+    }
+}
 
 /// An error that prevents a node from joining its cluster.
 #[derive(Debug, thiserror::Error)]
@@ -154,7 +191,7 @@ pub fn start_node<'a>(
             Arc::clone(&peers),
             &mut tasks,
         );
-        initial_drives::fence_admitted(&store, &cluster_state, &admitted).await;
+        admitted_drives::fence_admitted(&store, &cluster_state, &admitted).await;
         let local_drives = topology.local_handles();
         local_drives.for_each(|handle| export_drive(&host, Arc::clone(handle) as _));
         tasks.spawn(Arc::clone(&publisher).run());

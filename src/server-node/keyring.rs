@@ -12,7 +12,7 @@ use maintenance::{MaintenanceConfigWatch, Rewrapper};
 use proto::admin::KeyConfigRequest;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use server_certs::trust::client_config;
-use server_cluster::started_node::StartedNode;
+use server_cluster::StartedNode;
 use server_config::Config;
 use server_drives::discovery::reinstate_key_versions;
 use server_host::clock_ms;

@@ -1,40 +1,19 @@
-//! The result of startup, and the startup sequence of a single node.
+//! The startup sequence of a single node.
 
 use std::sync::Arc;
 
-use cluster_state::{ClusterState, Credential};
 use futures_util::future::LocalBoxFuture;
 use maintenance::StoreSync;
 use server_config::Config;
-use server_drives::discovery::{DiscoveryError, Topology, open_single_node, update_shares};
+use server_drives::discovery::{DiscoveryError, open_single_node, update_shares};
 use server_drives::state_init;
 use server_drives::store_setup::open_store;
-use store::{NoPeers, Store};
+use store::NoPeers;
 use tokio::task::spawn_blocking;
 use types::NodeId;
 
 use crate::node_ca::CaManager;
-use crate::{ClusterError, ClusterHandle};
-
-/// The open components of a node that is ready to serve.
-pub struct StartedNode {
-    /// The erasure sets and their drives.
-    pub topology: Arc<Topology>,
-    /// This node's replica of the cluster state.
-    pub cluster_state: Arc<ClusterState>,
-    /// The object store.
-    pub store: Arc<Store>,
-    /// The CA of the node certificates.
-    pub node_ca: Arc<CaManager>,
-    /// The root credential, if this start generated it.
-    pub generated_root: Option<Credential>,
-    /// The root credential that this node had stored before this start.
-    pub previous_root: Option<Credential>,
-    /// `None` in a single-node deployment.
-    pub cluster_handle: Option<ClusterHandle>,
-    /// Applies cluster state changes to the store. `None` if it is already running.
-    pub follower: Option<StoreSync>,
-}
+use crate::{ClusterError, StartedNode};
 
 /// Opens the drives, cluster state and store of a single-node deployment.
 ///
