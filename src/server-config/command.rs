@@ -4,16 +4,11 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use proto::{Empty, convert_oneof, operator};
-use serde::Serialize;
-
-use crate::certs::{self, CertsCommand};
+use crate::certs_command::{self, CertsCommand};
 use crate::credential::{self, Credential};
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::flags::{
-    self, ClusterStateFlags, CommonFlags, Flags, ParsedArgs, PoolFlags, ServerFlags,
-};
+use crate::flags::{self, ClusterStateFlags, CommonFlags, Flags, ParsedArgs, ServerFlags};
 use crate::nodes::{NodeAddress, Scheme};
 use crate::settings::{Setting, Settings};
 use crate::values::{Address, SecretBytes};
@@ -33,17 +28,6 @@ pub enum Command {
     Restore(Box<Config>, PathBuf, LossConsent),
     /// Forces recovery of the cluster state from this node's copy. This node must be stopped.
     Recover(Box<Config>, RecoveryMode, LossConsent),
-    /// Manages pools.
-    Pool(RemoteNode, PoolAction),
-    /// Abandons a lost pool, after listing what is lost.
-    AbandonPool {
-        /// The node that executes the command.
-        contact: RemoteNode,
-        /// The pool's number.
-        pool: u16,
-        /// Whether to skip the confirmation prompt.
-        yes: bool,
-    },
     /// Manages TLS certificates.
     Certs(CertsCommand),
 }
@@ -67,32 +51,6 @@ pub enum RecoveryMode {
     /// In addition, all drives count toward quorum as they are, even if they are stale.
     AcceptStaleDrives,
 }
-
-/// A `sarsen pool` action. Pools are numbered from 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub enum PoolAction {
-    /// Reports the status of all pools.
-    Status,
-    /// Starts decommissioning a pool.
-    Decommission(u16),
-    /// Cancels decommissioning.
-    Cancel(u16),
-    /// Redistributes objects over all pools.
-    Rebalance,
-    /// Reports what abandoning a pool would lose.
-    PreviewAbandon(u16),
-    /// Abandons a lost pool.
-    Abandon(u16),
-}
-
-convert_oneof!(PoolAction => operator::PoolAction, operator::pool_action::Kind {
-    Status => Status(Empty {}),
-    Decommission(pool) => Decommission(pool),
-    Cancel(pool) => Cancel(pool),
-    Rebalance => Rebalance(Empty {}),
-    PreviewAbandon(pool) => PreviewAbandon(pool),
-    Abandon(pool) => Abandon(pool),
-});
 
 /// A running node and the credentials for sending it a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,20 +94,7 @@ pub fn read(
         ParsedArgs::ClusterState(_, ClusterStateFlags::Backup { node, file }) => {
             Command::Backup(remote_node(&settings, node)?, file)
         }
-        ParsedArgs::Certs(action) => Command::Certs(certs::read(action, &settings)?),
-        ParsedArgs::Pool(flags) => {
-            let (node, pool_action) = match flags {
-                PoolFlags::Status { node } => (node, PoolAction::Status),
-                PoolFlags::Decommission { node, pool } => (node, PoolAction::Decommission(pool)),
-                PoolFlags::Cancel { node, pool } => (node, PoolAction::Cancel(pool)),
-                PoolFlags::Rebalance { node } => (node, PoolAction::Rebalance),
-                PoolFlags::Abandon { node, pool, yes } => {
-                    let contact = remote_node(&settings, node)?;
-                    return Ok(Command::AbandonPool { contact, pool, yes });
-                }
-            };
-            Command::Pool(remote_node(&settings, node)?, pool_action)
-        }
+        ParsedArgs::Certs(action) => Command::Certs(certs_command::read(action, &settings)?),
         ParsedArgs::ClusterState(
             common,
             ClusterStateFlags::Restore {
@@ -255,28 +200,6 @@ mod tests {
         let variables: BTreeMap<String, String> = variables.collect();
         let line = ["sarsen", "cluster-state", "backup", node, "to"].map(OsString::from);
         read(line, &variables).map_err(|error| error.to_string())
-    }
-
-    #[test]
-    fn parses_pool_commands() {
-        let pool_action = |line: &str| {
-            let variables = ROOT.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let line = line.split(' ').map(OsString::from);
-            match read(line, &BTreeMap::from(variables)) {
-                Ok(Command::Pool(contact, pool_action)) => (contact.to_string(), pool_action),
-                other => panic!("{other:?}"),
-            }
-        };
-        let table = [
-            ("status a:1", PoolAction::Status),
-            ("decommission a:1 1", PoolAction::Decommission(1)),
-            ("cancel a:1 0", PoolAction::Cancel(0)),
-            ("rebalance a:1", PoolAction::Rebalance),
-        ];
-        for (line, expected) in table {
-            let pool_action = pool_action(&format!("sarsen pool {line}"));
-            assert_eq!(pool_action, ("a:1".to_owned(), expected), "{line}");
-        }
     }
 
     #[test]

@@ -5,10 +5,10 @@ use std::path::{Component, Path, PathBuf};
 use placement::{Parity, StorageClasses, drives_per_node, parse_pools};
 use types::NodeId;
 
-use crate::certificates::Tls;
 use crate::error::Error;
 use crate::nodes::{Endpoint, NodeAddress, Nodes, Scheme, is_url};
 use crate::settings::{Setting, Settings};
+use crate::tls::Tls;
 
 /// Drives that were added together.
 #[derive(Debug, Clone, PartialEq, Eq)]

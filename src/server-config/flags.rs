@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::certs::CertsAction;
+use crate::certs_command::CertsAction;
 use crate::error::Error;
 
 const SERVER_HELP: &str = "\
@@ -50,58 +50,11 @@ enum Command {
     /// Back up, restore or recover the cluster state (buckets, settings and credentials).
     #[command(subcommand)]
     ClusterState(ClusterStateFlags),
-    /// Manage the pools of a running cluster.
-    ///
-    /// The root credential comes from SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD. To add a pool,
-    /// append it to the server's arguments.
-    #[command(subcommand)]
-    Pool(PoolFlags),
     /// Create, show, check and renew TLS certificates.
     ///
     /// The password of encrypted private keys comes from SARSEN_CERT_PASSWD.
     #[command(subcommand)]
     Certs(CertsAction),
-}
-
-/// Commands for pools. NODE is any node.
-#[derive(Debug, Subcommand)]
-pub(crate) enum PoolFlags {
-    /// Show the usage of each pool and the progress of migrations.
-    Status {
-        /// HOST:PORT.
-        node: String,
-    },
-    /// Move all objects of a pool to the other pools, and stop writing to it.
-    Decommission {
-        /// HOST:PORT.
-        node: String,
-        /// The pool's number in `sarsen pool status`.
-        pool: u16,
-    },
-    /// Cancel decommissioning and return a pool to service.
-    Cancel {
-        /// HOST:PORT.
-        node: String,
-        /// The pool's number in `sarsen pool status`.
-        pool: u16,
-    },
-    /// Abandon a lost pool and all objects in it, so that listings and writes work again.
-    ///
-    /// Prints what is lost and asks for confirmation. This cannot be undone.
-    Abandon {
-        /// HOST:PORT.
-        node: String,
-        /// The pool's number in `sarsen pool status`.
-        pool: u16,
-        /// Do not ask for confirmation.
-        #[arg(long)]
-        yes: bool,
-    },
-    /// Spread objects over all pools by their space, including pools that tolerate fewer failures.
-    Rebalance {
-        /// HOST:PORT.
-        node: String,
-    },
 }
 
 /// Commands for the cluster state.
@@ -236,7 +189,6 @@ pub(crate) enum ParsedArgs {
     Server(Flags),
     ClusterState(CommonFlags, ClusterStateFlags),
     Certs(CertsAction),
-    Pool(PoolFlags),
 }
 
 /// The arguments of `sarsen server`.
@@ -287,7 +239,6 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Par
             ignored,
         }),
         Command::ClusterState(flags) => ParsedArgs::ClusterState(line.common, flags),
-        Command::Pool(flags) => ParsedArgs::Pool(flags),
         Command::Certs(action) => ParsedArgs::Certs(action),
     })
 }

@@ -7,7 +7,7 @@ use admin_api::{LdapConfig, OidcConfig, PluginConfig};
 use crate::error::Error;
 use crate::settings::Settings;
 use crate::values::parse_bool;
-use crate::{certificates, ldap, oidc, plugin};
+use crate::{ldap, oidc, plugin, tls};
 
 /// Common locations of the system CA bundle.
 const SYSTEM_CA_BUNDLES: [&str; 4] = [
@@ -41,7 +41,7 @@ pub(crate) fn trusted_ca_paths(
     let bundle = settings.unprefixed("SSL_CERT_FILE").map(PathBuf::from);
     let mut bundles = SYSTEM_CA_BUNDLES.iter().map(PathBuf::from);
     let bundle = bundle.or_else(|| bundles.find(|bundle| bundle.exists()));
-    let mut ca_paths = certificates::ca_dirs(settings, certs_dir)?;
+    let mut ca_paths = tls::ca_dirs(settings, certs_dir)?;
     ca_paths.extend(bundle);
     Ok(ca_paths)
 }
@@ -87,7 +87,7 @@ fn read_client_ca_paths(
             setting.error("not supported: any client could forge a certificate for any policy")
         );
     }
-    certificates::ca_dirs(settings, certs_dir)
+    tls::ca_dirs(settings, certs_dir)
 }
 
 #[cfg(test)]

@@ -18,8 +18,7 @@
 //! ```
 
 mod acme;
-mod certificates;
-mod certs;
+mod certs_command;
 mod command;
 mod credential;
 mod drives;
@@ -38,6 +37,7 @@ mod origins;
 mod plugin;
 mod runtime;
 mod settings;
+mod tls;
 mod trust;
 mod values;
 mod webhooks;
@@ -56,9 +56,8 @@ use settings::{Setting, Settings};
 use values::{is_host, parse_bool};
 
 pub use acme::AcmeConfig;
-pub use certificates::{CertificateFiles, Tls};
-pub use certs::{CertsAction, CertsCommand, SigningArgs};
-pub use command::{Command, LossConsent, PoolAction, RecoveryMode, RemoteNode, read};
+pub use certs_command::{CertsAction, CertsCommand, SigningArgs};
+pub use command::{Command, LossConsent, RecoveryMode, RemoteNode, read};
 pub use credential::Credential;
 pub use drives::Pool;
 pub use environment::{Environment, ProcessEnvironment};
@@ -69,6 +68,7 @@ pub use local_node::find_local_node;
 pub use nodes::{Endpoint, NodeAddress, Scheme};
 pub use origins::CorsOrigins;
 pub use runtime::StartupEnv;
+pub use tls::{CertificateFiles, Tls};
 pub use trust::{TrustConfig, TrustedProxies};
 pub use values::{Address, SecretBytes};
 pub use webhooks::{Webhook, Webhooks};
@@ -208,12 +208,12 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
     };
     let certs_dir = certs_dir(flags, settings);
     let certs_dir = certs_dir.as_deref();
-    let tls = certificates::read(settings, certs_dir, flags.server.tls.as_deref())?;
+    let tls = tls::read(settings, certs_dir, flags.server.tls.as_deref())?;
     let configured = settings.value("CERTS_DIR").map(|setting| setting.value);
     if let (Tls::Plain, Some(directory)) = (&tls, certs_dir.or(configured.as_deref())) {
         // `--config-dir` alone does not enable TLS.
         if flags.common.certs_dir.is_some() || configured.is_some() {
-            certificates::check_directory(directory)?;
+            tls::check_directory(directory)?;
         }
         warnings.push(format!(
             "{directory} does not contain public.crt and private.key"

@@ -6,10 +6,10 @@ use clap::{Args, Subcommand, value_parser};
 use rustls::pki_types::ServerName;
 use server_host::secret::Secret;
 
-use crate::certificates::password;
 use crate::error::Error;
 use crate::identity::trusted_ca_paths;
 use crate::settings::Settings;
+use crate::tls::password;
 
 /// A parsed `sarsen certs` command.
 #[derive(Debug)]
