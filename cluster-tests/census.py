@@ -261,7 +261,7 @@ def find_secret(paths, variables=os.environ):
 # --- One drive ----------------------------------------------------------------------------------
 
 CHECKSUM_FIELD = b',\n  "checksum": "'
-DELETED = None
+DELETED_ENTRY = None
 OBJECT, MARKER, TOMBSTONE = 1, 2, 3
 NOWHERE, INLINE, FILE, PARTS = 0, 1, 2, 3
 RECORD, FENCE, WATERMARK, FLOOR, DROP, META, DRIVE_STATE, GENERATION = range(1, 9)
@@ -360,7 +360,7 @@ class Drive:
                 self.guard(f"run {run['id']:016x}", self.read_run, run)
         self.table.update(self.tail)
         for key, value in sorted(self.table.items()):
-            if value is not DELETED:
+            if value is not DELETED_ENTRY:
                 self.guard(f"entry {key.hex()}", self.read_entry, key, value)
 
     def guard(self, label, read, *arguments):
@@ -538,11 +538,11 @@ class Drive:
                 self.tail[key] = head + position
             elif kind == DROP:
                 entry.bytes(12)
-                self.tail[self.decrypt_name("sarsen drive log drop v2", entry.bytes(entry.number(4)))] = DELETED
+                self.tail[self.decrypt_name("sarsen drive log drop v2", entry.bytes(entry.number(4)))] = DELETED_ENTRY
             elif kind == GENERATION:
                 key, generation = bytes(8) + b"\x08" + entry.bytes(16), entry.bytes(4)
                 gone = generation == b"\xff" * 4
-                self.tail[key] = DELETED if gone else b"\x11" + generation
+                self.tail[key] = DELETED_ENTRY if gone else b"\x11" + generation
 
     # Records and shards
 
@@ -628,7 +628,7 @@ def block_entries(body):
     while not fields.done():
         shared, own, value = fields.varint(), fields.varint(), fields.varint()
         key = key[:shared] + fields.bytes(own)
-        yield key, DELETED if value == 0 else fields.bytes(value - 1)
+        yield key, DELETED_ENTRY if value == 0 else fields.bytes(value - 1)
 
 
 def filter_has(lines, filter_key, key):

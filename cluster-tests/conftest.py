@@ -13,7 +13,7 @@ from harness.cluster.plan import Plan
 from harness.isolation import enter_mount_namespace
 from harness.shared import SharedDeployment
 
-PASSED = pytest.StashKey[bool]()
+TEST_PASSED_KEY = pytest.StashKey[bool]()
 CPU_AT_START = pytest.StashKey[float]()
 CLEANUP_TIMEOUT_SECONDS = 30
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -112,7 +112,7 @@ def pytest_runtest_setup(item):
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item, call):
     if call.when == "call":
-        item.stash[PASSED] = call.excinfo is None
+        item.stash[TEST_PASSED_KEY] = call.excinfo is None
     elif call.when == "teardown":
         # A shared server's CPU time counts towards the test after which it stops.
         item.user_properties.append(("cpu_seconds", round(cpu_seconds() - item.stash[CPU_AT_START], 2)))
@@ -142,7 +142,7 @@ def deployments(plan):
 
 
 def use_deployment(request, name):
-    return request.getfixturevalue("deployments")[name].use(lambda: not request.node.stash.get(PASSED, False))
+    return request.getfixturevalue("deployments")[name].use(lambda: not request.node.stash.get(TEST_PASSED_KEY, False))
 
 
 @pytest.fixture

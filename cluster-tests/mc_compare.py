@@ -14,7 +14,15 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from harness import BINARY, PASSWORD, START_SECONDS, USER, Server, wait_until
-from harness.mc_output import OLDER, PRINTED, differences, for_any_server, is_accepted, recorded_output, run_commands
+from harness.mc_output import (
+    OLDER,
+    RECORDED_OUTPUT_FILE,
+    differences,
+    for_any_server,
+    is_accepted,
+    recorded_output,
+    run_commands,
+)
 
 
 class Minio(Server):
@@ -53,7 +61,9 @@ def main(mc, minio, keep=None):
     with ThreadPoolExecutor() as threads:
         reference, on_minio, on_sarsen = threads.map(run_commands, [mc, BINARY, BINARY], [minio, minio, Server])
     if keep == "--keep":
-        PRINTED.write_text("".join(f"{json.dumps(one, ensure_ascii=False)}\n" for one in for_any_server(reference)))
+        RECORDED_OUTPUT_FILE.write_text(
+            "".join(f"{json.dumps(one, ensure_ascii=False)}\n" for one in for_any_server(reference))
+        )
     for one, portable, recorded in zip(reference, for_any_server(reference), recorded_output()):
         if one["failure"]:
             print(f"skipped, unsupported by these releases: {one['command']}")

@@ -87,16 +87,16 @@ class Group:
         return float(re.search(rf"^{name}{{.*}} (.*)$", connection.getresponse().read().decode(), re.M)[1])
 
     def cpu(self, first=0):
-        """Seconds of CPU that all processes have used, or those from `first` on."""
+        """Returns the CPU seconds used by the processes from index `first` on."""
 
-        def used(process):
+        def process_cpu_seconds(process):
             fields = pathlib.Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
             return int(fields[11]) + int(fields[12])
 
-        return sum(map(used, self.processes[first:])) / os.sysconf("SC_CLK_TCK")
+        return sum(map(process_cpu_seconds, self.processes[first:])) / os.sysconf("SC_CLK_TCK")
 
     def memory(self):
-        """MiB that all processes have in memory."""
+        """Returns the resident memory of all processes in MiB."""
 
         def resident(process):
             pages = pathlib.Path(f"/proc/{process.pid}/statm").read_text().split()[1]

@@ -22,7 +22,7 @@ READ_ROUNDS = 5
 
 
 def policy(number):
-    """Statements about folders of the bucket that is read; the last one lets its objects be read."""
+    """Returns a policy with many per-folder statements. The last one allows the benchmark's reads."""
     actions = ["s3:GetObject", "s3:PutObject", "s3:*"]
     folders = [f"team-{number}/project-{index}/" for index in range(STATEMENTS - 1)] + ["k"]
     statements = [
@@ -120,7 +120,7 @@ def idle_memory(group):
     group.processes[0].wait()
     group.processes[0] = group.start(0)
     group.wait_ready(group.ports[0])
-    # The allocator gives back what was free for ten seconds.
+    # The allocator returns memory to the kernel after it has been free for ten seconds.
     time.sleep(15)
     return group.memory() * KIB
 

@@ -252,7 +252,7 @@ def run_matrix(options, servers, results):
 
 
 def run_cell(options, picked, results, servers, number, size, clients):
-    """All ops of one size and concurrency; what PUT wrote is what DELETE removes."""
+    """Runs all operations at one size and concurrency. DELETE removes the objects that PUT wrote."""
     written = {}
     for op in ("put", "get", "head", "page", "delete"):
         row = (op, size, clients)
@@ -471,7 +471,7 @@ def limit_table(results):
     def bare(op, clients):
         return limit["bare", op, 64 * MIB, clients]
 
-    def checked(op, clients):
+    def verified_read_limit(op, clients):
         return limit["checked", op, 64 * MIB, clients]
 
     for name, row, bound, target in (
@@ -481,8 +481,18 @@ def limit_table(results):
         ("PUT 64 MiB, 8 clients: bare HTTP", ("put", 64 * MIB, 8), bare("put", 8), None),
         ("GET 64 MiB, 1 client: bare HTTP", ("get", 64 * MIB, 1), bare("get", 1), None),
         ("GET 64 MiB, 4 clients: bare HTTP", ("get", 64 * MIB, 4), bare("get", 4), None),
-        ("GET 64 MiB, 1 client: bare HTTP that reads and hashes", ("get", 64 * MIB, 1), checked("get", 1), 0.85),
-        ("GET 64 MiB, 4 clients: bare HTTP that reads and hashes", ("get", 64 * MIB, 4), checked("get", 4), 0.85),
+        (
+            "GET 64 MiB, 1 client: bare HTTP that reads and hashes",
+            ("get", 64 * MIB, 1),
+            verified_read_limit("get", 1),
+            0.85,
+        ),
+        (
+            "GET 64 MiB, 4 clients: bare HTTP that reads and hashes",
+            ("get", 64 * MIB, 4),
+            verified_read_limit("get", 4),
+            0.85,
+        ),
         ("PUT 4 KiB, 64 clients: bare HTTP", ("put", 4 * KIB, 64), limit["bare", "put", 4 * KIB, 64], None),
         ("GET 4 KiB, 64 clients: bare HTTP", ("get", 4 * KIB, 64), limit["bare", "get", 4 * KIB, 64], None),
     ):

@@ -74,7 +74,11 @@ def bucket_key(key, label, scope):
     source, name, wrapped = itertools.islice(parse_strings(label[8:]), 3)
     if source == b"built-in":
         return child_key(child_key(child_key(key, name), wrapped), scope)
-    assert_equal((source, wrapped), (b"static", hkdf(key, b"", b"sarsen fingerprint v1")[:8]), "the master key")
+    assert_equal(
+        (source, wrapped),
+        (b"static", hkdf(key, b"", b"sarsen fingerprint v1")[:8]),
+        "source and fingerprint of the master key",
+    )
     return child_key(key, scope)
 
 
@@ -95,7 +99,7 @@ def data_key(parent_key, envelope, deployment, record, metadata):
         parent_key = bucket_key(parent_key, envelope[114:], deployment + bucket[::-1])
     wrapping = hkdf(parent_key, envelope[2:34], b"sarsen wrap v1" + hashlib.sha256(context).digest())
     key = gcm_decrypt(wrapping, bytes(12), envelope[66:114], envelope[:2] + envelope[114:])
-    assert_equal(hkdf(key, b"", b"sarsen commit v1"), envelope[34:66], "the commitment")
+    assert_equal(hkdf(key, b"", b"sarsen commit v1"), envelope[34:66], "key commitment in the envelope")
     return key
 
 
@@ -204,7 +208,7 @@ def assert_not_on_disk(server, *secrets, roots=None):
     for home in roots or [server.home]:
         for path, content in map_files(home, lambda path: path.read_bytes()):
             for secret in secrets:
-                assert_equal(secret in content, False, f"{secret} in {path}")
+                assert_equal(secret in content, False, f"whether {path} contains {secret}")
 
 
 def md5_etag(data):

@@ -14,7 +14,7 @@ PUBLIC_METRICS = {"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}
 def wait_healed(server):
     """Waits until no drive is rebuilding and a heal scan has found no damage."""
     wait_until(
-        "healed",
+        "healing completes",
         lambda: server.metric("sarsen_drives_rebuilding") == 0 and server.metric("sarsen_heal_complete") == 1,
         HEAL_SECONDS,
     )

@@ -36,7 +36,7 @@ class FailingDisk:
             self.fault.name,
         ]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        assert_equal(self.process.stdout.readline(), "ready\n", "the disk")
+        assert_equal(self.process.stdout.readline(), "ready\n", "first output line of the failing disk process")
         self.device = subprocess.check_output(["losetup", "-f", "--show", self.mounted / "disk"], text=True).strip()
         run(f"mkfs.xfs -qf {self.device}")
         self.mount()

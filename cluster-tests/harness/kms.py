@@ -73,7 +73,11 @@ class Node(Server):
                 f"{code}: {reason}", lambda: list(pool.map(lambda call: call(), calls)) == [code, code, None], 40
             )
         self.s3.put_object(Bucket=self.name, Key="plain", Body=b"plain")
-        assert_equal(self.s3.get_object(Bucket=self.name, Key="plain")["Body"].read(), b"plain", "a plain object")
+        assert_equal(
+            self.s3.get_object(Bucket=self.name, Key="plain")["Body"].read(),
+            b"plain",
+            "content of an unencrypted object",
+        )
 
     def race(self, verb, name):
         """Runs a command four times at once, and writes after each; returns how many succeeded."""
@@ -87,8 +91,8 @@ class Node(Server):
             return sum(pool.map(run, range(4)))
 
     def create_keys(self):
-        assert_equal(self.key("list"), "", "keys at first")
-        assert_equal(self.put(), MISSING, "before the key is made")
+        assert_equal(self.key("list"), "", "master keys before any is created")
+        assert_equal(self.put(), MISSING, "error code of PUT before the master key is created")
         self.key("create", "main")
         self.wait_working()
         self.assert_key_command_fails("KMS.AlreadyExistsException", "create", "main")
@@ -96,7 +100,7 @@ class Node(Server):
         assert self.race("create", "other")
         for name in ("absent", "x/../main", "main?x=1", "m%61in", "MAIN"):
             assert_equal(self.put(name), MISSING, name)
-        assert_equal(self.key("list").split(), ["main", "other"], "keys")
+        assert_equal(self.key("list").split(), ["main", "other"], "master key names")
 
     def rotate_keys(self):
         """Rotates concurrently. Only a restart shows whether all versions are still readable."""

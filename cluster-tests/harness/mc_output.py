@@ -12,7 +12,7 @@ from harness.iam import policy, statement
 from harness.mc_replay import RECORDINGS, secret_of
 
 COMMAND_FILES = ["commands.txt", "more-commands.txt"]
-PRINTED = RECORDINGS / "printed.jsonl"
+RECORDED_OUTPUT_FILE = RECORDINGS / "printed.jsonl"
 FILES = {
     "hello.txt": "hello\n",
     "settings.txt": "api requests_max=128\n",
@@ -29,7 +29,7 @@ VOLATILE = {
 # SERVER is compared only against MinIO. OLDER is compared only for releases that match the
 # recording.
 VALUE, FIELD, SERVER, OLDER = "value", "field", "server", "older"
-ACCEPTED = [
+ACCEPTED_DIFFERENCES = [
     (
         VALUE,
         "",
@@ -90,7 +90,7 @@ def commands(name):
 
 
 def recorded_output():
-    return [json.loads(line) for line in PRINTED.read_text().splitlines()]
+    return [json.loads(line) for line in RECORDED_OUTPUT_FILE.read_text().splitlines()]
 
 
 def shell(program, home, address, flags=""):
@@ -131,7 +131,7 @@ def leaves(value, path=""):
 def is_accepted(kind, command, path):
     return any(
         kind == rule_kind and re.search(pattern, command) and re.search(field, path)
-        for rule_kind, pattern, field, _ in ACCEPTED
+        for rule_kind, pattern, field, _ in ACCEPTED_DIFFERENCES
     )
 
 

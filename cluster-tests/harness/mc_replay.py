@@ -13,7 +13,7 @@ from harness import FIXTURES, PASSWORD, REGION, USER, assert_equal, mac, sha256,
 
 RECORDINGS = FIXTURES / "mc"
 # Responses whose fields vary with the deployment and over time.
-VARYING = re.compile(r"/v3/(info|healthinfo|datausageinfo|background-heal/status|export-[\w-]+)(\?|$)")
+VOLATILE_RESPONSE_PATHS = re.compile(r"/v3/(info|healthinfo|datausageinfo|background-heal/status|export-[\w-]+)(\?|$)")
 
 
 def secret_of(user):
@@ -28,7 +28,7 @@ def fields(target, response, user):
             return {found for name, inner in value.items() for found in paths(inner, f"{path}.{name}")}
         return {found for inner in value for found in paths(inner, path)} if isinstance(value, list) else {path}
 
-    if not response or not target.startswith("/minio/admin/") or VARYING.search(target):
+    if not response or not target.startswith("/minio/admin/") or VOLATILE_RESPONSE_PATHS.search(target):
         return set()
     if response[32:33] in (b"\0", b"\1", b"\2"):
         response = decrypt(HTTPResponse(io.BytesIO(response), preload_content=False), secret_of(user))

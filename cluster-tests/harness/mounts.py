@@ -49,7 +49,7 @@ def status_of(call, **kwargs):
         return error.response["ResponseMetadata"]["HTTPStatusCode"]
 
 
-def logged(server, text):
+def log_contains(server, text):
     return text in server.log.read_text()
 
 

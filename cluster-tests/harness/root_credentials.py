@@ -28,7 +28,9 @@ def is_valid_root(server, root):
         return True
     except client.exceptions.ClientError as error:
         assert_equal(
-            error.response["Error"]["Code"] in ("InvalidAccessKeyId", "SignatureDoesNotMatch"), True, f"{error}"
+            error.response["Error"]["Code"] in ("InvalidAccessKeyId", "SignatureDoesNotMatch"),
+            True,
+            f"authentication error code in {error}",
         )
         return False
 
@@ -70,4 +72,4 @@ class BackgroundClients:
         for thread in self.threads:
             thread.join()
         if not error[0]:
-            assert_equal((self.failed[:3], self.served > 0), ([], True), "non-root requests")
+            assert_equal((self.failed[:3], self.served > 0), ([], True), "(failures, any success) of non-root requests")

@@ -44,7 +44,7 @@ def versioned_bucket(server, s3, status="Enabled"):
 
 def set_versioning(s3, bucket, status):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": status})
-    assert_equal(s3.get_bucket_versioning(Bucket=bucket)["Status"], status, "Status")
+    assert_equal(s3.get_bucket_versioning(Bucket=bucket)["Status"], status, "versioning status")
 
 
 def put(s3, bucket, key, data, **kwargs):

@@ -29,5 +29,5 @@ def used_bytes(path):
 def wait_scrubbed(server):
     """Waits for two full scrub passes: one to repair and one to verify."""
     before = server.metric("sarsen_scrubs_total")
-    wait_until("scrubbed", lambda: server.metric("sarsen_scrubs_total") >= before + 3, HEAL_SECONDS)
+    wait_until("the scrub passes complete", lambda: server.metric("sarsen_scrubs_total") >= before + 3, HEAL_SECONDS)
     wait_healed(server)

@@ -23,18 +23,18 @@ def signing_key(day, secret=PASSWORD):
     return key
 
 
-def sign(method, host, path, query, headers, payload, secret=PASSWORD, user=USER, content=None, age=timedelta()):
+def sign(method, host, path, query, headers, payload, secret=PASSWORD, user=USER, payload_hash=None, age=timedelta()):
     """Returns the headers of a SigV4 request.
 
-    `content` overrides x-amz-content-sha256, and `age` backdates the signature.
+    `payload_hash` overrides x-amz-content-sha256, and `age` backdates the signature.
     """
-    stamp = (datetime.now(UTC) - age).strftime("%Y%m%dT%H%M%SZ")
-    content = content or sha256(payload)
+    amz_date = (datetime.now(UTC) - age).strftime("%Y%m%dT%H%M%SZ")
+    payload_hash = payload_hash or sha256(payload)
     headers = {
         **{name.lower(): value for name, value in headers.items()},
         "host": host,
-        "x-amz-date": stamp,
-        "x-amz-content-sha256": content,
+        "x-amz-date": amz_date,
+        "x-amz-content-sha256": payload_hash,
     }
     names = sorted(headers)
     fields = sorted(tuple(pair.partition("=")[::2]) for pair in query.split("&") if pair)
@@ -46,12 +46,12 @@ def sign(method, host, path, query, headers, payload, secret=PASSWORD, user=USER
             *(f"{name}:{headers[name].strip()}" for name in names),
             "",
             ";".join(names),
-            content,
+            payload_hash,
         ]
     )
-    scope = f"{stamp[:8]}/{REGION}/s3/aws4_request"
-    text = f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{sha256(canonical.encode())}"
-    signature = mac(signing_key(stamp[:8], secret), text).hex()
+    scope = f"{amz_date[:8]}/{REGION}/s3/aws4_request"
+    string_to_sign = f"AWS4-HMAC-SHA256\n{amz_date}\n{scope}\n{sha256(canonical.encode())}"
+    signature = mac(signing_key(amz_date[:8], secret), string_to_sign).hex()
     headers["authorization"] = (
         f"AWS4-HMAC-SHA256 Credential={user}/{scope}, SignedHeaders={';'.join(names)}, Signature={signature}"
     )

@@ -1,4 +1,7 @@
-"""Fault injectors. Each causes one kind of fault for `seconds` while clients are running."""
+"""Fault injectors. Each causes one kind of fault for `seconds` while clients are running.
+
+`lab` is the cluster under test; see `harness.cluster.lab.Lab`.
+"""
 
 import itertools
 import time
@@ -17,7 +20,7 @@ def shuffled_cycle(rng, items):
     return itertools.cycle(rng.sample(items, len(items)))
 
 
-def kills(lab, rng, seconds):
+def kill_nodes(lab, rng, seconds):
     """Kills one node at a time, sometimes before the previous one has caught up. Every other victim
     is the Raft leader.
     """
@@ -29,7 +32,7 @@ def kills(lab, rng, seconds):
         time.sleep(rng.uniform(0, 2))
 
 
-def blackouts(lab, rng, seconds):
+def kill_all_nodes(lab, rng, seconds):
     """Kills all nodes at once and restarts them in a random order."""
     for _ in rounds_for(seconds):
         time.sleep(rng.uniform(1, 4))
@@ -37,7 +40,7 @@ def blackouts(lab, rng, seconds):
         lab.start(*rng.sample(lab.nodes, len(lab.nodes)))
 
 
-def replacements(lab, rng, seconds):
+def replace_nodes(lab, rng, seconds):
     """Kills and wipes one node at a time, waiting for healing in between."""
     lab.wait_healed()
     for _, node in zip(rounds_for(seconds), shuffled_cycle(rng, lab.nodes)):
@@ -50,7 +53,7 @@ def replacements(lab, rng, seconds):
         print(f"       {node} healed {lab.wait_healed():.1f} s after it was ready", flush=True)
 
 
-def pauses(lab, rng, seconds):
+def pause_nodes(lab, rng, seconds):
     """Pauses a node so that its leases move, then resumes it. Every other victim is the Raft leader."""
     for round_number in rounds_for(seconds):
         node = rng.choice(lab.nodes) if round_number % 2 else lab.leader()
@@ -60,7 +63,7 @@ def pauses(lab, rng, seconds):
         time.sleep(rng.uniform(0.5, 2))
 
 
-def partitions(lab, rng, seconds):
+def partition_network(lab, rng, seconds):
     """Isolates one node, or splits the cluster in half."""
     for _, size in zip(rounds_for(seconds), shuffled_cycle(rng, [1, 1, len(lab.nodes) // 2])):
         nodes = rng.sample(lab.nodes, len(lab.nodes))
@@ -70,18 +73,18 @@ def partitions(lab, rng, seconds):
         time.sleep(rng.uniform(0.5, 3))
 
 
-def broken_links(lab, rng, seconds):
+def cut_links(lab, rng, seconds):
     """Cuts a single link: in both directions, in one, or intermittently."""
-    for _, fault in zip(rounds_for(seconds), shuffled_cycle(rng, ["cut", "mute", "flap"])):
+    for _, fault in zip(rounds_for(seconds), shuffled_cycle(rng, ["cut", "one-way", "flap"])):
         one, other = rng.sample(lab.nodes, 2)
         for _ in range(6 if fault == "flap" else 1):
-            (lab.network.drop_one_way if fault == "mute" else lab.network.cut)(one, other)
+            (lab.network.drop_one_way if fault == "one-way" else lab.network.cut)(one, other)
             time.sleep(rng.uniform(0.2, 1) if fault == "flap" else rng.uniform(2, 5))
             lab.network.heal()
             time.sleep(rng.uniform(0.1, 0.5))
 
 
-def clock_jumps(lab, rng, seconds):
+def shift_clocks(lab, rng, seconds):
     """Moves wall clocks by minutes, hours or a year, and restarts some nodes with a wrong clock."""
     for _ in rounds_for(seconds):
         node = rng.choice(lab.nodes)
@@ -92,10 +95,10 @@ def clock_jumps(lab, rng, seconds):
         time.sleep(rng.uniform(0.2, 2))
 
 
-def mixed_faults(lab, rng, seconds):
+def inject_mixed_faults(lab, rng, seconds):
     """Injects a random sequence of process and network faults."""
     for _ in rounds_for(seconds):
-        rng.choice([kills, blackouts, pauses, partitions, broken_links])(lab, rng, rng.uniform(1, 6))
+        rng.choice([kill_nodes, kill_all_nodes, pause_nodes, partition_network, cut_links])(lab, rng, rng.uniform(1, 6))
 
 
 def rolling_restart(lab, rng):

@@ -8,7 +8,8 @@ It is considered only where its effect is observed.
 import math
 from dataclasses import dataclass
 
-FOREVER = math.inf
+# The end time of an indeterminate write.
+INDETERMINATE_END = math.inf
 STATES_MAX = 200_000
 
 
@@ -48,12 +49,12 @@ class State:
 def first_violation(events):
     """Returns the first request on one key that cannot be linearized, or None."""
     moments = [(event.started, 0, event) for event in events]
-    moments += [(event.finished, 1, event) for event in events if event.finished < FOREVER]
+    moments += [(event.finished, 1, event) for event in events if event.finished < INDETERMINATE_END]
     read = {event.value for event in events if event.kind == "read"}
     states, pending, indeterminate = {State()}, [], []
     for _, is_end, event in sorted(moments, key=lambda moment: moment[:2]):
         if not is_end:
-            (pending if event.finished < FOREVER else indeterminate).append(event)
+            (pending if event.finished < INDETERMINATE_END else indeterminate).append(event)
             continue
         states = states_after(event, states, pending, indeterminate, read)
         pending.remove(event)

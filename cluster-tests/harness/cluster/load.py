@@ -17,7 +17,7 @@ from botocore.exceptions import (
 )
 
 from harness import KIB, MIB, NO_RETRIES
-from harness.cluster.history import FOREVER, Event, assert_linearizable
+from harness.cluster.history import INDETERMINATE_END, Event, assert_linearizable
 
 KEYS, THREADS = 12, 8
 SIZES = [64] * 12 + [5 * KIB] * 4 + [150 * KIB] * 3 + [MIB + 1]
@@ -109,7 +109,7 @@ class Load:
                 or error_code(error) in self.allowed_errors
             )
             if kind in ("put", "create", "delete") and not not_applied:
-                self.events.append(Event(key, kind, started, FOREVER, value, f"{name}: {error_code(error)}"))
+                self.events.append(Event(key, kind, started, INDETERMINATE_END, value, f"{name}: {error_code(error)}"))
             return False
         finished = time.monotonic()
         self.counts.update({kind: 1, "retries": retries})
@@ -119,7 +119,7 @@ class Load:
             self.acknowledged.append(finished)
             # A retried write may take effect more than once.
             self.events += [
-                Event(key, kind, started, FOREVER, value, f"{name}: earlier attempt") for _ in range(retries)
+                Event(key, kind, started, INDETERMINATE_END, value, f"{name}: earlier attempt") for _ in range(retries)
             ]
         self.events += [
             Event(key, event_kind, started, finished, value, f"{name}: {kind}") for key, event_kind, value in seen

@@ -9,7 +9,7 @@ def assert_root_credential(lab, root, *revoked):
         assert_equal(
             (is_valid_root(node, root), *(is_valid_root(node, old) for old in revoked)),
             (True, *(False for _ in revoked)),
-            f"root through {node}",
+            f"whether {node} accepts the current and the revoked root credentials",
         )
 
 

@@ -27,7 +27,7 @@ def run_state_command(node, command, *arguments, **variables):
         timeout=120,
     )
     if result.returncode == 0:
-        assert_equal(result.stderr, "", f"errors of {command}")
+        assert_equal(result.stderr, "", f"stderr of cluster-state {command}")
         return result.stdout
     assert_equal(
         (result.returncode, result.stdout, result.stderr.count("\n")), (1, "", 1), f"one-line error: {result.stderr}"

@@ -18,14 +18,14 @@ from harness.monitoring import StreamingCommand
 def minio_py_sets_resets_and_restores_config(server):
     root = admin(server)
     root.config_set("scanner", {"speed": "slow"})
-    assert_equal(root.config_get("scanner"), "scanner speed=slow\n", "the setting")
+    assert_equal(root.config_get("scanner"), "scanner speed=slow\n", "setting after config_set")
     restore = json.loads(root.config_history())[-1]["restoreId"]
     root.config_reset("scanner")
-    assert_equal(root.config_get("scanner"), "scanner speed=default\n", "the setting that was reset")
+    assert_equal(root.config_get("scanner"), "scanner speed=default\n", "setting after config_reset")
     root.config_restore(restore)
-    assert_equal(root.config_get("scanner"), "scanner speed=slow\n", "the setting that was restored")
+    assert_equal(root.config_get("scanner"), "scanner speed=slow\n", "setting after config_restore")
     root.config_reset("scanner")
-    assert_equal("identity_openid" in root.config_get(), True, "subsystems")
+    assert_equal("identity_openid" in root.config_get(), True, "the full configuration lists identity_openid")
     assert_admin_error("XMinioConfigError", root.config_reset, "etcd")
     assert_admin_error("XMinioConfigError", root.config_set, "scanner", {"speed": "ludicrous"})
     assert_admin_error("XMinioAdminInvalidArgument", root.config_restore, "1")
@@ -58,9 +58,13 @@ def manage_oidc_providers(server):
     ann.create_bucket(Bucket="made-by-a-guest")
     mc.assert_fails("XMinioAdminConfigIDPCfgNameAlreadyExists", *args, "add", "mycluster1", "client_id=another")
     info = mc(*args, "info", "mycluster1")
-    assert_equal(("All of us" in info, "hush" in info), (True, False), "provider info")
     assert_equal(
-        mc.records(*args, "list", "mycluster1"), [[{"type": "openid", "name": "_", "enabled": True}]], "the list"
+        ("All of us" in info, "hush" in info), (True, False), "provider info contains (display name, client secret)"
+    )
+    assert_equal(
+        mc.records(*args, "list", "mycluster1"),
+        [[{"type": "openid", "name": "_", "enabled": True}]],
+        "listed OIDC providers",
     )
     mc("admin", *args, "disable", "mycluster1")
     assert_equal(try_login(server, provider.token()), None, "login with a disabled provider")
@@ -83,7 +87,7 @@ def manage_oidc_providers(server):
     assert_equal(
         [provider["roleARN"] for provider in mc.records(*args, "ls", "mycluster1")[0]],
         ["arn:minio:iam:::role/", "arn:minio:iam:::role/staff"],
-        "their roles",
+        "role ARNs of the providers",
     )
     bob = assume(server, staff.token(sub="bob"), role="arn:minio:iam:::role/staff")
     server.client(**bob).create_bucket(Bucket="made-by-staff")
@@ -94,7 +98,7 @@ def manage_oidc_providers(server):
     assert_equal(
         (try_login(server, staff.token()), try_login(server, provider.token()) is None),
         (None, False),
-        "only one is gone",
+        "login fails only for the removed provider",
     )
     assert_error("InvalidAccessKeyId", server.client(**bob).list_buckets)
     ann.list_buckets()
@@ -136,10 +140,14 @@ def manage_ldap_provider(server):
         assert_equal(
             server.signed_request("GET", "/", user=key, secret=SECRET)[0], 200, "service account with LDAP re-enabled"
         )
-        assert_equal([result["enabled"] for result in mc.records(*args, "list", "mycluster1")[0]], [True], "the list")
+        assert_equal(
+            [result["enabled"] for result in mc.records(*args, "list", "mycluster1")[0]],
+            [True],
+            "enabled flags of the listed LDAP providers",
+        )
         manage_ldap_user(server, mc)
         mc(*args, "update", "mycluster1", "user_dn_search_filter=(&(uid=%s)(uid=bob))")
-        assert_equal(ldap_login(server, "ann"), "AccessDenied", "a user whom the filter leaves out")
+        assert_equal(ldap_login(server, "ann"), "AccessDenied", "login of a user that the search filter excludes")
         mc(*args, "remove", "mycluster1")
         assert_equal(ldap_login(server, "ann"), "NotImplemented", "login with LDAP removed")
 
@@ -147,7 +155,7 @@ def manage_ldap_provider(server):
 def manage_ldap_user(server, mc):
     keys, policies = ("idp", "ldap", "accesskey"), ("idp", "ldap", "policy")
     key = mc.records(*keys, "create", "mycluster1", "ann")[0]["accessKey"]
-    assert_equal(key in mc(*keys, "list", "mycluster1", "ann"), True, "service accounts")
+    assert_equal(key in mc(*keys, "list", "mycluster1", "ann"), True, "the new service account is listed")
     assert_equal(mc.records(*keys, "info", "mycluster1", key)[0]["parentUser"], ANN, "parent user")
     for (verb, *extra), status in [
         (("edit", "--secret-key", SECRET), 200),
@@ -160,7 +168,7 @@ def manage_ldap_user(server, mc):
             server.signed_request("GET", "/", user=key, secret=SECRET)[0], status, f"service account after {verb}"
         )
     ann = server.client(**ldap_login(server, "ann"))
-    assert_equal(ANN in mc(*policies, "entities", "mycluster1"), True, "policy entities")
+    assert_equal(ANN in mc(*policies, "entities", "mycluster1"), True, "policy entities include the LDAP user")
     mc(*keys, "sts-revoke", "mycluster1", ANN)
     assert_error("InvalidTokenId", ann.list_buckets)
     ann = server.client(**ldap_login(server, "ann"))
@@ -184,7 +192,7 @@ def account_info_lists_only_accessible_buckets(server):
     assert_equal(
         {bucket["name"]: bucket["access"] for bucket in result["Buckets"]},
         {read_write: {"read": True, "write": True}, read_only: {"read": True, "write": False}},
-        "the buckets",
+        "access to each bucket in the account info",
     )
     assert_equal(len(result["Policy"]["Statement"]), 2, "policy statements")
     result = json.loads(admin(server).account_info())
@@ -196,7 +204,7 @@ def account_info_lists_only_accessible_buckets(server):
 
 
 def access_keys_are_listed_in_bulk(server):
-    def listed(caller, **query):
+    def list_access_keys(caller, **query):
         command = types.SimpleNamespace(value="list-access-keys-bulk")
         response = caller._url_open(method="GET", command=command, query_params=query, preload_content=False)
         result = json.loads(decrypt(response, caller._provider.retrieve().secret_key))
@@ -204,9 +212,9 @@ def access_keys_are_listed_in_bulk(server):
 
     (one, _), (other, _) = new_user(server), new_user(server)
     key = json.loads(admin(server, one, SECRET).add_service_account())["credentials"]["accessKey"]
-    assert_equal(listed(admin(server, one, SECRET)), {one: [key]}, "own keys")
-    assert_equal(listed(admin(server), users=[one, other]), {one: [key], other: []}, "keys of two users")
-    all_keys = listed(admin(server), all="true")
+    assert_equal(list_access_keys(admin(server, one, SECRET)), {one: [key]}, "own keys")
+    assert_equal(list_access_keys(admin(server), users=[one, other]), {one: [key], other: []}, "keys of two users")
+    all_keys = list_access_keys(admin(server), all="true")
     assert_equal((all_keys[one], all_keys[other], USER in all_keys), ([key], [], True), "keys of all users")
 
 
@@ -222,11 +230,15 @@ def legacy_profiling_and_network_diagnostics_respond(server):
     assert_equal(
         {b"VmRSS" in archive.read(f"profile-{node['nodeName']}-mem.txt") for node in nodes},
         {True},
-        "the memory of each node",
+        "the profile of each node contains VmRSS",
     )
-    call(server, "POST", "speedtest/client/devnull", bytes(20 * MIB), content="UNSIGNED-PAYLOAD")
+    call(server, "POST", "speedtest/client/devnull", bytes(20 * MIB), payload_hash="UNSIGNED-PAYLOAD")
     links = json.loads(call(server, "GET", "metrics", query="types=256&n=1"))["aggregated"]["rpc"]
-    assert_equal(links["connected"] + links["disconnected"], len(nodes) * (len(nodes) - 1), "links")
+    assert_equal(
+        links["connected"] + links["disconnected"],
+        len(nodes) * (len(nodes) - 1),
+        "number of RPC connections between nodes",
+    )
 
 
 QUOTA_EXCEEDED = "XMinioAdminBucketQuotaExceeded"
@@ -239,17 +251,21 @@ def quota_of(root, bucket):
 def quota_commands_accept_mc_syntax(server):
     mc, bucket = client(server), server.bucket()
     path = f"mycluster1/{bucket}"
-    assert_equal(mc("quota", "info", path), f"`{path}` has no quota.", "no quota")
-    assert_equal(mc("quota", "set", path, "--size", "10ki"), f"`{path}` has a quota of 10KiB.", "a quota")
+    assert_equal(mc("quota", "info", path), f"`{path}` has no quota.", "output of quota info without a quota")
+    assert_equal(mc("quota", "set", path, "--size", "10ki"), f"`{path}` has a quota of 10KiB.", "output of quota set")
     assert_error(QUOTA_EXCEEDED, server.client().put_object, Bucket=bucket, Key="k", Body=bytes(11 * KIB))
-    assert_equal(mc("admin", "bucket", "quota", path), f"`{path}` has a quota of 10KiB.", "legacy syntax")
-    assert_equal(mc.records("quota", "clear", path)[0]["quota"], 0, "a quota that is cleared")
+    assert_equal(
+        mc("admin", "bucket", "quota", path),
+        f"`{path}` has a quota of 10KiB.",
+        "output of the legacy admin bucket quota command",
+    )
+    assert_equal(mc.records("quota", "clear", path)[0]["quota"], 0, "quota after quota clear")
     mc("admin", "bucket", "quota", path, "--hard", "1MB")
     archive = server.home / "buckets.zip"
     mc("admin", "cluster", "bucket", "export", path, archive)
     mc("quota", "clear", path)
     mc("admin", "cluster", "bucket", "import", path, archive)
-    assert_equal(quota_of(admin(server), bucket), 1_000_000, "a quota that was exported and imported")
+    assert_equal(quota_of(admin(server), bucket), 1_000_000, "quota after export and import")
 
 
 def trace_shows_requests_without_secrets(server):
@@ -257,11 +273,11 @@ def trace_shows_requests_without_secrets(server):
     name, user = new_user(server, new_policy(server, statement("Allow", ["s3:*"], "*")))
     with StreamingCommand(mc, "admin", "trace", "--json", "--verbose", "--path", f"{bucket}/*", "mycluster1") as trace:
 
-        def traced():
+        def is_traced():
             s3.put_object(Bucket=bucket, Key="begin", Body=b"x")
             return bool(trace.lines)
 
-        wait_until("a request is traced", traced)
+        wait_until("a request is traced", is_traced)
         user.put_object(Bucket=bucket, Key="a b", Body=bytes(10))
         link = user.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "a b"}, 60).removeprefix(
             server.endpoint
@@ -272,26 +288,32 @@ def trace_shows_requests_without_secrets(server):
             )[0]
             < 500,
             True,
-            "a link",
+            "status of a presigned GET is below 500",
         )
         assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="none")
-        wait_until("all are traced", lambda: any(b"/none" in line for line in trace.lines))
+        wait_until("the last request is traced", lambda: any(b"/none" in line for line in trace.lines))
         text = b"".join(trace.lines).decode()
     events = [json.loads(line) for line in text.splitlines()]
     put = next(event for event in events if event["path"].endswith("/a%20b") and event["funcname"] == "s3.PutObject")
     assert_equal(
         (put["custom"]["accessKey"], put["http"]["request"]["method"], put["http"]["response"]["statuscode"]),
         (name, "PUT", 200),
-        "a PUT",
+        "access key, method and status in the trace of a PUT",
     )
-    assert_equal(put["http"]["stats"]["inputbytes"] >= 10 and put["dur"] > 0, True, "its bytes and time")
+    assert_equal(
+        put["http"]["stats"]["inputbytes"] >= 10 and put["dur"] > 0,
+        True,
+        "the trace of a PUT reports input bytes and duration",
+    )
     missed = next(event for event in events if event["path"].endswith("/none"))
     assert_equal(
-        (missed["error"], missed["http"]["response"]["statuscode"]), ("NoSuchKey", 404), "GET of a missing key"
+        (missed["error"], missed["http"]["response"]["statuscode"]),
+        ("NoSuchKey", 404),
+        "error and status in the trace of a GET of a missing key",
     )
     for label, secret in {
-        "a header": "canary",
+        "a sensitive header": "canary",
         "a presigned signature": link.rpartition("Signature=")[2].partition("&")[0],
-        "an Authorization": "aws4_request",
+        "an Authorization header": "aws4_request",
     }.items():
         assert_equal(secret in text, False, f"{label} in a trace")

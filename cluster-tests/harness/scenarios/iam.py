@@ -27,7 +27,7 @@ def user_access_follows_policy_and_status(server):
     assert_error("AccessDenied", user.list_buckets)
     assert_error("SignatureDoesNotMatch", server.client(user=name, secret="wrong").get_object, **read)
     root.policy_set("readonly", user=name)
-    assert_equal(user.get_object(**read)["Body"].read(), b"kept", "readonly reads")
+    assert_equal(user.get_object(**read)["Body"].read(), b"kept", "GET with the readonly policy")
     assert_error("AccessDenied", user.put_object, **read, Body=b"x")
     assert_error("AccessDenied", user.list_objects_v2, Bucket=bucket)
     # Without ListBucket, a missing key must be indistinguishable from a forbidden one.
@@ -35,14 +35,20 @@ def user_access_follows_policy_and_status(server):
     root.policy_set("readwrite", user=name)
     data = body("user", 6_000_000)
     user.put_object(**read, Body=data)
-    assert_equal(user.get_object(**read)["Body"].read() == data, True, "readwrite writes")
-    assert_equal(bucket in [item["Name"] for item in user.list_buckets()["Buckets"]], True, "readwrite lists buckets")
+    assert_equal(
+        user.get_object(**read)["Body"].read() == data, True, "GET returns what was written with the readwrite policy"
+    )
+    assert_equal(
+        bucket in [item["Name"] for item in user.list_buckets()["Buckets"]],
+        True,
+        "ListBuckets with the readwrite policy includes the bucket",
+    )
     link = user.generate_presigned_url("get_object", read, 60).removeprefix(server.endpoint)
-    assert_equal(server.raw_request("GET", link)[0], 200, "presigned URL")
+    assert_equal(server.raw_request("GET", link)[0], 200, "status of a presigned GET")
     root.user_disable(name)
     assert_error("InvalidAccessKeyId", user.get_object, **read)
-    assert_equal(server.raw_request("GET", link)[0], 403, "presigned URL of a disabled user")
-    assert_equal(json.loads(root.user_info(name))["status"], "disabled", "the status")
+    assert_equal(server.raw_request("GET", link)[0], 403, "status of a presigned GET after the user was disabled")
+    assert_equal(json.loads(root.user_info(name))["status"], "disabled", "status of the disabled user")
     root.user_enable(name)
     user.head_object(**read)
     root.user_add(name, "another-secret")
@@ -53,11 +59,11 @@ def user_access_follows_policy_and_status(server):
     assert_equal(
         (info["policyName"], info["status"], "secretKey" in info),
         ("readwrite", "enabled", False),
-        "the user in the list",
+        "policy, status and presence of the secret key in the user list",
     )
     root.user_remove(name)
     assert_error("InvalidAccessKeyId", again.get_object, **read)
-    assert_equal(name in json.loads(root.user_list()), False, "a removed user in the list")
+    assert_equal(name in json.loads(root.user_list()), False, "the user list contains the removed user")
 
 
 def minio_example_policies_work_as_documented(server):
@@ -97,16 +103,22 @@ def minio_example_policies_work_as_documented(server):
         ("Admin", manager, (set(), set(), set())),
     ]:
         assert_equal(tuple(allowed_calls(s3, bucket) for bucket in (finance, audit, other)), expected, identity)
-    assert_equal([item["Name"] for item in auditor.list_buckets()["Buckets"]], [audit], "buckets that Auditing sees")
+    assert_equal(
+        [item["Name"] for item in auditor.list_buckets()["Buckets"]], [audit], "buckets listed for the Auditing user"
+    )
     group = f"group-{next(NUMBERS)}"
     root.group_add(group, [operations, auditing])
     root.policy_set(new_policy(server, statement("Deny", ["s3:PutObject", "s3:GetObject"], f"{audit}/*")), group=group)
-    assert_equal((allowed_calls(operator, audit), allowed_calls(auditor, audit)), (set(), {"list"}), "group Deny")
+    assert_equal(
+        (allowed_calls(operator, audit), allowed_calls(auditor, audit)),
+        (set(), {"list"}),
+        "allowed calls with a group Deny policy",
+    )
     root.group_disable(group)
     assert_equal(
         (allowed_calls(operator, audit), allowed_calls(auditor, audit)),
         (set(), {"list"}),
-        "a disabled group keeps its Deny",
+        "allowed calls after the group with the Deny policy was disabled",
     )
 
 
@@ -146,7 +158,11 @@ def attached_policy_can_be_updated_but_not_removed(server):
         "updated policy",
     )
     built_in = {"readonly", "readwrite", "writeonly", "diagnostics", "consoleAdmin"}
-    assert_equal(built_in | {home} <= set(json.loads(root.policy_list())), True, "the list")
+    assert_equal(
+        built_in | {home} <= set(json.loads(root.policy_list())),
+        True,
+        "the policy list contains built-in and new policies",
+    )
     assert_admin_error("XMinioAdminPolicyChangeAlreadyApplied", root.attach_policy, [home], user=name)
     assert_equal(
         json.loads(root.attach_policy([home, "readonly"], user=name))["policiesAttached"],
@@ -176,10 +192,10 @@ def group_grants_access_until_member_is_removed(server):
     assert_equal(
         [result[key] for key in ("name", "status", "members", "policy")],
         [group, "enabled", [name], "readwrite"],
-        "the group",
+        "group info",
     )
     assert_equal(json.loads(root.user_info(name))["memberOf"], [group], "the user's groups")
-    assert_equal(group in json.loads(root.group_list()), True, "the list")
+    assert_equal(group in json.loads(root.group_list()), True, "the group list contains the group")
     assert_admin_error("XMinioAdminGroupNotEmpty", root.group_remove, group)
     root.group_remove(group, [name])
     assert_error("AccessDenied", user.list_buckets)
@@ -224,12 +240,12 @@ def service_account_is_limited_by_parent_policy(server):
     assert_equal(
         [result[field] for field in ("parentUser", "accountStatus", "impliedPolicy", "name")],
         [name, "on", False, "backup"],
-        "the key",
+        "service account info",
     )
     assert_equal(
         [item["accessKey"] for item in json.loads(owner.list_service_account(""))["accounts"]],
         [key],
-        "the keys of a user",
+        "service accounts of the user",
     )
     root.policy_set("readonly", user=name)
     assert_error("AccessDenied", service_account.put_object, Bucket=bucket, Key="k", Body=b"x")
@@ -290,7 +306,7 @@ def sessions_are_listed_and_revoked_by_type(server):
         listed = admin_get_encrypted(server, "list-access-keys-bulk", f"listType=sts-only&users={name}")[name][
             "stsKeys"
         ]
-        assert_equal({key["accessKey"] for key in listed}, {one["user"] for one in expected}, "the list")
+        assert_equal({key["accessKey"] for key in listed}, {one["user"] for one in expected}, "listed STS sessions")
         assert_equal(
             [one for one in (web, batch, plain, foreign) if session_request(server, one, "GET", "/") == 200],
             [*expected, foreign],
@@ -300,7 +316,7 @@ def sessions_are_listed_and_revoked_by_type(server):
     assert_equal(
         [revoke(server, query) for query in ("", f"user={name}", f"user={name}&tokenRevokeType=web&fullRevoke=true")],
         [400] * 3,
-        "ambiguous revocations",
+        "statuses of ambiguous revocation requests",
     )
     assert_active(web, batch, plain)
     info = admin_get_encrypted(server, "temporary-account-info", f"accessKey={web['user']}")
@@ -309,14 +325,16 @@ def sessions_are_listed_and_revoked_by_type(server):
         (name, ["s3:*"]),
         "session info",
     )
-    assert_equal(revoke(server, f"user={name}&tokenRevokeType=web"), 204, "revocation by type")
+    assert_equal(revoke(server, f"user={name}&tokenRevokeType=web"), 204, "status of revocation by type")
     assert_active(batch, plain)
     assert_equal(
-        session_request(server, batch, "POST", "/minio/admin/v3/revoke-tokens/builtin"), 204, "a session signs out"
+        session_request(server, batch, "POST", "/minio/admin/v3/revoke-tokens/builtin"),
+        204,
+        "status of a session's request to revoke itself",
     )
     web = assume_with_revoke_type(server, name, "web")
     assert_active(web, plain)
-    assert_equal(revoke(server, f"user={name}&fullRevoke=true"), 204, "full revocation")
+    assert_equal(revoke(server, f"user={name}&fullRevoke=true"), 204, "status of full revocation")
     assert_active()
 
 
@@ -364,11 +382,13 @@ def session_ends_on_user_removal_or_revocation(server):
     session.list_buckets()
     victim, _ = new_user(server, "readwrite")
     assert_equal(
-        revoke_user_sessions(server, victim, user=name, secret=SECRET)[0], 403, "revoking another user's sessions"
+        revoke_user_sessions(server, victim, user=name, secret=SECRET)[0],
+        403,
+        "status of revoking another user's sessions",
     )
     for identity in ({"user": name, "secret": SECRET}, {}):
         session = new_session()
-        assert_equal(revoke_user_sessions(server, name, **identity), (204, b""), "revocation")
+        assert_equal(revoke_user_sessions(server, name, **identity), (204, b""), "response to the revocation")
         assert_error("InvalidTokenId", session.list_buckets)
     session = new_session()
     root.user_remove(name)

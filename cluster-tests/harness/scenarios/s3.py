@@ -27,7 +27,7 @@ def race(server, call, requests):
 
 
 def assert_one_winner(codes, losers):
-    assert_equal(codes.count(None), 1, f"winners of {codes}")
+    assert_equal(codes.count(None), 1, f"number of successful requests in {codes}")
     if not set(codes) - {None} <= losers:
         raise AssertionError(f"unexpected error codes: {set(codes)}")
     return codes.index(None)
@@ -43,7 +43,9 @@ def concurrent_if_none_match_has_one_winner(server):
             server, "put_object", [{"Bucket": bucket, "Key": key, "IfNoneMatch": "*", "Body": data} for data in bodies]
         )
         winner = assert_one_winner(codes, {"PreconditionFailed", "ConditionalRequestConflict"})
-        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), bodies[winner], "the winner's body")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key=key)["Body"].read(), bodies[winner], "content stored by the successful PUT"
+        )
 
 
 def concurrent_if_match_has_one_winner(server):
@@ -57,7 +59,7 @@ def concurrent_if_match_has_one_winner(server):
         )
         winner = assert_one_winner(codes, {"PreconditionFailed", "ConditionalRequestConflict"})
         got = s3.get_object(Bucket=bucket, Key="head")
-        assert_equal(got["Body"].read(), bodies[winner], "the winner's body")
+        assert_equal(got["Body"].read(), bodies[winner], "content stored by the successful PUT")
         etag = got["ETag"]
     assert_error("PreconditionFailed", s3.put_object, Bucket=bucket, Key="head", IfMatch='"0"', Body=b"x")
     assert_error("NoSuchKey", s3.put_object, Bucket=bucket, Key="absent", IfMatch=etag, Body=b"x")

@@ -27,25 +27,29 @@ def test_config_applies_immediately_and_persists():
             {"api", "heal", "identity_openid", "scanner", "site"}
             <= {line.split()[0] for line in mc(*args, "get", "mycluster1").splitlines()},
             True,
-            "subsystems",
+            "config get lists all subsystems",
         )
-        assert_equal("requests_max" in mc(*args, "set", "mycluster1", "api"), True, "keys of a subsystem")
+        assert_equal(
+            "requests_max" in mc(*args, "set", "mycluster1", "api"),
+            True,
+            "config set without values lists the keys of the subsystem",
+        )
         assert_equal(
             mc(*args, "set", "mycluster1", "site", "region=eu-west-1"),
             "Successfully applied new settings.",
-            "response",
+            "output of config set",
         )
-        assert_equal(list_status(server), 400, "a signature for another region")
+        assert_equal(list_status(server), 400, "status of a request signed for another region")
         mc("ls", "mycluster1")
         mc(*args, "reset", "mycluster1", "site")
-        assert_equal(list_status(server), 200, "a signature for any region")
+        assert_equal(list_status(server), 200, "status of a request after the region was reset")
         # An environment variable overrides the setting and is shown in the output.
         mc(*args, "set", "mycluster1", "api", "stale_uploads_expiry=1h", "requests_max=7")
         result = mc(*args, "get", "mycluster1", "api")
         assert_equal(
             result,
             "# MINIO_API_STALE_UPLOADS_EXPIRY=9h\napi requests_max=7 requests_deadline=10s stale_uploads_expiry=1h stale_uploads_cleanup_interval=6h",
-            "the settings",
+            "output of config get with an environment override",
         )
         for reason, *line in [
             ("unknown sub-system notify_webhook", "notify_webhook", "endpoint=x"),
@@ -55,7 +59,7 @@ def test_config_applies_immediately_and_persists():
             ("KEY=VALUE", "api", "requests_max"),
         ]:
             mc.assert_fails(reason, *args, "set", "mycluster1", *line)
-        assert_equal(mc(*args, "get", "mycluster1", "api"), result, "the settings after others were refused")
+        assert_equal(mc(*args, "get", "mycluster1", "api"), result, "settings after invalid changes were rejected")
         history = mc.records(*args, "history", "mycluster1")[0]["entries"]
         assert_equal(
             [revision["targets"] for revision in history],
@@ -65,15 +69,15 @@ def test_config_applies_immediately_and_persists():
         exported = mc(*args, "export", "mycluster1")
         mc.assert_fails("List the revisions with `admin config history`", *args, "restore", "mycluster1", "1")
         mc(*args, "restore", "mycluster1", history[0]["restoreId"])
-        assert_equal(list_status(server), 400, "a signature for another region")
+        assert_equal(list_status(server), 400, "status of a request signed for another region after config restore")
         server.kill()
         server.start()
-        assert_equal(list_status(server), 400, "a signature for another region")
+        assert_equal(list_status(server), 400, "status of a request signed for another region after a restart")
         mc(*args, "import", "mycluster1", stdin=exported.encode())
-        assert_equal(list_status(server), 200, "a signature for any region")
-        assert_equal(mc(*args, "get", "mycluster1", "api"), result, "the settings that were imported")
+        assert_equal(list_status(server), 200, "status of a request after importing a configuration without a region")
+        assert_equal(mc(*args, "get", "mycluster1", "api"), result, "settings after config import")
         mc(*args, "history", "mycluster1", "--clear")
-        assert_equal(mc(*args, "history", "mycluster1"), "", "config history")
+        assert_equal(mc(*args, "history", "mycluster1"), "", "config history after --clear")
 
 
 def test_minio_py_sets_resets_and_restores_config(server):
@@ -96,7 +100,7 @@ def test_limits_and_intervals_apply_at_runtime():
         mc("admin", "config", "set", "mycluster1", "api", "requests_max=2")
         s3.list_buckets()
         slow.send(b"x" * 9)
-        assert_equal(slow.getresponse().status, 200, "the slow one")
+        assert_equal(slow.getresponse().status, 200, "status of the slow PUT")
         upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
         mc(
             "admin",
@@ -111,7 +115,7 @@ def test_limits_and_intervals_apply_at_runtime():
         assert_error("NoSuchUpload", s3.list_parts, Bucket=bucket, Key="k", UploadId=upload)
         before = server.metric("sarsen_scrubs_total")
         mc("admin", "config", "set", "mycluster1", "heal", "bitrotscan=on")
-        wait_until("a scrub that was not due", lambda: server.metric("sarsen_scrubs_total") > before)
+        wait_until("a scrub runs after bitrotscan is enabled", lambda: server.metric("sarsen_scrubs_total") > before)
 
 
 def test_oidc_provider_is_managed_at_runtime():
@@ -157,15 +161,19 @@ def test_new_objects_use_the_configured_parity():
     with Server() as server:
         s3, bucket, mc = server.client(), server.bucket(), client(server)
         args = "admin", "config", "set", "mycluster1", "storage_class"
-        assert_equal(shards("two"), [6], "by default")
+        assert_equal(shards("two"), [6], "shard size in MiB with the default parity")
         mc.assert_fails("takes at most EC:2", *args, "standard=EC:3")
         mc(*args, "standard=EC:1")
-        assert_equal(shards("one"), [4], "as it was set")
+        assert_equal(shards("one"), [4], "shard size in MiB with EC:1")
         server.stop()
         server.start()
-        assert_equal(shards("later"), [4], "after a restart")
-        assert_equal(json.loads(admin(server).info())["backend"]["standardSCParity"], 1, "reported value")
-        assert_equal(s3.get_object(Bucket=bucket, Key="two")["Body"].read(), bytes(12 * MIB), "the older one")
+        assert_equal(shards("later"), [4], "shard size in MiB with EC:1 after a restart")
+        assert_equal(json.loads(admin(server).info())["backend"]["standardSCParity"], 1, "parity in server info")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key="two")["Body"].read(),
+            bytes(12 * MIB),
+            "content of the object written with the previous parity",
+        )
 
 
 def test_webhook_and_provider_urls_must_not_point_to_a_node(server):

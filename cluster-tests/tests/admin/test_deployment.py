@@ -25,7 +25,9 @@ def files(archive):
 def test_info_describes_nodes_and_drives(server):
     result, buckets = json.loads(admin(server).info()), len(server.client().list_buckets()["Buckets"])
     assert_equal(
-        (result["mode"], result["buckets"]["count"], len(result["deploymentID"])), ("online", buckets, 36), "summary"
+        (result["mode"], result["buckets"]["count"], len(result["deploymentID"])),
+        ("online", buckets, 36),
+        "mode, bucket count and deployment ID length",
     )
     expected = {
         "backendType": "Erasure",
@@ -36,26 +38,36 @@ def test_info_describes_nodes_and_drives(server):
         "totalSets": [1],
         "totalDrivesPerSet": [4],
     }
-    assert_equal(result["backend"], expected, "the backend")
+    assert_equal(result["backend"], expected, "backend in server info")
     (node,) = result["servers"]
     assert_equal(
         pick(node, "state", "endpoint", "network", "poolNumber"),
         ("online", server.address, {server.address: "online"}, 1),
-        "the node",
+        "node in server info",
     )
-    assert_equal([drive["path"] for drive in node["drives"]], [str(drive) for drive in server.drives], "the drives")
+    assert_equal([drive["path"] for drive in node["drives"]], [str(drive) for drive in server.drives], "drive paths")
     for index, drive in enumerate(node["drives"]):
-        assert_equal(pick(drive, "state", "pool_index", "set_index", "disk_index"), ("ok", 0, 0, index), "a drive")
-        assert_equal(drive["totalspace"], drive["usedspace"] + drive["availspace"], "capacity")
-        assert_equal(drive["totalspace"] > 0 and len(drive["uuid"]), 36, "its id")
+        assert_equal(
+            pick(drive, "state", "pool_index", "set_index", "disk_index"),
+            ("ok", 0, 0, index),
+            "state and position of the drive",
+        )
+        assert_equal(
+            drive["totalspace"],
+            drive["usedspace"] + drive["availspace"],
+            "total space equals used plus available space",
+        )
+        assert_equal(drive["totalspace"] > 0 and len(drive["uuid"]), 36, "UUID length of a drive with nonzero capacity")
     storage = admin_request(server, "GET", "storageinfo")
     assert_equal(
-        [drive["uuid"] for drive in storage["Disks"]], [drive["uuid"] for drive in node["drives"]], "the drives alone"
+        [drive["uuid"] for drive in storage["Disks"]],
+        [drive["uuid"] for drive in node["drives"]],
+        "drive UUIDs in storage info",
     )
     assert_equal(
         pick(storage["Backend"], "Type", "StandardSCData", "StandardSCParity", "DrivesPerSet"),
         (2, [2], 2, [4]),
-        "their backend",
+        "backend in storage info",
     )
 
 
@@ -68,11 +80,11 @@ def test_info_reports_an_offline_drive():
         server.drives[1].write_text("a file in the place of a mount")
         server.start()
         result = json.loads(admin(server).info())
-        assert_equal(pick(result["backend"], "onlineDisks", "offlineDisks"), (3, 1), "the backend")
+        assert_equal(pick(result["backend"], "onlineDisks", "offlineDisks"), (3, 1), "online and offline drive counts")
         lost = result["servers"][0]["drives"][1]
-        assert_equal(lost["state"], "offline", "the drive")
-        assert_equal("totalspace" in lost, False, "capacity of an offline drive")
-        assert_equal(lost["uuid"] in json.dumps(identity), True, "drive ID")
+        assert_equal(lost["state"], "offline", "state of the lost drive")
+        assert_equal("totalspace" in lost, False, "the offline drive reports a capacity")
+        assert_equal(lost["uuid"] in json.dumps(identity), True, "the offline drive keeps its ID")
 
 
 def test_data_usage_matches_listings():
@@ -100,9 +112,9 @@ def test_data_usage_matches_listings():
         assert_equal(
             [result[name]["count"] for name in ("buckets", "objects", "versions", "deletemarkers")],
             [3, 5, 5, 1],
-            "all buckets together",
+            "total buckets, objects, versions and delete markers",
         )
-        assert_equal(result["usage"]["size"], 2 * size + 4, "their bytes")
+        assert_equal(result["usage"]["size"], 2 * size + 4, "total size")
         s3.delete_object(Bucket=plain, Key="k3")
         expected[plain] = usage(1 + 5 * KIB, 3, 0, 0)
         wait_until(
@@ -128,8 +140,8 @@ def test_iam_export_imports_into_another_deployment():
         root.user_disable(bob)
         packed = admin_request(old, "GET", "export-iam")
         result = admin_request(new, "PUT", "import-iam-v2", packed)
-        assert_equal(result["failed"], {}, "failures")
-        assert_equal(result["added"]["users"], sorted([alice, bob]), "the users")
+        assert_equal(result["failed"], {}, "failed import entries")
+        assert_equal(result["added"]["users"], sorted([alice, bob]), "imported users")
         for user, secret in [(alice, SECRET), (created["accessKey"], created["secretKey"])]:
             new.client(user=user, secret=secret).put_object(Bucket=bucket, Key="k", Body=b"x")
             assert_error("AccessDenied", new.client(user=user, secret=secret).get_object, Bucket=bucket, Key="k")
@@ -140,7 +152,11 @@ def test_iam_export_imports_into_another_deployment():
             b"x",
             "access through a group",
         )
-        assert_equal(files(admin_request(new, "GET", "export-iam")).keys(), files(packed).keys(), "the files")
+        assert_equal(
+            files(admin_request(new, "GET", "export-iam")).keys(),
+            files(packed).keys(),
+            "file names in the exports of both deployments",
+        )
 
 
 def test_minio_iam_archive_is_imported(server):
@@ -188,14 +204,20 @@ def test_minio_iam_archive_is_imported(server):
     assert_equal(
         {kind: [entry["name"] for entry in entries] for kind, entries in result["failed"].items()},
         {"users": ["x"], "serviceAccounts": ["key-of-ldap"]},
-        "failures",
+        "failed entries",
     )
     server.client(user="from-minio", secret="a-secret-of-minio").list_buckets()
     assert_equal(
-        admin_request(server, "PUT", "import-iam", packed, code=400)["Code"], "XMinioAdminInvalidAccessKey", "v1 import"
+        admin_request(server, "PUT", "import-iam", packed, code=400)["Code"],
+        "XMinioAdminInvalidAccessKey",
+        "error code of a v1 import with an invalid access key",
     )
     for junk in (b"", b"no archive", packed[:100]):
-        assert_equal(admin_request(server, "PUT", "import-iam", junk, code=400)["Code"], "InvalidRequest", "junk")
+        assert_equal(
+            admin_request(server, "PUT", "import-iam", junk, code=400)["Code"],
+            "InvalidRequest",
+            "error code for an invalid archive",
+        )
 
 
 def test_bucket_import_reports_every_setting_that_it_drops(server):
@@ -224,7 +246,9 @@ def test_bucket_metadata_imports_into_another_deployment():
         s3.put_bucket_versioning(Bucket=one, VersioningConfiguration={"Status": "Enabled"})
         packed = files(admin_request(old, "GET", "export-bucket-metadata"))
         assert_equal(
-            set(packed), {f"{one}/{name}" for name in ("policy.json", "tagging.xml", "versioning.xml")}, "the files"
+            set(packed),
+            {f"{one}/{name}" for name in ("policy.json", "tagging.xml", "versioning.xml")},
+            "file names in the export",
         )
         packed[f"{one}/lifecycle.xml"] = b"<LifecycleConfiguration/>"
         packed[f"{one}/notification.xml"] = (
@@ -240,7 +264,9 @@ def test_bucket_metadata_imports_into_another_deployment():
         result = admin_request(new, "PUT", "import-bucket-metadata", build_zip(packed))["buckets"]
         result, encrypted = result[one], result["sealed"]
         assert_equal(
-            result.pop("error"), "lifecycle: This bucket setting is not supported yet.", "the reason that mc prints"
+            result.pop("error"),
+            "lifecycle: This bucket setting is not supported yet.",
+            "error message for an unsupported setting",
         )
         assert_equal(
             (
@@ -257,13 +283,13 @@ def test_bucket_metadata_imports_into_another_deployment():
             "applied settings",
         )
         s3 = new.client()
-        assert_equal(json.loads(s3.get_bucket_policy(Bucket=one)["Policy"]), public, "the policy")
-        assert_equal(s3.get_bucket_tagging(Bucket=one)["TagSet"], [{"Key": "a", "Value": "b"}], "the tags")
-        assert_equal(s3.get_bucket_versioning(Bucket=one)["Status"], "Enabled", "the versioning")
+        assert_equal(json.loads(s3.get_bucket_policy(Bucket=one)["Policy"]), public, "imported bucket policy")
+        assert_equal(s3.get_bucket_tagging(Bucket=one)["TagSet"], [{"Key": "a", "Value": "b"}], "imported bucket tags")
+        assert_equal(s3.get_bucket_versioning(Bucket=one)["Status"], "Enabled", "imported versioning status")
         assert_equal(
             admin_request(old, "GET", "export-bucket-metadata", query="bucket=none", code=404)["Code"],
             "NoSuchBucket",
-            "another bucket",
+            "error code for exporting a missing bucket",
         )
 
 
@@ -298,23 +324,29 @@ def test_heal_job_repairs_a_bucket():
             items.extend(result["items"])
             return result["summary"] == "finished"
 
-        wait_until("all is healed", is_finished, 60)
+        wait_until("the heal job finishes", is_finished, 60)
 
         def healthy_drives(item, when):
             return [drive["state"] for drive in item[when]["drives"]].count("ok")
 
-        assert_equal([item["object"] for item in items], [f"a b/{number:02}" for number in range(20)], "the keys")
+        assert_equal(
+            [item["object"] for item in items], [f"a b/{number:02}" for number in range(20)], "keys in the heal results"
+        )
         assert_equal(
             {(healthy_drives(item, "before"), healthy_drives(item, "after")) for item in items},
             {(3, 4)},
-            "healthy drives",
+            "healthy drives before and after healing",
         )
-        assert_equal(heal("", code=400, clientToken="none")["Code"], "XMinioHealNoSuchProcess", "another token")
-        assert_equal(heal("none", code=404)["Code"], "NoSuchBucket", "another bucket")
+        assert_equal(
+            heal("", code=400, clientToken="none")["Code"],
+            "XMinioHealNoSuchProcess",
+            "error code for an unknown client token",
+        )
+        assert_equal(heal("none", code=404)["Code"], "NoSuchBucket", "error code for healing a missing bucket")
         assert_equal(
             len(admin_request(server, "POST", "background-heal/status")["sets"][0]["disks"]),
             4,
-            "background heal status",
+            "number of drives in the background heal status",
         )
 
 
@@ -324,7 +356,7 @@ def test_service_freezes_restarts_and_stops():
         assert_equal(
             admin_request(server, "POST", "service", query="action=freeze&type=2"),
             {"action": "freeze", "dryRun": False, "results": [{"host": server.address}]},
-            "reported value",
+            "response to the freeze request",
         )
         done = []
         writer = threading.Thread(
@@ -332,30 +364,32 @@ def test_service_freezes_restarts_and_stops():
         )
         writer.start()
         time.sleep(1)
-        assert_equal(done, [], "while it is frozen")
+        assert_equal(done, [], "completed PUTs while frozen")
         admin_request(server, "POST", "service", query="action=unfreeze")
         writer.join(20)
-        assert_equal(len(done), 1, "afterwards")
+        assert_equal(len(done), 1, "completed PUTs after unfreezing")
         process, started = server.process.pid, json.loads(root.info())["servers"][0]["uptime"]
         time.sleep(1)
         assert_equal(
             admin_request(server, "POST", "service", query="action=restart&type=2&dry-run=true")["dryRun"],
             True,
-            "dry run",
+            "dryRun flag in the restart response",
         )
         root.service_restart()
 
-        def restarted():
+        def has_restarted():
             try:
                 return json.loads(root.info())["servers"][0]["uptime"] <= started
             except Exception:
                 return False
 
-        wait_until("it serves again", restarted, 30)
-        assert_equal((server.process.poll(), server.process.pid), (None, process), "the process")
+        wait_until("the server responds after the restart", has_restarted, 30)
+        assert_equal(
+            (server.process.poll(), server.process.pid), (None, process), "exit code and process ID after the restart"
+        )
         assert_equal(server.client().get_object(Bucket=bucket, Key="k")["Body"].read(), b"x", "stored content")
         root.service_stop()
-        assert_equal(server.process.wait(30), 0, "the exit code")
+        assert_equal(server.process.wait(30), 0, "exit code after service stop")
 
 
 def test_top_locks_is_empty_when_idle_and_arguments_are_validated(server):
@@ -363,12 +397,12 @@ def test_top_locks_is_empty_when_idle_and_arguments_are_validated(server):
     assert_equal(
         admin_request(server, "GET", "top/locks", query="count=x", code=400)["Code"],
         "XMinioAdminInvalidArgument",
-        "a number",
+        "error code for a non-numeric count",
     )
     assert_equal(
         admin_request(server, "POST", "service", query="action=explode", code=400)["Code"],
         "XMinioAdminInvalidArgument",
-        "an action",
+        "error code for an unknown action",
     )
 
 
@@ -379,17 +413,19 @@ def test_admin_api_decommissions_a_pool():
             s3.put_object(Bucket=bucket, Key=f"{number}", Body=body(number, 2 * KIB))
         pools = admin_request(server, "GET", "pools/list")
         assert_equal(
-            [pool["cmdline"] for pool in pools], [str(pool_arg) for pool_arg in server.drive_args], "the pools"
+            [pool["cmdline"] for pool in pools],
+            [str(pool_arg) for pool_arg in server.drive_args],
+            "pool arguments in the pool list",
         )
         pool_arg = server.drive_args[1].replace("{", "%7B").replace("}", "%7D").replace("/", "%2F")
         assert_equal(
             admin_request(server, "POST", "pools/decommission", query="pool=none", code=400)["Code"],
             "XMinioAdminInvalidArgument",
-            "another pool",
+            "error code for decommissioning an unknown pool",
         )
         admin_request(server, "POST", "pools/decommission", query=f"pool={pool_arg}")
         wait_until(
-            "it is empty",
+            "the decommission completes",
             lambda: admin_request(server, "GET", "pools/status", query=f"pool={pool_arg}")["decommissionInfo"][
                 "complete"
             ],
@@ -398,13 +434,13 @@ def test_admin_api_decommissions_a_pool():
         assert_equal(
             admin_request(server, "POST", "pools/decommission", query="pool=0", code=400)["Code"],
             "XMinioAdminInvalidArgument",
-            "the last pool",
+            "error code for decommissioning the last pool",
         )
-        assert_equal(len(s3.list_objects_v2(Bucket=bucket)["Contents"]), 30, "the objects")
+        assert_equal(len(s3.list_objects_v2(Bucket=bucket)["Contents"]), 30, "object count after the decommission")
         admin_request(server, "POST", "pools/cancel", query=f"pool={pool_arg}")
         admin_request(server, "POST", "rebalance/start")
         wait_until(
-            "objects are spread",
+            "the rebalance completes",
             lambda: admin_request(server, "GET", "rebalance/status")["pools"][0]["status"] == "Completed",
             60,
         )

@@ -39,9 +39,9 @@ def test_logs_are_json_and_hold_no_secret():
         bucket = server.bucket(s3)
         s3.put_object(Bucket=bucket, Key="k", Body=b"the body itself")
         url = s3.generate_presigned_url("get_object", {"Bucket": bucket, "Key": "k"}, 60)
-        assert_equal(server.raw_request("GET", url.removeprefix(server.endpoint))[0], 200, "presigned")
+        assert_equal(server.raw_request("GET", url.removeprefix(server.endpoint))[0], 200, "status of a presigned GET")
         signed = sign("GET", server.address, f"/{bucket}", "", {}, b"")
-        assert_equal(server.raw_request("GET", f"/{bucket}", headers=signed)[0], 200, "signed")
+        assert_equal(server.raw_request("GET", f"/{bucket}", headers=signed)[0], 200, "status of a signed GET")
         server.raw_request(
             "GET", f"/{bucket}", headers={**signed, "authorization": f"AWS4-HMAC-SHA256 Credential={PASSWORD}"}
         )
@@ -49,9 +49,9 @@ def test_logs_are_json_and_hold_no_secret():
         server.stop()
         text = server.log.read_text()
         if len(lines(server)) != len(text.splitlines()):
-            raise AssertionError("with --json and --quiet every line is JSON")
+            raise AssertionError("a log line is not JSON despite --json and --quiet")
         levels = {line["level"] for line in lines(server)}
-        assert_equal("TRACE" in levels, True, f"everything was logged: {levels}")
+        assert_equal("TRACE" in levels, True, f"log levels {levels} include TRACE")
         secrets = {
             "the password": PASSWORD,
             "a signature": signed["authorization"].rpartition("=")[2],
@@ -71,14 +71,14 @@ def test_request_id_appears_in_log_lines():
         for drive in server.drives[:2]:
             shutil.rmtree(drive)
         status, headers, text = server.signed_request("PUT", f"/{bucket}/k", body("id", MIB))
-        assert_equal(status, 503, f"two drives of four are gone: {text}")
+        assert_equal(status, 503, f"status of PUT with two of four drives missing: {text}")
         matching = [
             line for line in lines(server) if line.get("span", {}).get("request_id") == headers["x-amz-request-id"]
         ]
         assert_equal(
             [line["message"] for line in matching if line["level"] == "WARN"][-1:],
             ["object store operation failed"],
-            "the line of this request",
+            "last warning logged with the request ID",
         )
 
 
@@ -125,12 +125,12 @@ def test_metrics_report_capacity_and_offline_drives():
             "minio_cluster_health_status": 1,
             "minio_cluster_nodes_online_total": 1,
         }
-        assert_equal({name: page[name, ""] for name in want}, want, "healthy server")
-        assert_equal(page["minio_s3_requests_total", 'api="putobject"'], 1, "requests")
+        assert_equal({name: page[name, ""] for name in want}, want, "metrics of a healthy server")
+        assert_equal(page["minio_s3_requests_total", 'api="putobject"'], 1, "PutObject request count")
         assert_equal(
             page["minio_cluster_capacity_usable_total_bytes", ""] * 2,
             page["minio_cluster_capacity_raw_total_bytes", ""],
-            "half is parity",
+            "twice the usable capacity equals the raw capacity",
         )
         server.stop()
         shutil.rmtree(server.drives[3])
@@ -139,7 +139,7 @@ def test_metrics_report_capacity_and_offline_drives():
         assert_equal(
             [page[f"minio_cluster_drive_{label}", ""] for label in ("total", "online_total", "offline_total")],
             [4, 3, 1],
-            "a drive lost while stopped",
+            "total, online and offline drives after a drive was lost",
         )
         one_set = 'pool="0",set="0"'
         assert_equal(
@@ -148,15 +148,15 @@ def test_metrics_report_capacity_and_offline_drives():
                 for label in ("online_drives", "read_quorum", "write_quorum", "status")
             ],
             [3, 2, 3, 1],
-            "its set",
+            "erasure set health metrics after a drive was lost",
         )
         node = metrics(server, "node")
         assert_equal(
             [node["sarsen_node_drive_online", f'drive="{drive}"'] for drive in server.drives],
             [1, 1, 1, 0],
-            "drive by drive",
+            "online metric of each drive",
         )
-        assert_equal(node["minio_node_process_resident_memory_bytes", ""] > MIB, True, "memory")
+        assert_equal(node["minio_node_process_resident_memory_bytes", ""] > MIB, True, "resident memory exceeds 1 MiB")
 
 
 def test_generated_credentials_are_printed_once_and_persist():
@@ -165,13 +165,17 @@ def test_generated_credentials_are_printed_once_and_persist():
         user, password = (
             re.search(rf"^{name} +(\S+)$", text, re.MULTILINE)[1] for name in ("Root user", "Root password")
         )
-        assert_equal(text.count(password), 1, "the password is shown once")
+        assert_equal(text.count(password), 1, "occurrences of the password in the log after the first start")
         bucket = server.bucket(server.client(user=user, secret=password))
         server.stop()
         server.start()
-        assert_equal(server.log.read_text().count(password), 1, "and never again")
+        assert_equal(
+            server.log.read_text().count(password), 1, "occurrences of the password in the log after a restart"
+        )
         found = server.client(user=user, secret=password).list_buckets()["Buckets"]
-        assert_equal([item["Name"] for item in found], [bucket], "it is kept")
+        assert_equal(
+            [item["Name"] for item in found], [bucket], "buckets listed with the generated credentials after a restart"
+        )
 
 
 def test_second_server_on_the_same_drives_is_rejected():
@@ -186,7 +190,11 @@ def test_second_server_on_the_same_drives_is_rejected():
         )
         first = server.drives[0]
         line = f"sarsen: pool 0, set 0: 0 of 4 drives can be used, and reading needs 2 ({first}: in use by another process)\n"
-        assert_equal((result.returncode, result.stdout, result.stderr), (1, "", line), "the second server")
+        assert_equal(
+            (result.returncode, result.stdout, result.stderr),
+            (1, "", line),
+            "exit code and output of the second server",
+        )
         assert_equal(server.client().list_buckets()["Buckets"], [], "the first server still responds")
 
 
@@ -195,15 +203,21 @@ def test_metrics_report_bucket_usage_and_aborted_downloads():
         s3, bucket = server.client(**NO_RETRIES), server.bucket()
         s3.put_object(Bucket=bucket, Key="k", Body=body("long", 24 * MIB))
         wait_until(
-            "the metric is updated",
+            "the usage metric includes the object",
             lambda: metrics(server).get(("minio_cluster_usage_total_bytes", "")) == 24 * MIB,
             40,
         )
-        assert_equal(metrics(server, "bucket")["minio_bucket_usage_object_total", f'bucket="{bucket}"'], 1, "objects")
+        assert_equal(
+            metrics(server, "bucket")["minio_bucket_usage_object_total", f'bucket="{bucket}"'],
+            1,
+            "object count metric of the bucket",
+        )
         for path, size in shard_files(*server.drives).items():
             with open(path, "r+b") as file:
                 file.seek(size - 100)
                 file.write(bytes(50))
         with contextlib.suppress(BotoCoreError):
             s3.get_object(Bucket=bucket, Key="k")["Body"].read()
-        assert_equal(metrics(server)["minio_s3_requests_5xx_errors_total", 'api="getobject"'], 1, "errors")
+        assert_equal(
+            metrics(server)["minio_s3_requests_5xx_errors_total", 'api="getobject"'], 1, "GetObject 5xx error count"
+        )

@@ -35,9 +35,9 @@ def retry_until_within_quota(call, **kwargs):
 
 def test_bucket_quota_is_enforced(server):
     root, s3, bucket = admin(server), server.client(), server.bucket()
-    assert_equal(quota_of(root, bucket), 0, "a bucket without a quota")
+    assert_equal(quota_of(root, bucket), 0, "quota of a new bucket")
     root.bucket_quota_set(bucket, 12 * MIB)
-    assert_equal(quota_of(root, bucket), 12 * MIB, "the quota")
+    assert_equal(quota_of(root, bucket), 12 * MIB, "quota after it was set")
     s3.put_object(Bucket=bucket, Key="a", Body=bytes(5 * MIB))
     assert_error(QUOTA_EXCEEDED, s3.put_object, Bucket=bucket, Key="b", Body=bytes(7 * MIB + 1))
     retry_until_within_quota(s3.copy_object, Bucket=bucket, Key="c", CopySource=f"{bucket}/a")
@@ -115,8 +115,8 @@ def test_mirror_and_find_watch_for_changes(server):
         for count, (name, content) in enumerate([("a", b"1"), ("{size}", b"22"), ("a", b"333")], 1):
             (mc.home / "new").write_bytes(content)
             (mc.home / "new").rename(folder / name)
-            wait_until(f"{name} arrives", lambda: sizes().get(name) == len(content))
-            wait_until(f"{name} is found", lambda: len(found.lines) >= count)
+            wait_until(f"{name} is mirrored", lambda: sizes().get(name) == len(content))
+            wait_until(f"find prints {name}", lambda: len(found.lines) >= count)
         (folder / "{size}").unlink()
         wait_until("the object is removed", lambda: sizes() == {"a": 3})
     names, links = zip(*(line.decode().split() for line in found.lines))
@@ -139,10 +139,10 @@ def test_streams_do_not_block_admin_requests_and_end_on_shutdown():
         started = time.monotonic()
         for _ in range(5):
             root.info()
-        assert_equal(time.monotonic() - started < 5, True, "others are served as before")
+        assert_equal(time.monotonic() - started < 5, True, "admin requests are not delayed by the streams")
         server.stop()
         assert_equal([follower.process.wait(10) for follower in [*followers, logs]], [0] * 7, "exit codes")
-        assert_equal(all(json.loads(line)["node"] for line in logs.lines), True, "lines of logs")
+        assert_equal(all(json.loads(line)["node"] for line in logs.lines), True, "every streamed log line names a node")
 
 
 def test_diagnostics_require_permission(server):
@@ -159,9 +159,9 @@ def test_diagnostics_require_permission(server):
         response = server.signed_request(
             method, f"/minio/admin/v3/{path}", query="bucket=b&s3=true", user=name, secret=SECRET
         )
-        assert_equal(response[0], 403, f"{path} for a user")
+        assert_equal(response[0], 403, f"status of {path} without an admin permission")
     response = server.signed_request("GET", "/minio/admin/v3/trace", query="ilm=true")
-    assert_equal(response[0], 501, "unsupported trace type")
+    assert_equal(response[0], 501, "status for an unsupported trace type")
 
 
 def test_traces_logs_and_diagnostics_contain_no_secrets():
@@ -179,13 +179,13 @@ def test_traces_logs_and_diagnostics_contain_no_secrets():
             link = session_client.generate_presigned_url("list_objects_v2", {"Bucket": bucket}, 60).removeprefix(
                 server.endpoint
             )
-            assert_equal(server.raw_request("GET", link)[0], 200, "a link")
+            assert_equal(server.raw_request("GET", link)[0], 200, "status of a presigned GET")
             server.raw_request(
                 "POST", "/", b"", {"authorization": "Basic canary", "content-type": "application/x-www-form-urlencoded"}
             )
             server.raw_request("GET", "/minio/v2/metrics/cluster", headers={"authorization": "Bearer canary"})
             user.head_bucket(Bucket=bucket)
-            wait_until("all are traced", lambda: any(b"s3.HeadBucket" in line for line in trace.lines))
+            wait_until("the last request is traced", lambda: any(b"s3.HeadBucket" in line for line in trace.lines))
             seen = {"a trace": b"".join(trace.lines).decode(), "the logs": b"".join(logs.lines).decode()}
         assert_equal(
             "SecurityToken" in seen["a trace"] and "/minio/v2/metrics" in seen["a trace"],
@@ -195,12 +195,12 @@ def test_traces_logs_and_diagnostics_contain_no_secrets():
         seen["a diagnosis"] = server.signed_request("GET", "/minio/admin/v3/healthinfo")[2].decode()
         secrets = {
             "root's password": PASSWORD,
-            "a user's": SECRET,
-            "a session's": session["secret"],
-            "a token": session["token"][:40],
-            "a header": "canary",
+            "a user's secret key": SECRET,
+            "a session's secret key": session["secret"],
+            "a session token": session["token"][:40],
+            "a sensitive header": "canary",
             "a signature": link.rpartition("Signature=")[2].partition("&")[0],
-            "an Authorization": "aws4_request",
+            "an Authorization header": "aws4_request",
         }
         for source, text in seen.items():
             assert_equal(len(text) > 0, True, f"{source} is not empty")
@@ -240,7 +240,7 @@ def test_audit_records_are_queued_while_the_webhook_is_down():
         assert_equal(
             ({token for token, _ in webhook.records}, webhook.batches),
             ({"Bearer t"}, {1}),
-            "the token, and records in a request",
+            "authorization tokens and batch sizes received by the webhook",
         )
         put = records["PutObject"]
         assert_equal(
@@ -252,14 +252,16 @@ def test_audit_records_are_queued_while_the_webhook_is_down():
                 put["api"]["rx"] >= 100,
             ),
             (bucket, "a/b c", 200, USER, True),
-            "the record of a PUT",
+            "audit record of a PUT",
         )
         assert_equal(
             (records["Unknown"]["error"], records["Unknown"]["accessKey"]),
             ("SignatureDoesNotMatch", USER),
-            "authentication failure",
+            "audit record of an authentication failure",
         )
-        assert_equal(records["AddUser"]["requestPath"], "/minio/admin/v3/add-user", "a record of the admin API")
+        assert_equal(
+            records["AddUser"]["requestPath"], "/minio/admin/v3/add-user", "request path in the audit record of AddUser"
+        )
         assert_equal(
             PASSWORD in json.dumps(webhook.records) or "Signature=" in json.dumps(webhook.records),
             False,
@@ -269,7 +271,7 @@ def test_audit_records_are_queued_while_the_webhook_is_down():
         for number in range(100):
             s3.put_object(Bucket=bucket, Key=str(number), Body=b"")
         lost = server.sample("node", "minio_audit_failed_messages{")
-        assert_equal(0 < lost < 100, True, f"records that are lost: {lost}")
+        assert_equal(0 < lost < 100, True, f"some but not all records are dropped ({lost} of 100)")
     webhook.shutdown()
 
 
@@ -291,12 +293,12 @@ def test_slow_webhook_blocks_no_request_and_gets_each_record_once():
         assert_equal(webhook.records, [], "records delivered while blocked")
         webhook.gate.set()
 
-        def delivered():
+        def delivered_request_ids():
             return [record["requestID"] for _, record in webhook.records if record["api"]["name"] == "PutObject"]
 
-        wait_until("all records are delivered", lambda: len(delivered()) >= len(request_ids))
-        assert_equal(server.sample("node", "minio_audit_failed_messages{"), 0, "records that are lost")
-        assert_equal(sorted(delivered()), sorted(request_ids), "each request once")
+        wait_until("all records are delivered", lambda: len(delivered_request_ids()) >= len(request_ids))
+        assert_equal(server.sample("node", "minio_audit_failed_messages{"), 0, "dropped audit records")
+        assert_equal(sorted(delivered_request_ids()), sorted(request_ids), "request IDs in the delivered records")
     webhook.shutdown()
 
 
@@ -316,7 +318,9 @@ def test_audit_records_are_batched_by_batch_size():
             "comment=ours",
         )
         assert_equal(
-            "comment=ours" in mc("admin", "config", "get", "mycluster1", "audit_webhook:a"), True, "the comment"
+            "comment=ours" in mc("admin", "config", "get", "mycluster1", "audit_webhook:a"),
+            True,
+            "config get shows the comment",
         )
         for number in range(40):
             server.signed_request("PUT", f"/{bucket}/{number}", b"")
@@ -325,7 +329,7 @@ def test_audit_records_are_batched_by_batch_size():
             "all records are delivered",
             lambda: sum(record["api"]["name"] == "PutObject" for _, record in webhook.records) == 40,
         )
-        assert_equal(max(webhook.batches), 3, "records in a request, which was too large")
+        assert_equal(max(webhook.batches), 3, "largest batch size")
     webhook.shutdown()
 
 
@@ -343,13 +347,17 @@ def test_audit_queue_is_encrypted_on_a_writable_drive_and_survives_a_crash():
         assert_equal(
             [file for file in server.home.glob("*/audit-queues/*/*") if b"canary" in file.read_bytes()],
             [],
-            "records in clear",
+            "queue files that contain plaintext",
         )
         server.kill()
         server.start()
         webhook.accepting = True
         wait_until("the queue is empty", lambda: not queued_records(*queues))
-        assert_equal(sorted(record["requestPath"] for _, record in webhook.records), paths, "each request once")
+        assert_equal(
+            sorted(record["requestPath"] for _, record in webhook.records),
+            paths,
+            "request paths in the delivered records",
+        )
     webhook.shutdown()
 
 
@@ -389,19 +397,19 @@ def test_speed_test_reports_throughput_and_cleans_up(server):
         assert_equal(
             reported[entry]["objectsPerSec"] > 0 and reported[entry]["throughputPerSec"] >= 64 * KIB,
             True,
-            f"{entry}: {reported[entry]}",
+            f"{entry} reports throughput: {reported[entry]}",
         )
     names = [bucket["Name"] for bucket in server.client().list_buckets()["Buckets"]]
-    assert_equal([name for name in names if name.startswith("speedtest")], [], "buckets that are left")
+    assert_equal([name for name in names if name.startswith("speedtest")], [], "leftover speed test buckets")
     drives = mc.records("support", "perf", "drive", "--filesize", "1MiB", "--blocksize", "64KiB", "mycluster1")
     assert_equal(
         [drive["readThroughput"] > 0 and drive["writeThroughput"] > 0 for drive in drives[0]["result"]["drivePerf"]],
         [True] * 4,
-        f"drives: {drives}",
+        f"each drive reports read and write throughput: {drives}",
     )
-    assert_equal([list(drive.glob("tmp/probe*")) for drive in server.drives], [[]] * 4, "files that are left")
+    assert_equal([list(drive.glob("tmp/probe*")) for drive in server.drives], [[]] * 4, "leftover probe files")
     node = mc.records("support", "perf", "net", "--duration", "1s", "mycluster1")[0]["result"]["nodeResults"]
-    assert_equal([(result["rx"], result["tx"]) for result in node], [(0, 0)], "the network of a node that is alone")
+    assert_equal([(result["rx"], result["tx"]) for result in node], [(0, 0)], "network throughput of a single node")
 
 
 def test_support_commands_report_hosts_and_drives(server):
@@ -411,27 +419,33 @@ def test_support_commands_report_hosts_and_drives(server):
     assert_equal(
         (sample["final"], sample["hosts"], sample["aggregated"]["disk"]["n_disks"]),
         (True, [server.address], 4),
-        "one sample",
+        "final flag, hosts and drive count of the sample",
     )
     assert_equal(
         sample["aggregated"]["mem"]["memInfo"]["total"] > 0 and sample["aggregated"]["cpu"]["cpuCount"] > 0,
         True,
-        "the machine",
+        "the sample reports memory and CPUs",
     )
-    assert_equal((len(sample["by_host"]), len(sample["by_disk"])), (1, 4), "nodes and drives apart")
+    assert_equal((len(sample["by_host"]), len(sample["by_disk"])), (1, 4), "number of per-host and per-drive entries")
     assert_equal(
-        mc("support", "top", "net", "-n", "1", "mycluster1").startswith(f"{server.address}  ↓ "), True, "the network"
+        mc("support", "top", "net", "-n", "1", "mycluster1").startswith(f"{server.address}  ↓ "),
+        True,
+        "support top net shows the node",
     )
     mc("support", "diag", "--anonymize", "strict", "mycluster1")
     diagnosis = (mc.home / "mycluster1-health.json").read_text()
     assert_equal(
         (json.loads(diagnosis)["minio"]["info"]["mode"], server.address in diagnosis),
         ("online", False),
-        "a diagnosis without names",
+        "mode and presence of the address in anonymized diagnostics",
     )
     mc("support", "profile", "--duration", "1", "mycluster1")
     profile = zipfile.ZipFile(mc.home / "mycluster1-profile.zip")
-    assert_equal("tokio" in profile.read(f"profile-{server.address}-cpu.txt").decode(), True, "threads in a profile")
+    assert_equal(
+        "tokio" in profile.read(f"profile-{server.address}-cpu.txt").decode(),
+        True,
+        "the CPU profile lists tokio threads",
+    )
     server.client().put_object(Bucket=bucket, Key="a/b", Body=b"x" * 10, Metadata={"colour": "blue"})
     mc("support", "inspect", f"mycluster1/{bucket}/a/b/xl.meta")
     archive = zipfile.ZipFile(mc.home / "b-inspect.zip")
@@ -442,6 +456,8 @@ def test_support_commands_report_hosts_and_drives(server):
 
 def test_force_unlock_succeeds_without_a_lock(server):
     assert_equal(
-        server.signed_request("POST", "/minio/admin/v3/force-unlock", query="paths=a%2Fb%2Cc")[0], 200, "an unlock"
+        server.signed_request("POST", "/minio/admin/v3/force-unlock", query="paths=a%2Fb%2Cc")[0],
+        200,
+        "status of force-unlock",
     )
     assert_equal(client(server)("support", "top", "locks", "mycluster1"), "", "held locks")

@@ -42,7 +42,7 @@ def test_import_grants_nothing_if_a_deny_policy_fails(server):
     s3, bucket = server.client(user="imported", secret=SECRET), server.bucket()
     assert_equal(import_iam("s3:nobody-knows"), ["groupPolicies", "policies", "userPolicies"], "failed entries")
     assert_error("AccessDenied", s3.delete_object, Bucket=bucket, Key="k")
-    assert_equal(import_iam("s3:object-lock-mode"), [], "with a valid policy")
+    assert_equal(import_iam("s3:object-lock-mode"), [], "failed entries with a valid policy")
     s3.put_object(Bucket=bucket, Key="k", Body=b"")
     assert_error("AccessDenied", s3.delete_object, Bucket=bucket, Key="k")
 
@@ -79,9 +79,9 @@ def test_metrics_require_the_prometheus_permission(server):
         return server.raw_request("GET", "/minio/v2/metrics/cluster", headers={"authorization": f"Bearer {token}"})[0]
 
     scraper, other = (new_user(server, name, secret=secret)[0] for name in ("diagnostics", "readwrite"))
-    assert_equal((scrape(scraper), scrape(other)), (200, 403), "with and without admin:Prometheus")
+    assert_equal((scrape(scraper), scrape(other)), (200, 403), "metrics status with and without admin:Prometheus")
     admin(server).user_disable(scraper)
-    assert_equal(scrape(scraper), 403, "disabled")
+    assert_equal(scrape(scraper), 403, "metrics status after the user was disabled")
 
 
 def test_heal_dry_run_repairs_nothing_and_healing_is_traced():
@@ -92,7 +92,7 @@ def test_heal_dry_run_repairs_nothing_and_healing_is_traced():
             document, result = json.dumps({"recursive": True, "scanMode": 2, **options}).encode(), []
             query = "clientToken=" + json.loads(call(server, "POST", f"heal/{bucket}", document))["clientToken"]
             wait_until(
-                "the job ends",
+                "the heal job finishes",
                 lambda: (
                     result.append(json.loads(call(server, "POST", f"heal/{bucket}", document, query)))
                     or result[-1]["summary"] == "finished"
@@ -102,7 +102,7 @@ def test_heal_dry_run_repairs_nothing_and_healing_is_traced():
             return [sum(drive["state"] == "ok" for drive in item[when]["drives"]) for when in ("before", "after")]
 
         s3.put_object(Bucket=bucket, Key="k", Body=body("traced", 300 * KIB))
-        wait_until("all drives have it", lambda: heal() == [4, 4])
+        wait_until("all drives store the object", lambda: heal() == [4, 4])
         wait_healed(server)
         with StreamingCommand(
             mc,
@@ -119,7 +119,7 @@ def test_heal_dry_run_repairs_nothing_and_healing_is_traced():
             "mycluster1",
         ) as trace:
 
-            def traced():
+            def traced_calls():
                 return {(event["funcname"], event["path"]) for event in map(json.loads, list(trace.lines))}
 
             wait_until(
@@ -127,7 +127,7 @@ def test_heal_dry_run_repairs_nothing_and_healing_is_traced():
                 lambda: (
                     heal()
                     and {("scanner.ScanObject", f"{bucket}/k"), ("storage.ReadShard", str(server.drives[0]))}
-                    <= traced()
+                    <= traced_calls()
                 ),
             )
             for shard in filter(Path.is_file, (server.drives[0] / "shards").rglob("*")):
@@ -137,11 +137,11 @@ def test_heal_dry_run_repairs_nothing_and_healing_is_traced():
             assert_equal(
                 [heal(dryRun=True), heal(dryRun=True), heal(remove=True)],
                 [[3, 3], [3, 3], [3, 4]],
-                "drives that have it",
+                "healthy drives before and after two dry runs and a heal",
             )
-            wait_until("the heal is traced", lambda: ("heal.Object", f"{bucket}/k") in traced())
+            wait_until("the heal is traced", lambda: ("heal.Object", f"{bucket}/k") in traced_calls())
             assert_equal(
-                {name.partition(".")[0] for name, _ in traced()}, {"heal", "scanner", "storage"}, "trace types"
+                {name.partition(".")[0] for name, _ in traced_calls()}, {"heal", "scanner", "storage"}, "trace types"
             )
 
 
@@ -155,7 +155,7 @@ def test_audit_webhook_is_added_changed_and_removed_at_runtime():
     with Server(drives=1) as server:
         root, s3 = admin(server), server.client()
 
-        def audited():
+        def audited_names():
             return {record["requestPath"].rpartition("/")[2] for _, record in webhook.records}
 
         for wrong in (
@@ -168,12 +168,12 @@ def test_audit_webhook_is_added_changed_and_removed_at_runtime():
         assert_equal("hush" in root.config_get("audit_webhook:a"), False, "token in the output")
         s3.create_bucket(Bucket="waited")
         root.config_set("audit_webhook:a", {"endpoint": second})
-        wait_until("queued records reach the new endpoint", lambda: "waited" in audited())
+        wait_until("queued records reach the new endpoint", lambda: "waited" in audited_names())
         root.config_reset("audit_webhook:a")
-        wait_until("the removal is audited", lambda: "del-config-kv" in audited())
+        wait_until("the removal is audited", lambda: "del-config-kv" in audited_names())
         s3.create_bucket(Bucket="unseen")
         server.stop()
-        assert_equal("unseen" in audited(), False, "a request after that")
+        assert_equal("unseen" in audited_names(), False, "a request is audited after the webhook was removed")
     down.shutdown()
     webhook.shutdown()
 
@@ -201,7 +201,7 @@ def test_audit_hash_chain_continues_across_restarts():
         assert_equal(
             [json.loads(line)["previous"] for line in lines],
             ["", *(blake3(line).hexdigest() for line in lines[:99])],
-            "the chain",
+            "previous-record hashes in the audit log",
         )
 
 
@@ -224,7 +224,7 @@ def test_audit_records_for_an_unwritable_file_survive_restarts():
         assert_equal(
             [(record["requestPath"], record["previous"]) for record in map(json.loads, lines)],
             [("/crashed", ""), ("/stopped", blake3(lines[0]).hexdigest())],
-            "the chain",
+            "paths and previous-record hashes in the audit log",
         )
 
 
@@ -248,4 +248,8 @@ def test_concurrent_key_derivations_are_limited():
 
         for secret, status, peak_max in [("wrong", 403, 100), (PASSWORD, 400, 640)]:
             statuses, peak = flood(secret)
-            assert_equal((statuses, peak < peak_max), ({status}, True), f"{peak} MiB at the peak")
+            assert_equal(
+                (statuses, peak < peak_max),
+                ({status}, True),
+                f"statuses, and whether peak memory ({peak} MiB) is within the limit",
+            )

@@ -28,7 +28,9 @@ class Aws(Moto):
 
     def verify_after(self, requests):
         assert_equal(
-            self.http.request("POST", f"{self.url}/moto-api/reset-auth", body=requests).status, 200, "moto's switch"
+            self.http.request("POST", f"{self.url}/moto-api/reset-auth", body=requests).status,
+            200,
+            "status of the request that enables authentication in moto",
         )
 
     def objects(self, prefix):
@@ -40,17 +42,17 @@ def single_objects(mc, aws):
     mc.assert_fails("SignatureDoesNotMatch", "alias", "set", "aws", aws.url, aws.keys[0], "a-wrong-secret")
     mc("alias", "set", "aws", aws.url, *aws.keys)
     mc("mb", "--region", REGION, "--with-versioning", "aws/bucket")
-    assert_equal(aws.s3.get_bucket_location(Bucket=BUCKET)["LocationConstraint"], REGION, "the region")
-    assert_equal(aws.s3.get_bucket_versioning(Bucket=BUCKET)["Status"], "Enabled", "versioning")
+    assert_equal(aws.s3.get_bucket_location(Bucket=BUCKET)["LocationConstraint"], REGION, "bucket region")
+    assert_equal(aws.s3.get_bucket_versioning(Bucket=BUCKET)["Status"], "Enabled", "versioning status")
     for data in FILES.values():
         mc("pipe", CHECKSUM_FLAG, "--attr", "colour=blue", "--enc-kms=aws/bucket=master", "aws/bucket/k", stdin=data)
         got = aws.s3.get_object(Bucket=BUCKET, Key="k")
         assert_equal(
             (got["Body"].read(), got["Metadata"], got["SSEKMSKeyId"]),
             (data, {"colour": "blue"}, "master"),
-            "what boto3 reads",
+            "content, metadata and KMS key ID read by boto3",
         )
-        assert_equal(mc.raw("cat", "aws/bucket/k"), data, "what the client reads")
+        assert_equal(mc.raw("cat", "aws/bucket/k"), data, "output of cat")
         assert_equal(mc.records("stat", "aws/bucket/k")[0]["etag"], got["ETag"].strip('"'), "ETag")
     mc("tag", "set", "aws/bucket/k", "a=b")
     assert_equal(aws.s3.get_object_tagging(Bucket=BUCKET, Key="k")["TagSet"], [{"Key": "a", "Value": "b"}], "tags")
@@ -68,7 +70,7 @@ def folders(mc, aws):
     mc("cp", CHECKSUM_FLAG, "--recursive", "up", "aws/bucket")
     assert_same_tree(aws.objects("up/"), FILES, "uploaded files")
     assert_equal(
-        [record["key"] for record in mc.records("ls", "--recursive", "aws/bucket/up/")], sorted(FILES), "the list"
+        [record["key"] for record in mc.records("ls", "--recursive", "aws/bucket/up/")], sorted(FILES), "listed keys"
     )
     mc("mirror", "aws/bucket/up", "down")
     assert_same_tree(read_tree(mc.home / "down"), FILES, "downloaded files")

@@ -16,17 +16,19 @@ def test_aliases_use_the_mc_config_format(server):
     mc.assert_fails("cannot be reached", "alias", "set", "a", f"http://127.0.0.1:{free_port()}", USER, PASSWORD)
     mc.assert_fails("alias set", "alias", "set", "a", server.endpoint, USER, "a-wrong-secret")
     mc.assert_fails("`alias list`", "ls", "a/b/c")
-    assert_equal(mc("alias", "set", "a", server.endpoint, USER, PASSWORD), "Added `a` successfully.", "response")
+    assert_equal(
+        mc("alias", "set", "a", server.endpoint, USER, PASSWORD), "Added `a` successfully.", "output of alias set"
+    )
     path = mc.home / ".mc/config.json"
     assert_equal(path.stat().st_mode & 0o777, 0o600, "file mode")
     config = json.loads(path.read_text())
     assert_equal(
         (config["version"], config["aliases"]["a"]),
         ("10", {"url": server.endpoint, "accessKey": USER, "secretKey": PASSWORD, "api": "s3v4", "path": "auto"}),
-        "the file",
+        "content of config.json",
     )
     mc("alias", "import", "b", stdin=mc.raw("alias", "export", "a"))
-    assert_equal([record["alias"] for record in mc.records("alias", "list")], ["a", "b", "local"], "the list")
+    assert_equal([record["alias"] for record in mc.records("alias", "list")], ["a", "b", "local"], "listed aliases")
     mc("alias", "remove", "b")
     mc.assert_fails("is not in the configuration", "alias", "remove", "b")
     mc("alias", "set", "typed", server.endpoint, stdin=f"{USER}\n{PASSWORD}\n".encode())
@@ -34,7 +36,7 @@ def test_aliases_use_the_mc_config_format(server):
     mc.variables["MC_HOST_passing"] = f"http://{USER}:{PASSWORD}@{server.address}"
     bucket = server.bucket()
     for alias in ("typed", "old", "passing"):
-        assert_equal(f"{bucket}/" in mc("ls", alias), True, f"the buckets of {alias}")
+        assert_equal(f"{bucket}/" in mc("ls", alias), True, f"ls through alias {alias} shows the bucket")
 
 
 def test_common_mc_user_commands_work_unchanged(server):
@@ -58,15 +60,17 @@ def test_large_files_round_trip_as_multipart(server):
     assert_equal(
         (result["ContentLength"], "-10" in result["ETag"], result["ChecksumType"]),
         (len(data), True, "FULL_OBJECT"),
-        "the object",
+        "size, part count and checksum type of the object",
     )
     mc("cp", f"mycluster1/{bucket}/large", f"mycluster1/{bucket}/copied")
     mc("cp", f"mycluster1/{bucket}/copied", "down")
-    assert_equal((mc.home / "down").read_bytes() == data, True, "the bytes")
-    assert_equal(mc.raw("cat", f"mycluster1/{bucket}/large") == data, True, "the bytes by cat")
+    assert_equal((mc.home / "down").read_bytes() == data, True, "content downloaded by cp matches")
+    assert_equal(mc.raw("cat", f"mycluster1/{bucket}/large") == data, True, "output of cat matches")
     mc("pipe", f"mycluster1/{bucket}/piped", stdin=data)
     # The next upload has a composite checksum, as older clients send.
-    assert_equal(s3.get_object(Bucket=bucket, Key="piped")["Body"].read() == data, True, "the bytes by pipe")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="piped")["Body"].read() == data, True, "content uploaded by pipe matches"
+    )
     upload = s3.create_multipart_upload(Bucket=bucket, Key="apart", ChecksumAlgorithm="SHA256")["UploadId"]
     parts = [
         s3.upload_part(
@@ -101,11 +105,11 @@ def test_killed_upload_resumes(server):
         uploads = s3.list_multipart_uploads(Bucket=bucket).get("Uploads", [])
         return uploads and s3.list_parts(Bucket=bucket, Key="large", UploadId=uploads[0]["UploadId"]).get("Parts", [])
 
-    wait_until("some parts are there", lambda: len(parts() or []) >= 2)
+    wait_until("at least two parts are uploaded", lambda: len(parts() or []) >= 2)
     process.send_signal(signal.SIGKILL)
     process.communicate()
     before = {part["PartNumber"]: part["LastModified"] for part in parts()}
-    assert_equal(len(before) < 15, True, f"it was killed in time: {len(before)} parts")
+    assert_equal(len(before) < 15, True, f"the upload was killed before it finished ({len(before)} parts)")
     # The debug output lists each request. Uploaded parts must not be sent again.
     code, _, result = mc.run("cp", "large", f"mycluster1/{bucket}/large", "--debug")
     sent = {
@@ -113,8 +117,10 @@ def test_killed_upload_resumes(server):
         for line in result.splitlines()
         if line.startswith("PUT")
     }
-    assert_equal((code, sent & set(before)), (0, set()), "parts that were sent twice")
-    assert_equal(s3.get_object(Bucket=bucket, Key="large")["Body"].read() == data, True, "the bytes")
+    assert_equal((code, sent & set(before)), (0, set()), "exit code and parts uploaded twice")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="large")["Body"].read() == data, True, "content of the resumed upload matches"
+    )
     assert_equal("Uploads" in s3.list_multipart_uploads(Bucket=bucket), False, "uploads left open")
 
 
@@ -128,7 +134,11 @@ def test_move_onto_itself_is_rejected(server):
     mc("cp", "f", remote)
     mc.assert_fails("onto itself", "mv", "f", ".")
     mc.assert_fails("onto itself", "mv", "--checksum", "SHA256", remote, remote)
-    assert_equal([mc("cat", remote), (mc.home / "f").read_text()], ["the only one"] * 2, "remaining objects")
+    assert_equal(
+        [mc("cat", remote), (mc.home / "f").read_text()],
+        ["the only one"] * 2,
+        "object and file content after the rejected moves",
+    )
 
 
 def test_no_key_is_written_outside_of_the_target(server):
@@ -137,7 +147,7 @@ def test_no_key_is_written_outside_of_the_target(server):
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
     mc.assert_fails("is not a safe file path under", "cp", "-r", f"mycluster1/{bucket}/", "target")
     assert_equal(list(read_tree(mc.home / "target")), ["inside"], "objects written")
-    assert_equal((mc.home / "outside").exists(), False, "a file outside")
+    assert_equal((mc.home / "outside").exists(), False, "a file was written outside the target folder")
 
 
 def test_cli_sets_anonymous_access_and_presigns_urls(server):
@@ -168,7 +178,7 @@ def test_client_verifies_the_server_certificate():
         trusted.mkdir(parents=True)
         shutil.copy(certificates / "public.crt", trusted / "own.crt")
         mc("pipe", "s/bucket/k", stdin=data)
-        assert_equal(mc.raw("cat", "s/bucket/k") == data, True, "the bytes")
+        assert_equal(mc.raw("cat", "s/bucket/k") == data, True, "content read over TLS matches")
         install_certificate(certificates, "another")
         shutil.copy(certificates / "public.crt", trusted / "own.crt")
         mc.assert_fails("certs/CAs", "ls", "s")
@@ -184,7 +194,7 @@ def test_prometheus_generate_prints_a_valid_token(server):
             server.raw_request("GET", result["metricsPath"], headers=bearer)[0],
         ),
         (403, 200),
-        "without and with the token",
+        "metrics status without and with the token",
     )
 
 
@@ -198,7 +208,9 @@ def test_cli_exports_heals_and_stops_a_deployment():
         mc("admin", "service", "stop", "mycluster1")
         assert_equal(server.process.wait(30), 0, "exit code of the server")
         server.start()
-        assert_equal(len(s3.get_object(Bucket=bucket, Key="a/b")["Body"].read()), 300 * KIB, "the object")
+        assert_equal(
+            len(s3.get_object(Bucket=bucket, Key="a/b")["Body"].read()), 300 * KIB, "object size after the restart"
+        )
 
 
 def test_encrypted_export_requires_its_passphrase():
@@ -214,7 +226,11 @@ def test_encrypted_export_requires_its_passphrase():
         (mc.home / "p.json").write_text(json.dumps(policy))
         mc("admin", "policy", "create", "mycluster1", "long", "p.json")
         mc("admin", "cluster", "iam", "export", *export_args, stdin=b"open sesame\n")
-        assert_equal(b"iam-assets" in (mc.home / "sealed").read_bytes(), False, "names in the clear")
+        assert_equal(
+            b"iam-assets" in (mc.home / "sealed").read_bytes(),
+            False,
+            "the encrypted export contains plaintext file names",
+        )
         mc("admin", "policy", "remove", "mycluster1", "long")
         mc.assert_fails("--passphrase-file", "admin", "cluster", "iam", "import", "mycluster1", "sealed")
         mc.assert_fails(
@@ -223,13 +239,19 @@ def test_encrypted_export_requires_its_passphrase():
         mc("admin", "cluster", "iam", "import", *export_args, stdin=b"open sesame")
         server.stop()
         server.start()
-        assert_equal(json.loads(mc("admin", "policy", "info", "mycluster1", "long")), policy, "the policy")
+        assert_equal(
+            json.loads(mc("admin", "policy", "info", "mycluster1", "long")), policy, "imported policy after a restart"
+        )
 
 
 def test_root_is_warned_of_a_short_password():
     with Server(drives=1, variables={"SARSEN_ROOT_PASSWORD": "12345678"}) as server:
         mc = Client(server)
         mc("alias", "set", "mine", server.endpoint, USER, "12345678")
-        assert_equal("Warning: the root password has 8" in mc("admin", "info", "mine"), True, "the warning")
+        assert_equal(
+            "Warning: the root password has 8" in mc("admin", "info", "mine"),
+            True,
+            "admin info warns about the short password",
+        )
         mc("admin", "root", "rotate", "mine")
-        assert_equal("Warning" in mc("admin", "info", "mine"), False, "a warning of a strong one")
+        assert_equal("Warning" in mc("admin", "info", "mine"), False, "admin info warns after the password was rotated")

@@ -90,7 +90,7 @@ def test_removal_does_not_follow_symlinks(server):
     for folder in ("down", "up"):
         (mc.home / folder / "link").symlink_to("../outside")
     mc.assert_fails("behind a symbolic link", "mirror", "--remove", remote, "down")
-    assert_equal((mc.home / "down/extra").exists(), False, "extra file in the folder")
+    assert_equal((mc.home / "down/extra").exists(), False, "the extra file still exists")
     mc.assert_fails("behind a symbolic link", "mv", "--recursive", "up/", f"{remote}/moved/")
     assert_equal(read_tree(mc.home / "outside"), {"precious": b"precious"})
     (mc.home / "source").mkdir()
@@ -113,7 +113,7 @@ def test_move_keeps_a_source_that_has_changed(server):
     assert_equal(
         (b"changed during the copy" in move.communicate(timeout=60)[1], contents()),
         (True, {"k": b"newer"}),
-        "an object",
+        "mv reports and keeps an object that changed during the copy",
     )
     move = mc.spawn("mv", "--limit-upload", "4MiB", "log", f"{remote}/log")
     wait_until("the transfer has started", lambda: s3.list_multipart_uploads(Bucket=bucket).get("Uploads"))
@@ -122,7 +122,7 @@ def test_move_keeps_a_source_that_has_changed(server):
     assert_equal(
         (b"changed during the copy" in move.communicate(timeout=60)[1], (mc.home / "log").exists()),
         (True, True),
-        "a file",
+        "mv reports and keeps a file that changed during the copy",
     )
 
 
@@ -151,7 +151,7 @@ def test_copy_reports_everything_that_it_skips(server):
     )
     (mc.home / "down/1").chmod(0o600)
     mc("cp", f"{remote}/data", "down/1")
-    assert_equal(stat.S_IMODE((mc.home / "down/1").stat().st_mode), 0o600, "the mode of a file that is replaced")
+    assert_equal(stat.S_IMODE((mc.home / "down/1").stat().st_mode), 0o600, "mode of the overwritten file")
     reader = os.open(mc.home / "pipe", os.O_RDONLY | os.O_NONBLOCK)
     mc("cp", f"{remote}/data", "pipe")
     assert_equal(os.read(reader, 10), b"key", "content written to a FIFO")

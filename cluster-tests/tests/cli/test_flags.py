@@ -22,9 +22,9 @@ def test_ping_exit_stops_at_the_first_response():
         assert_equal((code, len(output.splitlines())), (1, 2), "exit code and attempts while offline")
         waiting = mc.spawn("ping", "--exit", ALIAS)
         try:
-            assert_equal(b"errors=1" in waiting.stdout.readline(), True, "the first try fails")
+            assert_equal(b"errors=1" in waiting.stdout.readline(), True, "the first ping fails")
             server.start()
-            assert_equal(waiting.wait(60), 0, "exit code once it is back")
+            assert_equal(waiting.wait(60), 0, "exit code after the server started")
         finally:
             waiting.kill()
 
@@ -51,7 +51,9 @@ def test_cat_and_head_read_stdin(server):
     with mc.spawn("head", "-n", 1) as head:
         head.stdin.write(b"1\n2\n")
         head.stdin.flush()
-        assert_equal((head.wait(60), head.stdout.read()), (0, b"1\n"), "of a pipe that stays open")
+        assert_equal(
+            (head.wait(60), head.stdout.read()), (0, b"1\n"), "exit code and output of head while stdin stays open"
+        )
 
 
 def test_part_size_and_concurrency_flags_apply(server):
@@ -68,14 +70,16 @@ def test_part_size_and_concurrency_flags_apply(server):
         assert_equal(
             (code, [int(number) for number in re.findall(r"partNumber=(\d+)", result)]),
             (0, numbers),
-            f"one part after the other: {args}",
+            f"exit code and order of part uploads for {args}",
         )
         assert_equal(
             [s3.head_object(Bucket=bucket, Key=key, PartNumber=number)["ContentLength"] for number in numbers],
             lengths,
             args,
         )
-        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"the bytes of {args}")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, f"uploaded content matches for {args}"
+        )
     mc.assert_fails("from 5MiB to 5GiB", "pipe", "--part-size", "1MiB", f"{remote}/k")
     mc.assert_fails("invalid value", "pipe", "--concurrent", 0, f"{remote}/k")
     with open(mc.home / "holes", "wb") as file:
@@ -84,7 +88,7 @@ def test_part_size_and_concurrency_flags_apply(server):
     (mc.home / "holes").unlink()
 
 
-def versioned(server):
+def create_versioned_bucket(server):
     """Returns a client, a versioned bucket, its alias path and a function that writes a version."""
     (mc, bucket, remote), s3 = client_and_bucket(server), server.client()
     mc("version", "enable", remote)
@@ -96,7 +100,7 @@ def versioned(server):
 
 
 def test_stat_versions_lists_every_version(server):
-    mc, bucket, remote, put = versioned(server)
+    mc, bucket, remote, put = create_versioned_bucket(server)
     old, new, longer, deep = put("d/k", "old"), put("d/k", "new"), put("d/k2", "longer"), put("d/k/deep", "deep")
     marker = server.client().delete_object(Bucket=bucket, Key="d/k")["VersionId"]
 
@@ -111,19 +115,19 @@ def test_stat_versions_lists_every_version(server):
         ]
 
     of_key = [("k", marker, True), ("k", new, "new"), ("k", old, "old")]
-    assert_equal(stat("--versions", f"{remote}/d/k"), of_key, "of a key that was deleted")
+    assert_equal(stat("--versions", f"{remote}/d/k"), of_key, "stat --versions of a deleted key")
     assert_equal(
         stat("--versions", "-r", f"{remote}/d"),
         [*of_key, ("k/deep", deep, "deep"), ("k2", longer, "longer")],
-        "of all in a folder",
+        "stat --versions -r of a folder",
     )
-    assert_equal(stat("--versions", remote), [("d/", None, None)], "of the top of a bucket")
-    assert_equal(stat("--version-id", old, f"{remote}/d/k"), of_key[2:], "of one version")
+    assert_equal(stat("--versions", remote), [("d/", None, None)], "stat --versions of a bucket")
+    assert_equal(stat("--version-id", old, f"{remote}/d/k"), of_key[2:], "stat --version-id")
     mc.assert_fails("has no such version", "stat", "--versions", f"{remote}/none")
 
 
 def test_tag_applies_to_folders_and_versions(server):
-    (mc, bucket, remote, put), s3 = versioned(server), server.client()
+    (mc, bucket, remote, put), s3 = create_versioned_bucket(server), server.client()
     stored = [(key, put(key, "x")) for key in ("d/k", "d/k", "d/sub/k", "d/gone", "d2")]
     s3.delete_object(Bucket=bucket, Key="d/gone")
     mc("tag", "set", remote, "of=bucket")
@@ -157,12 +161,12 @@ def test_tag_applies_to_folders_and_versions(server):
     assert_equal(
         (values(), s3.get_bucket_tagging(Bucket=bucket)["TagSet"]),
         ("-----", [{"Key": "of", "Value": "bucket"}]),
-        "remaining objects",
+        "version tags and bucket tags after recursive removal",
     )
 
 
 def test_rewind_selects_earlier_versions(server):
-    (mc, bucket, remote, put), s3 = versioned(server), server.client()
+    (mc, bucket, remote, put), s3 = create_versioned_bucket(server), server.client()
     _, second, *_ = put("d/k", "first"), put("d/k", "second"), put("d/lost", "lost"), put("d/gone", "gone")
     s3.delete_object(Bucket=bucket, Key="d/gone")
     # Times of versions may be rounded to seconds.
@@ -189,17 +193,17 @@ def test_rewind_selects_earlier_versions(server):
             for which in ({"VersionId": second}, {})
         ],
         [1, 0],
-        "tags of then and now",
+        "tag counts of the earlier and the current version",
     )
     assert_equal(
         [mc("cat", rewind, f"{remote}/d/k"), mc("head", rewind, f"{remote}/d/lost")],
         ["second", "lost"],
-        "earlier contents",
+        "output of cat and head with --rewind",
     )
     for key in ("gone", "late"):
         mc.assert_fails("has no such version", "cat", rewind, f"{remote}/d/{key}")
     mc("cp", "-r", rewind, f"{remote}/d/", "back")
-    assert_equal(read_tree(mc.home / "back"), {"k": b"second", "lost": b"lost"}, "the folder as it was")
+    assert_equal(read_tree(mc.home / "back"), {"k": b"second", "lost": b"lost"}, "folder downloaded with --rewind")
     mc.assert_fails("omit --rewind", "ls", rewind, "back")
     mc.assert_fails("use cp", "mv", rewind, f"{remote}/d/k", "moved")
     mc.assert_fails("use cp", "mv", "--version-id", "null", f"{remote}/d/k", "moved")
@@ -214,7 +218,7 @@ def test_rm_versions_keeps_keys_under_the_prefix(server):
     assert_equal(
         "a" in [found["key"] for found in mc.records("ls", "--versions", f"{ALIAS}/{bucket}/a")],
         True,
-        "the key is listed, and not only the folder",
+        "ls --versions lists the key that is also a prefix",
     )
     mc("rm", "--versions", "--force", f"{ALIAS}/{bucket}/a")
     assert_equal(
@@ -229,7 +233,7 @@ def test_mirror_with_one_worker_is_sequential(server):
     assert_equal(
         [(copy["totalCount"], copy["target"].split("/", 2)[2]) for copy in copies],
         list(enumerate(names, 1)),
-        "copies started at each completion",
+        "order of completed copies",
     )
 
 
@@ -259,17 +263,21 @@ def test_anonymous_none_splits_statements_that_mc_merged(server):
     )
     for key in "ab":
         s3.put_object(Bucket=bucket, Key=key, Body=b"x")
-    assert_equal(mc.records("anonymous", "get", f"{ALIAS}/{bucket}/a")[0]["permission"], "download", "before")
+    assert_equal(
+        mc.records("anonymous", "get", f"{ALIAS}/{bucket}/a")[0]["permission"],
+        "download",
+        "anonymous permission before the change",
+    )
     mc("anonymous", "set", "none", f"{ALIAS}/{bucket}/a")
     assert_equal(
         mc.records("anonymous", "set", "none", f"{ALIAS}/{bucket}")[0]["permission"],
         "custom",
-        "a bucket in which a folder stays open",
+        "bucket permission while one prefix stays public",
     )
     assert_equal(
         [server.raw_request("GET", f"/{bucket}{separator}{key}")[0] for key in "ab" for separator in ("/", "?prefix=")],
         [403, 403, 200, 200],
-        "to fetch and to list each",
+        "statuses of anonymous GET and list for each prefix",
     )
 
 
@@ -286,14 +294,12 @@ def test_resolve_and_header_flags_apply(server):
         f"far/{bucket}/k",
         stdin=b"x",
     )
-    assert_equal(
-        server.client().head_object(Bucket=bucket, Key="k")["Metadata"], {"by": "me"}, "a header that was added"
-    )
+    assert_equal(server.client().head_object(Bucket=bucket, Key="k")["Metadata"], {"by": "me"}, "metadata set with -H")
     mc.variables["MC_RESOLVE"] = "nowhere.invalid=127.0.0.1"
     for folder in ("a/b", "c/"):
         mc("mb", f"far/{bucket}-new/{folder}")
     assert_equal(
         [item["Key"] for item in server.client().list_objects_v2(Bucket=f"{bucket}-new")["Contents"]],
         ["a/b/", "c/"],
-        "folders",
+        "folder objects created by mb",
     )

@@ -58,14 +58,14 @@ def test_rate_limits_apply_and_progress_shows_rate_and_eta(server):
         assert_equal(
             (process.wait(), time.monotonic() - started > 0.9),
             (0, True),
-            f"exit code, and whether it took its time: {args}",
+            f"exit code, and whether the transfer was rate-limited: {args}",
         )
         assert_equal(
             bool(re.search(r"KiB of 512.00 KiB .* \d+% [\d.]+ .iB/s ETA \d+s", output.decode())),
             True,
-            f"a bar in {output}",
+            f"progress bar with rate and ETA in {output}",
         )
-    assert_equal((mc.home / "back").read_bytes(), (mc.home / "f").read_bytes(), "the bytes")
+    assert_equal((mc.home / "back").read_bytes(), (mc.home / "f").read_bytes(), "downloaded content")
 
 
 def test_encryption_flags_apply():
@@ -84,7 +84,7 @@ def test_encryption_flags_apply():
         mc("mb", "s/bucket")
         mc("pipe", one, "s/bucket/one", stdin=data)
         mc("cp", one, two, "s/bucket/one", "s/bucket/two")
-        assert_equal(mc.raw("cat", two, "s/bucket/two"), data, "the bytes")
+        assert_equal(mc.raw("cat", two, "s/bucket/two"), data, "content of the SSE-C copy")
         mc(
             "pipe",
             "--encrypt-key",
@@ -93,12 +93,14 @@ def test_encryption_flags_apply():
             stdin=b"as before 2024",
         )
         assert_equal(
-            mc("cat", f"--enc-c=s/bucket/old={'3d' * 32}", "s/bucket/old"), "as before 2024", "by a key of plain bytes"
+            mc("cat", f"--enc-c=s/bucket/old={'3d' * 32}", "s/bucket/old"),
+            "as before 2024",
+            "content of an object uploaded with --encrypt-key",
         )
         assert_equal(
             [mc.run("stat", *key, "s/bucket/two")[0] for key in ([], [one], [two])],
             [1, 1, 0],
-            "with no key, a wrong one, its own",
+            "exit codes of stat with no key, a wrong key and the correct key",
         )
         for flag, want in (("--enc-s3=s/bucket", "AES256"), ("--enc-kms=s/bucket=master", "aws:kms")):
             mc("pipe", flag, "s/bucket/k", stdin=b"x")

@@ -23,9 +23,7 @@ def test_awscli_copies_and_syncs(server):
     server.tool("aws", "s3", "sync", up, f"s3://{bucket}/tree/", "--only-show-errors")
     server.tool("aws", "s3", "sync", f"s3://{bucket}/tree/", down, "--only-show-errors")
     assert_same_tree(read_tree(down), want, "aws s3 sync")
-    assert_equal(
-        server.tool("aws", "s3", "sync", up, f"s3://{bucket}/tree/").strip(), "", "a second sync has nothing to do"
-    )
+    assert_equal(server.tool("aws", "s3", "sync", up, f"s3://{bucket}/tree/").strip(), "", "output of a second sync")
     head = json.loads(server.tool("aws", "s3api", "head-object", "--bucket", bucket, "--key", "big"))
     assert_equal(head["ContentLength"], len(big), "s3api head-object")
     server.tool("aws", "s3", "rm", "--recursive", f"s3://{bucket}/", "--only-show-errors")
@@ -41,7 +39,7 @@ def test_awscli_mirrors_deletions(server):
         (up / name).unlink()
     server.tool("aws", "s3", "sync", "--delete", up, f"s3://{bucket}", "--only-show-errors")
     left = [item["Key"] for item in server.client().list_objects_v2(Bucket=bucket)["Contents"]]
-    assert_equal(left, sorted(set(want) - set(gone), key=str.encode), "left after sync --delete")
+    assert_equal(left, sorted(set(want) - set(gone), key=str.encode), "keys remaining after sync --delete")
 
 
 def test_s5cmd_moves_a_thousand_files(server):
@@ -53,7 +51,7 @@ def test_s5cmd_moves_a_thousand_files(server):
     server.tool("s5cmd", "--numworkers", "32", "cp", f"s3://{bucket}/tree/*", f"{home / 'down'}/")
     assert_same_tree(read_tree(home / "down"), want, "s5cmd cp")
     server.tool("s5cmd", "rm", f"s3://{bucket}/tree/*")
-    assert_equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "left after s5cmd rm")
+    assert_equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "keys remaining after s5cmd rm")
 
 
 def test_rclone_syncs_a_thousand_files(server):
@@ -69,7 +67,7 @@ def test_rclone_syncs_a_thousand_files(server):
         (home / "up" / name).unlink()
     server.tool("rclone", "sync", home / "up", f"S:{bucket}/tree", *flags)
     listed = server.tool("rclone", "lsf", "-R", "--files-only", f"S:{bucket}/tree", *flags).splitlines()
-    assert_equal(sorted(listed), sorted(set(want) - set(gone)), "after rclone sync deleted")
+    assert_equal(sorted(listed), sorted(set(want) - set(gone)), "keys remaining after rclone sync removed files")
 
 
 def test_every_tool_uploads_large_files_as_multipart(server):
@@ -87,7 +85,7 @@ def test_every_tool_uploads_large_files_as_multipart(server):
             cp = ("aws", "s3", "cp") if tool == "aws" else ("s5cmd", "cp")
             server.tool(*cp, home / "up", f"s3://{bucket}/{tool}")
             server.tool(*cp, f"s3://{bucket}/{tool}", home / "down")
-        assert_equal((home / "down").read_bytes() == data, True, f"{tool}: {size} bytes there and back")
+        assert_equal((home / "down").read_bytes() == data, True, f"{tool}: round trip of {size} bytes")
         etag = s3.head_object(Bucket=bucket, Key=tool)["ETag"]
         assert_equal("-" in etag, True, f"{tool} uploaded in parts: {etag}")
         (home / "up").unlink()

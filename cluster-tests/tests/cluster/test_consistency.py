@@ -30,7 +30,7 @@ def assert_on_all_nodes(lab, bucket, key, data, **version):
         assert_equal(s3.head_object(**params)["ContentLength"], len(data), label)
         if len(data) > 10:
             part = s3.get_object(**params, Range=f"bytes={len(data) // 2}-")["Body"].read()
-            assert_equal(part == data[len(data) // 2 :], True, f"the second half of {label}")
+            assert_equal(part == data[len(data) // 2 :], True, f"ranged GET of {label} matches")
 
 
 def test_write_is_visible_on_all_nodes(lab):
@@ -42,7 +42,7 @@ def test_write_is_visible_on_all_nodes(lab):
             assert_on_all_nodes(lab, bucket, f"size/{size}", data)
         stored.append(f"size/{size}")
         for node in lab.nodes:
-            assert_equal(list_keys(node.s3, bucket), sorted(stored), f"the list through {node}")
+            assert_equal(list_keys(node.s3, bucket), sorted(stored), f"listing through {node}")
 
 
 @pytest.mark.smoke
@@ -57,7 +57,7 @@ def test_delete_is_visible_on_all_nodes(lab):
             assert_error("NoSuchKey", node.s3.get_object, Bucket=bucket, Key=key)
     next(writers).delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": key} for key in keys[1::4]]})
     for node in lab.nodes:
-        assert_equal(list_keys(node.s3, bucket), sorted(keys[3::4]), f"the list through {node}")
+        assert_equal(list_keys(node.s3, bucket), sorted(keys[3::4]), f"listing through {node}")
 
 
 @pytest.mark.smoke
@@ -69,7 +69,7 @@ def test_multipart_upload_spans_nodes(lab):
     etags = [
         next(s3).upload_part(**params, PartNumber=number, Body=part)["ETag"] for number, part in enumerate(parts, 1)
     ]
-    assert_equal([part["ETag"] for part in next(s3).list_parts(**params)["Parts"]], etags, "the parts")
+    assert_equal([part["ETag"] for part in next(s3).list_parts(**params)["Parts"]], etags, "ETags of the listed parts")
     listed = [{"ETag": etag, "PartNumber": number} for number, etag in enumerate(etags, 1)]
     next(s3).complete_multipart_upload(**params, MultipartUpload={"Parts": listed})
     assert_on_all_nodes(lab, bucket, "whole", b"".join(parts))
@@ -95,7 +95,9 @@ def test_versions_are_the_same_on_all_nodes(lab):
         assert_equal(
             [version["VersionId"] for version in listed["Versions"]], versions[::-1], f"versions through {node}"
         )
-        assert_equal([entry["VersionId"] for entry in listed["DeleteMarkers"]], [marker], f"markers through {node}")
+        assert_equal(
+            [entry["VersionId"] for entry in listed["DeleteMarkers"]], [marker], f"delete markers through {node}"
+        )
     for data, version in zip(bodies, versions):
         assert_on_all_nodes(lab, bucket, "k", data, VersionId=version)
     next(s3).delete_object(Bucket=bucket, Key="k", VersionId=marker)
@@ -106,7 +108,7 @@ def test_versions_are_the_same_on_all_nodes(lab):
 
 @pytest.mark.smoke
 def test_bucket_creation_is_immediately_visible_on_all_nodes(lab):
-    """So is deletion, for every pair of nodes."""
+    """Checks bucket creation and deletion for every pair of nodes."""
     for number, (creator, user) in enumerate(itertools.product(lab.nodes, lab.nodes)):
         bucket, creator, user = f"at-once-{number}", creator.s3, user.s3
         creator.create_bucket(Bucket=bucket)
@@ -161,13 +163,13 @@ def test_config_applies_immediately_on_all_nodes(lab):
         assert_equal(
             [node.signed_request("GET", "/")[0] for node in lab.nodes],
             [400] * len(lab.nodes),
-            "signatures for another region",
+            "statuses of requests signed for another region",
         )
         administrator.config_reset("site")
         assert_equal(
             [node.signed_request("GET", "/")[0] for node in lab.nodes],
             [200] * len(lab.nodes),
-            "signatures for any region",
+            "statuses after the region was reset",
         )
 
 
@@ -183,12 +185,16 @@ def test_info_covers_all_nodes(lab):
             ),
         )
         result = json.loads(admin(node).info())
-        assert_equal(sorted(server["endpoint"] for server in result["servers"]), addresses, f"the nodes through {node}")
+        assert_equal(
+            sorted(server["endpoint"] for server in result["servers"]),
+            addresses,
+            f"endpoints in server info through {node}",
+        )
         for server in result["servers"]:
             assert_equal(
                 (server["state"], len(server["drives"]), set(server["network"].values())),
                 ("online", len(node.drives), {"online"}),
-                f"a node through {node}",
+                f"state, drive count and connections of a node in server info through {node}",
             )
         wait_until(
             f"{node} reports the usage",
@@ -238,7 +244,7 @@ def test_quota_is_eventually_enforced_on_all_nodes(lab):
             assert_equal(error.response["Error"]["Code"], "XMinioAdminBucketQuotaExceeded", "error code")
             return True
 
-    wait_until("all nodes know that it is full", lambda: all(is_full(node) for node in lab.nodes), 60)
+    wait_until("all nodes enforce the quota", lambda: all(is_full(node) for node in lab.nodes), 60)
 
 
 @pytest.mark.slow
@@ -256,9 +262,9 @@ def test_info_reports_an_offline_node(lab):
     assert_equal(
         [(drive["uuid"], drive["state"]) for drive in victim_info()["drives"]],
         [(drive, "offline") for drive in before],
-        "its drives",
+        "drive states of the offline node",
     )
-    assert_equal("uptime" in victim_info(), False, "uptime of an offline node")
+    assert_equal("uptime" in victim_info(), False, "the offline node reports an uptime")
     counted = {
         "nodes_online": len(lab.nodes) - 1,
         "nodes_offline": 1,
@@ -270,18 +276,22 @@ def test_info_reports_an_offline_node(lab):
         lambda: {name: lab.nodes[0].metric(f"minio_cluster_{name}_total") for name in counted} == counted,
     )
     lab.clear_faults()
-    wait_until("it is back", lambda: victim_info()["state"] == "online")
+    wait_until("the node is reported online", lambda: victim_info()["state"] == "online")
 
 
 @pytest.mark.min_nodes(3)
 def test_versioning_is_enabled_without_a_node_that_has_just_died(lab):
-    """Its keys need new leaseholders first."""
+    """The dead node's keys need new leaseholders first."""
     node, victim = lab.nodes[0], lab.nodes[-1]
     bucket, enabled = node.bucket(), b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
     victim.kill()
-    assert_equal(node.signed_request("PUT", f"/{bucket}", enabled, query="versioning=")[0], 200, "the first try")
+    assert_equal(
+        node.signed_request("PUT", f"/{bucket}", enabled, query="versioning=")[0],
+        200,
+        "status of the first PutBucketVersioning",
+    )
     result = admin_request(node, "PUT", "import-bucket-metadata", build_zip({f"{bucket}/versioning.xml": enabled}))[
         "buckets"
     ][bucket]["versioning"]
-    assert_equal(result, {"isSet": True}, "an import")
+    assert_equal(result, {"isSet": True}, "result of importing the versioning configuration")
     lab.clear_faults()

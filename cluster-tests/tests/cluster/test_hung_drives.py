@@ -11,7 +11,7 @@ from harness import KIB, assert_equal, body, shard_files, wait_until
 from harness.cluster.disks import pausable_disks
 from harness.cluster.load import SHORT_TIMEOUTS, Load
 from harness.healing import run_census
-from harness.mounts import logged
+from harness.mounts import log_contains
 
 SLOW_SECONDS = 2
 # The longest allowed write stall: with quorum available, and while the hang is still undetected.
@@ -24,23 +24,25 @@ def offline_drives(node):
 
 
 @contextlib.contextmanager
-def hanging(node, disks):
+def hang_disks(node, disks):
     """Hangs the disks, and enters the block once the node has detected it."""
     for disk in disks:
         disk.hang()
     try:
         wait_until(
-            f"{len(disks)} disks are known to hang", lambda: offline_drives(node) == len(disks), 2 * DETECT_SECONDS
+            f"{len(disks)} hung drives are reported offline",
+            lambda: offline_drives(node) == len(disks),
+            2 * DETECT_SECONDS,
         )
         yield
     finally:
         for disk in disks:
             disk.resume()
-    wait_until("they are back", lambda: offline_drives(node) == 0)
+    wait_until("all drives are online again", lambda: offline_drives(node) == 0)
 
 
 @contextlib.contextmanager
-def slow(disk):
+def slow_down_disk(disk):
     """Lets the disk respond only every `SLOW_SECONDS`."""
     end = threading.Event()
 
@@ -61,7 +63,7 @@ def slow(disk):
 
 
 def longest_stall(acknowledged, since):
-    """The longest time from then until now in which no write was acknowledged."""
+    """Returns the longest interval after `since` without an acknowledged write."""
     times = sorted([since, *(finished for finished in list(acknowledged) if finished > since), time.monotonic()])
     return max(later - earlier for earlier, later in zip(times, times[1:]))
 
@@ -114,18 +116,22 @@ def test_shutdown_waits_for_under_replicated_objects(plan):
 
         lab.wait_safe_to_stop(leaving)
         disks[0].hang()
-        assert_equal(put(), True, "the node has a shard")
+        assert_equal(put(), True, "the node to be stopped received a shard")
         assert_equal(
-            leaving.raw_request("GET", "/minio/health/cluster?maintenance=true")[0], 412, "the probe of another node"
+            leaving.raw_request("GET", "/minio/health/cluster?maintenance=true")[0],
+            412,
+            "maintenance probe status while another node's disk hangs",
         )
         stopping = pool.submit(leaving.stop)
         wait_until("new writes avoid the node", lambda: not put())
         # A node that did not wait would have exited by now.
         time.sleep(SLOW_SECONDS)
-        assert_equal(read(keys[0]), data, "the first object, while the node stays")
+        assert_equal(read(keys[0]), data, "content of the first object while the shutdown waits")
         disks[0].resume()
         stopping.result()
-        assert_equal([key for key in keys if read(key) != data], [], "objects that differ without that node")
+        assert_equal(
+            [key for key in keys if read(key) != data], [], "objects with wrong content after the node stopped"
+        )
 
 
 @pytest.mark.root
@@ -134,13 +140,15 @@ def test_shutdown_waits_for_under_replicated_objects(plan):
 def test_writes_continue_without_loss_while_disks_hang(plan):
     with plan.lab() as lab, pausable_disks(lab.nodes[1]) as disks:
         lab.start()
-        wait_until("every node holds slots", lambda: any(logged(node, f"nodes={plan.nodes}") for node in lab.nodes))
+        wait_until(
+            "every node holds slot leases", lambda: any(log_contains(node, f"nodes={plan.nodes}") for node in lab.nodes)
+        )
         node, clients = lab.nodes[1], {str(node): node.client(**SHORT_TIMEOUTS) for node in lab.nodes}
         load = Load(clients, lab.nodes[0].bucket(), f"{plan.seed}/disks")
         for label, fault, pause_max in [
-            ("a disk is slow", lambda: slow(disks[0]), PAUSE_SECONDS),
-            ("a disk hangs", lambda: hanging(node, disks[1:2]), PAUSE_SECONDS),
-            ("all disks of a node hang", lambda: hanging(node, disks), DETECT_SECONDS),
+            ("a disk is slow", lambda: slow_down_disk(disks[0]), PAUSE_SECONDS),
+            ("a disk hangs", lambda: hang_disks(node, disks[1:2]), PAUSE_SECONDS),
+            ("all disks of a node hang", lambda: hang_disks(node, disks), DETECT_SECONDS),
         ]:
             with load:
                 time.sleep(1)
@@ -156,7 +164,7 @@ def test_writes_continue_without_loss_while_disks_hang(plan):
             assert_equal((first < pause_max, later < PAUSE_SECONDS), (True, True), f"{label}: writes continue")
         print(f"       {load.finish()}", flush=True)
         for text in ("drive is not responding", "drive is responding again"):
-            assert_equal(logged(node, text), True, f"{node} logs {text!r}")
+            assert_equal(log_contains(node, text), True, f"{node} logs {text!r}")
         lab.wait_healed()
         for other in lab.nodes:
             other.stop()

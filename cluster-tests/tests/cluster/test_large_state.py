@@ -28,7 +28,9 @@ def check(node, buckets):
     assert_equal(len(node.s3.list_buckets()["Buckets"]), len(buckets), f"buckets on {node}")
     for bucket in buckets[::100]:
         assert_equal(
-            json.loads(node.s3.get_bucket_policy(Bucket=bucket)["Policy"]), policy(bucket), f"{bucket} on {node}"
+            json.loads(node.s3.get_bucket_policy(Bucket=bucket)["Policy"]),
+            policy(bucket),
+            f"policy of {bucket} on {node}",
         )
 
 

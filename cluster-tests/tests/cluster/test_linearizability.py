@@ -25,16 +25,18 @@ def check_under_fault(lab, plan, fault, allowed_errors=()):
     lab.clear_faults()
     print(f"       {load.finish()}", flush=True)
     minimum = MIN_WRITES_PER_SECOND * plan.seconds
-    assert_equal(load.writes() >= minimum, True, f"{load.writes()} writes among the faults are at least {minimum:.0f}")
+    assert_equal(
+        load.writes() >= minimum, True, f"{load.writes()} writes during the faults reach the minimum of {minimum:.0f}"
+    )
 
 
 def test_linearizable_under_node_kills(lab, plan):
-    check_under_fault(lab, plan, faults.kills)
+    check_under_fault(lab, plan, faults.kill_nodes)
 
 
 @pytest.mark.slow
 def test_linearizable_under_cluster_kills(lab, plan):
-    check_under_fault(lab, plan, faults.blackouts)
+    check_under_fault(lab, plan, faults.kill_all_nodes)
 
 
 @pytest.mark.root
@@ -44,7 +46,7 @@ def test_linearizable_under_node_replacement(plan):
     """The workload rewrites its own keys. Only healing copies the older objects to the new disks."""
     with plan.lab(disks=True) as lab:
         bucket, want = fill(lab.start().nodes[0], 20)
-        check_under_fault(lab, plan, faults.replacements)
+        check_under_fault(lab, plan, faults.replace_nodes)
         for node in lab.nodes:
             verify(node, bucket, want, f"older objects through {node}")
 
@@ -52,20 +54,20 @@ def test_linearizable_under_node_replacement(plan):
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
 def test_linearizable_under_leaseholder_pauses(lab, plan):
-    check_under_fault(lab, plan, faults.pauses)
+    check_under_fault(lab, plan, faults.pause_nodes)
 
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
 def test_linearizable_under_partitions(isolated_lab, plan):
-    check_under_fault(isolated_lab, plan, faults.partitions)
+    check_under_fault(isolated_lab, plan, faults.partition_network)
 
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
 def test_linearizable_under_link_failures(isolated_lab, plan):
-    check_under_fault(isolated_lab, plan, faults.broken_links)
+    check_under_fault(isolated_lab, plan, faults.cut_links)
 
 
 @pytest.mark.min_nodes(3)
@@ -73,14 +75,14 @@ def test_linearizable_under_link_failures(isolated_lab, plan):
 def test_linearizable_under_clock_jumps(plan):
     """Skewed signatures are rejected. Nothing else depends on the wall clock."""
     with plan.lab(clocks=True) as lab:
-        check_under_fault(lab.start(), plan, faults.clock_jumps, ["RequestTimeTooSkewed", "403"])
+        check_under_fault(lab.start(), plan, faults.shift_clocks, ["RequestTimeTooSkewed", "403"])
 
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
 def test_linearizable_under_mixed_faults(isolated_lab, plan):
-    check_under_fault(isolated_lab, plan, faults.mixed_faults)
+    check_under_fault(isolated_lab, plan, faults.inject_mixed_faults)
 
 
 @pytest.mark.min_nodes(3)
@@ -108,7 +110,7 @@ def test_no_request_fails_during_a_rolling_restart(lab, plan):
             )
     assert_equal(failed, {}, "requests that failed")
     ratio = load.counts["retries"] / load.requests()
-    assert_equal(ratio < 0.005, True, f"retries for each request, {ratio:.2%}, are few")
+    assert_equal(ratio < 0.005, True, f"the retry rate of {ratio:.2%} is below the limit")
     pause = load.longest_pause()
     assert_equal(
         pause < PAUSE_SECONDS_MAX,
@@ -131,12 +133,18 @@ def test_no_request_fails_when_an_operator_restarts_all_nodes(lab, plan):
     with load:
         admin(lab.nodes[1]).service_restart()
         again = lab.nodes[1].signed_request("POST", "/minio/admin/v3/service", query="action=restart&type=2")[2]
-        assert_equal(b"a rolling restart is already in progress" in again, True, f"a second restart meanwhile: {again}")
+        assert_equal(
+            b"a rolling restart is already in progress" in again, True, f"a concurrent restart is rejected: {again}"
+        )
         wait_until(
-            "all were restarted", lambda: all(now > then for now, then in zip(starts(), before)), 60 * len(lab.nodes)
+            "all nodes have restarted",
+            lambda: all(now > then for now, then in zip(starts(), before)),
+            60 * len(lab.nodes),
         )
     print(f"       {load.finish()}", flush=True)
     assert_equal(
         {name: count for name, count in load.counts.items() if name.startswith("failed")}, {}, "requests that failed"
     )
-    assert_equal([node.process.pid for node in lab.nodes if node.is_alive()], processes, "the processes")
+    assert_equal(
+        [node.process.pid for node in lab.nodes if node.is_alive()], processes, "process IDs after the restart"
+    )

@@ -4,11 +4,14 @@ import itertools
 import random
 
 from harness import assert_equal
-from harness.cluster.history import FOREVER, Event, assert_linearizable, first_violation
+from harness.cluster.history import INDETERMINATE_END, Event, assert_linearizable, first_violation
 
 
 def parse_events(text):
-    """Parses `put a 0-1, read a 2-3` (kind, value, times). `~` means absent and `?` means no response."""
+    """Parses `put a 0-1, read a 2-3` (kind, value, times). See `Event` for the kinds.
+
+    `~` means that the key is absent, and `?` marks an indeterminate write (one without a response).
+    """
     parsed = []
     for entry in text.split(", "):
         kind, value, times = entry.split()
@@ -18,7 +21,7 @@ def parse_events(text):
                 "k",
                 kind,
                 float(started),
-                FOREVER if finished == "?" else float(finished),
+                INDETERMINATE_END if finished == "?" else float(finished),
                 None if value == "~" else value,
             )
         )
@@ -28,19 +31,19 @@ def parse_events(text):
 def test_invalid_histories_are_rejected():
     for label, text in {
         "a lost write": "put a 0-1, put b 2-3, read a 4-5",
-        "an acknowledged write that is not there": "put a 0-1, read ~ 2-3",
-        "a resurrection": "put a 0-1, delete ~ 2-3, read ~ 4-5, read a 6-7",
-        "a flip": "put a 0-1, put b 2-9, read b 3-4, read a 5-6",
-        "a flip of an unknown write": "put a 0-1, put b 2-?, read b 3-4, read a 5-6",
-        "an unknown write that happens twice": "put b 0-?, read b 1-2, put a 3-4, read b 5-6",
-        "an unknown deletion that happens twice": "put a 0-1, delete ~ 2-?, read ~ 3-4, put b 5-6, read ~ 7-8",
-        "two creators": "create a 0-5, create b 1-4",
-        "two creators, one of unknown end that was read": "create a 0-?, create b 1-4, read a 5-6",
+        "a missing acknowledged write": "put a 0-1, read ~ 2-3",
+        "a deleted value that reappears": "put a 0-1, delete ~ 2-3, read ~ 4-5, read a 6-7",
+        "an old value read after a newer one": "put a 0-1, put b 2-9, read b 3-4, read a 5-6",
+        "an old value read after an indeterminate write was read": "put a 0-1, put b 2-?, read b 3-4, read a 5-6",
+        "an indeterminate write applied twice": "put b 0-?, read b 1-2, put a 3-4, read b 5-6",
+        "an indeterminate delete applied twice": "put a 0-1, delete ~ 2-?, read ~ 3-4, put b 5-6, read ~ 7-8",
+        "two successful creates": "create a 0-5, create b 1-4",
+        "a successful create and an indeterminate one that was read": "create a 0-?, create b 1-4, read a 5-6",
         "a rejected create of an absent key": "put a 0-1, delete ~ 2-3, refused ~ 4-5",
         "a value that was never written": "put a 0-1, read x 0-2",
-        "a read of the future": "read a 0-1, put a 2-3",
+        "a value read before it was written": "read a 0-1, put a 2-3",
     }.items():
-        assert_equal(first_violation(parse_events(text)) is not None, True, f"{label} is found: {text}")
+        assert_equal(first_violation(parse_events(text)) is not None, True, f"the checker detects {label}: {text}")
 
 
 def test_valid_histories_are_accepted():
@@ -60,8 +63,8 @@ def test_valid_histories_are_accepted():
 
 def brute_force_check(events):
     """A reference checker that tries every order."""
-    completed = [event for event in events if event.finished < FOREVER]
-    indeterminate = [event for event in events if event.finished == FOREVER]
+    completed = [event for event in events if event.finished < INDETERMINATE_END]
+    indeterminate = [event for event in events if event.finished == INDETERMINATE_END]
     for count in range(len(indeterminate) + 1):
         for subset in itertools.combinations(indeterminate, count):
             for order in itertools.permutations([*completed, *subset]):
@@ -88,10 +91,12 @@ def test_checker_agrees_with_brute_force(plan):
         for value in "abcdef"[:length]:
             kind, started = rng.choice(["put", "create", "refused", "delete", "read", "read"]), rng.random() * 5
             value = {"read": rng.choice([None, *"abcdef"[:length]]), "delete": None, "refused": None}.get(kind, value)
-            unknown = kind in ("put", "create", "delete") and rng.random() < 0.4
-            history.append(Event("k", kind, started, FOREVER if unknown else started + rng.random() * 2, value))
+            is_indeterminate = kind in ("put", "create", "delete") and rng.random() < 0.4
+            history.append(
+                Event("k", kind, started, INDETERMINATE_END if is_indeterminate else started + rng.random() * 2, value)
+            )
         verdict = brute_force_check(history)
-        assert_equal(first_violation(history) is None, verdict, f"history {number}: {history}")
+        assert_equal(first_violation(history) is None, verdict, f"linearizability of history {number}: {history}")
         verdicts[verdict] += 1
     assert_equal(min(verdicts.values()) > 100, True, f"both verdicts are common: {verdicts}")
 
@@ -106,13 +111,13 @@ def test_long_history_with_one_stale_read_is_rejected(plan):
             kind, event_value = "refused", None
         else:
             event_value = {"read": value, "delete": None}.get(kind, f"{number:08}")
-        happens, unknown = rng.random() < 0.5, kind in ("put", "create", "delete") and rng.random() < 0.2
-        history.append(Event("k", kind, started, FOREVER if unknown else finished, event_value))
-        if kind != "refused" and (happens or not unknown):
+        takes_effect, is_indeterminate = rng.random() < 0.5, kind in ("put", "create", "delete") and rng.random() < 0.2
+        history.append(Event("k", kind, started, INDETERMINATE_END if is_indeterminate else finished, event_value))
+        if kind != "refused" and (takes_effect or not is_indeterminate):
             value = event_value
-        if kind == "put" and not unknown:
+        if kind == "put" and not is_indeterminate:
             written.append(history[-1])
     assert_linearizable(history)
     old = random.Random(1).choice(written[:100])
     stale = Event("k", "read", 19, 19.001, old.value)
-    assert_equal(first_violation([*history, stale]) is not None, True, "the stale read is found")
+    assert_equal(first_violation([*history, stale]) is not None, True, "the checker detects the stale read")

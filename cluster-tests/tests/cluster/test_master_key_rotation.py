@@ -70,9 +70,9 @@ def test_rewrap_waits_for_an_unresponsive_node(plan):
             lambda: any("may not know of the job" in item.log.read_text() for item in lab.nodes),
             60,
         )
-        assert_equal(job_status(node, job_id)["complete"], False, "complete without that node")
+        assert_equal(job_status(node, job_id)["complete"], False, "the job is complete while a node is paused")
         paused_node.resume()
-        wait_until("it is complete", lambda: job_status(node, job_id)["complete"], 60)
+        wait_until("the rewrap job completes", lambda: job_status(node, job_id)["complete"], 60)
 
 
 @pytest.mark.min_nodes(3)
@@ -89,7 +89,7 @@ def test_rewrap_fails_while_a_node_has_other_keys(plan):
             return wait_for_job(node, json_request(node, "POST", "admin/v3/kms/rewrap")["id"], REWRAP_SECONDS)
 
         assert_key_mismatch(outlier, rewrap_with("other"))
-        assert_equal(rewrap_with("main")["complete"], True, "complete once all have the same")
+        assert_equal(rewrap_with("main")["complete"], True, "the rewrap completes once all nodes use the same key")
 
 
 @pytest.mark.min_nodes(3)
@@ -104,7 +104,7 @@ def test_rewrap_fails_if_a_node_had_other_keys_for_a_while(plan):
         lab.wait_safe_to_stop(outlier)
         outlier.stop()
         job_id = json_request(node, "POST", "admin/v3/kms/rewrap")["id"]
-        with paused(bao):
+        with pause_key_server(bao):
             outlier.start()
             wait_until(
                 "the scan is blocked",
@@ -125,11 +125,13 @@ def restart_with(lab, node, key):
 
 def assert_key_mismatch(outlier, status):
     assert_equal(
-        (status["complete"], status["failed"]), (False, True), "complete and failed, when a node had another key"
+        (status["complete"], status["failed"]),
+        (False, True),
+        "complete and failed flags after a node used a different key",
     )
     error = status["rotation"]["lastError"]
     fields = outlier.address in error, *(bool(re.search(rf"vault\S*/{name}\b", error)) for name in ("main", "other"))
-    assert_equal(fields, (True, True, True), f"the node and both keys in {error!r}")
+    assert_equal(fields, (True, True, True), f"the error names the node and both keys: {error!r}")
 
 
 class RootRotator:
@@ -138,7 +140,7 @@ class RootRotator:
     def __init__(self, lab, rng):
         self.lab, self.rng, self.root, self.numbers = lab, rng, (ROOT[0], "the-first-secret"), itertools.count()
         self.applied, started = 0, time.monotonic()
-        assert_equal(rotate(lab.nodes[0], ROOT, self.root), (204, ""), "the first change")
+        assert_equal(rotate(lab.nodes[0], ROOT, self.root), (204, ""), "result of the first root rotation")
         self.typical_seconds = time.monotonic() - started
 
     def change(self, victim):
@@ -149,27 +151,27 @@ class RootRotator:
             killer = threading.Timer(self.rng.uniform(0.7, 1) * self.typical_seconds, victim.kill)
             killer.start()
             try:
-                assert_equal(rotate(victim, old, new), (204, ""), "the change")
+                assert_equal(rotate(victim, old, new), (204, ""), "result of the root rotation")
                 outcome = "answered"
             except (OSError, http.client.HTTPException) as error:
                 outcome = "unsent" if isinstance(error, ConnectionRefusedError) else "cut"
             killer.join()
             victim.start()
             self.root = effective_root(self.lab, victim, old, new)
-            assert_equal(outcome == "answered" and self.root != new, False, "a change that was acknowledged is lost")
+            assert_equal(outcome == "answered" and self.root != new, False, "an acknowledged root rotation was lost")
             # Aim the kill just before the response, because each miss costs a restart.
             self.typical_seconds *= {"unsent": 1.3, "cut": 1.03, "answered": 1 / 1.3}[outcome]
             if outcome == "cut":
                 self.applied += self.root == new
                 if self.root != new:
-                    assert_equal(rotate(victim, old, new), (204, ""), "the change, once more")
+                    assert_equal(rotate(victim, old, new), (204, ""), "result of the repeated root rotation")
                     self.root = new
                 return
         raise AssertionError("no kill landed during a root rotation")
 
 
 @contextlib.contextmanager
-def paused(bao):
+def pause_key_server(bao):
     bao.process.send_signal(signal.SIGSTOP)
     try:
         yield
@@ -181,13 +183,13 @@ def rewrap_with_a_kill(bao, node, victim, **kwargs):
     """Returns whether the job had re-wrapped something before the kill, and ended after it."""
     job_id = json_request(node, "POST", "admin/v3/kms/rewrap", **kwargs)["id"]
     # The leader picks up a job within a second, and reports progress a second later.
-    with paused(bao):
+    with pause_key_server(bao):
         time.sleep(2.1)
     deadline = time.monotonic() + 10
     while not (rewrapped := job_counts(job_status(node, job_id, **kwargs))[0]) and time.monotonic() < deadline:
         time.sleep(0.01)
     # It needs the key server for each further bucket.
-    with paused(bao):
+    with pause_key_server(bao):
         victim.kill()
         killed = time.time()
     victim.start()

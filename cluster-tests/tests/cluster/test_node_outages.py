@@ -19,7 +19,7 @@ from harness.cluster.load import SHORT_TIMEOUTS
 from harness.cluster.probes import TAKEOVER_SECONDS, verify_without_node, write_until_success
 from harness.dataset import fill, verify
 from harness.healing import run_census
-from harness.mounts import logged, mount, read_only, run, shut_down
+from harness.mounts import log_contains, mount, read_only, run, shut_down
 from harness.s3 import list_keys
 
 # One writer per key. The victim holds none of these keys in only one of 10,000 kills.
@@ -81,10 +81,10 @@ def test_lease_failover_completes_in_three_seconds(lab, plan):
     stalls.sort()
     p50, p99 = (stalls[len(stalls) * share // 100] for share in (50, 99))
     print(f"       until all keys are written, {len(stalls)} kills: {p50:.2f} s (p50), {p99:.2f} s (p99)", flush=True)
-    assert_equal(p99 <= TAKEOVER_SECONDS, True, f"{p99:.2f} s are at most {TAKEOVER_SECONDS}")
+    assert_equal(p99 <= TAKEOVER_SECONDS, True, f"p99 failover time of {p99:.2f} s is at most {TAKEOVER_SECONDS} s")
     # A read that waited for the takeover would take as long as the last write, at every kill.
     share = statistics.median(ratios)
-    assert_equal(share < 0.75, True, f"the longest read, {share:.0%} of the takeover, did not wait for it")
+    assert_equal(share < 0.75, True, f"reads do not wait for the failover (the longest took {share:.0%} of it)")
 
 
 def verify_drives(lab):
@@ -93,7 +93,7 @@ def verify_drives(lab):
     for node in lab.nodes:
         node.process.terminate()
     for node in lab.nodes:
-        assert_equal(node.process.wait(30), 0, f"exit of {node} after SIGTERM")
+        assert_equal(node.process.wait(30), 0, f"exit code of {node} after SIGTERM")
     run_census(lab.front)
     lab.start()
 
@@ -182,9 +182,9 @@ def test_deletes_during_an_outage_are_not_resurrected(lab, plan):
             other.s3.delete_object(Bucket=versioned, Key=key, VersionId=version)
         assert_still_deleted(lab, buckets, [], f"without {offline}")
         offline.start()
-        assert_still_deleted(lab, buckets, keys, f"{offline} returns")
+        assert_still_deleted(lab, buckets, keys, f"after {offline} returned")
         lab.wait_healed()
-        assert_still_deleted(lab, buckets, keys, f"{offline} is healed")
+        assert_still_deleted(lab, buckets, keys, f"after {offline} was healed")
     # Remove a node that has the latest deletions.
     other.kill()
     assert_still_deleted(lab, buckets, keys, f"without {other}")
@@ -208,7 +208,7 @@ def test_node_with_one_of_two_drives_serves_and_accepts_a_replacement():
             "the missing majority is logged",
         )
         for bucket, want in stored:
-            verify(degraded, bucket, want, "with one drive")
+            verify(degraded, bucket, want, "through the node with one remaining drive")
         degraded.drives[1].mkdir()
         wait_until(
             "the new drive counts toward quorum",
@@ -238,7 +238,7 @@ def test_reinserting_a_replaced_drive_resurrects_nothing():
         drive.mkdir()
         wait_until(
             "the new drive counts toward quorum",
-            lambda: logged(node, "rebuild complete; the drive counts toward quorum"),
+            lambda: log_contains(node, "rebuild complete; the drive counts toward quorum"),
             60,
         )
         gone = list(want)[::2]
@@ -247,8 +247,10 @@ def test_reinserting_a_replaced_drive_resurrects_nothing():
         lab.wait_healed()
         drive.rename(node.home / "new")
         old.rename(drive)
-        wait_until("it is refused", lambda: re.search(r"found drive \S+ instead of", node.log.read_text()), 60)
-        verify(node, bucket, want, "with the old drive in its place")
+        wait_until(
+            "the old drive is rejected", lambda: re.search(r"found drive \S+ instead of", node.log.read_text()), 60
+        )
+        verify(node, bucket, want, "with the old drive reinserted")
         node.kill()
         with read_only(drive):
             node.start()
@@ -257,7 +259,7 @@ def test_reinserting_a_replaced_drive_resurrects_nothing():
         node.start()
         verify(node, bucket, want, "after a start with the old drive")
         wait_until(
-            "it is rebuilt",
+            "the old drive is rebuilt",
             lambda: node.log.read_text().count("rebuild complete; the drive counts toward quorum") == 2,
             60,
         )
@@ -277,7 +279,9 @@ def test_all_nodes_rebuild_the_shard_files_that_one_drive_lost(lab):
     shutil.rmtree(drive / "shards")
     names = lambda drive: {path.stem for path in shard_files(drive)}  # noqa: E731
     wait_until(
-        "its files are back", lambda: (drive / "shards").exists() and names(drive) == names(lab.nodes[0].drives[0]), 60
+        "the shard files are rebuilt",
+        lambda: (drive / "shards").exists() and names(drive) == names(lab.nodes[0].drives[0]),
+        60,
     )
     verify_drives(lab)
 
@@ -348,7 +352,7 @@ def test_replaced_node_starts_with_a_bad_disk():
             node.wipe()
             break_disk()
             node.start()
-            assert_equal(logged(node, reason), True, reason)
+            assert_equal(log_contains(node, reason), True, reason)
             verify(node, *stored, f"a disk {reason}")
             node.kill()
             run(f"umount {drive}")
@@ -371,7 +375,7 @@ def test_slow_transfers_survive_the_restarts_of_other_nodes(lab):
         # Longer than an idle node takes to shut down.
         time.sleep(4)
         connection.send(data[24 * MIB :])
-        assert_equal(connection.getresponse().status, 200, "the upload")
+        assert_equal(connection.getresponse().status, 200, "status of the slow upload")
     others[0].process.wait(30)
     others[0].start()
     # Wait until writes use all drives again.
@@ -389,7 +393,7 @@ def test_slow_transfers_survive_the_restarts_of_other_nodes(lab):
                 wait_until("tagging succeeds", lambda: try_put_tags(entry_node, bucket))
             node.start()
             lab.wait_healed()
-        assert_equal(got + download.read() == data, True, "the download")
+        assert_equal(got + download.read() == data, True, "content of the slow download matches")
 
 
 def try_put_tags(entry_node, bucket):

@@ -8,7 +8,7 @@ import pytest
 
 from harness import LOG_ENV, assert_equal, wait_until
 from harness.cluster.lab import NAMESPACE_PORT, Lab
-from harness.mounts import logged
+from harness.mounts import log_contains
 
 # Longer than nodes take to drop a dead connection.
 DETECT_SECONDS = 10
@@ -53,7 +53,7 @@ def test_node_that_is_cut_off_is_not_ready():
         outlier = lab.start().nodes[-1]
         lab.network.partition([outlier], lab.others(outlier))
         wait_until("the readiness probe fails", lambda: not outlier.is_ready(), 30)
-        assert_equal([node.is_ready() for node in lab.others(outlier)], [True] * 3, "the others are ready")
+        assert_equal([node.is_ready() for node in lab.others(outlier)], [True] * 3, "readiness of the other nodes")
         lab.clear_faults()
 
 
@@ -98,7 +98,7 @@ def check_writes_across_cut(size, pick_ends):
                 writer.s3.delete_object(Bucket=bucket, Key=key)
             reader.s3.delete_bucket(Bucket=bucket)
         # The other end holds a quarter of the keys.
-        assert_equal(any(logged(*entry) for entry in ids), True, "the leaseholder logs the request ID")
+        assert_equal(any(log_contains(*entry) for entry in ids), True, "the leaseholder logs the request ID")
 
 
 @pytest.mark.root

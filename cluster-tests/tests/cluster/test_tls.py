@@ -78,15 +78,15 @@ def test_federated_sessions_apply_immediately_on_all_nodes(plan):
                     for node in lab.nodes
                 }
 
-            assert_equal(statuses(), {200}, f"session from {login_method}")
+            assert_equal(statuses(), {200}, f"statuses with the session from {login_method}")
             assert_equal(
                 next(nodes).signed_request(
                     "POST", "/minio/admin/v3/revoke-tokens/openid", query=f"fullRevoke=true&user={name}"
                 )[0],
                 204,
-                "the revocation",
+                "status of the revocation",
             )
-            assert_equal(statuses(), {403}, f"revoked session from {login_method}")
+            assert_equal(statuses(), {403}, f"statuses with the revoked session from {login_method}")
         provider.shutdown()
     plugin.shutdown()
 

@@ -51,7 +51,7 @@ class Dataset:
         self.want["dir/parts"] = sha256(data)
 
     def write_more(self):
-        """New objects and overwrites, so that there is something in the log's tail again."""
+        """Writes and overwrites objects, so that the log tail holds records again."""
         s3 = self.server.client()
         for size in (300, 50_000, 200_000):
             key, data = f"dir/more-{self.written % 7}", body(f"more {self.written}", size)
@@ -63,7 +63,7 @@ class Dataset:
         s3 = self.server.client(**NO_RETRIES)
         listed = s3.list_object_versions(Bucket=self.versioned)
         assert_equal({item["VersionId"] for item in listed["Versions"]}, set(self.versions), f"{label}: versions")
-        assert_equal(len(listed["DeleteMarkers"]), 1, f"{label}: markers")
+        assert_equal(len(listed["DeleteMarkers"]), 1, f"{label}: delete markers")
         for version, digest in self.versions.items():
             got = s3.get_object(Bucket=self.versioned, Key="key", VersionId=version)["Body"].read()
             assert_equal(sha256(got), digest, f"{label}: version {version}")
@@ -108,13 +108,13 @@ def run_round(server, dataset, rng, drives, count):
     flipped = flip(drives, rng, count)
     try:
         if mode == "live":
-            dataset.check("while it runs")
+            dataset.check("while the server runs")
             wait_scrubbed(server)
             server.stop()
         server.start()
         dataset.check("after a start")
         wait_scrubbed(server)
-        dataset.check("repaired")
+        dataset.check("after the repair")
         server.stop()
         run_census(server)
     except Exception as error:
@@ -139,4 +139,4 @@ def test_random_flips_within_parity_are_tolerated_and_repaired():
     print(f"SARSEN_FLIP_SEED={SEED} SARSEN_FLIPS={FLIPS}", flush=True)
     with concurrent.futures.ThreadPoolExecutor(SERVERS) as pool:
         shares = [(FLIPS + number) // SERVERS for number in range(SERVERS)]
-        assert_equal(sum(pool.map(run_rounds, range(SERVERS), shares)), FLIPS, "flips")
+        assert_equal(sum(pool.map(run_rounds, range(SERVERS), shares)), FLIPS, "number of flipped bits")

@@ -21,7 +21,7 @@ def test_objects_survive_a_restart():
         verify(server, bucket, want, "after kill -9")
 
 
-def test_one_and_two_drives_removed_while_running():
+def test_objects_stay_readable_when_drives_are_removed_while_running():
     with Server() as server:
         bucket, want = fill(server)
         shutil.rmtree(server.drives[1])
@@ -36,7 +36,7 @@ def test_one_and_two_drives_removed_while_running():
         verify(server, bucket, want, "two drives removed")
 
 
-def test_drive_removed_while_stopped():
+def test_objects_stay_readable_when_a_drive_is_removed_while_stopped():
     with Server() as server:
         bucket, want = fill(server)
         server.stop()
@@ -50,7 +50,7 @@ def test_writes_without_their_quorum_are_not_acknowledged():
     with Server() as server:
         bucket, want = fill(server, 10)
         s3 = server.client(**NO_RETRIES)
-        # A list that meets an undecided key fails, so these keys have a bucket of their own.
+        # A listing fails on an undecidable key, so these keys use a separate bucket.
         undecided = server.bucket(s3)
         for drive in server.drives[:2]:
             shutil.rmtree(drive)
@@ -58,7 +58,7 @@ def test_writes_without_their_quorum_are_not_acknowledged():
             try:
                 s3.put_object(Bucket=undecided, Key="refused", Body=body("refused", size))
             except ClientError as error:
-                assert_equal(error.response["ResponseMetadata"]["HTTPStatusCode"], 503, f"{error}")
+                assert_equal(error.response["ResponseMetadata"]["HTTPStatusCode"], 503, f"status of {error}")
             else:
                 raise AssertionError(f"{size} bytes: acknowledged by two drives of four")
         verify(server, bucket, want, "existing objects")
@@ -96,7 +96,7 @@ def test_corrupt_shards_are_tolerated_while_running():
         bucket, want = fill(server, 40)
         rng = random.Random(1)
         large = sum(item["Size"] > 128 * KIB for item in server.client().list_objects_v2(Bucket=bucket)["Contents"])
-        assert_equal(large > 0, True, "shard files to flip")
+        assert_equal(large > 0, True, "the dataset has objects with shard files")
         # Obsolete shards are removed after the response, and the last drive's shard may arrive as late.
         wait_until(
             "each drive has exactly the live shards",

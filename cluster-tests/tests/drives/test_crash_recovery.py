@@ -28,7 +28,7 @@ class Key:
         self.allowed = [None]
 
     def write(self, s3, bucket, data):
-        """A PUT, or a DELETE if there is no data. Unknown until it is acknowledged."""
+        """Sends a PUT, or a DELETE if `data` is None. The write is indeterminate until acknowledged."""
         digest = None if data is None else sha256(data)
         self.allowed.append(digest)
         if data is None:

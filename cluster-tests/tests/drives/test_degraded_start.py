@@ -10,7 +10,7 @@ from harness.cluster.lab import Lab
 from harness.dataset import fill, verify
 from harness.encryption import assert_start_fails
 from harness.healing import PUBLIC_METRICS, wait_healed
-from harness.mounts import logged, mount, run, server_with_disks, shut_down
+from harness.mounts import log_contains, mount, run, server_with_disks, shut_down
 
 
 def damage_identity(drive):
@@ -27,13 +27,15 @@ def replace(drive):
 
 
 def check_read_only(server, bucket, want):
-    verify(server, bucket, want, "read-only")
+    verify(server, bucket, want, "in read-only mode")
     for method, path in [("PUT", f"/{bucket}/new"), ("DELETE", f"/{bucket}/dir/001"), ("PUT", "/new-bucket")]:
-        assert_equal(server.signed_request(method, path)[0], 503, f"{method} {path}")
+        assert_equal(server.signed_request(method, path)[0], 503, f"status of {method} {path}")
     probes = [server.raw_request("GET", f"/minio/health/{probe}")[0] for probe in ("cluster/read", "cluster")]
     assert_equal(probes, [200, 503], "read and write probes")
     assert_equal(
-        (server.metric("sarsen_cluster_state_degraded"), server.metric("sarsen_heal_complete")), (1, 0), "metrics"
+        (server.metric("sarsen_cluster_state_degraded"), server.metric("sarsen_heal_complete")),
+        (1, 0),
+        "degraded state and heal completion metrics",
     )
 
 
@@ -48,7 +50,7 @@ def wait_for_full_service(server):
         except (OSError, http.client.HTTPException, AssertionError):
             return False
 
-    wait_until("full service", is_recovered, 180)
+    wait_until("the node returns to full service", is_recovered, 180)
     wait_healed(server)
 
 
@@ -69,7 +71,7 @@ def test_half_of_the_drives_serve_reads_until_the_others_are_replaced(drives, fa
         for drive in failed:
             fault(drive)
         check_read_only(server.start(), bucket, want)
-        verify(server, last, {}, "the last change of the cluster state")
+        verify(server, last, {}, "the most recently created bucket")
         for drive in failed:
             replace(drive)
         wait_for_full_service(server)
@@ -88,7 +90,7 @@ def test_running_node_accepts_replacements_for_half_of_its_drives():
         stored = fill(server, 10)
         for drive in server.drives[:2]:
             replace(drive)
-        wait_until("the node restarts", lambda: logged(server, "restarting to return to full service"), 120)
+        wait_until("the node restarts", lambda: log_contains(server, "restarting to return to full service"), 120)
         wait_for_full_service(server)
         verify(server, *stored, "after the rebuild")
 
@@ -141,7 +143,11 @@ def test_cluster_node_without_a_drive_majority_serves_through_its_peers(drives, 
             replace(drive)
         wait_for_full_service(node)
         peer.kill()
-        wait_until("the node votes again", lambda: node.signed_request("PUT", "/voted")[0] in (200, 409), 60)
+        wait_until(
+            "the node counts toward the Raft quorum again",
+            lambda: node.signed_request("PUT", "/voted")[0] in (200, 409),
+            60,
+        )
 
 
 @pytest.mark.slow
@@ -156,7 +162,9 @@ def test_cluster_without_enough_drives_for_a_leader_serves_reads():
         for node in (lagging, other):
             shutil.rmtree(node.drives[0])
         for node in lab.start().nodes:
-            wait_until("its peers' drives are online", lambda: node.metric("minio_cluster_drive_online_total") == 4, 60)
+            wait_until(
+                "the drives of the peers are online", lambda: node.metric("minio_cluster_drive_online_total") == 4, 60
+            )
             check_read_only(node, *stored)
             verify(node, missed, {}, "a bucket that one node missed")
         for node in (lagging, other):

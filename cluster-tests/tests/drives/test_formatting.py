@@ -24,7 +24,7 @@ def test_first_start_rejects_a_foreign_directory_and_writes_nothing():
             assert_equal(
                 ([path.stat().st_mtime_ns for path in drives], photo.read_bytes()),
                 (before, b"of a person"),
-                "the directories",
+                "directory modification times and content of the foreign file",
             )
             photo.unlink()
         server.start()
@@ -45,7 +45,7 @@ def test_empty_directories_become_buckets_once():
         def buckets():
             return [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
 
-        assert_equal(buckets(), ["logs", "photos"], "as soon as it is ready")
+        assert_equal(buckets(), ["logs", "photos"], "buckets right after the first start")
         s3.put_object(Bucket="photos", Key="a", Body=b"kept")
         s3.delete_bucket(Bucket="logs")
         server.stop()
@@ -55,17 +55,17 @@ def test_empty_directories_become_buckets_once():
         assert_equal(
             (buckets(), s3.get_object(Bucket="photos", Key="a")["Body"].read()),
             (["later", "photos"], b"kept"),
-            "after a second start",
+            "buckets and object content after a restart",
         )
         assert_equal(
             [(first / name).exists() for name in ("photos", "later", "full/of")],
             [False, False, True],
-            "the directories",
+            "which pre-created directories still exist",
         )
 
 
 def test_each_storage_class_has_its_parity_on_the_drives():
-    # Neither is what eight drives have by default.
+    # Both values differ from the defaults for eight drives.
     variables = {"MINIO_STORAGE_CLASS_STANDARD": "EC:3", "MINIO_STORAGE_CLASS_RRS": "EC:2"}
     classes = {
         "none": ({}, 5, 3),

@@ -64,7 +64,7 @@ def test_lost_object_does_not_block_a_rebuild():
                 lambda: (server.metric("sarsen_drives_rebuilding"), server.metric("sarsen_versions_lost")) == (0, 2),
                 HEAL_SECONDS,
             )
-            assert_equal(server.metric("sarsen_heal_complete"), 0, "healed")
+            assert_equal(server.metric("sarsen_heal_complete"), 0, "sarsen_heal_complete with lost versions")
         for size in KIB, 300 * KIB:
             server.client().delete_object(Bucket=bucket, Key=f"reduced-{size}")
         verify(server, bucket, want, "all drives replaced")
@@ -151,7 +151,7 @@ def test_scrub_finds_damaged_cluster_state():
         with open(run, "r+b") as file:
             byte = os.pread(file.fileno(), 1, 100)
             os.pwrite(file.fileno(), flip_bit(byte, 0), 100)
-        wait_until("the damage is gone", lambda: not run.exists(), HEAL_SECONDS)
+        wait_until("the damaged index file is replaced", lambda: not run.exists(), HEAL_SECONDS)
         wait_healed(server)
         server.stop()
         run_census(server)
@@ -174,13 +174,13 @@ def test_census_reports_damage():
         in_shard = f"damaged: {drive}: shard of {of_file}"
         for label, path, content, lines in [
             (
-                "a flipped shard",
+                "a bit flip in a shard file",
                 shard,
                 flip_bit(original[shard], 100 * KIB),
                 [short_file, f"{in_shard}: a frame is damaged"],
             ),
             (
-                "a short shard",
+                "a truncated shard file",
                 shard,
                 original[shard][:-1],
                 [short_file, f"{in_shard}: length does not match the header"],
@@ -192,13 +192,13 @@ def test_census_reports_damage():
                 [short_file, f"{in_shard}: [Errno 2] No such file or directory: '{shard}'"],
             ),
             (
-                "a flipped frame",
+                "a bit flip in inline data",
                 log,
                 flip_bit(original[log], inline.offset + inline.record_len + 100),
                 [f"degraded: {of_inline}: object inline {KIB} bytes: records 4/4, shards 3/4"],
             ),
             (
-                "a flipped record",
+                "a bit flip in a log record",
                 log,
                 flip_bit(original[log], inline.offset + 100),
                 [
@@ -218,5 +218,7 @@ def test_census_reports_damage():
             )
             path.write_bytes(original[path])
         assert_equal(
-            run_census(server), ["records 2, healthy 2, lost 0, superseded 0, orphans 0, damage 0"], "all undone"
+            run_census(server),
+            ["records 2, healthy 2, lost 0, superseded 0, orphans 0, damage 0"],
+            "census output after all damage was reverted",
         )

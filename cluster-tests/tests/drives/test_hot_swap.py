@@ -11,19 +11,23 @@ import pytest
 from harness import NO_RETRIES, Server, assert_equal, wait_until
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed
 from harness.io_errors import NO_FAULT, active_segment, on_failing_disk, online_drives
-from harness.mounts import assert_readable, logged, mount, run, server_with_disks, shut_down, store
+from harness.mounts import assert_readable, log_contains, mount, run, server_with_disks, shut_down, store
 
 # Covers two probes to detect the loss, two to detect the return, and opening the drive.
 RETURN_SECONDS = 60
 
 
 def wait_offline(server, count=1):
-    wait_until(f"{count} offline", lambda: online_drives(server) == len(server.drives) - count, RETURN_SECONDS)
+    wait_until(
+        f"{count} drives are offline", lambda: online_drives(server) == len(server.drives) - count, RETURN_SECONDS
+    )
 
 
 def wait_online(server, label):
     wait_until(label, lambda: online_drives(server) == len(server.drives), RETURN_SECONDS)
-    assert_equal(server.raw_request("GET", "/minio/health/cluster")[0], 200, f"{label}: the cluster can be written")
+    assert_equal(
+        server.raw_request("GET", "/minio/health/cluster")[0], 200, f"{label}: status of the cluster write probe"
+    )
 
 
 def reattachments(server):
@@ -49,20 +53,20 @@ def test_failed_file_system_is_reattached_after_a_remount():
             wait_until("the server releases the mount", lambda: try_unmount(drive), RETURN_SECONDS)
             keys |= store(s3, bucket, "unmounted")
             wait_until(
-                "the missing mount is logged", lambda: logged(server, "mount is missing: the directory is empty")
+                "the missing mount is logged", lambda: log_contains(server, "mount is missing: the directory is empty")
             )
             assert_equal(os.listdir(drive), [], "contents of the mount point")
-            assert_equal(reattachments(server), [0, 0, 0, 0], "reattachments before")
+            assert_equal(reattachments(server), [0, 0, 0, 0], "reattachment counts before the remount")
             mount(drive)
-            wait_online(server, "the drive is back")
-            assert_equal(reattachments(server), [1, 0, 0, 0], "reattachments")
+            wait_online(server, "the remounted drive is online")
+            assert_equal(reattachments(server), [1, 0, 0, 0], "reattachment counts")
             keys |= store(s3, bucket, "after")
             wait_healed(server)
-            assert_equal(logged(server, "drive is damaged"), False, "damage is logged")
+            assert_equal(log_contains(server, "drive is damaged"), False, "damage is logged")
             for other in server.drives[2:]:
                 shutil.rmtree(other)
             wait_offline(server, 2)
-            assert_readable(s3, bucket, keys, "half of all shards are on the drive that came back")
+            assert_readable(s3, bucket, keys, "from the reattached drive and one other")
 
 
 @pytest.mark.root
@@ -83,14 +87,14 @@ def test_hot_swapped_disk_is_rebuilt():
                 wait_online(server, "the new disk is attached")
                 keys |= store(s3, bucket, f"new{number}")
                 wait_healed(server)
-            assert_equal(reattachments(server), [1, 1, 0, 0], "reattachments")
+            assert_equal(reattachments(server), [1, 1, 0, 0], "reattachment counts")
             for other in server.drives[2:]:
                 run(f"umount -l {other}")
             wait_offline(server, 2)
-            assert_readable(s3, bucket, keys, "all is on the new disks")
+            assert_readable(s3, bucket, keys, "from the two replacement disks")
             for other in server.drives[2:]:
                 mount(other)
-            wait_online(server, "the others are back")
+            wait_online(server, "the other drives are online again")
             wait_healed(server)
             server.stop()
             run_census(server)
@@ -108,10 +112,10 @@ def test_drive_missing_at_startup_is_attached_later():
             run(f"umount {late}")
             server.start()
             keys |= store(server.client(), bucket, "without")
-            assert_equal(online_drives(server), 3, "drives at the start")
+            assert_equal(online_drives(server), 3, "online drives at startup")
             mount(late)
-            wait_online(server, "it is mounted")
-            assert_equal(reattachments(server), [0, 0, 1, 0], "reattachments")
+            wait_online(server, "the late drive is online")
+            assert_equal(reattachments(server), [0, 0, 1, 0], "reattachment counts")
             wait_healed(server)
             server.stop()
             run_census(server)
@@ -123,14 +127,16 @@ def test_failing_disk_stays_offline_until_writes_succeed():
         disk.fail_writes(active_segment(server.drives[0]))
         keys |= store(s3, bucket, "failed")
         wait_offline(server)
-        wait_until("reattachment fails", lambda: logged(server, "drive is offline"), RETURN_SECONDS)
+        wait_until("reattachment fails", lambda: log_contains(server, "drive is offline"), RETURN_SECONDS)
         keys |= store(s3, bucket, "offline")
-        assert_equal((online_drives(server), logged(server, "reattached drive")), (3, False), "the drive stays offline")
+        assert_equal(
+            (online_drives(server), log_contains(server, "reattached drive")), (3, False), "the drive stays offline"
+        )
         disk.set(NO_FAULT)
         wait_online(server, "the disk has recovered")
         keys |= store(s3, bucket, "after")
         wait_healed(server)
-        assert_readable(s3, bucket, keys, "a disk failed for a while")
+        assert_readable(s3, bucket, keys, "after a temporary disk failure")
         server.stop()
         run_census(server)
 

@@ -15,7 +15,7 @@ import pytest
 from harness import KIB, MIB, NO_RETRIES, assert_equal, body, shard_files, wait_until
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed
 from harness.io_errors import NO_FAULT, active_segment, on_failing_disk, online_drives
-from harness.mounts import assert_readable, logged, mount, run, server_with_disks, status_of, store
+from harness.mounts import assert_readable, log_contains, mount, run, server_with_disks, status_of, store
 from harness.scrub import SCRUB_ENV, used_bytes, wait_scrubbed
 
 
@@ -50,11 +50,11 @@ def test_unreadable_sectors_are_tolerated_and_rewritten():
             drop_cache(path)
             assert_readable(s3, bucket, keys, f"{path} cannot be read")
             wait_until(
-                "the metric is updated",
+                "the healed objects metric increases",
                 lambda: drop_cache(path) or server.metric("minio_heal_objects_heal_total") > healed_before,
             )
             if path == file:
-                wait_until("a new file takes its place", lambda: not path.exists())
+                wait_until("the unreadable shard file is replaced", lambda: not path.exists())
             wait_scrubbed(server)
         errors = server.drive_metric("minio_node_drive_errors_availability", drive)
         assert_equal((online_drives(server), errors > 0), (4, True), "online drives and error count")
@@ -78,10 +78,10 @@ def test_transient_index_read_error_does_not_trigger_a_rebuild():
 
         def hits_fault():
             drop_cache(run)
-            assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 300 + len(keys), "the list")
+            assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 300 + len(keys), "number of listed keys")
             return "failed to recover an index block; will retry" in server.log.read_text()
 
-        wait_until("the drive has met the fault", hits_fault)
+        wait_until("the index read error is logged", hits_fault)
         time.sleep(2)
         disk.set(NO_FAULT)
         assert_equal(
@@ -97,7 +97,7 @@ def test_transient_index_read_error_does_not_trigger_a_rebuild():
             (False, 0),
             "rebuild triggered",
         )
-        assert_fully_healed(server, bucket, keys, "the disk reads again")
+        assert_fully_healed(server, bucket, keys, "after the read error cleared")
 
 
 @pytest.mark.root
@@ -112,12 +112,12 @@ def test_batch_with_a_failed_sync_is_not_trusted_after_restart():
         server.start()
         s3 = server.client(**NO_RETRIES)
         keys |= store(s3, bucket, "after")
-        assert_readable(s3, bucket, keys, "opened again")
+        assert_readable(s3, bucket, keys, "after the drive was reopened")
         wait_healed(server)
         server.kill()
         disk.remount()
         server.start()
-        assert_equal(logged(server, "drive is damaged"), False, "the log has a hole")
+        assert_equal(log_contains(server, "drive is damaged"), False, "drive damage is logged")
         assert_fully_healed(server, bucket, keys, "a sync failed")
 
 
@@ -131,17 +131,20 @@ def test_hung_disk_blocks_no_request_and_is_healed():
         keys |= store(s3, bucket, "hung")
         assert_readable(s3, bucket, keys, "a disk hangs")
         if time.monotonic() - started > 5:
-            raise AssertionError(f"with a disk that hangs it took {time.monotonic() - started:.1f} s")
-        wait_until("it is offline", lambda: store(s3, bucket, "tick") and online_drives(server) == 3)
-        assert_equal(server.raw_request("GET", "/minio/health/cluster")[0], 200, "the cluster can be written")
+            raise AssertionError(f"requests took {time.monotonic() - started:.1f} s with a hung disk")
+        wait_until("the hung drive is offline", lambda: store(s3, bucket, "tick") and online_drives(server) == 3)
+        assert_equal(server.raw_request("GET", "/minio/health/cluster")[0], 200, "status of the cluster write probe")
         keys |= store(s3, bucket, "offline", 20)
-        assert_readable(s3, bucket, keys, "the disk is passed over")
+        assert_readable(s3, bucket, keys, "with the hung drive offline")
         threads = len(os.listdir(f"/proc/{server.process.pid}/task"))
         if threads > 100:
-            raise AssertionError(f"{threads} threads")
+            raise AssertionError(f"too many threads with a hung disk: {threads}")
         disk.resume()
-        wait_until("it is back", lambda: online_drives(server) == 4 and logged(server, "drive is responding again"))
-        assert_fully_healed(server, bucket, keys, "the disk is back")
+        wait_until(
+            "the drive is online again",
+            lambda: online_drives(server) == 4 and log_contains(server, "drive is responding again"),
+        )
+        assert_fully_healed(server, bucket, keys, "after the disk resumed")
 
 
 @pytest.mark.root
@@ -154,7 +157,11 @@ def test_slow_disk_does_not_delay_requests():
             drop_cache(path)
         # These requests let the server detect the slow disk.
         s3.put_object(Bucket=bucket, Key="large", Body=large)
-        assert_equal(s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large, True, "large")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large,
+            True,
+            "content of the large object matches",
+        )
         times = []
         for number in range(8):
             started = time.monotonic()
@@ -162,14 +169,18 @@ def test_slow_disk_does_not_delay_requests():
             times.append(time.monotonic() - started)
         assert_readable(s3, bucket, keys, "a disk is slow")
         started = time.monotonic()
-        assert_equal(s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large, True, "large")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key="large")["Body"].read() == large,
+            True,
+            "content of the large object matches",
+        )
         times.append(time.monotonic() - started)
         # Waiting for that disk's syncs would take over a second per round.
         if sorted(times)[len(times) // 2] > 0.3:
-            raise AssertionError(f"with a disk that is slow: {[round(seconds, 2) for seconds in times]} s")
+            raise AssertionError(f"requests were delayed by a slow disk: {[round(seconds, 2) for seconds in times]} s")
         disk.set(NO_FAULT)
         keys["large"] = large
-        assert_fully_healed(server, bucket, keys, "the disk is as fast as the others")
+        assert_fully_healed(server, bucket, keys, "after the disk returned to normal speed")
 
 
 def is_idle(server, drive):
@@ -193,18 +204,24 @@ def test_file_system_that_turns_read_only_still_serves_reads():
             # Makes ext4 remount read-only although files are open for writing.
             pathlib.Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("as told")
             later = store(s3, bucket, "read-only")
-            wait_until("the failure is reported", lambda: logged(server, "drive became read-only"))
-            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key="before/0"), 204, "a deletion")
+            wait_until("the read-only drive is logged", lambda: log_contains(server, "drive became read-only"))
+            assert_equal(
+                status_of(s3.delete_object, Bucket=bucket, Key="before/0"),
+                204,
+                "status of DELETE with one read-only drive",
+            )
             del keys["before/0"]
             assert_readable(s3, bucket, keys | later, "one file system is read-only")
             server.stop()
             server.start()
-            assert_equal(logged(server, "drive is read-only path="), True, "known at the start too")
+            assert_equal(
+                log_contains(server, "drive is read-only path="), True, "the read-only drive is logged at startup"
+            )
             # With two other drives offline, half of the shards come from this one.
             others = [(other, other.with_suffix(".away")) for other in server.drives[2:]]
             for other, moved in others:
                 other.rename(moved)
-            assert_readable(server.client(**NO_RETRIES), bucket, keys, "it is read")
+            assert_readable(server.client(**NO_RETRIES), bucket, keys, "from the read-only drive and one other")
             server.stop()
             for other, moved in others:
                 moved.rename(other)

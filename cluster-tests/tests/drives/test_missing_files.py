@@ -41,7 +41,7 @@ def test_directories_removed_while_running_are_rebuilt():
             shutil.rmtree(each / "tmp")
         names = lambda drive: sorted(path.stem for path in shard_files(drive))  # noqa: E731
         wait_until(
-            "its files are back",
+            "the shard files are rebuilt",
             lambda: (drive / "shards").exists() and names(drive) == names(server.drives[1]),
             HEAL_SECONDS,
         )
@@ -75,13 +75,17 @@ def test_lost_object_is_reported_by_heal_and_after_a_restart():
             path.write_bytes(data)
         server.start()
         code, output, stderr = client(server).run("admin", "heal", "--scan", "deep", f"mycluster1/{bucket}")
-        assert_equal((code, "is lost" in output.decode() + stderr), (1, True), f"a deep heal: {output}, {stderr}")
+        assert_equal(
+            (code, "is lost" in output.decode() + stderr),
+            (1, True),
+            f"exit code and loss report of a deep heal: {output}, {stderr}",
+        )
         counts = lambda: server.log.read_text().count(" lost=1 ")  # noqa: E731
         wait_until("a heal scan reports the loss", counts)
         server.stop()
         before = counts()
         server.start()
         wait_until("the first scan after a restart reports the loss", lambda: counts() > before)
-        assert_equal(server.metric("sarsen_heal_complete"), 0, "healed")
+        assert_equal(server.metric("sarsen_heal_complete"), 0, "sarsen_heal_complete with a lost object")
         s3.delete_object(Bucket=bucket, Key="key")
         wait_healed(server)

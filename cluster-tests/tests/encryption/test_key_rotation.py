@@ -69,9 +69,9 @@ def test_objects_are_encrypted_by_default():
     secret, data = b"s" * 32, CANARY * 30_000
     with Server(variables={"SARSEN_CLUSTER_SECRET": secret.hex()}) as server:
         s3, bucket, mc = server.client(), server.bucket(), client(server)
-        assert_equal("A key server is safer" in mc("admin", "info", ALIAS), True, "the advice")
+        assert_equal("A key server is safer" in mc("admin", "info", ALIAS), True, "admin info recommends a key server")
         s3.put_object(Bucket=bucket, Key="before", Body=data)
-        assert_equal(rewrap(mc), (0, 0, {"built-in/sarsen-default": 1}), "with nothing to rewrap")
+        assert_equal(rewrap(mc), (0, 0, {"built-in/sarsen-default": 1}), "rewrap counts before any rotation")
         slow, path = http.client.HTTPConnection(server.address), f"/{bucket}/after"
         slow.request(
             "PUT", path, headers=sign("PUT", server.address, path, "", {"content-length": str(len(CANARY))}, CANARY)
@@ -80,10 +80,12 @@ def test_objects_are_encrypted_by_default():
         mc("admin", "kms", "key", "rotate", ALIAS)
         # This write started before the rotation and finishes after it.
         slow.send(CANARY)
-        assert_equal(slow.getresponse().status, 200, "the slow write")
-        assert_equal(rewrap(mc), (1, 0, {"built-in/sarsen-default": 2}), "after a rotation")
+        assert_equal(slow.getresponse().status, 200, "status of a PUT that spans the rotation")
+        assert_equal(rewrap(mc), (1, 0, {"built-in/sarsen-default": 2}), "rewrap counts after a rotation")
         assert_equal(
-            int(pathlib.Path(f"/proc/{server.process.pid}/coredump_filter").read_text(), 16), 0, "memory in a core dump"
+            int(pathlib.Path(f"/proc/{server.process.pid}/coredump_filter").read_text(), 16),
+            0,
+            "coredump_filter of the server process",
         )
         server.stop()
         assert_not_on_disk(server, CANARY, secret)
@@ -103,7 +105,11 @@ def test_keys_derived_from_the_cluster_secret_do_not_open_objects_under_a_new_ve
         s3, params = server.client(), {"Bucket": server.bucket(), "Key": "object"}
         s3.put_object(**params, Body=CANARY)
         server.stop()
-        assert_equal(decrypt_objects(server, derived)["object"][0], CANARY, "under the first version")
+        assert_equal(
+            decrypt_objects(server, derived)["object"][0],
+            CANARY,
+            "object decrypted with the key derived from the cluster secret",
+        )
 
         server.start()
         if change == "create":
@@ -111,16 +117,22 @@ def test_keys_derived_from_the_cluster_secret_do_not_open_objects_under_a_new_ve
             s3.put_object(**params, Body=CANARY, ServerSideEncryption="aws:kms", SSEKMSKeyId="new")
         else:
             json_request(server, "POST", "kms/v1/key/rotate")
-            assert_equal(s3.get_object(**params)["Body"].read(), CANARY, "under the old version")
+            assert_equal(
+                s3.get_object(**params)["Body"].read(),
+                CANARY,
+                "content of an object encrypted with the old key version",
+            )
             if change == "rewrap":
-                assert_equal(finish_rewrap(server)[:2], (1, 0), "re-wrapped and failed")
+                assert_equal(finish_rewrap(server)[:2], (1, 0), "rewrapped and failed object counts")
             else:
                 s3.put_object(**params, Body=CANARY)
         server.stop()
         with pytest.raises(ValueError, match="MAC check failed"):
             decrypt_objects(server, derived)
         [version] = random_key_versions(server.drives[0], secret)
-        assert_equal(decrypt_objects(server, version)["object"][0], CANARY, "with the random version")
+        assert_equal(
+            decrypt_objects(server, version)["object"][0], CANARY, "object decrypted with the random key version"
+        )
 
 
 def test_restore_on_a_node_that_missed_a_rotation_loses_no_key_version():
@@ -143,7 +155,7 @@ def test_restore_on_a_node_that_missed_a_rotation_loses_no_key_version():
 
         run_state_command(stale, "restore", backup)
         stale.spawn()
-        wait_until("it has started", lambda: stale.log.read_text().count("S3 API: ready") == 2, 60)
+        wait_until("the restored node has started", lambda: stale.log.read_text().count("S3 API: ready") == 2, 60)
         lab.start(*others)
         stale.wait()
         reader = stale.client(retries={"max_attempts": 10, "mode": "standard"})
@@ -165,10 +177,10 @@ def test_rewrap_frees_old_keys_and_changes_nothing_else():
         upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
         part = s3.upload_part(PartNumber=1, Body=body("part", MIB), **upload)
         restart(server, static_keys(1))
-        assert_equal(rewrap(mc), (5, 0, {"static/mine": 5}), "four versions, and an upload that is open")
+        assert_equal(rewrap(mc), (5, 0, {"static/mine": 5}), "rewrap counts for four versions and an open upload")
         s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}, **upload)
         before = bucket_snapshot(s3, bucket)
-        assert_equal(rewrap(mc), (0, 0, {"static/mine": 5}), "after completing the upload")
+        assert_equal(rewrap(mc), (0, 0, {"static/mine": 5}), "rewrap counts after completing the upload")
         mc.assert_fails("SARSEN_KMS_SECRET_KEY", "admin", "kms", "key", "rotate", ALIAS)
         server.stop()
         server.variables = static_keys(2)
@@ -176,9 +188,9 @@ def test_rewrap_frees_old_keys_and_changes_nothing_else():
         assert_error("KMS.InvalidCiphertextException", s3.get_object, Bucket=bucket, Key="parts")
         mc.assert_fails("keep the old keys", "admin", "kms", "rewrap", ALIAS)
         restart(server, static_keys(2, 1))
-        assert_equal(rewrap(mc), (5, 0, {"static/mine": 5}), "with both versions")
+        assert_equal(rewrap(mc), (5, 0, {"static/mine": 5}), "rewrap counts with both key versions configured")
         restart(server, static_keys(2))
-        assert_equal(bucket_snapshot(s3, bucket), before, "without the old version")
+        assert_equal(bucket_snapshot(s3, bucket), before, "bucket contents after the old key version was removed")
 
 
 @pytest.mark.slow
@@ -207,12 +219,14 @@ def test_rewrap_resumes_after_a_kill_and_yields_to_writers():
         stop = threading.Event()
         writers = pool.map(overwrite, names[-2:])
         try:
-            wait_until("it is complete", lambda: job_status(server, job_id)["complete"], 120)
+            wait_until("the rewrap job completes", lambda: job_status(server, job_id)["complete"], 120)
         finally:
             stop.set()
         list(writers)
         assert_equal(
-            job_counts(job_status(server, job_id))[1:], (0, {"static/mine": len(names)}), "each is counted once"
+            job_counts(job_status(server, job_id))[1:],
+            (0, {"static/mine": len(names)}),
+            "failed objects and objects per key after the resumed job",
         )
         restart(server, static_keys(2))
         list(pool.map(get, names))
@@ -269,7 +283,7 @@ def test_batch_job_rewraps_only_matching_objects():
         )
         mc.assert_fails("does not exist", "batch", "cancel", ALIAS, "keyrotate-1")
         mc("admin", "kms", "key", "create", ALIAS, "tenant")
-        assert_equal(run(definition), (1, 0), "re-wrapped and failed")
+        assert_equal(run(definition), (1, 0), "rewrapped and failed object counts")
         for name in objects:
             got = s3.get_object(Bucket=bucket, Key=name)
             assert_equal(
@@ -277,7 +291,9 @@ def test_batch_job_rewraps_only_matching_objects():
                 (name, "arn:aws:kms:tenant" if name == "in/meant" else None),
             )
         assert_equal(
-            run(mc("batch", "generate", ALIAS, "keyrotate").replace("BUCKET", bucket)), (4, 0), "by the template"
+            run(mc("batch", "generate", ALIAS, "keyrotate").replace("BUCKET", bucket)),
+            (4, 0),
+            "rewrapped and failed object counts for the generated template",
         )
         webhook, endpoint = start_webhook()
         webhook.accepting = True
@@ -289,9 +305,11 @@ def test_batch_job_rewraps_only_matching_objects():
         assert_equal(
             [(token, event["jobID"], event["complete"]) for token, event in webhook.records],
             [("Bearer hush", name, True)],
-            "reported value",
+            "completion notification",
         )
-        assert_equal("hush" in mc("batch", "describe", ALIAS, name), False, "the token in its description")
+        assert_equal(
+            "hush" in mc("batch", "describe", ALIAS, name), False, "batch describe shows the notification token"
+        )
 
 
 def put_under(s3, bucket, name, key, **kwargs):
@@ -305,7 +323,7 @@ def master_keys(s3, bucket):
     found = []
     for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]:
         got = s3.get_object(Bucket=bucket, Key=entry["Key"])
-        assert_equal(got["Body"].read().decode(), entry["Key"], "the bytes")
+        assert_equal(got["Body"].read().decode(), entry["Key"], "object content")
         found.append(got["SSEKMSKeyId"].removeprefix("arn:aws:kms:"))
     return found
 
@@ -328,12 +346,12 @@ def test_batch_job_picks_by_master_key_and_sets_the_context():
         assert_equal(
             (run_batch(server, bucket, "new", kmskey="a"), master_keys(s3, bucket)),
             (1, ["new", "ab", "b"]),
-            "by a name",
+            "result of filtering by key name",
         )
         assert_equal(
             (run_batch(server, bucket, "new", after, kmskeyid="arn:aws:kms:b"), master_keys(s3, bucket)),
             (1, ["new", "ab", "new"]),
-            "by an ARN",
+            "result of filtering by key ARN",
         )
         server.stop()
         # No API returns the context, so read it from the end of the envelope's label.
@@ -342,7 +360,7 @@ def test_batch_job_picks_by_master_key_and_sets_the_context():
             record.record_key[9:].partition(b"\0")[0].decode(): context_of(parse_sections(record.metadata)[8])
             for record in records
         }
-        assert_equal(found, {"a": "", "ab": before, "b": after}, "contexts")
+        assert_equal(found, {"a": "", "ab": before, "b": after}, "encryption contexts on disk")
 
 
 def test_batch_job_rejects_an_invalid_context(server):
@@ -357,7 +375,11 @@ def test_batch_job_rejects_an_invalid_context(server):
             SSEKMSEncryptionContext=context,
         )
         status, _, result = server.signed_request("POST", "/minio/admin/v3/start-job", keyrotate(bucket, "", context))
-        assert_equal((status, b"XMinioAdminInvalidArgument" in result), (400, True), f"{context}: {result}")
+        assert_equal(
+            (status, b"XMinioAdminInvalidArgument" in result),
+            (400, True),
+            f"invalid context {context} is rejected: {result}",
+        )
 
 
 def test_batch_job_filters_by_age():
@@ -370,21 +392,25 @@ def test_batch_job_filters_by_age():
         between = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         put_under(s3, bucket, "late", "first")
         assert_equal(
-            (run_batch(server, bucket, "a", newerThan="8s"), master_keys(s3, bucket)), (1, ["first", "a"]), "newerThan"
+            (run_batch(server, bucket, "a", newerThan="8s"), master_keys(s3, bucket)),
+            (1, ["first", "a"]),
+            "result of the newerThan filter",
         )
         put_under(s3, bucket, "late", "first")
         assert_equal(
-            (run_batch(server, bucket, "b", olderThan="8s"), master_keys(s3, bucket)), (1, ["b", "first"]), "olderThan"
+            (run_batch(server, bucket, "b", olderThan="8s"), master_keys(s3, bucket)),
+            (1, ["b", "first"]),
+            "result of the olderThan filter",
         )
         assert_equal(
             (run_batch(server, bucket, "c", createdAfter=between), master_keys(s3, bucket)),
             (1, ["b", "c"]),
-            "createdAfter",
+            "result of the createdAfter filter",
         )
         assert_equal(
             (run_batch(server, bucket, "d", createdBefore=between), master_keys(s3, bucket)),
             (1, ["d", "c"]),
-            "createdBefore",
+            "result of the createdBefore filter",
         )
 
 
@@ -415,16 +441,16 @@ def cancelled_job(count):
         kes.blocking = True
         node.use(node.variables)
         name = start_batch(node, node.name, "main")
-        wait_until("it waits for the key server", lambda: "re-wrap blocked" in node.log.read_text())
-        assert_equal(job_flags(node, name), [], "while it waits")
+        wait_until("the job is blocked on the key server", lambda: "re-wrap blocked" in node.log.read_text())
+        assert_equal(job_flags(node, name), [], "job flags while blocked")
         node.mc("batch", "cancel", ALIAS, name)
-        assert_equal(job_flags(node, name), ["failed", "cancelled"], "once it is cancelled")
+        assert_equal(job_flags(node, name), ["failed", "cancelled"], "job flags after cancellation")
         yield node, kes, name
 
 
 def drain(node):
     """Jobs run sequentially, so completing a new one proves that earlier ones have stopped."""
-    assert_equal(run_batch(node, node.name, "main", kmskey="none"), 0, "empty job")
+    assert_equal(run_batch(node, node.name, "main", kmskey="none"), 0, "objects rewrapped by a job that matches none")
 
 
 def test_cancelled_job_stays_cancelled_after_a_restart():
@@ -436,11 +462,11 @@ def test_cancelled_job_stays_cancelled_after_a_restart():
         assert_equal(
             (job_flags(node, name), master_keys(node.s3, node.name)),
             (["failed", "cancelled"], ["old"] * 3),
-            "after a restart",
+            "job flags and master keys after a restart",
         )
 
 
-def test_cancelled_job_begins_no_more_objects():
+def test_cancelled_job_stops_rewrapping_objects():
     with cancelled_job(60) as (node, kes, _):
         kes.blocking = False
         drain(node)
@@ -455,7 +481,7 @@ def test_policies_restrict_master_key_administration():
         root.policy_add("team-keys", policy={"Version": "2012-10-17", "Statement": [own]})
         mc("alias", "set", "team", server.endpoint, new_user(server, "team-keys")[0], SECRET, "--api", "S3v4")
         root.kms_key_create("others")
-        assert_equal(json.loads(root.kms_key_status("others")), {"key-id": "others"}, "by MinIO's library")
+        assert_equal(json.loads(root.kms_key_status("others")), {"key-id": "others"}, "key status through minio-py")
         for word in ("create", "status", "rotate"):
             mc("admin", "kms", "key", word, "team", "team-a")
             mc.assert_fails("Access Denied", "admin", "kms", "key", word, "team", "others")
@@ -463,9 +489,13 @@ def test_policies_restrict_master_key_administration():
         mc.assert_fails("A master key with this name already exists", "admin", "kms", "key", "create", "team", "team-a")
         mc.assert_fails("letters, digits", "admin", "kms", "key", "create", "team", "team-/../others")
         mc.assert_fails("does not exist", "admin", "kms", "key", "status", "team", "team-b")
-        assert_equal(mc("admin", "kms", "key", "list", "team").split(), ["team-a"], "the team's list")
         assert_equal(
-            mc("admin", "kms", "key", "list", ALIAS).split(), ["others", "sarsen-default", "team-a"], "root's list"
+            mc("admin", "kms", "key", "list", "team").split(), ["team-a"], "keys listed for the restricted user"
+        )
+        assert_equal(
+            mc("admin", "kms", "key", "list", ALIAS).split(),
+            ["others", "sarsen-default", "team-a"],
+            "keys listed for root",
         )
         banned = {"StringEquals": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "arn:aws:kms:others"}}
         root.policy_add(
@@ -525,7 +555,11 @@ def test_policies_restrict_a_tenant_to_its_master_keys():
             assert_error("AccessDenied", call, **params)
         tenant.put_object(Bucket=bucket, Key="sse-s3", Body=b"own")
         tenant.copy_object(CopySource={"Bucket": bucket, "Key": "sse-s3"}, **encrypted_with("tenant-a"))
-        assert_equal(tenant.get_object(Bucket=bucket, Key="tenant-a")["Body"].read(), b"own", "under their own key")
+        assert_equal(
+            tenant.get_object(Bucket=bucket, Key="tenant-a")["Body"].read(),
+            b"own",
+            "content of an object encrypted with the tenant's key",
+        )
         owner.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=default)
         assert_error("AccessDenied", tenant.put_object, Bucket=bucket, Key="by-default")
 

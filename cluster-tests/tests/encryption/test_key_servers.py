@@ -37,7 +37,7 @@ def test_key_server_vault_transit_fails_closed_and_recovers():
             "a rotation was lost"
         )
         bao("POST", "transit/keys/made.by.hand", derived=True)
-        assert_equal(node.put("made.by.hand"), None, "under a derived key")
+        assert_equal(node.put("made.by.hand"), None, "error code of PUT with a derived transit key")
         slow, path = http.client.HTTPConnection(node.address, timeout=60), f"/{node.name}/slow"
         params = {"content-length": "4", "x-amz-server-side-encryption": "AES256"}
         slow.request("PUT", path, headers=sign("PUT", node.address, path, "", params, b"slow"))
@@ -47,7 +47,9 @@ def test_key_server_vault_transit_fails_closed_and_recovers():
         time.sleep(1)
         slow.send(b"slow")
         node.wait_failing(UNAVAILABLE, "no response within")
-        assert_equal(slow.getresponse().status, 503, "write that spans a rotation and cannot get the new key")
+        assert_equal(
+            slow.getresponse().status, 503, "status of a PUT that spans a rotation and cannot fetch the new key"
+        )
         slow.close()
         bao.kill()
         node.use(node.variables)
@@ -133,7 +135,7 @@ def test_vault_tokens_are_renewed_and_replaced_while_idle():
         replacing.use(renewing.settings("SARSEN_KMS_VAULT", bao.url, **bao.app_role(ttl)))
         unused, token = bao.token(ttl), bao.token(ttl)
         renewing.use(renewing.settings("SARSEN_KMS_VAULT", bao.url, TOKEN=token))
-        assert_equal((renewing.put(), replacing.put()), (None, None), "at first")
+        assert_equal((renewing.put(), replacing.put()), (None, None), "error codes of the first PUTs")
         end = time.monotonic() + 2 * ttl
         while time.monotonic() < end:
             for name in set(bao("LIST", "sys/leases/lookup/auth/approle/login")["data"]["keys"]) - set(logins):
@@ -147,9 +149,13 @@ def test_vault_tokens_are_renewed_and_replaced_while_idle():
             bao.http.request("GET", f"{bao.url}/v1/auth/token/lookup-self", headers={"X-Vault-Token": item})
             for item in (unused, token)
         ]
-        assert_equal([response.status for response in lookups], [403, 200], "an unrenewed token and the server's token")
+        assert_equal(
+            [response.status for response in lookups],
+            [403, 200],
+            "lookup statuses of an unrenewed token and the server's token",
+        )
         for node in (renewing, replacing):
-            assert_equal((node.put(), node.get()), (None, None), "after two token lifetimes")
+            assert_equal((node.put(), node.get()), (None, None), "error codes of PUT and GET after two token lifetimes")
 
 
 def test_key_server_responses_are_wiped_from_memory():
@@ -196,11 +202,13 @@ def test_key_server_responses_are_wiped_from_memory():
         )
         forms = [(name, form) for name, text in secrets.items() for form in (text.encode(), base64.b64decode(text))]
         assert_equal(
-            [(name, len(form)) for name, form in forms if any(form in span for span in spans)], [], "keys in memory"
+            [(name, len(form)) for name, form in forms if any(form in span for span in spans)],
+            [],
+            "keys found in process memory",
         )
 
 
-def test_key_server_aws_kms_has_one_name_for_policies():
+def test_key_server_aws_kms_policies_cover_every_identifier_of_a_key():
     with Node(drives=1) as node, Moto(node.tls) as moto, AwsAuthProxy(moto) as proxy:
         node.use(
             node.settings("SARSEN_KMS_AWS", proxy.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret")
@@ -235,7 +243,7 @@ def test_key_server_aws_kms_has_one_name_for_policies():
         assert_equal(
             node.signed_request("POST", path, query=query, user=user, secret=SECRET)[0],
             403,
-            "a rotation by the key's id",
+            "status of rotating a denied key by its AWS key ID",
         )
 
 
@@ -249,7 +257,7 @@ def test_key_server_aws_kms_hands_over_to_secrets_manager():
         node.create_keys()
         arn = moto.kms.describe_key(KeyId="alias/main")["KeyMetadata"]["Arn"]
         assert node.rotate_keys() <= len(moto.kms.list_key_rotations(KeyId=arn)["Rotations"]), "a rotation was lost"
-        assert_equal(node.put(arn), None, "under an ARN")
+        assert_equal(node.put(arn), None, "error code of PUT with a key ARN")
         node.s3.delete_object(Bucket=node.name, Key=node.written.pop())
         moto.kms.disable_key(KeyId=arn)
         node.wait_failing(MISSING, "disabled")
@@ -287,7 +295,7 @@ def test_key_server_aws_kms_hands_over_to_secrets_manager():
         node.wait_failing(MISSING, "does not exist")
         moto.secrets.restore_secret(SecretId="sarsen/main")
         node.wait_working()
-        assert_equal(sorted(proxy.logins), ["container", "instance", "web identity"], "logins")
+        assert_equal(sorted(proxy.logins), ["container", "instance", "web identity"], "AWS credential sources used")
         node.assert_not_logged("a-static-secret", "pod-token")
 
 
@@ -304,7 +312,7 @@ def check_secret_store(node, store, by_secret, by_machine):
     node.wait_failing(MISSING, "disabled")
     store.disabled.clear()
     node.wait_working()
-    assert_equal(len(store.logins), 2, "kinds of logins")
+    assert_equal(len(store.logins), 2, "number of login methods used")
     node.assert_not_logged(*(token.split()[1] for token in store.tokens))
 
 
@@ -346,7 +354,7 @@ def test_key_server_azure_key_vault():
         node.assert_not_logged(azure.SECRET)
 
 
-def test_key_server_kes_by_minios_variables():
+def test_key_server_kes_is_configured_by_minio_variables():
     with Node(drives=1) as node, Kes(node.tls) as kes, Kes(node.tls) as replica:
         replica.keys, replica.identities = kes.keys, kes.identities
         node.use(
@@ -357,7 +365,9 @@ def test_key_server_kes_by_minios_variables():
         node.create_keys()
         node.assert_key_command_fails("no versions", "rotate")
         kes.lists_names = replica.lists_names = True
-        assert_equal(node.key("list").split(), ["main", "other"], "keys, as newer servers list them")
+        assert_equal(
+            node.key("list").split(), ["main", "other"], "key names in the listing format of newer KES servers"
+        )
         replica.forced = 502, {"message": "the key store is down"}
         node.key("status")
         issue_certificate(node.tls, "node")
@@ -415,5 +425,5 @@ def test_key_server_outage_is_distinguished_from_a_missing_key():
         assert_equal(
             [name for name, code in got.items() if code != (MISSING if name.endswith("gone") else UNAVAILABLE)],
             [],
-            f"{got}",
+            f"keys with an unexpected error code in {got}",
         )

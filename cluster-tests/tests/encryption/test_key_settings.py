@@ -44,7 +44,7 @@ def test_bucket_encryption_commands_control_encryption_at_rest():
         assert_equal(
             [command for command in commands if any(body(command, 64) in file.read_bytes() for file in files)],
             ["clear"],
-            "plain on the drive",
+            "objects stored in plaintext",
         )
 
 
@@ -59,9 +59,15 @@ def test_static_key_is_read_from_minio_key_file():
         assert_start_fails(server, "objects need the master key static/mine#")
         file.write_text("\n".join(static_keys(number)["SARSEN_KMS_SECRET_KEY"] for number in (2, 1)))
         server.start()
-        assert_equal(s3.get_object(**params)["Body"].read(), CANARY, "with two versions on lines of their own")
+        assert_equal(
+            s3.get_object(**params)["Body"].read(), CANARY, "object content with two key versions in the key file"
+        )
         restart(server, static_keys(1))
-        assert_equal(s3.get_object(**params)["Body"].read(), CANARY, "with the same key in a variable")
+        assert_equal(
+            s3.get_object(**params)["Body"].read(),
+            CANARY,
+            "object content with the same key in an environment variable",
+        )
 
 
 def test_kms_metrics_count_key_server_responses():
@@ -87,34 +93,40 @@ def test_kms_metrics_count_key_server_responses():
         )
         # The next probe is a minute away.
         wait_until("the first probe generates and decrypts a key", lambda: values() == [1, 2, 0, 0])
-        assert_equal((node.put(), values()), (None, [1, 4, 0, 0]), "a new bucket key")
-        assert_equal((node.put(), node.get(), values()), (None, None, [1, 4, 0, 0]), "one from the cache")
-        assert_equal((node.put("absent"), values()), (MISSING, [1, 4, 1, 0]), "rejected request")
+        assert_equal(
+            (node.put(), values()), (None, [1, 4, 0, 0]), "KMS metrics after a PUT that needs a new bucket key"
+        )
+        assert_equal(
+            (node.put(), node.get(), values()),
+            (None, None, [1, 4, 0, 0]),
+            "KMS metrics after requests that use the cached bucket key",
+        )
+        assert_equal((node.put("absent"), values()), (MISSING, [1, 4, 1, 0]), "KMS metrics after a rejected request")
         bao("PUT", "sys/seal")
-        assert_equal((node.put("other"), values()), (UNAVAILABLE, [1, 4, 1, 1]), "failed request")
+        assert_equal((node.put("other"), values()), (UNAVAILABLE, [1, 4, 1, 1]), "KMS metrics after a failed request")
         node.assert_key_command_fails("sealed", "status")
-        assert_equal(values(), [0, 4, 1, 2], "a probe that fails")
+        assert_equal(values(), [0, 4, 1, 2], "KMS metrics after a failed probe")
         bao.unseal()
         node.key("status")
-        assert_equal(values(), [1, 6, 1, 2], "one that succeeds")
+        assert_equal(values(), [1, 6, 1, 2], "KMS metrics after a successful probe")
         assert_equal(
             kms_get("metrics"),
             {"kes_http_request_success": 6, "kes_http_request_error": 1, "kes_http_request_failure": 2},
-            "the same by the API",
+            "counters in the KMS metrics API",
         )
-        assert_equal(kms_get("status"), status("online"), "the status")
+        assert_equal(kms_get("status"), status("online"), "KMS status with the key server online")
         bao("PUT", "sys/seal")
-        assert_equal(kms_get("status"), status("offline"), "that of a sealed one")
+        assert_equal(kms_get("status"), status("offline"), "KMS status with the key server sealed")
         assert_equal(
             kms_get("version"),
             {"version": subprocess.check_output([BINARY, "--version"], text=True).split()[1]},
-            "the version",
+            "version in the KMS API",
         )
         routes = {"GET": "status metrics apis version key/list key/status", "POST": "key/create key/rotate"}
         assert_equal(
             sorted((api["Method"], api["Path"]) for api in kms_get("apis")),
             sorted((method, f"/v1/{path}") for method, paths in routes.items() for path in paths.split()),
-            "the routes",
+            "routes listed by the KMS API",
         )
 
 
@@ -152,10 +164,10 @@ def racing_rewrap(times):
 def test_write_concurrent_with_a_rewrap_needs_no_old_key():
     # One rewrap before the body, and one between the body and the commit.
     with racing_rewrap(2) as (node, kes):
-        assert_equal((node.put("other"), len(kes.old)), (None, 2), "the write")
+        assert_equal((node.put("other"), len(kes.old)), (None, 2), "error code of PUT and number of concurrent rewraps")
         kes.retired = kes.old
         node.use(node.variables)
-        assert_equal(node.get(), None, "without the old keys")
+        assert_equal(node.get(), None, "error code of GET after the old keys were retired")
 
 
 def test_upload_created_during_a_rewrap_must_be_retried():
@@ -183,7 +195,7 @@ def dumps_in_files():
 
 
 @pytest.mark.root
-def test_core_dump_holds_no_canary():
+def test_core_dump_contains_no_secrets():
     secrets = [CANARY, body(1, 32), static_keys(1)["SARSEN_KMS_SECRET_KEY"].encode(), PASSWORD.encode()]
     with dumps_in_files(), Server(drives=1, variables=static_keys(1)) as server:
         s3, params = server.client(), {"Bucket": server.bucket(), "Key": "k"}
@@ -195,18 +207,24 @@ def test_core_dump_holds_no_canary():
             pid = server.start().process.pid
             s3.put_object(Body=CANARY * 1000, **params)
             assert_equal(s3.get_object(**params)["Body"].read(), CANARY * 1000)
-            assert any(secrets[1] in span for span in writable_memory(server.process)), "there is nothing to find"
+            assert any(secrets[1] in span for span in writable_memory(server.process)), (
+                "the memory scan does not find a known secret"
+            )
             os.kill(pid, signal.SIGABRT)
             return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_DUMPED
 
-        assert_equal(abort(), False, "a dump, though the server forbids it")
+        assert_equal(abort(), False, "the server dumped core despite its core size limit")
         # Simulate a piped core_pattern, which ignores the limit, by preventing the server from setting it.
         assert_equal(
             abort("strace", "-D", "-o", "/dev/null", "-e", "inject=prlimit64,setrlimit:error=EPERM"),
             True,
-            "a dump that is forced",
+            "the server dumped core when it could not set the limit",
         )
-        assert_equal([core.read_bytes()[:4] for core in server.home.glob("core*")], [b"\x7fELF"], "dumps")
+        assert_equal(
+            [core.read_bytes()[:4] for core in server.home.glob("core*")],
+            [b"\x7fELF"],
+            "magic numbers of the core files",
+        )
         assert_not_on_disk(server, *secrets)
 
 
@@ -222,13 +240,13 @@ def test_key_server_may_use_a_self_signed_certificate():
         with Bao(node.tls) as bao:
             settings = node.settings("SARSEN_KMS_VAULT", bao.url, TOKEN=bao.token())
             node.use(settings, SARSEN_KMS_VAULT_CAPATH=str(other))
-            assert_equal(node.put(), UNAVAILABLE, "with another certificate")
+            assert_equal(node.put(), UNAVAILABLE, "error code of PUT with an untrusted key server certificate")
             node.use(settings)
             node.key("create", "main")
             node.wait_working()
 
 
-def test_objects_under_an_arn_or_an_alias_leave_aws_by_batch_jobs():
+def test_batch_jobs_rewrap_objects_that_use_an_aws_key_arn_or_alias():
     with Node(drives=1) as node, Moto(node.tls) as moto, AwsAuthProxy(moto) as proxy:
         aws = node.settings(
             "SARSEN_KMS_AWS", proxy.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret"
@@ -236,20 +254,24 @@ def test_objects_under_an_arn_or_an_alias_leave_aws_by_batch_jobs():
         node.use(aws)
         node.key("create", "main")
         names = ["alias/main", moto.kms.describe_key(KeyId="alias/main")["KeyMetadata"]["Arn"]]
-        assert_equal([node.put(name) for name in names], [None, None], "writes")
+        assert_equal(
+            [node.put(name) for name in names], [None, None], "error codes of PUT with a key alias and a key ARN"
+        )
         node.use({**aws, **static_keys("one")}, SARSEN_KMS_SOURCE="static")
-        assert_equal([run_batch(node, node.name, "mine", kmskey=name) for name in names], [1, 1], "objects of each job")
+        assert_equal(
+            [run_batch(node, node.name, "mine", kmskey=name) for name in names], [1, 1], "objects rewrapped by each job"
+        )
         node.mc("admin", "kms", "rewrap", ALIAS)
         node.stop()
         node.use(static_keys("one"))
-        assert_equal(node.get(), None, "without AWS")
+        assert_equal(node.get(), None, "error code of GET without AWS KMS configured")
 
 
 def test_copy_in_place_applies_the_current_default_encryption():
     with Server(drives=1, variables={"SARSEN_KMS_AUTO_ENCRYPTION": "off"}) as server:
         s3, params = server.client(), {"Bucket": server.bucket(), "Key": "k"}
 
-        def copied():
+        def copy_in_place():
             s3.copy_object(CopySource=params, **params)
             got = s3.get_object(**params)
             return got["Body"].read(), got.get("ServerSideEncryption")
@@ -257,11 +279,19 @@ def test_copy_in_place_applies_the_current_default_encryption():
         s3.put_object(Body=CANARY, **params)
         assert_error("InvalidRequest", s3.copy_object, CopySource=params, **params)
         restart(server, {"SARSEN_KMS_AUTO_ENCRYPTION": "on"})
-        assert_equal(copied(), (CANARY, "AES256"), "by the server's default")
+        assert_equal(
+            copy_in_place(), (CANARY, "AES256"), "content and encryption of the copy with automatic encryption on"
+        )
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]}
         s3.put_bucket_encryption(Bucket=params["Bucket"], ServerSideEncryptionConfiguration=rules)
-        assert_equal(copied(), (CANARY, "aws:kms"), "by the bucket's")
+        assert_equal(copy_in_place(), (CANARY, "aws:kms"), "content and encryption of the copy with a bucket default")
         s3.delete_bucket_encryption(Bucket=params["Bucket"])
-        assert_equal(copied(), (CANARY, "AES256"), "without it")
+        assert_equal(
+            copy_in_place(),
+            (CANARY, "AES256"),
+            "content and encryption of the copy after the bucket default was deleted",
+        )
         restart(server, {"MINIO_KMS_AUTO_ENCRYPTION": "on"})
-        assert_equal(copied(), (CANARY, "aws:kms"), "by MinIO's variable")
+        assert_equal(
+            copy_in_place(), (CANARY, "aws:kms"), "content and encryption of the copy with MINIO_KMS_AUTO_ENCRYPTION"
+        )

@@ -64,7 +64,7 @@ def test_root_rotation_survives_a_crash_at_every_step():
         objects, old, new = put(server, f"/{server.bucket()}/k", KIB), ROOT, (USER, "the-first-secret")
         for step, finished in crash_at_each_commit(server, lambda: assert_equal(rotate(server, old, new), (204, ""))):
             found = [root for root in (old, new) if is_valid_root(server, root)]
-            assert found == [new] or (found == [old] and not finished), f"after {step} these work: {found}"
+            assert found == [new] or (found == [old] and not finished), f"valid root credentials after {step}: {found}"
             old, new = found[0], (USER, f"after-{step}")
             read(server, objects, step, secret=old[1])
 
@@ -79,7 +79,7 @@ def test_key_rotation_survives_a_crash_at_every_step():
             read(server, objects, step)
             rewrapped, failed, _ = finish_rewrap(server)
             assert not failed and (rewrapped == before or (rewrapped == 0 and not finished)), (
-                f"after {step}, {rewrapped} of {before} were behind"
+                f"after {step}, {rewrapped} of {before} objects were rewrapped"
             )
 
 
@@ -104,7 +104,7 @@ def test_openbao_key_rotation_survives_a_crash_at_every_step():
             objects |= put(node, f"/{node.name}/{before}", KIB)
             read(node, objects, step)
             rewrapped, failed, _ = finish_rewrap(node)
-            assert not failed and rewrapped >= before, f"after {step}, {rewrapped} of {before} were behind"
+            assert not failed and rewrapped >= before, f"after {step}, {rewrapped} of {before} objects were rewrapped"
             # After the next start, older versions no longer decrypt.
             bao("POST", "transit/keys/main/config", min_decryption_version=version)
         node.kill()

@@ -50,7 +50,7 @@ def test_sse_c_objects_require_the_customer_key():
             md5 = base64.b64encode(hashlib.md5(KEY).digest()).decode()
             assert_equal((put["SSECustomerAlgorithm"], put["SSECustomerKeyMD5"]), ("AES256", md5))
             got = s3.get_object(**params, **sse_c_params(KEY), ChecksumMode="ENABLED")
-            assert_equal(got["Body"].read(), data, f"{size} bytes")
+            assert_equal(got["Body"].read(), data, f"content of the {size}-byte object")
             sha256 = base64.b64encode(hashlib.sha256(data).digest()).decode()
             assert_equal((got["ChecksumSHA256"], put["ChecksumSHA256"], got["Metadata"]), (sha256, sha256, {"a": "b"}))
             head = s3.head_object(**params, **sse_c_params(KEY))
@@ -58,7 +58,9 @@ def test_sse_c_objects_require_the_customer_key():
             for first, last in ((0, 0), (size // 2, size - 1), (65_530, 65_545), (1, 2 * MIB)):
                 if first <= last and first < size:
                     got = s3.get_object(Range=f"bytes={first}-{last}", **params, **sse_c_params(KEY))
-                    assert_equal(got["Body"].read(), data[first : last + 1], f"{first} to {last} of {size}")
+                    assert_equal(
+                        got["Body"].read(), data[first : last + 1], f"range {first}-{last} of the {size}-byte object"
+                    )
             assert_error("InvalidRequest", s3.get_object, **params)
             assert_error("400", s3.head_object, **params)
             assert_error("AccessDenied", s3.get_object, **params, **sse_c_params(OTHER))
@@ -66,7 +68,7 @@ def test_sse_c_objects_require_the_customer_key():
         assert_equal(
             [entry["Size"] for entry in s3.list_objects_v2(Bucket="sealed", Prefix="k3")["Contents"]],
             [3 * MIB + 5],
-            "listed",
+            "listed object size",
         )
         s3.put_object(Bucket="sealed", Key="plain", Body=b"x")
         assert_error("InvalidRequest", s3.get_object, Bucket="sealed", Key="plain", **sse_c_params(KEY))
@@ -151,7 +153,7 @@ def test_copies_and_parts_are_reencrypted():
         assert_equal(
             [(part["Size"], part["ChecksumCRC32"]) for part in listed],
             [(size, part["ChecksumCRC32"]) for size, part in zip((len(data), 70_000), parts)],
-            "parts",
+            "sizes and checksums of the listed parts",
         )
         s3.complete_multipart_upload(MultipartUpload={"Parts": parts}, **upload, **sse_c_params(KEY))
         result = s3.get_object_attributes(ObjectAttributes=["ObjectParts"], **target, **sse_c_params(KEY))[
@@ -160,23 +162,25 @@ def test_copies_and_parts_are_reencrypted():
         assert_equal(
             [part["ChecksumCRC32"] for part in result],
             [part["ChecksumCRC32"] for part in parts],
-            "attributes of the parts",
+            "part checksums in GetObjectAttributes",
         )
         full = data + data[10:70_010]
-        assert_equal(s3.get_object(**target, **sse_c_params(KEY))["Body"].read(), full, "parts")
+        assert_equal(
+            s3.get_object(**target, **sse_c_params(KEY))["Body"].read(), full, "content of the multipart object"
+        )
         for first, last in ((6 * MIB, 6 * MIB + 99), (6 * MIB + 7, 6 * MIB + 7), (65_536, len(full) - 1)):
             got = s3.get_object(Range=f"bytes={first}-{last}", **target, **sse_c_params(KEY))
-            assert_equal(got["Body"].read(), full[first : last + 1], f"{first} to {last} of the parts")
+            assert_equal(got["Body"].read(), full[first : last + 1], f"range {first}-{last} of the multipart object")
         assert_equal(
             s3.get_object(PartNumber=2, **target, **sse_c_params(KEY))["Body"].read(),
             data[10:70_010],
-            "the second part",
+            "content of part 2",
         )
         path = server.home / "large"
         path.write_bytes(data * 3)
         s3.upload_file(str(path), "sealed", "large", ExtraArgs=sse_c_params(KEY))
         s3.download_file("sealed", "large", str(path) + ".back", ExtraArgs=sse_c_params(KEY))
-        assert_equal(pathlib.Path(f"{path}.back").read_bytes(), data * 3, "by upload_file")
+        assert_equal(pathlib.Path(f"{path}.back").read_bytes(), data * 3, "content after upload_file and download_file")
 
 
 def test_sse_c_upload_without_a_checksum_completes_without_the_key():
@@ -211,13 +215,15 @@ def test_presigned_urls_support_sse_c():
             )
             return status, response
 
-        assert_equal(request("PUT", KEY, KEY, data)[0], 200, "the PUT")
-        assert_equal(request("GET", KEY, KEY), (200, data), "the GET")
-        assert_equal(s3.get_object(**params, **sse_c_params(KEY))["Body"].read(), data, "without a URL")
+        assert_equal(request("PUT", KEY, KEY, data)[0], 200, "status of the presigned PUT")
+        assert_equal(request("GET", KEY, KEY), (200, data), "response to the presigned GET")
+        assert_equal(
+            s3.get_object(**params, **sse_c_params(KEY))["Body"].read(), data, "content read with a header-signed GET"
+        )
         assert_equal(
             [request("GET", *keys)[0] for keys in ((None, None), (OTHER, OTHER), (OTHER, KEY))],
             [400, 403, 403],
-            "without its key",
+            "statuses of presigned GETs with a missing, wrong or mismatched key",
         )
 
 
@@ -262,19 +268,19 @@ def test_sse_s3_round_trips_with_md5_etags(server):
             Body=data, ContentMD5=base64.b64encode(hashlib.md5(data).digest()).decode(), **SSE_S3, **params
         )
         got, head = s3.get_object(**params), s3.head_object(**params)
-        assert_equal(got["Body"].read(), data, f"{size} bytes")
+        assert_equal(got["Body"].read(), data, f"content of the {size}-byte object")
         assert_equal(
             [(result["ServerSideEncryption"], result["ETag"]) for result in (put, got, head)],
             [("AES256", md5_etag(data))] * 3,
-            "reported value",
+            "encryption and ETag of PUT, GET and HEAD",
         )
         if size > 70_000:
             got = s3.get_object(Range="bytes=65530-65545", **params)
-            assert_equal(got["Body"].read(), data[65_530:65_546], "a range")
+            assert_equal(got["Body"].read(), data[65_530:65_546], "content of a ranged GET")
     listed = {entry["Key"]: entry["ETag"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]}
-    assert_equal(listed["k1"], md5_etag(body("sse-s3", 1)), "the list")
+    assert_equal(listed["k1"], md5_etag(body("sse-s3", 1)), "ETag in ListObjectsV2")
     versions = {entry["Key"]: entry["ETag"] for entry in s3.list_object_versions(Bucket=bucket)["Versions"]}
-    assert_equal(versions, listed, "the list of versions")
+    assert_equal(versions, listed, "ETags in ListObjectVersions")
     assert_error(
         "BadDigest",
         s3.put_object,
@@ -290,7 +296,9 @@ def test_sse_s3_round_trips_with_md5_etags(server):
     assert_error("PreconditionFailed", s3.put_object, Bucket=bucket, Key="k1", Body=b"third", IfMatch=tag, **SSE_S3)
     assert_error("PreconditionFailed", s3.get_object, Bucket=bucket, Key="k1", IfMatch=tag)
     assert_equal(
-        s3.get_object(Bucket=bucket, Key="k1", IfMatch=md5_etag(b"second"))["Body"].read(), b"second", "by its tag"
+        s3.get_object(Bucket=bucket, Key="k1", IfMatch=md5_etag(b"second"))["Body"].read(),
+        b"second",
+        "content of GET with a matching If-Match",
     )
     assert_error("304", s3.head_object, Bucket=bucket, Key="k1", IfNoneMatch=md5_etag(b"second"))
     source = {"Bucket": bucket, "Key": "k1"}
@@ -313,30 +321,40 @@ def test_sse_s3_parts_have_plaintext_etags():
         full, tags = b"".join(parts), []
         for name, params in (("sealed", SSE_S3), ("plain", {})):
             upload = s3.create_multipart_upload(Bucket=bucket, Key=name, **params)
-            assert_equal(upload.get("ServerSideEncryption"), params.get("ServerSideEncryption"), "the upload")
+            assert_equal(
+                upload.get("ServerSideEncryption"),
+                params.get("ServerSideEncryption"),
+                "encryption reported by CreateMultipartUpload",
+            )
             target = {"Bucket": bucket, "Key": name, "UploadId": upload["UploadId"]}
             sent = [s3.upload_part(PartNumber=number, Body=part, **target) for number, part in enumerate(parts, 1)]
-            assert_equal([part["ETag"] for part in sent], [md5_etag(part) for part in parts], "tags of parts")
+            assert_equal(
+                [part["ETag"] for part in sent], [md5_etag(part) for part in parts], "ETags returned by UploadPart"
+            )
             fields = [{"PartNumber": number, "ETag": part["ETag"]} for number, part in enumerate(sent, 1)]
             assert_equal(
                 [part["ETag"] for part in s3.list_parts(**target)["Parts"]],
                 [part["ETag"] for part in fields],
-                "listed parts",
+                "ETags in ListParts",
             )
             result = s3.complete_multipart_upload(MultipartUpload={"Parts": fields}, **target)
             again = s3.complete_multipart_upload(MultipartUpload={"Parts": fields}, **target)
-            assert_equal(again | {"ResponseMetadata": None}, result | {"ResponseMetadata": None}, "repeated completion")
+            assert_equal(
+                again | {"ResponseMetadata": None},
+                result | {"ResponseMetadata": None},
+                "response to a repeated completion",
+            )
             got = s3.get_object(Bucket=bucket, Key=name)
             assert_equal((got["Body"].read(), got["ETag"]), (full, result["ETag"]), name)
             assert_equal(
-                s3.get_object(Bucket=bucket, Key=name, PartNumber=2)["Body"].read(), parts[1], "the second part"
+                s3.get_object(Bucket=bucket, Key=name, PartNumber=2)["Body"].read(), parts[1], "content of part 2"
             )
             tags.append(result["ETag"])
-        assert_equal(tags[0], tags[1], "tags of both")
+        assert_equal(tags[0], tags[1], "ETags of the encrypted and the unencrypted object")
         s3.put_object(Bucket=bucket, Key="sealed", Body=b"x", IfMatch=tags[0])
 
 
-def test_part_that_is_sent_again_has_other_ciphertext(server):
+def test_reuploaded_part_has_different_ciphertext(server):
     """With SSE-KMS, a part's ETag is the MD5 of its ciphertext."""
     s3, params = server.client(), {"Bucket": server.bucket(), "Key": "k"}
     for size in (16, 100 * KIB, 3 * MIB + 5):
@@ -346,7 +364,11 @@ def test_part_that_is_sent_again_has_other_ciphertext(server):
             **params,
         }
         tags = [s3.upload_part(PartNumber=1, Body=data, **upload)["ETag"] for _ in range(3)]
-        assert_equal(len({md5_etag(data), *tags}), 4, f"different tags among that of {size} plain bytes and {tags}")
+        assert_equal(
+            len({md5_etag(data), *tags}),
+            4,
+            f"distinct values among the MD5 of {size} plaintext bytes and the ETags {tags}",
+        )
         assert_error(
             "InvalidPart",
             s3.complete_multipart_upload,
@@ -354,7 +376,7 @@ def test_part_that_is_sent_again_has_other_ciphertext(server):
             **upload,
         )
         s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tags[-1]}]}, **upload)
-        assert_equal(s3.get_object(**params)["Body"].read(), data, f"{size} bytes")
+        assert_equal(s3.get_object(**params)["Body"].read(), data, f"content of the {size}-byte object")
 
 
 def test_copy_converts_between_all_encryption_modes():
@@ -386,7 +408,7 @@ def test_copy_converts_between_all_encryption_modes():
             assert_equal(
                 [result.get("SSEKMSEncryptionContext") for result in (full, upload)],
                 [params.get("SSEKMSEncryptionContext")] * 2,
-                "the context",
+                "encryption context in the responses",
             )
             at = {"Bucket": bucket, "Key": "parts", "UploadId": upload["UploadId"], **own}
             tag = s3.upload_part_copy(PartNumber=1, **copied, **at)["CopyPartResult"]["ETag"]
@@ -411,8 +433,12 @@ def test_bucket_default_encryption_applies():
         rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
         s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=rules)
         result = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]
-        assert_equal(result, rules, "applied settings")
-        assert_equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x")["ServerSideEncryption"], "AES256", "by default")
+        assert_equal(result, rules, "bucket encryption configuration")
+        assert_equal(
+            s3.put_object(Bucket=bucket, Key="k", Body=b"x")["ServerSideEncryption"],
+            "AES256",
+            "encryption of a PUT with the bucket default",
+        )
         params = {
             "Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms", "KMSMasterKeyID": "none"}}]
         }
@@ -433,11 +459,15 @@ def test_bucket_default_encryption_applies():
             assert_equal(
                 s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"],
                 params,
-                "as it was written",
+                "bucket encryption configuration with a KMS key ID",
             )
             assert_equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x")["SSEKMSKeyId"], default, spelling)
         s3.delete_bucket_encryption(Bucket=bucket)
-        assert_equal(s3.put_object(Bucket=bucket, Key="k", Body=b"x").get("ServerSideEncryption"), None, "afterwards")
+        assert_equal(
+            s3.put_object(Bucket=bucket, Key="k", Body=b"x").get("ServerSideEncryption"),
+            None,
+            "encryption of a PUT after the bucket default was deleted",
+        )
 
 
 def test_static_master_keys_are_added_and_removed():
@@ -454,9 +484,13 @@ def test_static_master_keys_are_added_and_removed():
         for params in ({}, {"SSEKMSKeyId": "a", "SSEKMSEncryptionContext": base64.b64encode(b'{"x":"y"}').decode()}):
             result = s3.put_object(Bucket=bucket, Key="named", Body=data, ServerSideEncryption="aws:kms", **params)
             assert_equal(
-                (result["ServerSideEncryption"], result["SSEKMSKeyId"]), ("aws:kms", "arn:aws:kms:a"), "a named key"
+                (result["ServerSideEncryption"], result["SSEKMSKeyId"]),
+                ("aws:kms", "arn:aws:kms:a"),
+                "encryption and key ID of an SSE-KMS PUT",
             )
-            assert_equal(s3.get_object(Bucket=bucket, Key="named")["Body"].read(), data, "by a named key")
+            assert_equal(
+                s3.get_object(Bucket=bucket, Key="named")["Body"].read(), data, "content of the SSE-KMS object"
+            )
         assert_error(
             "KMS.NotFoundException",
             s3.put_object,
@@ -485,7 +519,11 @@ def test_static_master_keys_are_added_and_removed():
         assert_equal(result[9], hmac.digest(hkdf(root, b"", b"sarsen bind v1"), bound, "sha256")[:16], "version MAC")
         server.variables["SARSEN_KMS_SECRET_KEY"] = keys("b", "a")
         server.start()
-        assert_equal(s3.get_object(Bucket=bucket, Key="old")["Body"].read(), data, "by the old key")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key="old")["Body"].read(),
+            data,
+            "content of an object encrypted with the old key",
+        )
         s3.put_object(Bucket=bucket, Key="new", Body=data)
         server.stop()
         del server.variables["SARSEN_KMS_SECRET_KEY"]
@@ -495,11 +533,15 @@ def test_static_master_keys_are_added_and_removed():
         assert_not_on_disk(server, b"static/", roots=server.drives)
         server.stop()
         server.start()
-        assert_equal(s3.get_object(Bucket=bucket, Key="new")["Body"].read(), data, "by the new key")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key="new")["Body"].read(),
+            data,
+            "content of an object encrypted with the new key",
+        )
         assert_error("KMS.NotFoundException", s3.get_object, Bucket=bucket, Key="old")
 
 
-def test_keys_of_objects_are_wiped_after_use():
+def test_object_keys_are_wiped_from_memory_after_use():
     master, data = body("master", 32), body("wiped", 200 * KIB)
     with Server(
         variables={"SARSEN_KMS_SECRET_KEY": f"a:{base64.b64encode(master).decode()}", "SARSEN_KMS_CACHE_EXPIRY": "1s"}
@@ -519,5 +561,7 @@ def test_keys_of_objects_are_wiped_after_use():
             "run": run_key(key, 0, len(data), record.extents[0].salt),
         }
         assert_equal(
-            [name for name, key in keys.items() if any(key in span for span in spans)], ["master"], "keys in memory"
+            [name for name, key in keys.items() if any(key in span for span in spans)],
+            ["master"],
+            "keys found in process memory",
         )

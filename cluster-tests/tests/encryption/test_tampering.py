@@ -42,11 +42,13 @@ def is_served(server, path, query, data):
     try:
         status, _, got = server.signed_request("GET", path, query=query)
     except http.client.IncompleteRead as error:
-        assert_equal(data.startswith(error.partial), True, "partial body")
+        assert_equal(data.startswith(error.partial), True, "the truncated body is a prefix of the object")
         return False
     except ConnectionError:
         return False
-    assert_equal(status >= 500 or got == data, True, f"the body of a {status}")
+    assert_equal(
+        status >= 500 or got == data, True, f"a response with status {status} is an error or has the correct body"
+    )
     return status == 200
 
 
@@ -73,9 +75,9 @@ class StoredVersion:
         original = self.files[0].read_bytes()
         for number, changed in enumerate(changes(original)):
             overwrite(self.files[0], changed)
-            assert_equal(self.is_served(), False, f"{label}, number {number}")
+            assert_equal(self.is_served(), False, f"the object is served after tampering ({label}, change {number})")
         overwrite(self.files[0], original)
-        assert_equal(self.is_served(), True, f"as it was before {label}")
+        assert_equal(self.is_served(), True, f"the object is served after reverting the tampering ({label})")
 
 
 def test_tampered_ciphertext_is_never_served():
@@ -87,20 +89,21 @@ def test_tampered_ciphertext_is_never_served():
         ]
         for one in small:
             one.assert_rejects(
-                "a flip",
+                "a bit flip",
                 lambda original: (flip_bit_at(original, bit) for bit in range(8 * DATA_OFFSET, 8 * len(original))),
             )
             one.assert_rejects(
-                "a cut", lambda original: (original[:size] for size in range(DATA_OFFSET, len(original)))
+                "truncation", lambda original: (original[:size] for size in range(DATA_OFFSET, len(original)))
             )
         for one, foreign in itertools.permutations(small, 2):
             one.assert_rejects(
-                "another version, object or bucket",
+                "ciphertext of another version, object or bucket",
                 lambda original: [original[:DATA_OFFSET] + foreign.files[0].read_bytes()[DATA_OFFSET:]],
             )
         large = StoredVersion(server, bucket, "large", 5 * MIB, 5 * MIB)
         large.assert_rejects(
-            "another part", lambda original: [original[:DATA_OFFSET] + large.files[1].read_bytes()[DATA_OFFSET:]]
+            "ciphertext of another part",
+            lambda original: [original[:DATA_OFFSET] + large.files[1].read_bytes()[DATA_OFFSET:]],
         )
         one, two, three = (DATA_OFFSET + number * PACKAGE for number in (1, 2, 3))
         large.assert_rejects(
@@ -119,7 +122,7 @@ def test_flipped_shard_header_or_frame_hash_never_corrupts_a_read():
         one = StoredVersion(server, server.bucket(), "k", 40)
         original = one.files[0].read_bytes()
         one.assert_rejects(
-            "a flip or cut in the header",
+            "a bit flip or truncation in the header",
             lambda original: itertools.chain(
                 (flip_bit_at(original, bit) for bit in sample_range(8 * 4096, 101)),
                 (original[:size] for size in sample_range(DATA_OFFSET, 101)),
@@ -184,9 +187,9 @@ def test_tampered_record_is_never_served():
             [*(foreign for _, _, foreign in records if foreign != original), *cuts, *flips]
         ):
             os.pwrite(log, changed, offset)
-            assert_equal(is_served(server, *request), False, f"change number {number}")
+            assert_equal(is_served(server, *request), False, f"the object is served after change {number}")
             os.pwrite(log, original, offset)
-            assert_equal(is_served(server, *request), True, f"as it was before change number {number}")
+            assert_equal(is_served(server, *request), True, f"the object is served after reverting change {number}")
 
 
 def restore_files(copy, home):
@@ -209,7 +212,11 @@ def test_tampered_index_run_never_exposes_the_previous_version():
         try:
             server.start()
         except AssertionError:
-            assert_equal((server.process.poll(), "is damaged" in server.log.read_text()), (1, True), "startup error")
+            assert_equal(
+                (server.process.poll(), "is damaged" in server.log.read_text()),
+                (1, True),
+                "exit code and damage report of the failed start",
+            )
             return False
         served = is_served(server, f"/{bucket}/k", "", body("new", 40))
         server.kill()
@@ -235,14 +242,14 @@ def test_tampered_index_run_never_exposes_the_previous_version():
             assert_equal([is_served_by_a_start(), is_served_by_a_start()], [False, False], label)
             assert "panicked at" not in server.log.read_text(), label
             restore_files(copy, index)
-        assert_equal(is_served_by_a_start(), True, "as it was before")
+        assert_equal(is_served_by_a_start(), True, "the object is served after the index was restored")
 
 
 def test_undecryptable_package_is_reconstructed_and_its_shard_healed():
     with Server(variables=PUBLIC_METRICS) as server:
         s3, bucket, data = server.client(), server.bucket(), body("around", 6 * MIB)
         s3.put_object(Bucket=bucket, Key="k", Body=data)
-        wait_until("all drives have it", lambda: all(map(shard_paths, server.drives)))
+        wait_until("all drives store a shard", lambda: all(map(shard_paths, server.drives)))
         wait_healed(server)
         for start, drive in zip((0, 70_001, 0, 70_001), server.drives):
             (path,) = shard_paths(drive)
@@ -251,7 +258,7 @@ def test_undecryptable_package_is_reconstructed_and_its_shard_healed():
             assert_equal(
                 s3.get_object(Bucket=bucket, Key="k", Range=f"bytes={start}-")["Body"].read() == data[start:],
                 True,
-                f"from {start} on",
+                f"content from offset {start} matches",
             )
             if server.metric("sarsen_bad_shards_total") > bad:
                 wait_until("the shard is rewritten", lambda: shard_paths(drive) - {path})

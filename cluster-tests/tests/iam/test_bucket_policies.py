@@ -44,14 +44,24 @@ def test_bucket_is_public_until_its_policy_is_deleted(server):
     assert_equal(
         json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"])["Statement"],
         list(download_policy(bucket)),
-        "the policy",
+        "stored policy statements",
     )
-    assert_equal(s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"], True, "it is public")
-    assert_equal(anonymous.get_object(Bucket=bucket, Key="a/b")["Body"].read() == data, True, "the bytes")
-    assert_equal([item["Key"] for item in anonymous.list_objects_v2(Bucket=bucket)["Contents"]], ["a/b"], "the list")
+    assert_equal(
+        s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"]["IsPublic"], True, "IsPublic in the policy status"
+    )
+    assert_equal(
+        anonymous.get_object(Bucket=bucket, Key="a/b")["Body"].read() == data,
+        True,
+        "content of an anonymous GET matches",
+    )
+    assert_equal(
+        [item["Key"] for item in anonymous.list_objects_v2(Bucket=bucket)["Contents"]],
+        ["a/b"],
+        "keys in an anonymous listing",
+    )
     copy = server.home / "copy"
     server.tool("aws", "s3", "cp", "--no-sign-request", f"s3://{bucket}/a/b", copy)
-    assert_equal(copy.read_bytes() == data, True, "awscli's copy")
+    assert_equal(copy.read_bytes() == data, True, "content downloaded anonymously by awscli matches")
     assert_error("NoSuchKey", anonymous.get_object, Bucket=bucket, Key="none")
     for call, params in [
         (anonymous.put_object, {"Key": "c", "Body": b"x"}),
@@ -94,7 +104,11 @@ def test_get_object_permission_covers_only_the_current_version(server):
     for call in (anonymous.get_object, anonymous.delete_object, anonymous.get_object_tagging):
         assert_error("AccessDenied", call, VersionId=old, **params)
     response = anonymous.delete_objects(Bucket=params["Bucket"], Delete={"Objects": [{"Key": "k", "VersionId": old}]})
-    assert_equal([error["Code"] for error in response["Errors"]], ["AccessDenied"], "in a list")
+    assert_equal(
+        [error["Code"] for error in response["Errors"]],
+        ["AccessDenied"],
+        "error codes of DeleteObjects for a denied version",
+    )
 
 
 def test_policy_allows_anonymous_writes_without_reads(server):
@@ -115,12 +129,12 @@ def test_anonymous_user_cannot_change_a_public_policy(server):
     s3, anonymous = server.client(), anonymous_client(server)
     bucket = server.bucket(s3)
     put_policy(s3, bucket, allow("s3:*", bucket), allow("s3:*", f"{bucket}/*"))
-    assert_equal(anonymous.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "keys")
+    assert_equal(anonymous.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "key count of an anonymous listing")
     original = s3.get_bucket_policy(Bucket=bucket)["Policy"]
     assert_error("AccessDenied", anonymous.put_bucket_policy, Bucket=bucket, Policy=original)
     assert_error("AccessDenied", anonymous.delete_bucket_policy, Bucket=bucket)
     assert_error("AccessDenied", anonymous.get_bucket_policy, Bucket=bucket)
-    assert_equal(s3.get_bucket_policy(Bucket=bucket)["Policy"], original, "the policy")
+    assert_equal(s3.get_bucket_policy(Bucket=bucket)["Policy"], original, "policy after the rejected changes")
 
 
 def test_policy_conditions_are_evaluated(server):
@@ -133,9 +147,15 @@ def test_policy_conditions_are_evaluated(server):
         put_policy(s3, bucket, allow("s3:ListBucket", bucket, Condition=conditions))
         return anonymous.list_objects_v2(Bucket=bucket, Prefix=prefix)["KeyCount"]
 
-    assert_equal(listing("open/", StringLike={"s3:prefix": "open/*"}), 1, "one prefix")
+    assert_equal(
+        listing("open/", StringLike={"s3:prefix": "open/*"}), 1, "key count with a matching s3:prefix condition"
+    )
     assert_error("AccessDenied", listing, "closed/", StringLike={"s3:prefix": "open/*"})
-    assert_equal(listing("", IpAddress={"aws:SourceIp": ["127.0.0.0/8", "10.0.0.0/8"]}), 2, "from here")
+    assert_equal(
+        listing("", IpAddress={"aws:SourceIp": ["127.0.0.0/8", "10.0.0.0/8"]}),
+        2,
+        "key count with a matching aws:SourceIp condition",
+    )
     assert_error("AccessDenied", listing, "", IpAddress={"aws:SourceIp": "203.0.113.0/24"})
     assert_error("AccessDenied", listing, "", Bool={"aws:SecureTransport": "true"})
     assert_error("AccessDenied", listing, "", DateLessThan={"aws:CurrentTime": "2020-01-01T00:00:00Z"})
@@ -174,7 +194,7 @@ def test_tag_conditions_control_reads_and_writes(server):
     assert_equal(
         ([item["Key"] for item in deleted["Deleted"]], [item["Key"] for item in deleted["Errors"]]),
         (["open"], ["new"]),
-        "deleted, and not",
+        "deleted and denied keys of DeleteObjects",
     )
 
 
@@ -193,7 +213,9 @@ def test_conditions_on_signature_and_headers_are_enforced(server):
     )
     user.get_object(**read)
     link = user.generate_presigned_url("get_object", read, 60).removeprefix(server.endpoint)
-    assert_equal(server.raw_request("GET", link)[0], 403, "a link")
+    assert_equal(
+        server.raw_request("GET", link)[0], 403, "status of a presigned GET when only header authentication is allowed"
+    )
     put_policy(
         s3,
         bucket,
@@ -202,10 +224,10 @@ def test_conditions_on_signature_and_headers_are_enforced(server):
             "Effect": "Deny",
         },
     )
-    assert_equal(server.raw_request("GET", link)[0], 200, "a new link")
+    assert_equal(server.raw_request("GET", link)[0], 200, "status of a presigned GET within the signature age limit")
     for minutes, status in [(0, 200), (2, 403)]:
         signed = server.signed_request("GET", f"/{bucket}/k", user=name, secret=SECRET, age=timedelta(minutes=minutes))
-        assert_equal(signed[0], status, f"signed {minutes} minutes ago")
+        assert_equal(signed[0], status, f"status of a request signed {minutes} minutes ago")
     put_policy(
         s3,
         bucket,
@@ -220,7 +242,7 @@ def test_conditions_on_signature_and_headers_are_enforced(server):
             "PUT", f"/{bucket}/k", headers={"x-amz-server-side-encryption": ""}, user=name, secret=SECRET
         )[0],
         403,
-        "empty SSE header",
+        "status of PUT with an empty SSE header",
     )
     put_policy(
         s3,
@@ -243,7 +265,7 @@ def test_forwarded_for_is_accepted_only_from_trusted_proxies():
                 s3, bucket, allow("s3:ListBucket", bucket, Condition={"IpAddress": {"aws:SourceIp": "203.0.113.0/24"}})
             )
             response = server.raw_request("GET", f"/{bucket}", headers={"X-Forwarded-For": forged})
-            assert_equal(response[0], status, f"{forged} by a proxy, where {trusted} are trusted")
+            assert_equal(response[0], status, f"status with X-Forwarded-For {forged} and trusted proxies {trusted}")
 
 
 def test_malformed_policy_is_rejected_and_changes_nothing(server):
@@ -258,7 +280,11 @@ def test_malformed_policy_is_rejected_and_changes_nothing(server):
     ]:
         assert_error("MalformedPolicy", s3.put_bucket_policy, Bucket=bucket, Policy=text)
     assert_error("PolicyTooLarge", s3.put_bucket_policy, Bucket=bucket, Policy=" " * 20_481)
-    assert_equal(len(json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"])["Statement"]), 2, "the policy")
+    assert_equal(
+        len(json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"])["Statement"]),
+        2,
+        "statement count after the rejected policies",
+    )
 
 
 def test_anonymous_uploads_support_chunking_and_payload_hashes(server):
@@ -308,7 +334,7 @@ def test_multipart_works_when_policy_requires_encryption_or_a_precondition(serve
         response = server.signed_request(
             "PUT", f"/{params['Bucket']}/k", b"", headers, f"partNumber=1&uploadId={plain}", user=name, secret=SECRET
         )
-        assert_equal(response[0], 403, f"a part of a plain upload, with {headers}")
+        assert_equal(response[0], 403, f"status of UploadPart to an unencrypted upload with headers {headers}")
     assert_error("AccessDenied", multipart_upload, user, params, {"ServerSideEncryption": "AES256"}, {})
     multipart_upload(user, params, {"ServerSideEncryption": "aws:kms"}, {})
     params["Key"] = "once"

@@ -52,7 +52,11 @@ def test_oidc_claims_determine_permissions():
         # A federated user is neither root nor the built-in user of the same name.
         name, _ = new_user(server)
         admin_user = session_admin(server, assume(server, provider.token(sub=name, policy="consoleAdmin")))
-        assert_equal(name in json.loads(admin_user.user_list()), True, "the list of users")
+        assert_equal(
+            name in json.loads(admin_user.user_list()),
+            True,
+            "the user list includes the built-in user of the same name",
+        )
         assert_admin_error("XMinioAdminNoSuchUser", admin_user.add_service_account)
         # The server fetches a new signing key and stops accepting a withdrawn one.
         old = provider.token()
@@ -68,7 +72,7 @@ def test_oidc_claims_determine_permissions():
         assume(server, provider.token("second", sub="bob"))
         mc("idp", "openid", "accesskey", "sts-revoke", "mycluster1")
         assert_error("InvalidTokenId", ann.list_buckets)
-        assert_equal(json.loads(admin(server).user_list()).keys(), {name}, "the users")
+        assert_equal(json.loads(admin(server).user_list()).keys(), {name}, "built-in users")
 
 
 def test_role_policy_overrides_token_claims():
@@ -202,7 +206,7 @@ def test_login_works_with_a_third_party_provider():
         assert_equal(
             login(provider.sign_in("eve", client="a-third", policy=["readwrite"])),
             "InvalidIdentityToken",
-            "a token for another site",
+            "error code for a token issued to another client ID",
         )
         assert_equal(login(provider.sign_in("carl")), "AccessDenied", "user without a policy")
         # The provider restarts with new signing keys.
@@ -224,7 +228,7 @@ def test_client_grants_issue_sessions():
         assert_equal(
             unsigned_sts(server, "ClientGrants", Token=provider.token(signer=RSA.generate(2048)))[1]["Code"],
             "InvalidIdentityToken",
-            "a forged one",
+            "error code for a token with a forged signature",
         )
 
 
@@ -243,23 +247,37 @@ def test_identity_plugin_authenticates_custom_tokens():
         good = {"Token": "a&b=c", "RoleArn": "arn:minio:iam:::role/idmp-gate", "DurationSeconds": 86400}
         status, fields = unsigned_sts(server, "CustomToken", **good)
         assert_equal((status, fields["AssumedUser"]), (200, "custom:alice"), "parent user")
-        assert_equal(0 < seconds_until(fields["Expiration"]) <= 1200, True, f"until {fields['Expiration']}")
+        assert_equal(
+            0 < seconds_until(fields["Expiration"]) <= 1200,
+            True,
+            f"expiration {fields['Expiration']} is within the plugin's limit",
+        )
         alice = server.client(**to_session(fields))
         alice.create_bucket(Bucket="made-by-alice")
         for code, other in [
             ("AccessDenied", {"Token": "a"}),
             ("InvalidParameterValue", {"RoleArn": "arn:minio:iam:::role/idmp-other"}),
         ]:
-            assert_equal(unsigned_sts(server, "CustomToken", **{**good, **other})[1]["Code"], code, f"{other}")
+            assert_equal(
+                unsigned_sts(server, "CustomToken", **{**good, **other})[1]["Code"], code, f"error code with {other}"
+            )
         client(server)("idp", "openid", "accesskey", "sts-revoke", "mycluster1", "--self")
         alice.list_buckets()
         client(server)("idp", "openid", "accesskey", "sts-revoke", "mycluster1", "alice")
         assert_error("InvalidTokenId", alice.list_buckets)
         plugin.shutdown()
         plugin.server_close()
-        assert_equal(unsigned_sts(server, "CustomToken", **good)[1]["Code"], "ServiceUnavailable", "plugin offline")
-        assert_equal("a&b=c" in server.log.read_text(), False, "a token in the log")
-        assert_equal(unsigned_sts(server, "Certificate")[1]["Code"], "NotImplemented", "certificate login disabled")
+        assert_equal(
+            unsigned_sts(server, "CustomToken", **good)[1]["Code"],
+            "ServiceUnavailable",
+            "error code while the plugin is offline",
+        )
+        assert_equal("a&b=c" in server.log.read_text(), False, "the log contains the token")
+        assert_equal(
+            unsigned_sts(server, "Certificate")[1]["Code"],
+            "NotImplemented",
+            "error code while certificate login is disabled",
+        )
 
 
 def seconds_until(end):
@@ -289,14 +307,20 @@ def test_client_certificate_grants_the_policy_of_its_common_name():
         credentials, writer = certificate_client("readwrite")
         writer.make_bucket("made-by-a-certificate")
         end = credentials.retrieve().expiration.replace(tzinfo=datetime.UTC)
-        assert_equal(0 < end.timestamp() - time.time() <= 86400, True, f"until {end}")
+        assert_equal(
+            0 < end.timestamp() - time.time() <= 86400, True, f"expiration {end} is within the certificate's lifetime"
+        )
         for name in ("readonly", "no-policy"):
             try:
                 certificate_client(name)[1].make_bucket("not-made")
-                raise AssertionError(f"{name} makes buckets")
+                raise AssertionError(f"a session for the certificate {name} created a bucket")
             except S3Error as error:
                 assert_equal(error.code, "AccessDenied", name)
-        assert_equal(unsigned_sts(server, "Certificate")[1]["Code"], "AccessDenied", "without one")
+        assert_equal(
+            unsigned_sts(server, "Certificate")[1]["Code"],
+            "AccessDenied",
+            "error code of a login without a client certificate",
+        )
         # A certificate from another CA fails the TLS handshake.
         create_ca(server.home / "others")
         other = issue_certificate(server.home / "others", "consoleAdmin")
@@ -310,5 +334,5 @@ def test_client_certificate_grants_the_policy_of_its_common_name():
             assert_equal(
                 "certificate" in str(error).lower() or "ssl" in str(error).lower() or "reset" in str(error).lower(),
                 True,
-                f"{error}",
+                f"the TLS handshake fails: {error}",
             )

@@ -50,7 +50,7 @@ def test_ldap_user_gets_the_policies_of_its_dn():
         assert_equal(
             Minio(endpoint=server.address, credentials=provider, secure=False).get_object(bucket, "k").data,
             b"hers",
-            "through minio-py",
+            "content read with minio-py's LDAP provider",
         )
         narrow = server.client(
             **ldap_login(server, "ann", Policy=json.dumps(policy(statement("Allow", ["s3:GetObject"], f"{bucket}/*"))))
@@ -70,22 +70,24 @@ def test_ldap_user_gets_the_policies_of_its_dn():
             ("reader", "a-secret-of-a-directory"),
             (f"cn=reader,{BASE}", "a-secret-of-a-directory"),
         ]:
-            assert_equal(ldap_login(server, name, password), "AccessDenied", f"{name!r} with {password!r}")
+            assert_equal(
+                ldap_login(server, name, password), "AccessDenied", f"login as {name!r} with password {password!r}"
+            )
         root.detach_policy_ldap(["readwrite"], user=ANN)
         assert_error("AccessDenied", session.get_object, Bucket=bucket, Key="k")
         wait_until(
             "failures are logged", lambda: re.search('authentication failed .*name="ann"', server.log.read_text())
         )
         assert_equal(ldap_login(server, "ann"), "AccessDenied", "user whose policy was detached")
-        assert_equal("secret of ann" in server.log.read_text(), False, "a password in the log")
+        assert_equal("secret of ann" in server.log.read_text(), False, "the log contains the password")
 
 
 def test_wrong_passwords_do_not_lock_out_the_right_one():
     with ldap_server() as (server, _):
         admin(server).attach_policy_ldap(["readwrite"], user="ann")
         for _ in range(11):
-            assert_equal(ldap_login(server, "ann", "wrong"), "AccessDenied", "a guess")
-        assert_equal("token" in ldap_login(server, "ann"), True, "a session for the right password")
+            assert_equal(ldap_login(server, "ann", "wrong"), "AccessDenied", "login with a wrong password")
+        assert_equal("token" in ldap_login(server, "ann"), True, "login with the correct password returns a session")
 
 
 def test_parallel_guesses_are_bounded_and_other_users_get_in():
@@ -95,8 +97,8 @@ def test_parallel_guesses_are_bounded_and_other_users_get_in():
         # An LDAP administrator has only sessions, and may create users with them.
         session_admin(server, ldap_login(server, "bob")).user_add("created", "a-long-secret")
         codes = list(guesses)
-        assert_equal(set(codes), {"AccessDenied", "SlowDown"}, "the responses")
-        assert_equal(10 <= codes.count("AccessDenied") <= 16, True, f"guesses that were checked, of {codes}")
+        assert_equal(set(codes), {"AccessDenied", "SlowDown"}, "error codes of parallel wrong passwords")
+        assert_equal(10 <= codes.count("AccessDenied") <= 16, True, f"10 to 16 passwords were checked: {codes}")
 
 
 def test_disconnect_is_not_logged_as_a_failed_sign_in():
@@ -111,7 +113,11 @@ def test_disconnect_is_not_logged_as_a_failed_sign_in():
                 return re.search('from=127.0.0.1 .*name="ann"', server.log.read_text())
 
             wait_until("the disconnect is logged", is_logged)
-            assert_equal("authentication failed" in server.log.read_text(), False, "a line that fail2ban matches")
+            assert_equal(
+                "authentication failed" in server.log.read_text(),
+                False,
+                "the log contains the line that fail2ban matches",
+            )
 
 
 def test_username_variable_cannot_be_spoofed_through_the_dn():
@@ -135,11 +141,11 @@ def test_ldap_group_policies_apply_to_existing_sessions():
         root, mc, bucket = admin(server), client(server), server.bucket()
         root.attach_policy_ldap(["readonly"], user=ANN)
         ann = server.client(**ldap_login(server, "ann"))
-        assert_equal(can_write(ann, bucket), False, "Ann can write")
+        assert_equal(can_write(ann, bucket), False, "Ann can write with the readonly policy")
         mc("idp", "ldap", "policy", "attach", "mycluster1", "writeonly", "--group", f"CN=Staff, ou=groups,{BASE}")
         wait_until("the session gains the group's policy", lambda: can_write(ann, bucket))
         bob = server.client(**ldap_login(server, "bob"))
-        assert_equal(can_write(bob, bucket), True, "Bob can write")
+        assert_equal(can_write(bob, bucket), True, "Bob can write with the group's policy")
         assert_equal(ldap_login(server, "carl"), "AccessDenied", "user outside the group")
         (entities,) = mc.records("idp", "ldap", "policy", "entities", "mycluster1")
         entities = entities["result"]
@@ -148,13 +154,13 @@ def test_ldap_group_policies_apply_to_existing_sessions():
         assert_equal(
             json.loads(root.get_policy_entities([], [], [])).keys(),
             {"timestamp"},
-            "users of this deployment with policies",
+            "fields of the built-in policy entities",
         )
         # Leaving a group removes its policies.
         ldap.change("ldapmodify", f"dn: {STAFF}\nchangetype: modify\ndelete: member\nmember: {BOB}\n")
         wait_until("the removed member loses access", lambda: not can_write(bob, bucket))
         mc("idp", "ldap", "policy", "detach", "mycluster1", "writeonly", "--group", STAFF)
-        assert_equal(can_write(ann, bucket), False, "Ann can write")
+        assert_equal(can_write(ann, bucket), False, "Ann can write after the group's policy was detached")
 
 
 def test_user_deleted_from_ldap_loses_access():
@@ -186,13 +192,13 @@ def test_user_deleted_from_ldap_loses_access():
                     for key in user["svcaccs"]
                 ],
                 [name],
-                f"the keys of {selector}",
+                f"service accounts listed for {selector}",
             )
         (created,) = mc.records("idp", "ldap", "accesskey", "create", "mycluster1", "bob")
         assert_equal(
             can_write(server.client(user=created["accessKey"], secret=created["secretKey"]), bucket),
             True,
-            "a key that root made for him",
+            "a service account that root created for Bob can write",
         )
         mc.assert_fails("not exist", "idp", "ldap", "accesskey", "create", "mycluster1", "zoe")
         login = ("idp", "ldap", "accesskey", "create-with-login", server.endpoint, "--json")
@@ -200,15 +206,19 @@ def test_user_deleted_from_ldap_loses_access():
         assert_equal(
             can_write(server.client(user=bob_key["accessKey"], secret=bob_key["secretKey"]), bucket),
             True,
-            "a key that he made by his password",
+            "a service account from create-with-login can write",
         )
-        assert_equal(mc.run(*login, stdin=b"bob\na guess\n")[0], 1, "exit code with a wrong one")
+        assert_equal(
+            mc.run(*login, stdin=b"bob\na guess\n")[0], 1, "exit code of create-with-login with a wrong password"
+        )
         assert_admin_error("XMinioIAMActionNotAllowed", root.user_disable, ANN)
         ldap.change("ldapdelete", f"{ANN}\n")
-        assert_equal(ldap_login(server, "ann"), "AccessDenied", "deleted user")
+        assert_equal(ldap_login(server, "ann"), "AccessDenied", "login of the deleted user")
         for revoked in (session, service_account):
             wait_until("the deleted user loses access", lambda client=revoked: not can_write(client, bucket))
-        assert_equal(can_write(server.client(**ldap_login(server, "bob")), bucket), True, "remaining user")
+        assert_equal(
+            can_write(server.client(**ldap_login(server, "bob")), bucket), True, "the remaining user can write"
+        )
         # Recreate the user.
         ldap.change("ldapadd", person("ann"))
         wait_until(
@@ -221,7 +231,7 @@ def test_user_deleted_from_ldap_loses_access():
         assert_equal(
             (can_write(session, bucket), can_write(service_account, bucket)),
             (True, True),
-            "new session and service account",
+            "a new session and the service account can write",
         )
         root.user_remove(ANN)
         assert_error("InvalidAccessKeyId", service_account.list_buckets)
@@ -233,15 +243,25 @@ def test_ldap_login_fails_closed_without_a_trusted_connection():
         name, user = new_user(server, "readwrite")
         admin(server).attach_policy_ldap(["readwrite"], user=ANN)
         session, bucket = server.client(**ldap_login(server, "ann")), server.bucket()
-        assert_equal(json.loads(admin(server).info())["services"]["ldap"], {"status": "online"}, "status while online")
+        assert_equal(
+            json.loads(admin(server).info())["services"]["ldap"], {"status": "online"}, "LDAP status in server info"
+        )
         ldap.stop()
-        assert_equal("LDAP: offline." in client(server)("admin", "info", "mycluster1"), True, "status while offline")
+        assert_equal(
+            "LDAP: offline." in client(server)("admin", "info", "mycluster1"),
+            True,
+            "admin info reports LDAP as offline",
+        )
         assert_equal(ldap_login(server, "ann"), "ServiceUnavailable", "login while offline")
         assert_equal(ldap_login(server, name), "ServiceUnavailable", "another login while offline")
         # Existing sessions and built-in users do not depend on the LDAP server.
-        assert_equal((can_write(session, bucket), can_write(user, bucket)), (True, True), "whether they write")
+        assert_equal(
+            (can_write(session, bucket), can_write(user, bucket)),
+            (True, True),
+            "an existing session and a built-in user can write while LDAP is offline",
+        )
         admin(server).detach_policy_ldap(["readwrite"], user=ANN)
-        assert_equal(can_write(session, bucket), False, "Ann can write")
+        assert_equal(can_write(session, bucket), False, "Ann can write after her policy was detached")
     for options in ({}, {"SERVER_ADDR": "127.0.0.1:{0.port}", "SERVER_STARTTLS": "on"}):
         with ldap_server(trusted=False, **options) as (server, _):
             assert_equal(ldap_login(server, "ann"), "ServiceUnavailable", f"untrusted LDAP certificate, {options}")

@@ -24,7 +24,7 @@ def test_only_root_can_rotate_root(server):
     admin_user, _ = new_user(server, "consoleAdmin")
     key = new_service_account(admin(server))
     for identity in ((admin_user, SECRET), key, (USER, "wrong-secret")):
-        assert_equal(rotate(server, identity, new)[0], 403, f"{identity[0]}")
+        assert_equal(rotate(server, identity, new)[0], 403, f"status of a root rotation by {identity[0]}")
     session = assume(server)
     payload = encrypt(json.dumps({"secretKey": new[1]}).encode(), session["secret"])
     response = server.signed_request(
@@ -35,14 +35,14 @@ def test_only_root_can_rotate_root(server):
         user=session["user"],
         secret=session["secret"],
     )
-    assert_equal(response[0], 403, "a session of root's")
+    assert_equal(response[0], 403, "status of a root rotation by an STS session of root")
     for wrong, code in [
         ((admin_user, SECRET), "XMinioInvalidIAMCredentials"),
         (("a/bc", SECRET), "XMinioAdminInvalidAccessKey"),
         ((USER, "short"), "XMinioAdminInvalidSecretKey"),
     ]:
-        assert_equal(rotate(server, ROOT, wrong)[1], code, f"{wrong}")
-    assert_equal(is_valid_root(server, ROOT), True, "root as it was")
+        assert_equal(rotate(server, ROOT, wrong)[1], code, f"error code for the new credential {wrong}")
+    assert_equal(is_valid_root(server, ROOT), True, "the root credential is valid after the rejected rotations")
 
 
 def test_root_rotation_under_load_fails_no_other_request():
@@ -51,18 +51,22 @@ def test_root_rotation_under_load_fails_no_other_request():
         with BackgroundClients(server).start_on(server):
             for number in range(10):
                 new = (f"root-{number % 3}", f"secret-number-{number}")
-                assert_equal(rotate(server, old, new), (204, ""), "the change")
+                assert_equal(rotate(server, old, new), (204, ""), "result of the root rotation")
                 assert_equal(
                     (is_valid_root(server, old), is_valid_root(server, new)),
                     (False, True),
-                    "the old one and the new one",
+                    "validity of the old and the new root credential",
                 )
                 old = new
         assert_error("InvalidAccessKeyId", server.client().list_buckets)
-        # The environment still has the first one.
+        # The environment still has the initial root credential.
         server.stop()
         server.start()
-        assert_equal((is_valid_root(server, ROOT), is_valid_root(server, old)), (False, True), "after a restart")
+        assert_equal(
+            (is_valid_root(server, ROOT), is_valid_root(server, old)),
+            (False, True),
+            "validity of the initial and the latest root credential after a restart",
+        )
 
 
 @pytest.mark.parametrize("method", ["command", "environment"])
@@ -100,7 +104,11 @@ def test_rotation_revokes_root_sessions_and_lists_root_access_keys(method):
 def test_kill_leaves_the_old_root_or_the_new_one():
     with Server(drives=1) as server:
         started = time.monotonic()
-        assert_equal(rotate(server, ROOT, (USER, "secret")), (400, "XMinioAdminInvalidSecretKey"), "a short secret")
+        assert_equal(
+            rotate(server, ROOT, (USER, "secret")),
+            (400, "XMinioAdminInvalidSecretKey"),
+            "result of a rotation to a short secret key",
+        )
         old, changed, typical_seconds = ROOT, 0, time.monotonic() - started
         for number in range(10):
             new = (USER, f"secret-number-{number}")
@@ -119,7 +127,7 @@ def test_kill_leaves_the_old_root_or_the_new_one():
             thread.join()
             server.start()
             found = [root for root in (old, new) if is_valid_root(server, root)]
-            assert_equal(len(found), 1, "root credentials that work")
+            assert_equal(len(found), 1, "number of valid root credentials")
             changed += found[0] == new
             old = found[0]
         print(f"       {changed} of 10 were changed before the kill", flush=True)
@@ -172,27 +180,35 @@ def test_cli_recovers_the_new_root_secret_after_lost_responses():
                 assert_equal(
                     (is_valid_root(server, old), is_valid_root(server, new)),
                     (False, True),
-                    "the old one and the new one",
+                    "validity of the old and the new root credential",
                 )
                 assert_equal(new[1] in output, True, "the secret is printed")
                 old = new
-            mc("alias", "set", "far", f"http://127.0.0.1:{proxy.server_port}", *old)
-            mc("admin", "root", "rotate", "far")
+            mc("alias", "set", "proxied", f"http://127.0.0.1:{proxy.server_port}", *old)
+            mc("admin", "root", "rotate", "proxied")
             assert_equal(
-                (proxy.dropped, is_valid_root(server, old), is_valid_root(server, keys("far"))),
+                (proxy.dropped, is_valid_root(server, old), is_valid_root(server, keys("proxied"))),
                 (1, False, True),
-                "after a lost response",
+                "dropped responses and validity of the old and the new credential",
             )
             proxy.break_after_rotation = True
-            mc.assert_fails("run the command again", "admin", "root", "rotate", "far")
-            assert_equal((proxy.dropped, is_valid_root(server, keys("far"))), (2, False), "while the proxy is down")
+            mc.assert_fails("run the command again", "admin", "root", "rotate", "proxied")
+            assert_equal(
+                (proxy.dropped, is_valid_root(server, keys("proxied"))),
+                (2, False),
+                "dropped responses and validity of the alias credential while the proxy is down",
+            )
             proxy.break_after_rotation = proxy.broken = False
-            mc("admin", "root", "rotate", "far")
-            assert_equal(is_valid_root(server, keys("far")), True, "after the command was given again")
-        mc("alias", "set", "program", server.endpoint, *new_service_account(admin(server, *keys("far"))))
-        mc.assert_fails("AccessDenied", "admin", "root", "rotate", "program")
-        mc.variables["MC_HOST_passing"] = f"http://{':'.join(keys('far'))}@{server.address}"
-        mc.assert_fails("comes from an environment variable", "admin", "root", "rotate", "passing")
+            mc("admin", "root", "rotate", "proxied")
+            assert_equal(
+                is_valid_root(server, keys("proxied")),
+                True,
+                "the alias credential is valid after the command was repeated",
+            )
+        mc("alias", "set", "svcacct", server.endpoint, *new_service_account(admin(server, *keys("proxied"))))
+        mc.assert_fails("AccessDenied", "admin", "root", "rotate", "svcacct")
+        mc.variables["MC_HOST_fromenv"] = f"http://{':'.join(keys('proxied'))}@{server.address}"
+        mc.assert_fails("comes from an environment variable", "admin", "root", "rotate", "fromenv")
         proxy.shutdown()
 
 
@@ -222,29 +238,35 @@ def test_client_keeps_a_pending_root_secret_until_the_server_denies_it():
         proxy = ThreadingHTTPServer(("127.0.0.1", 0), RejectingRelay)
         proxy.upstream_port, proxy.dropped, proxy.broken, proxy.break_after_rotation = server.port, 0, False, True
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
-        mc("alias", "set", "far", f"http://127.0.0.1:{proxy.server_port}", *ROOT)
+        mc("alias", "set", "proxied", f"http://127.0.0.1:{proxy.server_port}", *ROOT)
 
         def alias_config():
-            return json.loads((mc.home / ".mc/config.json").read_text())["aliases"]["far"]
+            return json.loads((mc.home / ".mc/config.json").read_text())["aliases"]["proxied"]
 
-        page, clock = (
+        html_error, clock_skew_error = (
             b"<html>Forbidden</html>",
             b"<Error><Code>RequestTimeTooSkewed</Code><Message>Too late.</Message></Error>",
         )
         # The first command rotates root but loses the response. The others find the pending secret.
-        for proxy.error_body in (page, page, clock):
-            assert_equal(mc.run("admin", "root", "rotate", "far")[0] != 0, True, "the command fails")
+        for proxy.error_body in (html_error, html_error, clock_skew_error):
+            assert_equal(mc.run("admin", "root", "rotate", "proxied")[0] != 0, True, "the command fails")
             assert_equal(
-                (proxy.dropped, is_valid_root(server, ROOT)), (1, False), "changes of root, and the old secret"
+                (proxy.dropped, is_valid_root(server, ROOT)),
+                (1, False),
+                "dropped rotation responses and validity of the old root credential",
             )
             assert_equal(
                 is_valid_root(server, (USER, alias_config().get("nextSecretKey") or PASSWORD)),
                 True,
-                f"the pending secret after {proxy.error_body}",
+                f"the pending secret key is valid after the response {proxy.error_body}",
             )
         proxy.RequestHandlerClass, proxy.break_after_rotation, proxy.broken = Relay, False, False
-        mc("admin", "root", "rotate", "far")
-        assert_equal(is_valid_root(server, (USER, alias_config()["secretKey"])), True, "once the proxy lets it through")
+        mc("admin", "root", "rotate", "proxied")
+        assert_equal(
+            is_valid_root(server, (USER, alias_config()["secretKey"])),
+            True,
+            "the alias credential is valid after the proxy recovered",
+        )
         proxy.shutdown()
 
 
@@ -278,6 +300,6 @@ def test_backup_with_a_revoked_password_works_only_with_the_cluster_secret(varia
     server = Server(drives=1)
     server.variables[variable] = str(server.drives[0] if variable == "SARSEN_VOLUMES" else server.home / "state")
     with server:
-        assert_equal(rotate(server, ROOT, (USER, "rotated-secret")), (204, ""), "the rotation")
+        assert_equal(rotate(server, ROOT, (USER, "rotated-secret")), (204, ""), "result of the root rotation")
         assert_equal(back_up(SARSEN_CLUSTER_SECRET="5a" * 32), 1, "exit code with a wrong secret")
         assert_equal(back_up(**server.variables), 0, "exit code in the node's environment")

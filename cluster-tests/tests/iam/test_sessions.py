@@ -37,13 +37,17 @@ def test_federated_sessions_are_limited_listed_and_revoked():
     with oidc_server() as (server, provider):
         short_sessions = new_policy(server, longer_than(1000, "sts:DurationSeconds", "sts:AssumeRoleWithWebIdentity"))
         form = {"WebIdentityToken": provider.token(policy=["readwrite", short_sessions]), "TokenRevokeType": "web"}
-        assert_equal(unsigned_sts(server, "WebIdentity", **form)[1]["Code"], "AccessDenied", "an hour")
+        assert_equal(
+            unsigned_sts(server, "WebIdentity", **form)[1]["Code"],
+            "AccessDenied",
+            "error code for the default one-hour session duration",
+        )
         ann = session_of(unsigned_sts(server, "WebIdentity", DurationSeconds=900, **form)[1])
         (listed,) = admin_get_encrypted(server, "idp/openid/list-access-keys-bulk", "all=true&listType=all")
         assert_equal(
             [(entry["ID"], entry["stsKeys"][0]["accessKey"]) for entry in listed["users"]],
             [("ann", ann["user"])],
-            "the list",
+            "listed OIDC sessions",
         )
         assert_equal(
             (
@@ -52,7 +56,7 @@ def test_federated_sessions_are_limited_listed_and_revoked():
                 session_request(server, ann, "GET", "/"),
             ),
             (200, 204, 403),
-            "revocation",
+            "statuses before, of and after the revocation",
         )
 
 
@@ -116,7 +120,7 @@ def test_lifetime_limit_works_as_allow_or_deny(server):
                 "PUT", "/minio/admin/v3/add-service-account", document, user=admin_user, secret=SECRET
             )[0],
             want,
-            f"for another, until {end}",
+            f"status of creating another user's service account that expires at {end}",
         )
 
 

@@ -32,7 +32,7 @@ def test_invalid_assume_role_requests_are_rejected(server):
     form = "Action=AssumeRole&Version=2011-06-15"
     kind = {"content-type": "application/x-www-form-urlencoded"}
     for label, headers, status, code in [
-        ("nobody", kind, 403, "AccessDenied"),
+        ("an anonymous request", kind, 403, "AccessDenied"),
         (
             "signed for S3",
             sign("POST", server.address, "/", "", kind, form.encode()),
@@ -61,9 +61,15 @@ def test_session_token_is_required_for_presigned_urls_and_streams(server):
         link = link.removeprefix(server.endpoint)
         assert_equal(server.raw_request("GET", link)[::2], (200, b"kept"), version)
         token = next(part for part in link.partition("?")[2].split("&") if "token" in part.lower())
-        assert_equal(server.raw_request("GET", link.replace(f"&{token}", ""))[0], 403, f"{version}, without the token")
         assert_equal(
-            server.raw_request("GET", link.replace(token, f"{token}x"))[0], 403, f"{version}, with another token"
+            server.raw_request("GET", link.replace(f"&{token}", ""))[0],
+            403,
+            f"{version}: status without the session token",
+        )
+        assert_equal(
+            server.raw_request("GET", link.replace(token, f"{token}x"))[0],
+            403,
+            f"{version}: status with a modified session token",
         )
     mode, data = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD", b"in chunks"
     path, headers = (
@@ -71,7 +77,7 @@ def test_session_token_is_required_for_presigned_urls_and_streams(server):
         {"x-amz-decoded-content-length": f"{len(data)}", "x-amz-security-token": session["token"]},
     )
     signed = sign(
-        "PUT", server.address, path, "", headers, b"", content=mode, user=session["user"], secret=session["secret"]
+        "PUT", server.address, path, "", headers, b"", payload_hash=mode, user=session["user"], secret=session["secret"]
     )
     stamp, previous, text = signed["x-amz-date"], signed["authorization"].rpartition("=")[2], b""
     for piece in (data, b""):
@@ -88,9 +94,9 @@ def test_session_token_is_required_for_presigned_urls_and_streams(server):
     assert_equal(
         server.raw_request("PUT", path, text.replace(b"in chunks", b"in_chunks"), signed)[0],
         403,
-        "a chunk that was changed",
+        "status of a streaming PUT with a modified chunk",
     )
-    assert_equal(server.raw_request("PUT", path, text, signed)[0], 200, "a stream")
+    assert_equal(server.raw_request("PUT", path, text, signed)[0], 200, "status of a streaming PUT")
     assert_equal(server.client().get_object(Bucket=bucket, Key="streamed")["Body"].read(), data, "streamed content")
 
 
@@ -106,8 +112,8 @@ def test_session_has_its_users_admin_rights_but_no_self_service(server):
     exported = server.signed_request(
         "GET", "/minio/admin/v3/export-iam", headers=headers, user=session["user"], secret=session["secret"]
     )
-    assert_equal(exported[0], 403, "the secrets of all users")
-    assert_equal("secretKey" in json.loads(full_access.user_list())[name], False, "a secret in the list of users")
+    assert_equal(exported[0], 403, "status of export-iam with a session")
+    assert_equal("secretKey" in json.loads(full_access.user_list())[name], False, "the user list contains a secret key")
     own = assume(server, name, SECRET)
     session = session_admin(server, own)
     for call, arguments in [
@@ -153,7 +159,9 @@ def test_minio_py_and_awscli_obtain_sessions(server):
     client = Minio(endpoint=server.address, credentials=provider, secure=False, region=REGION)
     client.list_buckets()
     session = provider.retrieve()
-    assert_equal((len(session.secret_key), session.is_expired()), (40, False), "the session")
+    assert_equal(
+        (len(session.secret_key), session.is_expired()), (40, False), "secret key length and expiry of the session"
+    )
     output = server.tool(
         "aws",
         "sts",

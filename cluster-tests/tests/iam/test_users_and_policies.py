@@ -48,8 +48,14 @@ def test_invalid_users_and_policies_are_rejected(server):
     assert_admin_error(
         "PolicyTooLarge", root.policy_add, "large", policy=policy(*[statement("Allow", ["s3:*"], "*")] * 300)
     )
-    assert_equal("policyName" in json.loads(root.user_info(name)), False, "a user without policies")
-    assert_equal({"wrong", "large", "a,b"} & set(json.loads(root.policy_list())), set(), "policies that were refused")
+    assert_equal(
+        "policyName" in json.loads(root.user_info(name)),
+        False,
+        "user info contains a policy after the rejected changes",
+    )
+    assert_equal(
+        {"wrong", "large", "a,b"} & set(json.loads(root.policy_list())), set(), "rejected policies in the policy list"
+    )
 
 
 def test_user_access_follows_policy_and_status(server):
@@ -144,15 +150,17 @@ def test_admin_routes_require_permission(server):
         path = f"/minio/admin/v3/{path}"
         payload = b"{}" if method in ("PUT", "POST") else b""
         responses = {
-            "nobody": server.raw_request(method, f"{path}?{query}", payload),
-            "a user": server.signed_request(method, path, payload, query=query, user=name, secret=SECRET),
+            "an anonymous caller": server.raw_request(method, f"{path}?{query}", payload),
+            "a non-admin user": server.signed_request(method, path, payload, query=query, user=name, secret=SECRET),
         }
         for caller, (status, _, text) in responses.items():
             assert_equal((status, json.loads(text)["Code"]), (403, "AccessDenied"), f"{caller}: {method} {path}")
-    assert_equal(json.loads(root.user_info(victim))["status"], "enabled", "the victim")
+    assert_equal(
+        json.loads(root.user_info(victim))["status"], "enabled", "status of the target user after the denied requests"
+    )
     # Self-service calls are allowed unless explicitly denied.
     own = admin(server, name, SECRET)
-    assert_equal(json.loads(own.user_info(name))["policyName"], "readwrite", "one's own policies")
+    assert_equal(json.loads(own.user_info(name))["policyName"], "readwrite", "policy in the caller's own user info")
     own.user_add(name, "a-secret-of-my-own")
     own = admin(server, name, "a-secret-of-my-own")
     assert_admin_error("AccessDenied", own.user_list)
@@ -161,7 +169,7 @@ def test_admin_routes_require_permission(server):
     # A single action grants nothing else, and administrators cannot remove themselves.
     lister, _ = new_user(server, new_policy(server, {"Effect": "Allow", "Action": ["admin:ListUsers"]}))
     lister = admin(server, lister, SECRET)
-    assert_equal(victim in json.loads(lister.user_list()), True, "list with ListUsers")
+    assert_equal(victim in json.loads(lister.user_list()), True, "admin:ListUsers allows listing users")
     assert_admin_error("AccessDenied", lister.user_remove, victim)
     admin_user, _ = new_user(server, "consoleAdmin")
     admin_client = admin(server, admin_user, SECRET)
@@ -176,10 +184,18 @@ def test_admin_bodies_must_be_signed_bounded_and_encrypted(server):
         )
         return status, json.loads(text)["Code"]
 
-    assert_equal(send(b'{"secretKey": "not-sealed-at-all"}'), (400, "XMinioAdminConfigBadJSON"), "in clear")
-    assert_equal(send(b"x" * 300_000), (400, "XMinioAdminConfigTooLarge"), "long")
-    assert_equal(send(b"x", content="UNSIGNED-PAYLOAD"), (400, "InvalidRequest"), "not signed")
-    assert_equal(send(b"x", content="0" * 64), (400, "XAmzContentSHA256Mismatch"), "another one than was signed")
+    assert_equal(
+        send(b'{"secretKey": "not-sealed-at-all"}'),
+        (400, "XMinioAdminConfigBadJSON"),
+        "response to an unencrypted body",
+    )
+    assert_equal(send(b"x" * 300_000), (400, "XMinioAdminConfigTooLarge"), "response to an oversized body")
+    assert_equal(send(b"x", payload_hash="UNSIGNED-PAYLOAD"), (400, "InvalidRequest"), "response to an unsigned body")
+    assert_equal(
+        send(b"x", payload_hash="0" * 64),
+        (400, "XAmzContentSHA256Mismatch"),
+        "response to a body that does not match its signed hash",
+    )
     assert_admin_error("XMinioAdminNoSuchUser", admin(server).user_info, "somebody")
 
 
@@ -209,7 +225,9 @@ def test_users_survive_a_restart_and_secrets_are_encrypted_at_rest():
         server.kill()
         server.start()
         user.put_object(Bucket=bucket, Key="k", Body=b"x")
-        assert_equal(json.loads(admin(server).user_info(name))["policyName"], "readwrite", "the policies")
+        assert_equal(
+            json.loads(admin(server).user_info(name))["policyName"], "readwrite", "the user's policy after a restart"
+        )
         assert_not_on_disk(server, b"canary-of-a-secret")
         with ThreadPoolExecutor(8) as pool:
             queries = [f"accessKey={name}&status=enabled"] * (SNAPSHOT_EVERY + 100)
@@ -221,11 +239,13 @@ def test_users_survive_a_restart_and_secrets_are_encrypted_at_rest():
                     )
                 ),
                 {200},
-                "more entries",
+                "statuses of the changes that trigger a snapshot",
             )
         server.stop()
         state = snapshot(server)
-        assert_equal([canary for canary in canaries if canary not in state], [], "secrets that the snapshot lacks")
+        assert_equal(
+            [canary for canary in canaries if canary not in state], [], "secrets missing from the decrypted snapshot"
+        )
         assert_not_on_disk(server, *canaries)
 
 
@@ -247,7 +267,9 @@ def test_root_service_accounts_survive_root_rotation():
         service_account = server.client(user=full_access[0], secret=full_access[1])
         service_account.create_bucket(Bucket="made-by-a-program")
         service_account = server.client(user=narrow[0], secret=narrow[1])
-        assert_equal(len(service_account.list_buckets()["Buckets"]), 1, "buckets")
+        assert_equal(
+            len(service_account.list_buckets()["Buckets"]), 1, "bucket count listed by the restricted service account"
+        )
         assert_error("AccessDenied", service_account.delete_bucket, Bucket="made-by-a-program")
         result = json.loads(admin(server, "another-root", "another-root-secret").get_service_account(full_access[0]))
         assert_equal(result["parentUser"], "another-root", "parent user")
@@ -262,7 +284,7 @@ def test_deny_cannot_be_bypassed_through_the_null_version(server):
     assert_error("AccessDenied", s3.get_object, VersionId="null", **params)
     assert_error("AccessDenied", s3.delete_object, VersionId="null", **params)
     result = s3.delete_objects(Bucket=params["Bucket"], Delete={"Objects": [{"Key": "k", "VersionId": "null"}]})
-    assert_equal([error["Code"] for error in result["Errors"]], ["AccessDenied"], "DeleteObjects")
+    assert_equal([error["Code"] for error in result["Errors"]], ["AccessDenied"], "error codes of DeleteObjects")
 
 
 def test_empty_group_is_removed_with_null_members(server):

@@ -28,18 +28,18 @@ def test_demo_stores_fetches_and_stops():
             (0, True, True),
             result.stdout[-1000:],
         )
-        assert_equal(os.path.exists(f"{home}/data/server.pid"), False, "the process id is left")
+        assert_equal(os.path.exists(f"{home}/data/server.pid"), False, "the PID file remains after the demo")
         secrets = [
             os.path.relpath(path, home)
             for name in ("cluster-secret", "sarsen.share")
             for path in glob.glob(f"{home}/data/*/{name}")
         ]
-        assert_equal(secrets, ["data/state/cluster-secret"], "where the cluster secret is")
+        assert_equal(secrets, ["data/state/cluster-secret"], "files that store the cluster secret")
     finally:
         shutil.rmtree(home, ignore_errors=True)
 
 
-def permitted(expression, allowed):
+def is_licence_allowed(expression, allowed):
     """Whether an SPDX expression can be met with the allowed licences."""
     args = re.findall(r"\(|\)|AND|OR|[^\s()]+(?: WITH [^\s()]+)?", expression.replace("/", " OR "))
 
@@ -76,18 +76,20 @@ def test_dependencies_comply_with_deny_toml():
     allowed, banned = set(rules["licenses"]["allow"]), {ban["crate"] for ban in rules["bans"]["deny"]}
     sources = {f"registry+{registry}" for registry in rules["sources"]["allow-registry"]}
     assert_equal(
-        permitted("MIT AND GPL-3.0", allowed) or permitted("LGPL-2.1-or-later", allowed), False, "the check can fail"
+        is_licence_allowed("MIT AND GPL-3.0", allowed) or is_licence_allowed("LGPL-2.1-or-later", allowed),
+        False,
+        "the licence check accepts a forbidden licence",
     )
     # The metadata also lists optional dependencies that no feature turns on, and that are built for no target.
     tree = "cargo tree --locked --workspace --all-features --target all --prefix none".split()
     built = {line.partition(" ")[0] for line in subprocess.check_output(tree, cwd=ROOT, text=True).splitlines()}
-    assert_equal("rustls" in built, True, "the tree is understood")
+    assert_equal("rustls" in built, True, "the parsed cargo tree output contains rustls")
     for package in json.loads(result.stdout)["packages"]:
         name = package["name"]
         if name not in built:
             continue
         assert_equal(
-            permitted(package["license"] or "none", allowed),
+            is_licence_allowed(package["license"] or "none", allowed),
             True,
             f"licence of {name}, {package['license']}, is allowed",
         )

@@ -28,7 +28,7 @@ def test_unknown_users_and_wrong_secrets_are_rejected(server):
         assert_equal(
             status_and_code(server.raw_request(method, path)), (403, "AccessDenied"), f"anonymous {method} {path}"
         )
-    assert_equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "nothing was written")
+    assert_equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "key count after the rejected requests")
 
 
 def test_anonymous_requests_are_denied_by_default(server):
@@ -83,20 +83,24 @@ def test_anonymous_requests_are_denied_by_default(server):
     status, error_code = status_and_code(
         server.raw_request("PUT", f"/{bucket}/copy", b"", {"x-amz-copy-source": f"{bucket}/k"})
     )
-    assert_equal((status, error_code), (403, "AccessDenied"), "a copy")
+    assert_equal((status, error_code), (403, "AccessDenied"), "anonymous CopyObject")
     form, kind = encode_multipart_formdata({"key": "form", "file": ("name", b"x")})
     assert_equal(
         status_and_code(server.raw_request("POST", f"/{bucket}", form, {"content-type": kind})),
         (403, "AccessDenied"),
-        "a form",
+        "anonymous PostObject",
     )
     assert_equal(
         status_and_code(server.raw_request("POST", f"/{bucket}", b"")),
         (412, "PreconditionFailed"),
         "POST without a form",
     )
-    assert_equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["k"], "nothing was changed")
-    assert_equal("Status" in s3.get_bucket_versioning(Bucket=bucket), False, "nothing was switched")
+    assert_equal(
+        [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["k"], "keys after the denied requests"
+    )
+    assert_equal(
+        "Status" in s3.get_bucket_versioning(Bucket=bucket), False, "versioning is configured after the denied requests"
+    )
 
 
 def test_malformed_credentials_get_exact_codes():
@@ -117,29 +121,41 @@ def test_malformed_credentials_get_exact_codes():
 
         malformed = (400, "AuthorizationHeaderMalformed")
         table = [
-            ("as it should be", lambda headers: headers, (200, "")),
+            ("a valid signature", lambda headers: headers, (200, "")),
             ("another region", authorization(REGION, "eu-west-1"), malformed),
             ("another service", authorization("/s3/", "/ec2/"), malformed),
-            ("another end", authorization("aws4_request", "aws4"), malformed),
+            ("a scope that does not end in aws4_request", authorization("aws4_request", "aws4"), malformed),
             ("an unknown field", authorization("SignedHeaders=", "Headers="), malformed),
-            ("another day", lambda headers: {**headers, "x-amz-date": "20200101T000000Z"}, malformed),
-            ("nothing but a name", lambda headers: {**headers, "authorization": "AWS4-HMAC-SHA256"}, malformed),
             (
-                "version 2",
+                "a date that differs from the scope",
+                lambda headers: {**headers, "x-amz-date": "20200101T000000Z"},
+                malformed,
+            ),
+            ("only the algorithm name", lambda headers: {**headers, "authorization": "AWS4-HMAC-SHA256"}, malformed),
+            (
+                "a wrong SigV2 signature",
                 lambda headers: {**headers, "authorization": f"AWS {USER}:signature"},
                 (403, "SignatureDoesNotMatch"),
             ),
-            ("a password", lambda headers: {**headers, "authorization": "Basic dTpw"}, (400, "InvalidRequest")),
-            ("no hash of the body", without("x-amz-content-sha256"), (400, "InvalidRequest")),
+            (
+                "Basic authentication",
+                lambda headers: {**headers, "authorization": "Basic dTpw"},
+                (400, "InvalidRequest"),
+            ),
+            ("no x-amz-content-sha256", without("x-amz-content-sha256"), (400, "InvalidRequest")),
             ("no date", without("x-amz-date"), (403, "AccessDenied")),
-            ("the host not signed", authorization("SignedHeaders=host;", "SignedHeaders="), (403, "AccessDenied")),
-            ("a header not signed", lambda headers: {**headers, "x-amz-meta-a": "1"}, (403, "AccessDenied")),
-            ("a session", lambda headers: {**headers, "x-amz-security-token": "t"}, (403, "InvalidTokenId")),
+            ("an unsigned Host header", authorization("SignedHeaders=host;", "SignedHeaders="), (403, "AccessDenied")),
+            ("an unsigned x-amz header", lambda headers: {**headers, "x-amz-meta-a": "1"}, (403, "AccessDenied")),
+            (
+                "an invalid session token",
+                lambda headers: {**headers, "x-amz-security-token": "t"},
+                (403, "InvalidTokenId"),
+            ),
         ]
         for label, change, want in table:
             assert_equal(send(change), want, label)
         for content in ("nonsense", "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD"):
-            assert_equal(send(content=content), (400, "InvalidArgument"), content)
+            assert_equal(send(payload_hash=content), (400, "InvalidArgument"), content)
 
 
 def test_malformed_presigned_urls_get_exact_codes(server):
@@ -166,7 +182,9 @@ def test_malformed_presigned_urls_get_exact_codes(server):
         assert_equal(status_and_code(server.raw_request("GET", target)), want, target)
     both = sign("GET", server.address, f"/{bucket}", "", {}, b"")
     assert_equal(
-        status_and_code(server.raw_request("GET", good, None, both)), (400, "InvalidRequest"), "two credentials"
+        status_and_code(server.raw_request("GET", good, None, both)),
+        (400, "InvalidRequest"),
+        "response to a request signed in both the query and the header",
     )
 
 
@@ -174,10 +192,14 @@ def test_old_and_future_signatures_are_rejected(server):
     bucket = server.bucket()
     for minutes in (-20, 20):
         response = server.signed_request("GET", f"/{bucket}", age=timedelta(minutes=minutes))
-        assert_equal(status_and_code(response), (403, "RequestTimeTooSkewed"), f"{minutes} minutes")
+        assert_equal(
+            status_and_code(response), (403, "RequestTimeTooSkewed"), f"response with a clock skew of {minutes} minutes"
+        )
     for minutes in (-10, 10):
         assert_equal(
-            server.signed_request("GET", f"/{bucket}", age=timedelta(minutes=minutes))[0], 200, f"{minutes} minutes"
+            server.signed_request("GET", f"/{bucket}", age=timedelta(minutes=minutes))[0],
+            200,
+            f"status with a clock skew of {minutes} minutes",
         )
 
 
@@ -202,23 +224,29 @@ def check_presigned_urls(server, s3):
     assert_equal(
         status_and_code(server.raw_request("GET", re.sub(r"Expires=(\d+)", r"Expires=1\1", good)))[1],
         "SignatureDoesNotMatch",
-        "a changed lifetime",
+        "error code of a presigned URL with a modified expiry",
     )
-    assert_equal(status_and_code(server.raw_request("DELETE", good)), (403, "SignatureDoesNotMatch"), "another method")
+    assert_equal(
+        status_and_code(server.raw_request("DELETE", good)),
+        (403, "SignatureDoesNotMatch"),
+        "response to a presigned GET URL used with DELETE",
+    )
     assert_equal(
         status_and_code(server.raw_request("GET", good.replace("dir/", "dir2/")))[1],
         "SignatureDoesNotMatch",
-        "another key",
+        "error code of a presigned URL with a modified key",
     )
     expired = url("get_object", seconds=1)
     response = server.raw_request("GET", expired)
     while response[0] == 200:
         response = server.raw_request("GET", expired)
-    assert_equal(status_and_code(response), (403, "AccessDenied"), "expired")
-    assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), data, "untouched")
+    assert_equal(status_and_code(response), (403, "AccessDenied"), "response to an expired presigned URL")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key=key)["Body"].read(), data, "object content after the rejected requests"
+    )
 
 
-def test_probes_need_no_key_and_metrics_do(server):
+def test_metrics_require_authentication_and_probes_do_not(server):
     for path in ("live", "ready", "cluster", "cluster/read"):
         assert_equal(server.raw_request("GET", f"/minio/health/{path}")[0], 200, path)
     assert_equal(server.raw_request("GET", "/minio/v2/metrics/cluster")[0], 403, "metrics without a token")
@@ -256,7 +284,7 @@ def test_sigv2_presigned_url_carries_headers_in_the_query(server):
     assert_equal(
         status_and_code(server.raw_request("PUT", good.replace("b%20c", "b%20c%09") + "&x-amz-meta-a=later", b"bytes")),
         (200, ""),
-        "with ignored changes",
+        "response to a URL with changes that the signature ignores",
     )
     got = server.client().get_object(**params)
     assert_equal(

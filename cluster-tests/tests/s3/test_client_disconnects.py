@@ -37,13 +37,16 @@ def test_abandoned_bucket_deletion_does_not_block_writes(server):
             request_head(server, "PUT", f"/{bucket}/k", {"content-length": "2", "expect": "100-continue"}, b"ab")
             + b"\r\n"
         )
-        assert_equal(upload.recv(100), b"HTTP/1.1 100 Continue\r\n\r\n", "the upload has begun")
+        assert_equal(upload.recv(100), b"HTTP/1.1 100 Continue\r\n\r\n", "interim response to the PUT")
         with raw_connection(server) as deletion:
             deletion.sendall(request_head(server, "DELETE", f"/{bucket}") + b"\r\n")
-            wait_until("the bucket is closed", lambda: server.signed_request("DELETE", f"/{bucket}/none")[0] == 409)
+            wait_until(
+                "the pending bucket deletion blocks writes",
+                lambda: server.signed_request("DELETE", f"/{bucket}/none")[0] == 409,
+            )
         upload.sendall(b"ab")
-        assert_equal(Response(upload).status, 200, "the upload")
-    wait_until("it takes objects again", lambda: server.signed_request("PUT", f"/{bucket}/more")[0] == 200)
+        assert_equal(Response(upload).status, 200, "status of the PUT that was in flight")
+    wait_until("the bucket accepts writes again", lambda: server.signed_request("PUT", f"/{bucket}/more")[0] == 200)
 
 
 def test_abandoned_upload_counts_toward_the_quota(server):
@@ -52,7 +55,7 @@ def test_abandoned_upload_counts_toward_the_quota(server):
     for number, pause in enumerate(PAUSES[:10] * 10):
         send_and_reset(server, pause, "PUT", f"/{bucket}/{number}", bytes(100 * KIB))
     # Ten fit, but a concurrent usage scan can miss commits in flight.
-    assert_equal(len(keys(s3, bucket)) <= 12, True, "not many more than fit")
+    assert_equal(len(keys(s3, bucket)) <= 12, True, "at most 12 objects were stored with a quota for 10")
 
 
 def test_abandoned_bulk_delete_is_audited():
@@ -89,4 +92,4 @@ def test_key_derivations_stay_limited_when_clients_disconnect():
         for _ in range(60):
             send_and_reset(server, 0.008, "GET", "/minio/admin/v3/list-service-accounts", user=user, secret=SECRET)
         peak = re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{server.process.pid}/status").read_text())[1]
-        assert_equal(int(peak) * KIB < 400 * MIB, True, f"a peak of {peak} KiB")
+        assert_equal(int(peak) * KIB < 400 * MIB, True, f"peak memory of {peak} KiB is below 400 MiB")

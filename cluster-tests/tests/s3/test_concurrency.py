@@ -49,7 +49,7 @@ def test_reads_are_atomic_during_overwrites(server):
             stop.set()
         for writer in writers:
             writer.result()
-    assert_equal(wrong, [], "mixed bodies")
+    assert_equal(wrong, [], "responses that mix two versions")
 
 
 def test_read_completes_after_overwrite_or_delete(server):
@@ -65,13 +65,19 @@ def test_read_completes_after_overwrite_or_delete(server):
     read = [reader.read(MIB) for reader in readers]
     s3.put_object(Bucket=bucket, Key="k", Body=new)
     time.sleep(1)
-    assert_equal(read[0] + readers[0].read() == old, True, "read on after it was replaced")
+    assert_equal(
+        read[0] + readers[0].read() == old, True, "a GET in progress returns the old content after an overwrite"
+    )
     late = s3.get_object(Bucket=bucket, Key="k")["Body"]
     s3.delete_object(Bucket=bucket, Key="k")
     time.sleep(1)
     for number in (1, 2, 3):
-        assert_equal(read[number] + readers[number].read() == old, True, f"reader {number} after both")
-    assert_equal(late.read() == new, True, "read on after it was deleted")
+        assert_equal(
+            read[number] + readers[number].read() == old,
+            True,
+            f"reader {number} returns the old content after an overwrite and a delete",
+        )
+    assert_equal(late.read() == new, True, "a GET in progress returns the content after a delete")
     assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
     deadline = time.monotonic() + 20
     while files() - before:
@@ -99,13 +105,21 @@ def test_copies_and_reads_succeed_while_their_source_changes(server):
             for _ in range(60):
                 source = {"Bucket": bucket, "Key": "k"}
                 part = s3.upload_part_copy(Bucket=bucket, Key="copy", UploadId=upload, PartNumber=1, CopySource=source)
-                assert_equal(part["CopyPartResult"]["ETag"] in etags, True, "a part")
+                assert_equal(
+                    part["CopyPartResult"]["ETag"] in etags,
+                    True,
+                    "the ETag of UploadPartCopy belongs to a source version",
+                )
                 assert_equal(
                     s3.copy_object(Bucket=bucket, Key="whole", CopySource=source)["CopyObjectResult"]["ETag"] in etags,
                     True,
-                    "a copy",
+                    "the ETag of CopyObject belongs to a source version",
                 )
-                assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read() in bodies, True, "a body")
+                assert_equal(
+                    s3.get_object(Bucket=bucket, Key="k")["Body"].read() in bodies,
+                    True,
+                    "GET returns one complete version",
+                )
         finally:
             stop.set()
         for writer in writers:

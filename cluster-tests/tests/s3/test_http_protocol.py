@@ -36,14 +36,16 @@ def exchange(server, text, method="GET"):
             return response, False
 
 
-def test_expect_continue_is_rejected_before_the_body(server):
+def test_expect_continue_is_accepted_or_rejected_before_the_body(server):
     bucket = server.bucket()
     length = b"Content-Length: 11\r\nExpect: 100-continue\r\n\r\n"
     with raw_connection(server) as connection:
         connection.sendall(request_head(server, "PUT", f"/{bucket}/k", payload=DATA) + length)
-        assert_equal(connection.recv(4096), b"HTTP/1.1 100 Continue\r\n\r\n", "the server wants the body")
+        assert_equal(
+            connection.recv(4096), b"HTTP/1.1 100 Continue\r\n\r\n", "interim response to Expect: 100-continue"
+        )
         connection.sendall(DATA)
-        assert_equal(Response(connection).status, 200, "after the body")
+        assert_equal(Response(connection).status, 200, "status after the body was sent")
     etag = server.client().head_object(Bucket=bucket, Key="k")["ETag"]
     response, closed = exchange(
         server, request_head(server, "PUT", f"/{bucket}/empty") + b"Content-Length: 0\r\nExpect: 100-continue\r\n\r\n"
@@ -64,16 +66,16 @@ def test_expect_continue_is_rejected_before_the_body(server):
         ("no such bucket", request_head(server, "PUT", "/not-there/k", payload=DATA) + length, 404, "NoSuchBucket"),
         (
             "6 GiB",
-            request_head(server, "PUT", f"/{bucket}/k", content="UNSIGNED-PAYLOAD") + huge,
+            request_head(server, "PUT", f"/{bucket}/k", payload_hash="UNSIGNED-PAYLOAD") + huge,
             400,
             "EntityTooLarge",
         ),
     ]
     for label, key, condition, status, code in [
-        ("a key that is there", "k", {"if-none-match": "*"}, 412, "PreconditionFailed"),
-        ("a version that is there", "k", {"if-none-match": etag}, 412, "PreconditionFailed"),
-        ("another version", "k", {"if-match": '"0"'}, 412, "PreconditionFailed"),
-        ("a key that is not there", "absent", {"if-match": "*"}, 404, "NoSuchKey"),
+        ("If-None-Match: * on an existing key", "k", {"if-none-match": "*"}, 412, "PreconditionFailed"),
+        ("If-None-Match with the current ETag", "k", {"if-none-match": etag}, 412, "PreconditionFailed"),
+        ("If-Match with another ETag", "k", {"if-match": '"0"'}, 412, "PreconditionFailed"),
+        ("If-Match: * on a missing key", "absent", {"if-match": "*"}, 404, "NoSuchKey"),
     ]:
         table.append(
             (label, request_head(server, "PUT", f"/{bucket}/{key}", condition, payload=DATA) + length, status, code)
@@ -84,9 +86,13 @@ def test_expect_continue_is_rejected_before_the_body(server):
     for key, condition in (("k", {"if-match": etag}), ("fresh", {"if-none-match": "*"})):
         with raw_connection(server) as connection:
             connection.sendall(request_head(server, "PUT", f"/{bucket}/{key}", condition, payload=DATA) + length)
-            assert_equal(connection.recv(4096), b"HTTP/1.1 100 Continue\r\n\r\n", f"the server wants {key}")
+            assert_equal(
+                connection.recv(4096),
+                b"HTTP/1.1 100 Continue\r\n\r\n",
+                f"interim response to the conditional PUT of {key}",
+            )
             connection.sendall(DATA)
-            assert_equal(Response(connection).status, 200, f"{key} after the body")
+            assert_equal(Response(connection).status, 200, f"status of the conditional PUT of {key}")
 
 
 def test_rejected_upload_receives_its_error_while_sending(server):
@@ -98,7 +104,7 @@ def test_rejected_upload_receives_its_error_while_sending(server):
     ):
         with raw_connection(server) as connection:
             connection.sendall(
-                request_head(server, "PUT", path, headers, content="UNSIGNED-PAYLOAD")
+                request_head(server, "PUT", path, headers, payload_hash="UNSIGNED-PAYLOAD")
                 + b"Content-Length: %d\r\n\r\n" % len(payload)
             )
             connection.sendall(payload[: 4 * MIB])
@@ -106,7 +112,7 @@ def test_rejected_upload_receives_its_error_while_sending(server):
             assert_equal(
                 (response.status, response.code, response.headers["connection"]),
                 (status, code, "close"),
-                "a sixth of 24 MiB",
+                "error response after sending 4 MiB of a 24 MiB body",
             )
             connection.sendall(payload[4 * MIB :])
 
@@ -131,19 +137,23 @@ def test_connection_is_reused_after_errors_with_a_consumed_body(server):
         for method, text, status in table:
             connection.sendall(text)
             response = Response(connection, method)
-            assert_equal((response.status, "connection" in response.headers), (status, False), f"{text[:60]}")
+            assert_equal(
+                (response.status, "connection" in response.headers),
+                (status, False),
+                f"status and Connection header for {text[:60]}",
+            )
             if method == "HEAD" or status == 304:
-                assert_equal(response.body, b"", f"{method} {status}")
+                assert_equal(response.body, b"", f"body of the {status} response to {method}")
             connection.sendall(get)
             assert_equal(Response(connection).body, DATA, f"the next request after {method} {status}")
         connection.sendall(get * 5)
         responses = b""
         while responses.count(DATA) < 5:
             responses += connection.recv(65536)
-        assert_equal(responses.count(b"HTTP/1.1 200 OK\r\n"), 5, "pipelined requests")
+        assert_equal(responses.count(b"HTTP/1.1 200 OK\r\n"), 5, "successful responses to pipelined requests")
 
 
-def test_errors_are_aws_documents_with_ids(server):
+def test_errors_use_the_s3_xml_format_with_request_ids(server):
     bucket = server.bucket()
     response, _ = exchange(server, request_head(server, "GET", f"/{bucket}/a b") + b"\r\n")
     fields = dict(re.findall(r"<(\w+)>([^<]*)</\1>", response.body.decode()))
@@ -154,13 +164,13 @@ def test_errors_are_aws_documents_with_ids(server):
         "RequestId": response.headers["x-amz-request-id"],
         "HostId": response.headers["x-amz-id-2"],
     }
-    assert_equal(fields, want, "the document")
-    assert_equal(response.headers["content-type"], "application/xml", "its type")
+    assert_equal(fields, want, "fields of the error document")
+    assert_equal(response.headers["content-type"], "application/xml", "Content-Type of the error document")
     ids = {
         exchange(server, request_head(server, "GET", f"/{bucket}") + b"\r\n")[0].headers["x-amz-request-id"]
         for _ in range(5)
     }
-    assert_equal(len(ids), 5, "each request has an id of its own")
+    assert_equal(len(ids), 5, "distinct request IDs in five responses")
 
 
 def test_conditional_get_returns_validators(server):
@@ -192,12 +202,12 @@ def test_conditional_get_returns_validators(server):
     for method in ("GET", "HEAD"):
         for headers, status in table:
             response, _ = exchange(server, request_head(server, method, f"/{bucket}/k", headers) + b"\r\n", method)
-            assert_equal(response.status, status, f"{method} {headers}")
+            assert_equal(response.status, status, f"status of {method} with {headers}")
             if status != 412:
                 assert_equal(
                     (response.headers["etag"], response.headers["last-modified"]),
                     (etag, date(0)),
-                    f"{method} {headers}",
+                    f"ETag and Last-Modified of {method} with {headers}",
                 )
 
 
@@ -229,7 +239,9 @@ def test_unsatisfiable_and_malformed_ranges_match_s3(server):
         assert_equal(status != 416 or response.headers["content-range"] == "bytes */11", True, f"{text}: Content-Range")
     for text in ("bytes=0-", "bytes=-1", "bytes=0-0"):
         response, _ = exchange(server, request_head(server, "GET", f"/{bucket}/empty", {"range": text}) + b"\r\n")
-        assert_equal((response.status, response.code), (416, "InvalidRange"), f"{text} of nothing")
+        assert_equal(
+            (response.status, response.code), (416, "InvalidRange"), f"response to range {text} of an empty object"
+        )
 
 
 def test_request_smuggling_is_rejected(server):
@@ -238,31 +250,41 @@ def test_request_smuggling_is_rejected(server):
     put = request_head(server, "PUT", f"/{bucket}/smuggled", payload=DATA)
     chunks, host = b"b\r\nhello world\r\n0\r\n\r\n", b"Host: a\r\n"
     table = [
-        ("a length and chunks", put + b"Content-Length: 11\r\nTransfer-Encoding: chunked\r\n\r\n" + chunks),
-        ("two lengths", put + b"Content-Length: 11\r\nContent-Length: 12\r\n\r\n" + DATA),
-        ("a list of lengths", put + b"Content-Length: 11, 11\r\n\r\n" + DATA),
-        ("a signed length", put + b"Content-Length: +11\r\n\r\n" + DATA),
-        ("an unknown coding", put + b"Transfer-Encoding: xchunked\r\n\r\n" + chunks),
-        ("two codings", put + b"Transfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n" + chunks),
-        ("a blank before the colon", b"GET / HTTP/1.1\r\nHost : a\r\n\r\n"),
+        (
+            "Content-Length with chunked encoding",
+            put + b"Content-Length: 11\r\nTransfer-Encoding: chunked\r\n\r\n" + chunks,
+        ),
+        ("two Content-Length headers", put + b"Content-Length: 11\r\nContent-Length: 12\r\n\r\n" + DATA),
+        ("a list in Content-Length", put + b"Content-Length: 11, 11\r\n\r\n" + DATA),
+        ("a plus sign in Content-Length", put + b"Content-Length: +11\r\n\r\n" + DATA),
+        ("an unknown Transfer-Encoding", put + b"Transfer-Encoding: xchunked\r\n\r\n" + chunks),
+        (
+            "two Transfer-Encoding headers",
+            put + b"Transfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n" + chunks,
+        ),
+        ("a space before the header colon", b"GET / HTTP/1.1\r\nHost : a\r\n\r\n"),
         ("a folded line", b"GET / HTTP/1.1\r\n" + host + b"X: a\r\n b\r\n\r\n"),
         ("a bare carriage return", b"GET / HTTP/1.1\r\nHost: a\rX: b\r\n\r\n"),
         ("no host", b"GET / HTTP/1.1\r\n\r\n"),
         ("two hosts", b"GET / HTTP/1.1\r\n" + host + host + b"\r\n"),
         ("no HTTP at all", b"\x16\x03\x01\x02\x00\x01\x00\r\n\r\n"),
         ("300 headers", b"GET / HTTP/1.1\r\n" + host + b"X: y\r\n" * 300 + b"\r\n"),
-        ("a head of 70 KiB", b"GET / HTTP/1.1\r\n" + host + b"X: " + b"y" * 70000 + b"\r\n\r\n"),
-        ("a target of 70 KiB", b"GET /" + b"y" * 70000 + b" HTTP/1.1\r\n" + host + b"\r\n"),
+        ("70 KiB of headers", b"GET / HTTP/1.1\r\n" + host + b"X: " + b"y" * 70000 + b"\r\n\r\n"),
+        ("a 70 KiB request target", b"GET /" + b"y" * 70000 + b" HTTP/1.1\r\n" + host + b"\r\n"),
     ]
     for label, text in table:
         response, closed = exchange(server, text + b"GET /minio/health/live HTTP/1.1\r\nHost: a\r\n\r\n")
         assert_equal((response.status in (400, 411, 431), closed), (True, True), f"{label}: {response.status}")
-    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "nothing was made")
+    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "key count after the rejected requests")
     response, _ = exchange(
         server,
         request_head(server, "PUT", f"/{bucket}/chunks", payload=DATA) + b"Transfer-Encoding: chunked\r\n\r\n" + chunks,
     )
-    assert_equal((response.status, response.code), (411, "MissingContentLength"), "chunks without a length")
+    assert_equal(
+        (response.status, response.code),
+        (411, "MissingContentLength"),
+        "response to chunked encoding without Content-Length",
+    )
 
 
 def test_truncated_body_stores_nothing(server):
@@ -278,7 +300,9 @@ def test_truncated_body_stores_nothing(server):
             connection.sendall(payload[: size // 2])
     deadline = time.monotonic() + 5
     while time.monotonic() < deadline:
-        assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"before", "the version before")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"before", "object content after truncated uploads"
+        )
         time.sleep(0.5)
 
 
@@ -325,15 +349,15 @@ def test_keys_are_not_normalized_as_paths(server):
         response = put(path)
         assert_equal((response.status, response.code), (400, code), path[:40])
     listed = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-    assert_equal(listed, sorted(good.values(), key=str.encode), "all keys, in the order of their bytes")
+    assert_equal(listed, sorted(good.values(), key=str.encode), "listed keys in byte order")
     for key in good.values():
-        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), DATA, f"{key[:20]!r}")
+        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), DATA, f"content of {key[:20]!r}")
 
 
 def test_virtual_hosted_style_is_supported():
     with Server(variables={"SARSEN_DOMAIN": "s3.example.org"}) as server:
         bucket = server.bucket()
-        lengths = b"Content-Length: 11\r\n\r\n"
+        length_header = b"Content-Length: 11\r\n\r\n"
 
         def virtual(method, host, path, payload=b"", query=""):
             signed = sign(method, host, path, query, {}, payload)
@@ -341,17 +365,21 @@ def test_virtual_hosted_style_is_supported():
             return f"{method} {urllib.parse.quote(path)}{'?' + query if query else ''} HTTP/1.1\r\n{lines}".encode()
 
         host = f"{bucket}.s3.example.org"
-        response, _ = exchange(server, virtual("PUT", host, "/dir/ü", DATA) + lengths + DATA)
+        response, _ = exchange(server, virtual("PUT", host, "/dir/ü", DATA) + length_header + DATA)
         assert_equal(response.status, 200, "PUT to a virtual host")
         response, _ = exchange(server, virtual("GET", f"{host}:9000", "/dir/ü") + b"\r\n")
-        assert_equal((response.status, response.body), (200, DATA), "GET with a port")
+        assert_equal((response.status, response.body), (200, DATA), "GET from a virtual host with a port")
         response, _ = exchange(server, virtual("GET", host, "/", query="list-type=2") + b"\r\n")
-        assert_equal((response.status, b"<Key>dir/\xc3\xbc</Key>" in response.body), (200, True), "a list")
+        assert_equal(
+            (response.status, b"<Key>dir/\xc3\xbc</Key>" in response.body),
+            (200, True),
+            "ListObjectsV2 on a virtual host",
+        )
         for host in ("s3.example.org", "minio.s3.example.org"):
             response, _ = exchange(server, virtual("GET", host, f"/{bucket}/dir/ü") + b"\r\n")
-            assert_equal((response.status, response.body), (200, DATA), f"path style at {host}")
+            assert_equal((response.status, response.body), (200, DATA), f"path-style GET at {host}")
         assert_equal(
-            server.client().get_object(Bucket=bucket, Key="dir/ü")["Body"].read(), DATA, "path style elsewhere"
+            server.client().get_object(Bucket=bucket, Key="dir/ü")["Body"].read(), DATA, "path-style GET by IP address"
         )
 
 
@@ -387,8 +415,8 @@ def test_every_checksum_is_checked_in_headers_and_trailers(server):
     s3 = server.client()
     bucket, data = server.bucket(s3), body("sums", 20 * KIB)
     for name, compute in CHECKSUMS.items():
-        right = base64.b64encode(compute(data)).decode()
-        for value, status in ((right, 200), (base64.b64encode(compute(data + b"!")).decode(), 400)):
+        valid_checksum = base64.b64encode(compute(data)).decode()
+        for value, status in ((valid_checksum, 200), (base64.b64encode(compute(data + b"!")).decode(), 400)):
             path, field = f"/{bucket}/{name}", f"x-amz-checksum-{name}"
             headers = {field: value}
             responses = [server.signed_request("PUT", path, data, headers)]
@@ -398,7 +426,7 @@ def test_every_checksum_is_checked_in_headers_and_trailers(server):
                     "x-amz-trailer": field,
                     "x-amz-decoded-content-length": str(len(data)),
                 }
-                signed = sign("PUT", server.address, path, "", headers, b"", content=mode)
+                signed = sign("PUT", server.address, path, "", headers, b"", payload_hash=mode)
                 responses.append(
                     server.raw_request(
                         "PUT", path, aws_chunked(data, signed, f"{field}:{value}".encode(), mode), signed
@@ -406,32 +434,34 @@ def test_every_checksum_is_checked_in_headers_and_trailers(server):
                 )
             for response in responses:
                 assert_equal(
-                    (response[0], b"<Code>BadDigest</Code>" in response[2]), (status, status == 400), f"{name} {value}"
+                    (response[0], b"<Code>BadDigest</Code>" in response[2]),
+                    (status, status == 400),
+                    f"status and BadDigest error for the {name} checksum {value}",
                 )
             if status == 400:
                 continue
             response = server.signed_request("GET", path, headers={"x-amz-checksum-mode": "ENABLED"})
             assert_equal(
                 (response[1].get(field), response[2] == data, "content-encoding" in response[1]),
-                (right, True, False),
+                (valid_checksum, True, False),
                 name,
             )
     status, _, response = server.signed_request("PUT", f"/{bucket}/none", data, {"x-amz-trailer": "x-amz-meta-a"})
-    assert_equal((status, b"<Code>InvalidRequest</Code>" in response), (400, True), "an unknown trailer")
+    assert_equal((status, b"<Code>InvalidRequest</Code>" in response), (400, True), "response to an unknown trailer")
 
 
 def test_malformed_chunk_framing_is_rejected(server):
     bucket = server.bucket()
-    right = b"x-amz-checksum-crc32:" + base64.b64encode(zlib.crc32(b"hello").to_bytes(4, "big")) + b"\r\n"
+    valid_checksum = b"x-amz-checksum-crc32:" + base64.b64encode(zlib.crc32(b"hello").to_bytes(4, "big")) + b"\r\n"
     table = [
-        (b"5\r\nhello\r\n0\r\n" + right + b"\r\n", 200, ""),
-        (b"6\r\nhello!\r\n0\r\n" + right + b"\r\n", 400, "IncompleteBody"),
-        (b"4\r\nhell\r\n0\r\n" + right + b"\r\n", 400, "IncompleteBody"),
-        (b"5\r\nhello\r\n0\r\n" + right, 400, "IncompleteBody"),
+        (b"5\r\nhello\r\n0\r\n" + valid_checksum + b"\r\n", 200, ""),
+        (b"6\r\nhello!\r\n0\r\n" + valid_checksum + b"\r\n", 400, "IncompleteBody"),
+        (b"4\r\nhell\r\n0\r\n" + valid_checksum + b"\r\n", 400, "IncompleteBody"),
+        (b"5\r\nhello\r\n0\r\n" + valid_checksum, 400, "IncompleteBody"),
         (b"5\r\nhello\r\n0\r\n\r\n", 400, "MalformedTrailerError"),
-        (b"5\r\nhello\r\n0\r\n" + right * 2 + b"\r\n", 400, "MalformedTrailerError"),
-        (b"5\r\nhello\r\n0\r\n" + right + b"x-other:1\r\n\r\n", 400, "MalformedTrailerError"),
-        (b"5\r\nhello\r\n0\r\n" + right + b"\r\nmore", 400, "InvalidRequest"),
+        (b"5\r\nhello\r\n0\r\n" + valid_checksum * 2 + b"\r\n", 400, "MalformedTrailerError"),
+        (b"5\r\nhello\r\n0\r\n" + valid_checksum + b"x-other:1\r\n\r\n", 400, "MalformedTrailerError"),
+        (b"5\r\nhello\r\n0\r\n" + valid_checksum + b"\r\nmore", 400, "InvalidRequest"),
         (b"f" * 18 + b"\r\nhello\r\n", 400, "InvalidRequest"),
         (b"-5\r\nhello\r\n0\r\n\r\n", 400, "InvalidRequest"),
         (b"5\nhello\n0\n\n", 400, "InvalidRequest"),
@@ -444,12 +474,18 @@ def test_malformed_chunk_framing_is_rejected(server):
     }
     for text, status, code in table:
         signed = sign(
-            "PUT", server.address, f"/{bucket}/k", "", headers, b"", content="STREAMING-UNSIGNED-PAYLOAD-TRAILER"
+            "PUT", server.address, f"/{bucket}/k", "", headers, b"", payload_hash="STREAMING-UNSIGNED-PAYLOAD-TRAILER"
         )
         response = server.raw_request("PUT", f"/{bucket}/k", text, signed)
         found = re.search(rb"<Code>(.*?)</Code>", response[2])
-        assert_equal((response[0], found[1].decode() if found else ""), (status, code), f"{text[:60]}")
-    assert_equal(server.client().get_object(Bucket=bucket, Key="k")["Body"].read(), b"hello", "the valid upload")
+        assert_equal(
+            (response[0], found[1].decode() if found else ""), (status, code), f"response to the body {text[:60]}"
+        )
+    assert_equal(
+        server.client().get_object(Bucket=bucket, Key="k")["Body"].read(),
+        b"hello",
+        "content stored by the valid upload",
+    )
 
 
 def test_forged_chunks_and_trailers_are_rejected(server):
@@ -466,15 +502,19 @@ def test_forged_chunks_and_trailers_are_rejected(server):
     }
     for forge in (0, 1, 2, 3, "trailer", None):
         path = f"/{bucket}/{forge}"
-        signed = sign("PUT", server.address, path, "", headers, b"", content=mode)
+        signed = sign("PUT", server.address, path, "", headers, b"", payload_hash=mode)
         status, _, response = server.raw_request("PUT", path, aws_chunked(data, signed, trailer, mode, forge), signed)
         if forge is None:
             assert_equal(
-                (status, s3.get_object(Bucket=bucket, Key="None")["ContentEncoding"]), (200, "gzip"), "nothing forged"
+                (status, s3.get_object(Bucket=bucket, Key="None")["ContentEncoding"]),
+                (200, "gzip"),
+                "status and Content-Encoding of a correctly signed upload",
             )
         else:
             assert_equal(
-                (status, b"<Code>SignatureDoesNotMatch</Code>" in response), (403, True), f"{forge}: {response}"
+                (status, b"<Code>SignatureDoesNotMatch</Code>" in response),
+                (403, True),
+                f"forged signature of chunk {forge} is rejected: {response}",
             )
             assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=f"{forge}")
     signed = sign(
@@ -484,12 +524,16 @@ def test_forged_chunks_and_trailers_are_rejected(server):
         "",
         {**headers, "x-amz-decoded-content-length": "20481"},
         b"",
-        content=mode,
+        payload_hash=mode,
     )
     status, _, response = server.raw_request(
         "PUT", f"/{bucket}/short", aws_chunked(data, signed, trailer, mode), signed
     )
-    assert_equal((status, b"<Code>IncompleteBody</Code>" in response), (400, True), f"a byte too few: {response}")
+    assert_equal(
+        (status, b"<Code>IncompleteBody</Code>" in response),
+        (400, True),
+        f"a body one byte shorter than declared is rejected: {response}",
+    )
 
 
 def test_idle_client_releases_its_request_slot():
@@ -499,39 +543,47 @@ def test_idle_client_releases_its_request_slot():
     ) as server:
         bucket = server.bucket()
         put = (
-            request_head(server, "PUT", f"/{bucket}/slow", content="UNSIGNED-PAYLOAD")
+            request_head(server, "PUT", f"/{bucket}/slow", payload_hash="UNSIGNED-PAYLOAD")
             + b"Content-Length: 100000\r\n\r\n"
         )
-        with raw_connection(server) as silent, raw_connection(server) as dribbling:
+        with raw_connection(server) as silent, raw_connection(server) as slow_sender:
             silent.sendall(put)
-            dribbling.sendall(put)
+            slow_sender.sendall(put)
             # Both slots are in use, so further requests are rejected until the idle timeout.
             time.sleep(0.5)
             response, closed = exchange(server, request_head(server, "GET", f"/{bucket}") + b"\r\n")
-            assert_equal((response.status, response.code, closed), (503, "SlowDown", True), "no free slot")
+            assert_equal(
+                (response.status, response.code, closed),
+                (503, "SlowDown", True),
+                "response while all request slots are in use",
+            )
             assert_equal(len(response.headers["x-amz-request-id"]), 16, "request ID length")
             stop = threading.Event()
 
-            def dribble():
+            def send_slowly():
                 with contextlib.suppress(OSError):
                     while not stop.wait(0.2):
-                        dribbling.sendall(b"x")
+                        slow_sender.sendall(b"x")
 
-            thread = threading.Thread(target=dribble)
+            thread = threading.Thread(target=send_slowly)
             thread.start()
-            for connection in (silent, dribbling):
+            for connection in (silent, slow_sender):
                 response = Response(connection)
-                assert_equal((response.status, response.code), (400, "RequestTimeout"), "too slow")
+                assert_equal((response.status, response.code), (400, "RequestTimeout"), "response to a stalled upload")
             stop.set()
             thread.join()
-        assert_equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "the slots are free again")
+        assert_equal(
+            server.client().list_objects_v2(Bucket=bucket)["KeyCount"],
+            0,
+            "key count after the request slots were released",
+        )
 
 
 def test_memory_stays_bounded_under_a_burst_of_uploads():
     with Server(variables={"MINIO_API_REQUESTS_MAX": "8", "MINIO_API_REQUESTS_DEADLINE": "200ms"}) as server:
         bucket = server.bucket()
         put = (
-            request_head(server, "PUT", f"/{bucket}/k", content="UNSIGNED-PAYLOAD")
+            request_head(server, "PUT", f"/{bucket}/k", payload_hash="UNSIGNED-PAYLOAD")
             + b"Content-Length: 67108864\r\n\r\n"
         )
         with contextlib.ExitStack() as stack:
@@ -576,7 +628,7 @@ def test_presigned_urls_cannot_be_modified(server):
         "ResponseContentEncoding": "x",
     }
     status, headers, got = server.raw_request("GET", url(**overrides))
-    assert_equal((status, got), (200, data), "all overrides")
+    assert_equal((status, got), (200, data), "status and body with all response overrides")
     assert_equal(
         [
             headers.get(name)
@@ -586,20 +638,32 @@ def test_presigned_urls_cannot_be_modified(server):
         "overridden headers",
     )
     good = url(**overrides)
-    assert_equal(code(good.replace("text%2Fx", "text%2Fhtml"))[1], "SignatureDoesNotMatch", "another type")
-    assert_equal(code(good + "&response-content-type=text%2Fhtml")[1], "SignatureDoesNotMatch", "a further parameter")
-    assert_equal(code(url() + "&versionId=null")[1], "SignatureDoesNotMatch", "another version")
-    assert_equal(code(url(seconds=604801))[0], 400, "longer than a week")
+    assert_equal(
+        code(good.replace("text%2Fx", "text%2Fhtml"))[1],
+        "SignatureDoesNotMatch",
+        "error code with a modified response-content-type",
+    )
+    assert_equal(
+        code(good + "&response-content-type=text%2Fhtml")[1],
+        "SignatureDoesNotMatch",
+        "error code with an added query parameter",
+    )
+    assert_equal(code(url() + "&versionId=null")[1], "SignatureDoesNotMatch", "error code with an added versionId")
+    assert_equal(code(url(seconds=604801))[0], 400, "status with an expiry longer than a week")
     assert_equal(
         code(url("put_object", ContentType="text/plain"), "PUT", data, {"Content-Type": "text/html"})[1],
         "SignatureDoesNotMatch",
-        "another header",
+        "error code with a Content-Type other than the signed one",
     )
     assert_equal(
         code(url("put_object", ContentType="text/plain"), "PUT", data, {"Content-Type": "text/plain"})[0],
         200,
-        "the header that was signed",
+        "status with the signed Content-Type",
     )
     status, _, response = server.signed_request("GET", f"/{bucket}/k", query="response-content-type=a%2Fb")
-    assert_equal(status, 200, f"overrides need a signature, in headers too: {response}")
-    assert_equal(code(f"/{bucket}/k?response-content-type=a%2Fb")[1], "AccessDenied", "anonymous override")
+    assert_equal(status, 200, f"status of a header-signed GET with an override: {response}")
+    assert_equal(
+        code(f"/{bucket}/k?response-content-type=a%2Fb")[1],
+        "AccessDenied",
+        "error code of an anonymous GET with an override",
+    )

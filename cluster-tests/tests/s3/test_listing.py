@@ -72,7 +72,7 @@ def pages(s3, call, **kwargs):
         if not page["IsTruncated"]:
             return names
         if rounds > 5000:
-            raise AssertionError(f"{call} {kwargs}: no end")
+            raise AssertionError(f"{call} {kwargs}: pagination does not terminate")
         if call == "list_objects_v2":
             cursor = {"ContinuationToken": page["NextContinuationToken"]}
         else:
@@ -85,20 +85,24 @@ def test_unusual_keys_are_stored_and_listed_verbatim(server):
     for key in KEYS:
         s3.put_object(Bucket=bucket, Key=key, Body=body(key, 100))
     for key in KEYS:
-        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), body(key, 100), f"key {key!r}")
+        assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read(), body(key, 100), f"content of {key!r}")
     for call in ("list_objects", "list_objects_v2"):
         for size in (1, 2, 7, 1000):
             for delimiter in ("", "/", "b", "//"):
                 for prefix in ("", "a", "a/", "dir/", "/", ".", "日", "nothing"):
                     got = pages(s3, call, Bucket=bucket, MaxKeys=size, Delimiter=delimiter, Prefix=prefix)
-                    assert_equal(got, model(KEYS, prefix, delimiter), f"{call} {size} {delimiter!r} {prefix!r}")
+                    assert_equal(
+                        got,
+                        model(KEYS, prefix, delimiter),
+                        f"{call} with MaxKeys {size}, delimiter {delimiter!r}, prefix {prefix!r}",
+                    )
     for key in ("a", "a/b", "..", "//"):
         s3.delete_object(Bucket=bucket, Key=key)
     left = [key for key in KEYS if key not in ("a", "a/b", "..", "//")]
-    assert_equal(pages(s3, "list_objects_v2", Bucket=bucket), model(left), "after deletes")
+    assert_equal(pages(s3, "list_objects_v2", Bucket=bucket), model(left), "listing after deletes")
 
 
-def test_markers_start_after_any_name(server):
+def test_listing_starts_after_any_marker(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     keys = [f"{top}/{leaf}" for top in "abc" for leaf in range(5)] + ["b", "bb"]
@@ -122,14 +126,18 @@ def test_pagination_covers_two_thousand_keys(server):
         assert_equal(pages(s3, call, Bucket=bucket), sorted(keys), call)
         assert_equal(pages(s3, call, Bucket=bucket, Delimiter="/", MaxKeys=3), [f"{n:02}/" for n in range(50)], call)
     page = s3.list_objects_v2(Bucket=bucket)
-    assert_equal((page["KeyCount"], page["MaxKeys"], page["IsTruncated"]), (1000, 1000, True), "a full page")
+    assert_equal(
+        (page["KeyCount"], page["MaxKeys"], page["IsTruncated"]),
+        (1000, 1000, True),
+        "KeyCount, MaxKeys and IsTruncated of a full page",
+    )
     item = page["Contents"][0]
     assert_equal(
         (item["Size"], item["StorageClass"], item["ETag"]),
         (1, "STANDARD", '"9dd4e461268c8034f5c8564e155c67a6"'),
-        "an entry",
+        "size, storage class and ETag of a listed object",
     )
-    assert_equal(s3.list_objects_v2(Bucket=bucket, MaxKeys=0).get("Contents"), None, "MaxKeys 0")
+    assert_equal(s3.list_objects_v2(Bucket=bucket, MaxKeys=0).get("Contents"), None, "contents with MaxKeys=0")
 
 
 def test_encoding_type_url_encodes_names(server):

@@ -51,8 +51,8 @@ def test_one_gibibyte_round_trips(server):
     config = TransferConfig(max_concurrency=4)
     s3.upload_fileobj(io.BufferedReader(RepeatingReader(size), MIB), bucket, "big", Config=config)
     head = s3.head_object(Bucket=bucket, Key="big")
-    assert_equal(head["ContentLength"], size, "size")
-    assert_equal(head["ETag"].endswith('-128"'), True, f"ETag {head['ETag']}")
+    assert_equal(head["ContentLength"], size, "object size")
+    assert_equal(head["ETag"].endswith('-128"'), True, f"ETag {head['ETag']} has 128 parts")
     want, source = hashlib.sha256(), RepeatingReader(size)
     for piece in iter(lambda: source.read(MIB), b""):
         want.update(piece)
@@ -63,11 +63,11 @@ def test_one_gibibyte_round_trips(server):
         for piece in iter(lambda: file.read(MIB), b""):
             got.update(piece)
     down.unlink()
-    assert_equal(got.hexdigest(), want.hexdigest(), "1 GiB down with 4 threads")
+    assert_equal(got.hexdigest(), want.hexdigest(), "SHA-256 of a download with 4 threads")
     got = Digest()
     for piece in s3.get_object(Bucket=bucket, Key="big")["Body"].iter_chunks(MIB):
         got.write(piece)
-    assert_equal((got.sha.hexdigest(), got.size), (want.hexdigest(), size), "1 GiB down in one GET")
+    assert_equal((got.sha.hexdigest(), got.size), (want.hexdigest(), size), "SHA-256 and size of a download in one GET")
     s3.delete_object(Bucket=bucket, Key="big")
 
 
@@ -81,26 +81,36 @@ def test_parts_are_listed_replaced_and_completed(server):
     assert_equal(
         [(part["PartNumber"], part["Size"], part["ETag"]) for part in listed["Parts"]],
         [(part["PartNumber"], len(parts[part["PartNumber"]]), part["ETag"]) for part in uploaded],
-        "list_parts",
+        "parts in ListParts",
     )
     page = s3.list_parts(Bucket=bucket, Key="k/ü", UploadId=upload, MaxParts=1, PartNumberMarker=1)
     assert_equal(
-        [page["IsTruncated"], page["NextPartNumberMarker"], page["Parts"][0]["PartNumber"]], [True, 7, 7], "a page"
+        [page["IsTruncated"], page["NextPartNumberMarker"], page["Parts"][0]["PartNumber"]],
+        [True, 7, 7],
+        "ListParts page after part 1",
     )
     pages = s3.get_paginator("list_parts").paginate(Bucket=bucket, Key="k/ü", UploadId=upload, MaxParts=1)
-    assert_equal([part["PartNumber"] for page in pages for part in page.get("Parts", [])], [1, 7, 10_000], "pages")
-    assert_equal("Contents" in s3.list_objects_v2(Bucket=bucket), False, "a list of objects shows no upload")
+    assert_equal(
+        [part["PartNumber"] for page in pages for part in page.get("Parts", [])],
+        [1, 7, 10_000],
+        "part numbers from paginated ListParts",
+    )
+    assert_equal("Contents" in s3.list_objects_v2(Bucket=bucket), False, "ListObjectsV2 shows the open upload")
     assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="k/ü")
     response = complete_upload(s3, bucket, "k/ü", upload, uploaded)
     assert_equal(response["ETag"], etag_of(parts), "ETag")
     full = b"".join(parts.values())
     got = s3.get_object(Bucket=bucket, Key="k/ü")
-    assert_equal(got["Body"].read() == full, True, "bytes")
-    assert_equal((got["ContentType"], got["Metadata"]), ("text/x", {"colour": "grey"}), "headers")
+    assert_equal(got["Body"].read() == full, True, "content of the completed object matches")
+    assert_equal(
+        (got["ContentType"], got["Metadata"]),
+        ("text/x", {"colour": "grey"}),
+        "content type and metadata of the completed object",
+    )
     seam = s3.get_object(Bucket=bucket, Key="k/ü", Range=f"bytes={PART - 2}-{PART + 2}")
-    assert_equal(seam["Body"].read(), full[PART - 2 : PART + 3], "across the parts")
+    assert_equal(seam["Body"].read(), full[PART - 2 : PART + 3], "range across a part boundary")
     again = complete_upload(s3, bucket, "k/ü", upload, uploaded)
-    assert_equal(again["ETag"], response["ETag"], "completed again")
+    assert_equal(again["ETag"], response["ETag"], "ETag of a repeated completion")
     for call, params in [
         (s3.list_parts, {}),
         (s3.abort_multipart_upload, {}),
@@ -133,10 +143,16 @@ def test_invalid_completions_are_rejected(server):
     assert_error("InvalidRequest", complete_upload, s3, bucket, "k", upload, [two], MpuObjectSize=5)
     unquoted = [{**part, "ETag": part["ETag"].strip('"')} for part in (two, three)]
     complete_upload(s3, bucket, "k", upload, unquoted, MpuObjectSize=PART + 4)
-    assert_equal(s3.head_object(Bucket=bucket, Key="k")["ContentLength"], PART + 4, "a subset of the parts")
+    assert_equal(
+        s3.head_object(Bucket=bucket, Key="k")["ContentLength"],
+        PART + 4,
+        "size of an object completed from a subset of its parts",
+    )
     empty = create_upload(s3, bucket, "empty")
     complete_upload(s3, bucket, "empty", empty, upload_parts(s3, bucket, "empty", empty, {5: b""}))
-    assert_equal(s3.get_object(Bucket=bucket, Key="empty")["Body"].read(), b"", "one empty part")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="empty")["Body"].read(), b"", "content of an object with one empty part"
+    )
 
 
 def test_aborted_upload_is_gone_and_frees_its_space(server):
@@ -151,7 +167,7 @@ def test_aborted_upload_is_gone_and_frees_its_space(server):
         if shard_bytes(server) <= before:
             break
         threading.Event().wait(0.1)
-    assert_equal(shard_bytes(server) <= before, True, "shard files after an abort")
+    assert_equal(shard_bytes(server) <= before, True, "shard files are removed after the abort")
     s3.delete_bucket(Bucket=bucket)
 
 
@@ -186,7 +202,7 @@ def test_part_checksums_combine_into_the_object_checksum(server):
         composite = base64.b64encode(checksum(b"".join(checksum(data) for data in parts.values()))).decode()
         assert_equal((response[field], response["ChecksumType"]), (f"{composite}-2", "COMPOSITE"), key)
         head = s3.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED")
-        assert_equal((head[field], head["ChecksumType"]), (f"{composite}-2", "COMPOSITE"), f"head {key}")
+        assert_equal((head[field], head["ChecksumType"]), (f"{composite}-2", "COMPOSITE"), f"checksum in HEAD of {key}")
     upload = create_upload(s3, bucket, "full", ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")
     uploaded = upload_parts(s3, bucket, "full", upload, parts, ChecksumAlgorithm="CRC32")
     want = crc32(full)
@@ -203,7 +219,11 @@ def test_part_checksums_combine_into_the_object_checksum(server):
     )
     assert_error("InvalidRequest", complete_upload, s3, bucket, "full", upload, uploaded, ChecksumType="COMPOSITE")
     response = complete_upload(s3, bucket, "full", upload, uploaded, ChecksumCRC32=want, ChecksumType="FULL_OBJECT")
-    assert_equal((response["ChecksumCRC32"], response["ChecksumType"]), (want, "FULL_OBJECT"), "full object")
+    assert_equal(
+        (response["ChecksumCRC32"], response["ChecksumType"]),
+        (want, "FULL_OBJECT"),
+        "full-object checksum of the completion",
+    )
     assert_error(
         "InvalidRequest", create_upload, s3, bucket, "k", ChecksumAlgorithm="SHA256", ChecksumType="FULL_OBJECT"
     )
@@ -245,23 +265,27 @@ def test_uploads_are_listed_in_pages(server):
     created = [(key, create_upload(s3, bucket, key)) for key in ("b", "a/2", "a", "a/1", "a", "x y+ü", "a")]
     created.sort(key=lambda pair: pair[0].encode())
     listed = s3.list_multipart_uploads(Bucket=bucket)
-    assert_equal([(upload["Key"], upload["UploadId"]) for upload in listed["Uploads"]], created, "all")
+    assert_equal([(upload["Key"], upload["UploadId"]) for upload in listed["Uploads"]], created, "listed uploads")
     assert_equal(listed["Uploads"][0]["StorageClass"], "STANDARD", "storage class")
     pages = s3.get_paginator("list_multipart_uploads").paginate(Bucket=bucket, MaxUploads=2)
     assert_equal(
-        [(upload["Key"], upload["UploadId"]) for page in pages for upload in page["Uploads"]], created, "in pages"
+        [(upload["Key"], upload["UploadId"]) for page in pages for upload in page["Uploads"]],
+        created,
+        "uploads from a paginated listing",
     )
     rolled = s3.list_multipart_uploads(Bucket=bucket, Delimiter="/")
     assert_equal(
         ([upload["Key"] for upload in rolled["Uploads"]], rolled["CommonPrefixes"]),
         (["a", "a", "a", "b", "x y+ü"], [{"Prefix": "a/"}]),
-        "with a delimiter",
+        "uploads and common prefixes with a delimiter",
     )
     after_key = s3.list_multipart_uploads(Bucket=bucket, KeyMarker="a", Prefix="a")
-    assert_equal([upload["Key"] for upload in after_key["Uploads"]], ["a/1", "a/2"], "behind a key")
+    assert_equal([upload["Key"] for upload in after_key["Uploads"]], ["a/1", "a/2"], "uploads after KeyMarker")
     after_upload = s3.list_multipart_uploads(Bucket=bucket, KeyMarker="a", UploadIdMarker=created[0][1], MaxUploads=1)
     assert_equal(
-        (after_upload["Uploads"][0]["UploadId"], after_upload["IsTruncated"]), (created[1][1], True), "behind an upload"
+        (after_upload["Uploads"][0]["UploadId"], after_upload["IsTruncated"]),
+        (created[1][1], True),
+        "first upload after UploadIdMarker",
     )
     s3.delete_bucket(Bucket=bucket)
     assert_error("NoSuchBucket", s3.list_multipart_uploads, Bucket=bucket)
@@ -275,18 +299,20 @@ def test_parts_are_read_by_their_number(server):
     start, size = 0, sum(map(len, parts.values()))
     for number, data in enumerate(parts.values(), 1):
         got = s3.get_object(Bucket=bucket, Key="k", PartNumber=number)
-        assert_equal(got["Body"].read() == data, True, f"part {number}")
+        assert_equal(got["Body"].read() == data, True, f"content of part {number} matches")
         end = start + len(data)
         head = s3.head_object(Bucket=bucket, Key="k", PartNumber=number)
         assert_equal(
-            (head["ContentLength"], head["PartsCount"], got["PartsCount"]), (len(data), 3, 3), f"part {number}"
+            (head["ContentLength"], head["PartsCount"], got["PartsCount"]),
+            (len(data), 3, 3),
+            f"length and PartsCount of part {number}",
         )
-        assert_equal(got["ContentRange"], f"bytes {start}-{end - 1}/{size}", f"part {number}")
+        assert_equal(got["ContentRange"], f"bytes {start}-{end - 1}/{size}", f"Content-Range of part {number}")
         start = end
     assert_error("InvalidPartNumber", s3.get_object, Bucket=bucket, Key="k", PartNumber=4)
     s3.put_object(Bucket=bucket, Key="whole", Body=b"whole")
     full = s3.get_object(Bucket=bucket, Key="whole", PartNumber=1)
-    assert_equal((full["Body"].read(), "PartsCount" in full), (b"whole", False), "an object written whole")
+    assert_equal((full["Body"].read(), "PartsCount" in full), (b"whole", False), "part 1 of a non-multipart object")
 
 
 def test_get_part_returns_its_own_checksum_or_none(server):
@@ -315,10 +341,12 @@ def test_get_part_returns_its_own_checksum_or_none(server):
                     assert_equal(
                         part_checksum("k", number),
                         (crc32(data), kind) if has_one else (None, None),
-                        f"{kind} {encryption}: {number} of {list(parts)}",
+                        f"{kind} {encryption}: checksum of part {number} of {list(parts)}",
                     )
     s3.put_object(Bucket=bucket, Key="whole", Body=b"whole", ChecksumAlgorithm="CRC32")
-    assert_equal(part_checksum("whole", 1), (crc32(b"whole"), "FULL_OBJECT"), "an object written whole")
+    assert_equal(
+        part_checksum("whole", 1), (crc32(b"whole"), "FULL_OBJECT"), "checksum of part 1 of a non-multipart object"
+    )
 
 
 def test_conditional_completion_has_one_winner(server):
@@ -335,19 +363,25 @@ def test_conditional_completion_has_one_winner(server):
             complete_upload(s3, bucket, "k", upload, uploaded, IfNoneMatch="*")
             return data
         except s3.exceptions.ClientError as error:
-            assert_equal(error.response["Error"]["Code"], "PreconditionFailed", "a loser")
+            assert_equal(error.response["Error"]["Code"], "PreconditionFailed", "error code of a losing completion")
             return None
 
     with concurrent.futures.ThreadPoolExecutor(threads) as pool:
         winners = [data for data in pool.map(race, range(threads)) if data]
-    assert_equal(len(winners), 1, "winners")
+    assert_equal(len(winners), 1, "number of successful completions")
     s3 = clients[0]
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read() == winners[0], True, "the winner's bytes")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k")["Body"].read() == winners[0],
+        True,
+        "the object has the content of the successful completion",
+    )
     upload = create_upload(s3, bucket, "k")
     uploaded = upload_parts(s3, bucket, "k", upload, {1: b"next"})
     assert_error("PreconditionFailed", complete_upload, s3, bucket, "k", upload, uploaded, IfMatch='"other"')
     complete_upload(s3, bucket, "k", upload, uploaded, IfMatch=s3.head_object(Bucket=bucket, Key="k")["ETag"])
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"next", "If-Match")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"next", "content after a completion with If-Match"
+    )
 
 
 def test_upload_resumes_after_a_restart(server):
@@ -363,7 +397,7 @@ def test_upload_resumes_after_a_restart(server):
     uploaded += upload_parts(s3, bucket, "resumed", upload, {3: parts[3]})
     complete_upload(s3, bucket, "resumed", upload, uploaded)
     got = s3.get_object(Bucket=bucket, Key="resumed")["Body"].read()
-    assert_equal(got == b"".join(parts.values()), True, "a resumed upload")
+    assert_equal(got == b"".join(parts.values()), True, "content of the resumed upload matches")
 
 
 def test_stale_uploads_are_aborted():
@@ -380,13 +414,15 @@ def test_stale_uploads_are_aborted():
             quick := create_upload(s3, bucket, "whole"),
             upload_parts(s3, bucket, "whole", quick, {1: b"in time"}),
         )
-        assert_equal(len(shard_files(*server.drives)) >= 4, True, "a part has files")
+        assert_equal(len(shard_files(*server.drives)) >= 4, True, "the uploaded part has shard files")
         deadline = time.monotonic() + 20
         while "Uploads" in s3.list_multipart_uploads(Bucket=bucket):
-            assert_equal(time.monotonic() < deadline, True, "aborted before the deadline")
+            assert_equal(time.monotonic() < deadline, True, "the stale upload is aborted before the deadline")
             time.sleep(0.2)
         assert_error("NoSuchUpload", complete_upload, s3, bucket, "k", upload, uploaded)
         while any(size > MIB // 4 for size in shard_files(*server.drives).values()):
-            assert_equal(time.monotonic() < deadline, True, "its files are gone in time")
+            assert_equal(time.monotonic() < deadline, True, "the shard files are removed before the deadline")
             time.sleep(0.2)
-        assert_equal(s3.get_object(Bucket=bucket, Key="whole")["Body"].read(), b"in time", "completed upload")
+        assert_equal(
+            s3.get_object(Bucket=bucket, Key="whole")["Body"].read(), b"in time", "content of the completed upload"
+        )

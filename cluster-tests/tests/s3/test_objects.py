@@ -1,4 +1,4 @@
-"""Buckets and objects through boto3 and by hand: bytes, headers and codes."""
+"""Bucket and object operations through boto3 and raw requests: content, headers and error codes."""
 
 import base64
 import hashlib
@@ -40,9 +40,9 @@ def test_bodies_of_every_size_round_trip(server):
     for size in sizes:
         got = s3.get_object(Bucket=bucket, Key=f"size-{size}")
         assert_equal(got["ContentLength"], size, "Content-Length")
-        assert_equal(sha256(got["Body"].read()), sha256(body("size", size)), f"{size} bytes")
+        assert_equal(sha256(got["Body"].read()), sha256(body("size", size)), f"content of the {size}-byte object")
         head = s3.head_object(Bucket=bucket, Key=f"size-{size}")
-        assert_equal((head["ContentLength"], head["ETag"]), (size, got["ETag"]), "HEAD")
+        assert_equal((head["ContentLength"], head["ETag"]), (size, got["ETag"]), "Content-Length and ETag of HEAD")
 
 
 def test_headers_and_metadata_are_kept(server):
@@ -59,11 +59,13 @@ def test_headers_and_metadata_are_kept(server):
     before = datetime.now(UTC) - timedelta(seconds=2)
     s3.put_object(Bucket=bucket, Key="kept", Body=b"x", **sent)
     for response in (s3.get_object(Bucket=bucket, Key="kept"), s3.head_object(Bucket=bucket, Key="kept")):
-        assert_equal({name: response.get(name) for name in sent}, sent, "kept headers")
+        assert_equal({name: response.get(name) for name in sent}, sent, "stored headers")
         if not before <= response["LastModified"] <= datetime.now(UTC):
             raise AssertionError(f"Last-Modified is {response['LastModified']}")
     response = s3.get_object(Bucket=bucket, Key="kept", ResponseContentType="a/b", ResponseCacheControl="no-store")
-    assert_equal((response["ContentType"], response["CacheControl"]), ("a/b", "no-store"), "overrides")
+    assert_equal(
+        (response["ContentType"], response["CacheControl"]), ("a/b", "no-store"), "overridden response headers"
+    )
 
 
 def test_ranges_are_exact(server):
@@ -91,7 +93,7 @@ def test_ranges_are_exact(server):
             got = s3.get_object(Bucket=bucket, Key="r", Range=f"bytes={text}")
             assert_equal(got["ResponseMetadata"]["HTTPStatusCode"], 206, text)
             assert_equal(got["ContentRange"], f"bytes {start}-{end - 1}/{size}", text)
-            assert_equal(sha256(got["Body"].read()), sha256(data[start:end]), f"bytes of {text}")
+            assert_equal(sha256(got["Body"].read()), sha256(data[start:end]), f"content of range {text}")
         assert_error("InvalidRange", s3.get_object, Bucket=bucket, Key="r", Range=f"bytes={size}-")
 
 
@@ -118,7 +120,7 @@ def test_deleted_object_is_not_found(server):
         assert_error("404", s3.head_object, Bucket=bucket, Key="d")
         s3.delete_object(Bucket=bucket, Key="d")
         s3.put_object(Bucket=bucket, Key="d", Body=b"again")
-        assert_equal(s3.get_object(Bucket=bucket, Key="d")["Body"].read(), b"again", "written again")
+        assert_equal(s3.get_object(Bucket=bucket, Key="d")["Body"].read(), b"again", "content written after a delete")
 
 
 def test_bulk_delete_reports_deleted_keys(server):
@@ -130,13 +132,15 @@ def test_bulk_delete_reports_deleted_keys(server):
     requested = [{"Key": key} for key in keys[1:]] + [{"Key": "never-there"}]
     result = s3.delete_objects(Bucket=bucket, Delete={"Objects": requested})
     assert_equal(
-        sorted(item["Key"] for item in result["Deleted"]), sorted(item["Key"] for item in requested), "Deleted"
+        sorted(item["Key"] for item in result["Deleted"]),
+        sorted(item["Key"] for item in requested),
+        "keys reported as deleted",
     )
-    assert_equal(result.get("Errors"), None, "Errors")
+    assert_equal(result.get("Errors"), None, "errors of DeleteObjects")
     left = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-    assert_equal(left, ["k0"], "left")
+    assert_equal(left, ["k0"], "remaining keys")
     quiet = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k0"}], "Quiet": True})
-    assert_equal((quiet.get("Deleted"), quiet.get("Errors")), (None, None), "quiet")
+    assert_equal((quiet.get("Deleted"), quiet.get("Errors")), (None, None), "response of DeleteObjects in quiet mode")
     assert_error(
         "MalformedXML",
         s3.delete_objects,
@@ -161,7 +165,9 @@ def test_invalid_xml_bodies_get_exact_codes(server):
         ("PUT", "tagging=", ""),
         ("PUT", "tagging=", "/a"),
     ):
-        assert_equal(send(method, query, b"", key), (400, ["MissingRequestBodyError"]), f"nothing for {query}")
+        assert_equal(
+            send(method, query, b"", key), (400, ["MissingRequestBodyError"]), f"response to an empty body for {query}"
+        )
         for text in (
             b"<Other/>",
             b"<Delete>",
@@ -169,8 +175,14 @@ def test_invalid_xml_bodies_get_exact_codes(server):
             b"<!DOCTYPE a [<!ENTITY b 'c'>]><Delete>&b;</Delete>",
             b"<a>" * 100,
         ):
-            assert_equal(send(method, query, text, key), (400, ["MalformedXML"]), f"{text[:40]} for {query}")
-    assert_equal(send("POST", f"uploadId={upload}", b"", "/a"), (400, ["InvalidRequest"]), "nothing for a completion")
+            assert_equal(
+                send(method, query, text, key), (400, ["MalformedXML"]), f"response to {text[:40]} for {query}"
+            )
+    assert_equal(
+        send("POST", f"uploadId={upload}", b"", "/a"),
+        (400, ["InvalidRequest"]),
+        "response to CompleteMultipartUpload with an empty body",
+    )
 
     def bulk(*objects):
         return send(
@@ -179,8 +191,10 @@ def test_invalid_xml_bodies_get_exact_codes(server):
             ("<Delete>" + "".join(f"<Object>{item}</Object>" for item in objects) + "</Delete>").encode(),
         )
 
-    assert_equal(bulk(), (400, ["MalformedXML"]), "no objects")
-    assert_equal(bulk("<Key>a</Key><Key>b</Key>"), (400, ["MalformedXML"]), "two keys of one object")
+    assert_equal(bulk(), (400, ["MalformedXML"]), "response to DeleteObjects without objects")
+    assert_equal(
+        bulk("<Key>a</Key><Key>b</Key>"), (400, ["MalformedXML"]), "response to an Object element with two keys"
+    )
     assert_equal(
         bulk(
             "<Key>a</Key><VersionId>bad</VersionId>",
@@ -201,7 +215,7 @@ def test_invalid_xml_bodies_get_exact_codes(server):
                 "NotImplemented",
             ],
         ),
-        "each by itself",
+        "per-object error codes of DeleteObjects",
     )
     assert_equal(s3.get_object(Bucket=bucket, Key="a")["Body"].read(), b"x", "surviving object")
 
@@ -211,8 +225,8 @@ def test_bucket_is_created_once_and_deleted_only_when_empty(server):
     bucket = server.bucket(s3)
     if bucket not in [item["Name"] for item in s3.list_buckets()["Buckets"]]:
         raise AssertionError("a new bucket is not listed")
-    assert_equal(s3.head_bucket(Bucket=bucket)["ResponseMetadata"]["HTTPStatusCode"], 200, "HEAD bucket")
-    assert_equal(s3.get_bucket_location(Bucket=bucket)["LocationConstraint"], None, "location")
+    assert_equal(s3.head_bucket(Bucket=bucket)["ResponseMetadata"]["HTTPStatusCode"], 200, "status of HeadBucket")
+    assert_equal(s3.get_bucket_location(Bucket=bucket)["LocationConstraint"], None, "bucket location")
     assert_error("BucketAlreadyOwnedByYou", s3.create_bucket, Bucket=bucket)
     s3.put_object(Bucket=bucket, Key="inside", Body=b"")
     assert_error("BucketNotEmpty", s3.delete_bucket, Bucket=bucket)
@@ -224,10 +238,10 @@ def test_bucket_is_created_once_and_deleted_only_when_empty(server):
     assert_error("NoSuchBucket", s3.put_object, Bucket=bucket, Key="k", Body=b"x")
     assert_error("NoSuchBucket", s3.get_object, Bucket=bucket, Key="k")
     s3.create_bucket(Bucket=bucket)
-    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "recreated bucket")
+    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "key count of the recreated bucket")
 
 
-def test_wrong_requests_get_exact_codes(server):
+def test_invalid_requests_get_exact_codes(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="absent")
@@ -237,9 +251,17 @@ def test_wrong_requests_get_exact_codes(server):
     assert_error("BadDigest", s3.put_object, Bucket=bucket, Key="k", Body=b"x", ContentMD5=wrong)
     assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
     status, _, response = server.signed_request("PUT", "/UPPER_case")
-    assert_equal((status, b"<Code>InvalidBucketName</Code>" in response), (400, True), f"{response}")
-    status, _, response = server.signed_request("PUT", f"/{bucket}/k", b"body", content=sha256(b"other"))
-    assert_equal((status, b"<Code>XAmzContentSHA256Mismatch</Code>" in response), (400, True), f"{response}")
+    assert_equal(
+        (status, b"<Code>InvalidBucketName</Code>" in response),
+        (400, True),
+        f"invalid bucket name is rejected: {response}",
+    )
+    status, _, response = server.signed_request("PUT", f"/{bucket}/k", b"body", payload_hash=sha256(b"other"))
+    assert_equal(
+        (status, b"<Code>XAmzContentSHA256Mismatch</Code>" in response),
+        (400, True),
+        f"payload hash mismatch is rejected: {response}",
+    )
 
 
 def test_checksums_in_headers_are_checked_and_shown(server):
@@ -264,8 +286,8 @@ def test_checksums_in_headers_are_checked_and_shown(server):
         assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=f"wrong-{name}")
 
 
-def chunked(data, trailer):
-    """A body in unsigned chunks of 64 KiB with one trailer."""
+def encode_chunks(data, trailer):
+    """Encodes a body as unsigned 64 KiB chunks with one trailer."""
     pieces = [data[offset : offset + 64 * KIB] for offset in range(0, len(data), 64 * KIB)] + [b""]
     text = b"".join(b"%x\r\n%s%s" % (len(piece), piece, b"\r\n" if piece else b"") for piece in pieces)
     return text + trailer + b"\r\n\r\n"
@@ -277,23 +299,27 @@ def test_checksums_in_trailers_are_checked(server):
     for name, right in (("good", True), ("bad", False)):
         value = zlib.crc32(data) ^ (0 if right else 1)
         text = base64.b64encode(value.to_bytes(4, "big"))
-        payload = chunked(data, b"x-amz-checksum-crc32:" + text)
+        payload = encode_chunks(data, b"x-amz-checksum-crc32:" + text)
         headers = {
             "content-encoding": "aws-chunked",
             "x-amz-trailer": "x-amz-checksum-crc32",
             "x-amz-decoded-content-length": str(len(data)),
         }
         status, response_headers, response = server.signed_request(
-            "PUT", f"/{bucket}/{name}", payload, headers, content="STREAMING-UNSIGNED-PAYLOAD-TRAILER"
+            "PUT", f"/{bucket}/{name}", payload, headers, payload_hash="STREAMING-UNSIGNED-PAYLOAD-TRAILER"
         )
         if right:
-            assert_equal(status, 200, f"{response}")
+            assert_equal(status, 200, f"status with a valid trailer checksum: {response}")
             assert_equal(response_headers.get("x-amz-checksum-crc32"), text.decode(), "checksum in the response")
             got = s3.get_object(Bucket=bucket, Key=name)
-            assert_equal(sha256(got["Body"].read()), sha256(data), "the body without its frames")
-            assert_equal(got.get("ContentEncoding"), None, "aws-chunked is not kept")
+            assert_equal(sha256(got["Body"].read()), sha256(data), "content without the chunk framing")
+            assert_equal(got.get("ContentEncoding"), None, "Content-Encoding of an aws-chunked upload")
         else:
-            assert_equal((status, b"<Code>BadDigest</Code>" in response), (400, True), f"{response}")
+            assert_equal(
+                (status, b"<Code>BadDigest</Code>" in response),
+                (400, True),
+                f"wrong trailer checksum is rejected: {response}",
+            )
             assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=name)
 
 
@@ -304,7 +330,7 @@ def test_signed_chunks_are_checked_one_by_one(server):
     for name, flip in (("good", False), ("forged", True)):
         headers = {"content-encoding": "aws-chunked", "x-amz-decoded-content-length": str(len(data))}
         path = f"/{bucket}/{name}"
-        signed = sign("PUT", server.address, path, "", headers, b"", content=mode)
+        signed = sign("PUT", server.address, path, "", headers, b"", payload_hash=mode)
         stamp, previous = signed["x-amz-date"], signed["authorization"].rpartition("=")[2]
         scope, text = f"{stamp[:8]}/us-east-1/s3/aws4_request", b""
         for offset in [*range(0, len(data), 64 * KIB), len(data)]:
@@ -315,10 +341,14 @@ def test_signed_chunks_are_checked_one_by_one(server):
             text += b"%x;chunk-signature=%s\r\n%s\r\n" % (len(sent), previous.encode(), sent)
         status, _, response = server.raw_request("PUT", path, text, signed)
         if flip:
-            assert_equal((status, b"<Code>SignatureDoesNotMatch</Code>" in response), (403, True), f"{response}")
+            assert_equal(
+                (status, b"<Code>SignatureDoesNotMatch</Code>" in response),
+                (403, True),
+                f"modified chunk is rejected: {response}",
+            )
             assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=name)
         else:
-            assert_equal(status, 200, f"{response}")
+            assert_equal(status, 200, f"status with valid chunk signatures: {response}")
             assert_equal(sha256(s3.get_object(Bucket=bucket, Key=name)["Body"].read()), sha256(data), name)
 
 
@@ -335,7 +365,11 @@ def test_unimplemented_operation_returns_501(server):
     for call, params in table:
         response = assert_error("NotImplemented", call, Bucket=bucket, **params)
         assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 501, call.__name__)
-    assert_equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["k"], "nothing was made")
+    assert_equal(
+        [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]],
+        ["k"],
+        "keys after the unimplemented operations",
+    )
 
 
 def test_bulk_delete_skips_objects_with_a_different_etag(server):
@@ -354,14 +388,20 @@ def test_bulk_delete_skips_objects_with_a_different_etag(server):
     ]
     for quiet, objects, deleted in ((False, requested, ["any", "bare", "plain", "right"]), (True, requested[1:2], [])):
         result = s3.delete_objects(Bucket=bucket, Delete={"Objects": objects, "Quiet": quiet})
-        assert_equal(sorted(item["Key"] for item in result.get("Deleted", [])), deleted, "Deleted")
+        assert_equal(sorted(item["Key"] for item in result.get("Deleted", [])), deleted, "keys reported as deleted")
         assert_equal(
             [(item["Key"], item["Code"]) for item in result.get("Errors", [])],
             [("wrong", "PreconditionFailed")],
-            "Errors",
+            "errors of DeleteObjects",
         )
-        assert_equal([item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["wrong"], "left")
-    assert_equal(s3.get_object(Bucket=bucket, Key="wrong")["Body"].read(), b"wrong", "its bytes")
+        assert_equal(
+            [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]], ["wrong"], "remaining keys"
+        )
+    assert_equal(s3.get_object(Bucket=bucket, Key="wrong")["Body"].read(), b"wrong", "content of the skipped object")
     result = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "wrong", "ETag": etags["wrong"]}]})
-    assert_equal((result["Deleted"], result.get("Errors")), ([{"Key": "wrong"}], None), "with its own")
+    assert_equal(
+        (result["Deleted"], result.get("Errors")),
+        ([{"Key": "wrong"}], None),
+        "result of DeleteObjects with the matching ETag",
+    )
     assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="wrong")

@@ -58,9 +58,13 @@ def test_forms_are_rejected_unless_their_policy_and_their_signer_allow(server):
     assert_equal(
         post(presigned_form(s3, bucket, "k"), bytes(17 * MIB), [("submit", "Upload")])[0],
         "MalformedPOSTRequest",
-        "field after a large file",
+        "error code for a form field after a large file",
     )
-    assert_equal([s3.list_objects_v2(Bucket=name)["KeyCount"] for name in (bucket, other)], [0, 0], "objects")
+    assert_equal(
+        [s3.list_objects_v2(Bucket=name)["KeyCount"] for name in (bucket, other)],
+        [0, 0],
+        "key counts after the rejected forms",
+    )
 
 
 def test_form_upload_stores_the_file_and_applies_success_actions(server):
@@ -92,7 +96,7 @@ def test_form_upload_stores_the_file_and_applies_success_actions(server):
     policy = PostPolicy(bucket, datetime.now(UTC) + timedelta(hours=1))
     policy.add_starts_with_condition("key", "minio/")
     fields = Minio(server.address, USER, PASSWORD, secure=False, region=REGION).presigned_post_policy(policy)
-    assert_equal(post(form | {"fields": fields}, key="minio/k")[0], 204, "by MinIO's library")
+    assert_equal(post(form | {"fields": fields}, key="minio/k")[0], 204, "status of a form signed by minio-py")
     public = {
         "Effect": "Allow",
         "Principal": "*",
@@ -101,7 +105,9 @@ def test_form_upload_stores_the_file_and_applies_success_actions(server):
     }
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [public]}))
     assert_equal(
-        [post(form | {"fields": {"key": key}})[0] for key in ("open/k", "k")], [204, "AccessDenied"], "anonymous form"
+        [post(form | {"fields": {"key": key}})[0] for key in ("open/k", "k")],
+        [204, "AccessDenied"],
+        "results of anonymous forms inside and outside the public prefix",
     )
 
 

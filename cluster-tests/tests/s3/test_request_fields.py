@@ -59,7 +59,14 @@ WRITES = "PutObject CopyObject DeleteObject CreateMultipartUpload CompleteMultip
 COPIES = "CopyObject UploadPartCopy"
 READS = "GetObject GetObjectAttributes"
 LISTINGS = "ListObjects ListObjectsV2 ListObjectVersions"
-STORED = ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"]
+STORED_HEADERS = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+]
 SSE_C = [f"server-side-encryption-customer-{name}" for name in ("algorithm", "key", "key-md5")]
 DIGEST_SIZES = {"crc32": 4, "crc32c": 4, "crc64nvme": 8, "sha1": 20, "sha256": 32}
 LOCK = "mode retain-until-date legal-hold event-hold event-hold-duration-days event-hold-duration-years".split()
@@ -71,9 +78,9 @@ def zeros(size):
 
 # Requests, field (`?` marks a query parameter), value, and text that only this field makes appear in
 # the response or in the object's headers.
-HONOURED = [
-    *[("PutObject", name, "probe", f"{name}: probe") for name in [*STORED, "x-amz-meta-"]],
-    *[("GetObject", f"?response-{name}", "probe", f"{name}: probe") for name in STORED],
+HONOURED_FIELDS = [
+    *[("PutObject", name, "probe", f"{name}: probe") for name in [*STORED_HEADERS, "x-amz-meta-"]],
+    *[("GetObject", f"?response-{name}", "probe", f"{name}: probe") for name in STORED_HEADERS],
     *[("PutObject", f"x-amz-checksum-{name}", zeros(size), "BadDigest") for name, size in DIGEST_SIZES.items()],
     *[("PutObject GetObject", f"x-amz-{name}", "x", "status 400") for name in SSE_C],
     *[(COPIES, f"x-amz-copy-source-{name}", "x", "status 400") for name in SSE_C],
@@ -132,7 +139,7 @@ HONOURED = [
     ("ListParts", "?part-number-marker", "7", "<PartNumberMarker>7<"),
 ]
 
-REJECTED = [
+REJECTED_FIELDS = [
     *[("PutObject CopyObject CreateMultipartUpload", f"x-amz-object-lock-{name}", "1") for name in LOCK],
     *[("PutObjectAcl", f"x-amz-grant-{to}", "id=1") for to in "read write read-acp write-acp full-control".split()],
     *[("PutObject", f"x-amz-checksum-{name}", "AA==") for name in "md5 sha512 xxhash3 xxhash64 xxhash128 new".split()],
@@ -178,7 +185,7 @@ REJECTED = [
     (LISTINGS, "x-amz-optional-object-attributes", "Other"),
 ]
 
-WITHOUT_EFFECT = [
+IGNORED_FIELDS = [
     ("DeleteObject DeleteObjects", "x-amz-bypass-governance-retention", "true"),
     ("DeleteObject", "x-amz-mfa", "serial 123456"),
     ("GetObject PutObject", "x-amz-request-payer", "requester"),
@@ -289,18 +296,18 @@ def test_honoured_fields_change_the_outcome(probe):
     assert [text for text in baseline.values() if not text.startswith("status 2")] == []
     ignored = [
         (request, field)
-        for request, field, value, evidence in cases(HONOURED)
+        for request, field, value, evidence in cases(HONOURED_FIELDS)
         if evidence in baseline[request] or evidence not in probe.send(request, field, value)
     ]
     assert ignored == []
 
 
 def test_unsupported_fields_are_rejected(probe):
-    assert [case for case in cases(REJECTED) if not probe.send(*case).startswith("status 501")] == []
+    assert [case for case in cases(REJECTED_FIELDS) if not probe.send(*case).startswith("status 501")] == []
 
 
 def test_harmless_fields_are_accepted(probe):
-    accepted = cases(WITHOUT_EFFECT + SUPPORTED_VALUES)
+    accepted = cases(IGNORED_FIELDS + SUPPORTED_VALUES)
     assert [case for case in accepted if not probe.send(*case).startswith("status 2")] == []
 
 
@@ -326,7 +333,11 @@ def test_form_fields_are_honoured_or_rejected(probe):
 
 
 def test_reference_page_matches_the_tables():
-    for heading, table in [("Honoured", HONOURED), ("Rejected", REJECTED), ("Accepted without effect", WITHOUT_EFFECT)]:
+    for heading, table in [
+        ("Honoured", HONOURED_FIELDS),
+        ("Rejected", REJECTED_FIELDS),
+        ("Accepted without effect", IGNORED_FIELDS),
+    ]:
         assert [row[1] for row in table if not is_documented(row[1], heading)] == [], heading
 
 
@@ -340,7 +351,7 @@ def xml_elements(shape):
 
 def test_tables_cover_every_field_in_the_sdk(server):
     model, bucket = service_model(), server.bucket()
-    audited = {row[1].lower() for row in HONOURED + REJECTED + WITHOUT_EFFECT}
+    audited = {row[1].lower() for row in HONOURED_FIELDS + REJECTED_FIELDS + IGNORED_FIELDS}
     missing = set()
     # WriteGetObjectResponse is sent to Object Lambda endpoints only.
     for name in sorted(set(model.operation_names) - {"WriteGetObjectResponse"}):

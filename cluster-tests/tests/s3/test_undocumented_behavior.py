@@ -47,8 +47,10 @@ def test_presigned_url_with_an_empty_body_checksum_accepts_any_body(server):
         target = presigned_put(
             server, path, **{"x-amz-checksum-crc32": crc32(summed), "x-amz-sdk-checksum-algorithm": "CRC32"}
         )
-        assert_equal(server.raw_request("PUT", target, b"hello")[0], status, f"with the checksum of {summed}")
-    assert_equal(server.signed_request("GET", path)[2], b"hello", "the object")
+        assert_equal(
+            server.raw_request("PUT", target, b"hello")[0], status, f"status with the checksum of {summed} in the URL"
+        )
+    assert_equal(server.signed_request("GET", path)[2], b"hello", "object content")
 
 
 def test_full_object_checksum_needs_no_part_checksums(server):
@@ -63,7 +65,7 @@ def test_full_object_checksum_needs_no_part_checksums(server):
         )
 
     composite = s3.create_multipart_upload(**params, ChecksumAlgorithm="CRC32")["UploadId"]
-    assert_equal(send(composite, 2)[0], 400, "part without a checksum in a composite upload")
+    assert_equal(send(composite, 2)[0], 400, "status of a part without a checksum in a composite upload")
     upload = s3.create_multipart_upload(**params, ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")["UploadId"]
     parts = [{"PartNumber": number, "ETag": send(upload, number)[1]["etag"]} for number in (1, 2)]
     fields = {**params, "UploadId": upload, "MultipartUpload": {"Parts": parts}, "ChecksumType": "FULL_OBJECT"}
@@ -83,23 +85,23 @@ def test_unsupported_checksum_is_rejected(server):
             "PUT", path, b"hello", {f"x-amz-checksum-{name}": base64.b64encode(hashlib.md5().digest()).decode()}
         )
         assert_equal((status, b"NotImplemented" in text), (501, True), name)
-    assert_equal(server.signed_request("HEAD", path)[0], 404, "nothing is stored")
+    assert_equal(server.signed_request("HEAD", path)[0], 404, "status of HEAD after the rejected uploads")
 
 
-def test_slow_upload_is_newer_than_what_it_replaces(server):
+def test_slow_upload_has_a_later_last_modified_than_the_object_it_replaces(server):
     path = f"/{server.bucket()}/k"
     with contextlib.closing(http.client.HTTPConnection(server.address, timeout=20)) as slow:
         slow.request("PUT", path, b"sl", {**sign("PUT", server.address, path, "", {}, b"slow"), "Content-Length": 4})
         time.sleep(1.1)
-        assert_equal(server.signed_request("PUT", path, b"fast")[0], 200, "the fast one")
+        assert_equal(server.signed_request("PUT", path, b"fast")[0], 200, "status of the fast PUT")
         cached = server.signed_request("HEAD", path)[1]["last-modified"]
         time.sleep(1.1)
         slow.send(b"ow")
-        assert_equal(slow.getresponse().status, 200, "the slow one")
+        assert_equal(slow.getresponse().status, 200, "status of the slow PUT")
     assert_equal(
         server.signed_request("GET", path, headers={"If-Modified-Since": cached})[::2],
         (200, b"slow"),
-        "revalidation of the earlier version",
+        "response to If-Modified-Since with the time of the replaced version",
     )
 
 
@@ -107,7 +109,7 @@ def test_not_modified_includes_caching_headers(server):
     path, caching = f"/{server.bucket()}/k", {"cache-control": "max-age=60", "expires": "Wed, 01 Jan 2031 00:00:00 GMT"}
     etag = server.signed_request("PUT", path, b"hello", caching)[1]["etag"]
     status, headers, _ = server.signed_request("GET", path, headers={"If-None-Match": etag})
-    assert_equal((status, {name: headers.get(name) for name in caching}), (304, caching), "response")
+    assert_equal((status, {name: headers.get(name) for name in caching}), (304, caching), "status and caching headers")
 
 
 def test_content_disposition_accepts_latin_1(server):
@@ -117,12 +119,12 @@ def test_content_disposition_accepts_latin_1(server):
             "PUT", presigned_put(server, path), b"hello", {"Content-Disposition": value.encode("latin-1")}
         )[0],
         200,
-        "the PUT",
+        "status of the PUT",
     )
     assert_equal(
         server.signed_request("HEAD", path)[1]["content-disposition"].encode("latin-1"),
         value.encode(),
-        "returned as UTF-8",
+        "Content-Disposition returned as UTF-8",
     )
 
 
@@ -131,8 +133,12 @@ def test_copy_in_place_accepts_the_current_storage_class(server):
     params = {"Bucket": server.bucket(s3), "Key": "k"}
     s3.put_object(**params, Body=b"hello", Metadata={"a": "1"})
     result = s3.copy_object(**params, CopySource=params, StorageClass="STANDARD")["CopyObjectResult"]["LastModified"]
-    assert_equal(s3.list_objects_v2(Bucket=params["Bucket"])["Contents"][0]["LastModified"], result, "when it was made")
-    assert_equal(s3.head_object(**params)["Metadata"], {"a": "1"}, "its metadata")
+    assert_equal(
+        s3.list_objects_v2(Bucket=params["Bucket"])["Contents"][0]["LastModified"],
+        result,
+        "LastModified in the listing",
+    )
+    assert_equal(s3.head_object(**params)["Metadata"], {"a": "1"}, "metadata after copying in place")
 
 
 @pytest.mark.slow
@@ -154,9 +160,11 @@ def test_long_copy_sends_a_keep_alive_response():
                 response["ResponseMetadata"]["HTTPHeaders"].get("transfer-encoding"),
             ),
             (etag, "chunked"),
-            "response",
+            "ETag and Transfer-Encoding of the response",
         )
-        assert_equal(sha256(s3.get_object(Bucket=bucket, Key="copy")["Body"].read()), sha256(data), "the copy")
+        assert_equal(
+            sha256(s3.get_object(Bucket=bucket, Key="copy")["Body"].read()), sha256(data), "content of the copy"
+        )
 
 
 def test_complete_upload_returns_the_location(server):
@@ -165,7 +173,7 @@ def test_complete_upload_returns_the_location(server):
     params["UploadId"] = s3.create_multipart_upload(**params)["UploadId"]
     parts = [{"PartNumber": 1, "ETag": s3.upload_part(**params, PartNumber=1, Body=b"x")["ETag"]}]
     result = s3.complete_multipart_upload(**params, MultipartUpload={"Parts": parts})["Location"]
-    assert_equal(result, f"{server.endpoint}/{params['Bucket']}/d/a%20b%25%3F", "the location")
+    assert_equal(result, f"{server.endpoint}/{params['Bucket']}/d/a%20b%25%3F", "Location in the response")
 
 
 def test_object_with_a_canned_acl_is_stored_and_not_public(server):
@@ -182,10 +190,10 @@ def test_object_with_a_canned_acl_is_stored_and_not_public(server):
 def test_put_bucket_tagging_returns_200(server):
     s3 = server.client()
     response = s3.put_bucket_tagging(Bucket=server.bucket(s3), Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
-    assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 200, "the status")
+    assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 200, "status of PutBucketTagging")
 
 
-def test_bucket_is_made_in_any_region_unless_the_server_has_one():
+def test_create_bucket_accepts_any_region_unless_one_is_configured():
     elsewhere = {"Bucket": "elsewhere", "CreateBucketConfiguration": {"LocationConstraint": "eu-west-1"}}
     with Server() as server:
         server.client().create_bucket(**elsewhere)
@@ -210,36 +218,36 @@ def test_cors_allows_only_configured_origins():
             assert_equal(
                 cors_headers(server.raw_request("OPTIONS", path, None, {"Origin": page, **preflight}), "allow-headers"),
                 (204, to_page, None, "authorization,content-type"),
-                "the preflight",
+                "CORS preflight from an allowed origin",
             )
             assert_equal(
                 cors_headers(server.raw_request("OPTIONS", path, None, {"Origin": other, **preflight})),
                 (204 if to_other else 403, to_other, None),
-                "another's",
+                "CORS preflight from another origin",
             )
             assert_equal(
                 cors_headers(
                     server.raw_request("PUT", presigned_put(server, path), b"x", {"Origin": page}), "expose-headers"
                 ),
                 (200, to_page, None, "ETag, *"),
-                "the PUT",
+                "CORS headers of a presigned PUT",
             )
             assert_equal(
                 cors_headers(server.raw_request("GET", path, None, {"Origin": page})),
                 (403, to_page, None),
-                "anonymous request",
+                "CORS headers of a denied anonymous GET",
             )
             assert_equal(
                 cors_headers(server.signed_request("GET", path, headers={"Origin": other})),
                 (200, to_other, None),
-                "another's GET",
+                "CORS headers of a GET from another origin",
             )
             assert_equal(
                 cors_headers(server.raw_request("POST", "/?Action=AssumeRole", None, {"Origin": page}))[1],
                 to_page,
-                "STS",
+                "allowed origin of an STS request",
             )
-            assert_equal(server.signed_request("GET", path)[1]["vary"], "Origin", "Vary")
+            assert_equal(server.signed_request("GET", path)[1]["vary"], "Origin", "Vary header")
 
 
 def test_unknown_subresource_is_not_treated_as_the_base_operation(server):
@@ -261,34 +269,39 @@ def test_unknown_subresource_is_not_treated_as_the_base_operation(server):
             assert_equal(
                 [word for word in (b"precious", b"<ListBucketResult", b"AlreadyOwned") if word in text],
                 [],
-                f"response to {name}",
+                f"signs of the base operation in the response to {name}",
             )
             assert_equal(
                 (server.signed_request("GET", f"/{full}/k")[2], server.signed_request("HEAD", f"/{bare}")[0]),
                 (b"precious", 200),
-                f"after {name}",
+                f"object content and bucket status after {name}",
             )
 
 
-def test_upload_without_a_length_empties_nothing(server):
+def test_upload_without_a_length_does_not_truncate_the_object(server):
     s3 = server.client()
     params = {"Bucket": server.bucket(s3), "Key": "k"}
     s3.put_object(Body=b"precious", **params)
     for query in ("", f"partNumber=1&uploadId={s3.create_multipart_upload(**params)['UploadId']}"):
         with raw_connection(server) as connection:
             connection.sendall(
-                request_head(server, "PUT", f"/{params['Bucket']}/k", query=query, content="UNSIGNED-PAYLOAD") + b"\r\n"
+                request_head(server, "PUT", f"/{params['Bucket']}/k", query=query, payload_hash="UNSIGNED-PAYLOAD")
+                + b"\r\n"
             )
             assert_equal(Response(connection).code, "MissingContentLength", query)
     assert_equal(s3.get_object(**params)["Body"].read(), b"precious")
 
 
-def test_bucket_is_made_with_its_tags_and_any_canned_acl(server):
+def test_create_bucket_stores_tags_and_accepts_canned_acls(server):
     """Terraform sends tags this way."""
     s3, tags = server.client(), [{"Key": "team", "Value": "stones"}]
     s3.create_bucket(Bucket="made-with-tags", ACL="public-read", CreateBucketConfiguration={"Tags": tags})
-    assert_equal(s3.get_bucket_tagging(Bucket="made-with-tags")["TagSet"], tags, "its tags")
-    assert_equal(server.raw_request("GET", "/made-with-tags")[0], 403, "policies alone make it public")
+    assert_equal(s3.get_bucket_tagging(Bucket="made-with-tags")["TagSet"], tags, "bucket tags")
+    assert_equal(
+        server.raw_request("GET", "/made-with-tags")[0],
+        403,
+        "status of an anonymous listing despite the public-read ACL",
+    )
     assert_error("InvalidTag", s3.create_bucket, Bucket="made-with-twins", CreateBucketConfiguration={"Tags": tags * 2})
     assert_error("404", s3.head_bucket, Bucket="made-with-twins")
     s3.delete_bucket(Bucket="made-with-tags")
@@ -338,18 +351,22 @@ def test_missing_payload_hash_is_treated_as_an_empty_body(server):
     for payload, status in [(b"", 200), (b"added", 400)]:
         request = AWSRequest("PUT", server.endpoint + path)
         SigV4Auth(Credentials(USER, PASSWORD), "s3", REGION).add_auth(request)
-        assert_equal(server.raw_request("PUT", path, payload, dict(request.headers))[0], status, f"with {payload}")
+        assert_equal(
+            server.raw_request("PUT", path, payload, dict(request.headers))[0],
+            status,
+            f"status with the body {payload}",
+        )
 
 
 def test_sigv2_headers_are_accepted_only_by_the_s3_api(server):
     s3 = server.client(signature_version="s3")
     params, data = {"Bucket": server.bucket(s3), "Key": "a b/ü+"}, body("version 2", 9 * MIB)
     s3.upload_fileobj(io.BytesIO(data), **params, ExtraArgs={"Metadata": {"who": "me"}, "ContentType": "text/plain"})
-    assert_equal(s3.get_object(**params)["Body"].read() == data, True, "the bytes")
+    assert_equal(s3.get_object(**params)["Body"].read() == data, True, "content matches")
     assert_equal(
         [item["Key"] for item in s3.list_objects(Bucket=params["Bucket"], Prefix="a")["Contents"]],
         [params["Key"]],
-        "the list",
+        "listed keys",
     )
     s3.delete_objects(Bucket=params["Bucket"], Delete={"Objects": [{"Key": params["Key"]}]})
     s3.delete_bucket(Bucket=params["Bucket"])
@@ -359,5 +376,5 @@ def test_sigv2_headers_are_accepted_only_by_the_s3_api(server):
     assert_equal(
         b"use AWS4-HMAC-SHA256" in server.raw_request("GET", "/minio/admin/v3/info", headers=dict(request.headers))[2],
         True,
-        "the admin API",
+        "the admin API rejects Signature Version 2",
     )

@@ -23,7 +23,7 @@ def part_entry(response, number):
     return {"PartNumber": number, "ETag": response["CopyPartResult"]["ETag"], **checksums}
 
 
-def test_parts_are_copies_of_objects_of_every_kind(server):
+def test_upload_part_copy_accepts_empty_small_large_and_multipart_sources(server):
     s3 = server.client()
     bucket, other = server.bucket(s3), server.bucket(s3)
     pieces = {1: body("p", PART), 4: body("q", MIB + 5)}
@@ -54,25 +54,33 @@ def test_parts_are_copies_of_objects_of_every_kind(server):
         label = f"{key} {bounds}"
         result = response["CopyPartResult"]
         assert_equal(result["ETag"], f'"{hashlib.md5(data).hexdigest()}"', label)
-        assert_equal(before <= result["LastModified"] <= datetime.now(UTC), True, f"{label}: {result['LastModified']}")
-        assert_equal("CopySourceVersionId" in response, False, f"{label}: no ids before versioning")
+        assert_equal(
+            before <= result["LastModified"] <= datetime.now(UTC),
+            True,
+            f"{label}: LastModified {result['LastModified']} is current",
+        )
+        assert_equal(
+            "CopySourceVersionId" in response,
+            False,
+            f"{label}: the response has a source version ID in an unversioned bucket",
+        )
         listed = s3.list_parts(Bucket=other, Key="c", UploadId=upload)["Parts"]
         assert_equal(
             [(part["PartNumber"], part["Size"], part["ETag"], part["LastModified"]) for part in listed],
             [(1, len(data), result["ETag"], result["LastModified"])],
-            f"{label}: listed",
+            f"{label}: ListParts",
         )
         complete_upload(s3, other, "c", upload, [part_entry(response, 1)])
-        assert_equal(s3.get_object(Bucket=other, Key="c")["Body"].read() == data, True, f"{label}: bytes")
+        assert_equal(s3.get_object(Bucket=other, Key="c")["Body"].read() == data, True, f"{label}: content matches")
 
 
-def test_copied_and_sent_parts_make_one_object(server):
+def test_copied_and_uploaded_parts_combine_into_one_object(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     data = body("itself", 12 * MIB)
     s3.put_object(Bucket=bucket, Key="k", Body=data, Metadata={"a": "1"})
     source = {"Bucket": bucket, "Key": "k"}
-    # Onto itself: the source stays what it was until the upload is complete.
+    # The upload targets its own source, which must not change before completion.
     upload = create_upload(s3, bucket, "k", Metadata={"b": "2"})
     parts = {1: data[5 * MIB : 11 * MIB], 2: body("sent", PART), 3: data}
     upload_parts(s3, bucket, "k", upload, {1: b"replaced"})
@@ -81,11 +89,15 @@ def test_copied_and_sent_parts_make_one_object(server):
     ]
     uploaded += upload_parts(s3, bucket, "k", upload, {2: parts[2]})
     uploaded += [part_entry(copy_part(s3, bucket, "k", upload, 3, source), 3)]
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read() == data, True, "before completion")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k")["Body"].read() == data, True, "the source is unchanged before completion"
+    )
     assert_equal(complete_upload(s3, bucket, "k", upload, uploaded)["ETag"], etag_of(parts), "ETag")
     got = s3.get_object(Bucket=bucket, Key="k")
     assert_equal(
-        (got["Metadata"], got["Body"].read() == b"".join(parts.values())), ({"b": "2"}, True), "after completion"
+        (got["Metadata"], got["Body"].read() == b"".join(parts.values())),
+        ({"b": "2"}, True),
+        "metadata and content after completion",
     )
     # A part outlives its source.
     upload = create_upload(s3, bucket, "heir")
@@ -96,7 +108,7 @@ def test_copied_and_sent_parts_make_one_object(server):
     assert_equal(
         s3.get_object(Bucket=bucket, Key="heir")["Body"].read() == b"".join(parts.values())[1:300001],
         True,
-        "after deleting the source",
+        "content matches after the source was deleted",
     )
 
 
@@ -162,9 +174,11 @@ def test_ranges_of_copied_parts_are_exact(server):
         assert_equal(
             (error["Message"], error["ArgumentName"], error["ArgumentValue"]),
             (RANGE_ERROR.format(size), "x-amz-copy-source-range", text),
-            f"{key} {text}",
+            f"error details for range {text} of {key}",
         )
-    assert_equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
+    assert_equal(
+        "Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "a rejected copy created a part"
+    )
 
 
 def test_invalid_part_copies_get_exact_codes(server):
@@ -184,10 +198,12 @@ def test_invalid_part_copies_get_exact_codes(server):
         assert_error("InvalidArgument", copy_part, s3, bucket, "k", upload, 1, text)
     params = {"CopySourceSSECustomerAlgorithm": "AES256", "CopySourceSSECustomerKey": "k" * 32}
     assert_error("InvalidRequest", copy_part, s3, bucket, "k", upload, 1, source, **params)
-    assert_equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
+    assert_equal(
+        "Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "a rejected copy created a part"
+    )
     target = f"/{bucket}/k?partNumber=1&uploadId={upload}"
     status, _, text = server.raw_request("PUT", target, None, {"x-amz-copy-source": f"{bucket}/s"})
-    assert_equal((status, b"<Code>AccessDenied</Code>" in text), (403, True), "anonymous request")
+    assert_equal((status, b"<Code>AccessDenied</Code>" in text), (403, True), "response to an anonymous UploadPartCopy")
     uploaded = [part_entry(copy_part(s3, bucket, "k", upload, 10_000, source), 10_000)]
     complete_upload(s3, bucket, "k", upload, uploaded)
     assert_error("NoSuchUpload", copy_part, s3, bucket, "k", upload, 1, source)
@@ -196,7 +212,7 @@ def test_invalid_part_copies_get_exact_codes(server):
     assert_error("NoSuchUpload", copy_part, s3, bucket, "k", upload, 1, source)
 
 
-def test_conditions_on_the_source_of_a_part_hold(server):
+def test_upload_part_copy_enforces_source_preconditions(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     etag = s3.put_object(Bucket=bucket, Key="s", Body=b"x")["ETag"]
@@ -209,8 +225,10 @@ def test_conditions_on_the_source_of_a_part_hold(server):
         {"CopySourceIfNoneMatch": etag, "CopySourceIfModifiedSince": PAST},
     ):
         response = assert_error("PreconditionFailed", copy_part, s3, bucket, "k", upload, 1, source, **params)
-        assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 412, f"{params}")
-    assert_equal("Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "no part was made")
+        assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 412, f"status with {params}")
+    assert_equal(
+        "Parts" in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload), False, "a rejected copy created a part"
+    )
     for number, params in enumerate(
         (
             {"CopySourceIfMatch": etag},
@@ -222,11 +240,13 @@ def test_conditions_on_the_source_of_a_part_hold(server):
         1,
     ):
         assert_equal(
-            copy_part(s3, bucket, "k", upload, number, source, **params)["CopyPartResult"]["ETag"], etag, f"{params}"
+            copy_part(s3, bucket, "k", upload, number, source, **params)["CopyPartResult"]["ETag"],
+            etag,
+            f"ETag of the part copied with {params}",
         )
 
 
-def test_parts_are_copies_of_versions(server):
+def test_upload_part_copy_reads_the_requested_source_version(server):
     s3 = server.client()
     bucket, plain = versioned_bucket(server, s3), server.bucket(s3)
     old, new = put(s3, bucket, "k", b"old"), put(s3, bucket, "k", b"newer")
@@ -239,25 +259,31 @@ def test_parts_are_copies_of_versions(server):
     def md5(data):
         return hashlib.md5(data).hexdigest()
 
-    assert_equal(copy(), (new, md5(b"newer")), "the current version")
-    assert_equal(copy(VersionId=old), (old, md5(b"old")), "the old one")
+    assert_equal(copy(), (new, md5(b"newer")), "source version ID and ETag when copying the current version")
+    assert_equal(copy(VersionId=old), (old, md5(b"old")), "source version ID and ETag when copying an older version")
     assert_error("NoSuchVersion", copy_part, s3, plain, "c", upload, 1, {**source, "Key": "other", "VersionId": old})
     marker = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
     assert_error("NoSuchKey", copy_part, s3, plain, "c", upload, 1, source)
     assert_error("InvalidRequest", copy_part, s3, plain, "c", upload, 1, {**source, "VersionId": marker})
-    assert_equal(copy(VersionId=old), (old, md5(b"old")), "below a marker")
+    assert_equal(
+        copy(VersionId=old),
+        (old, md5(b"old")),
+        "source version ID and ETag when copying a version behind a delete marker",
+    )
     set_versioning(s3, bucket, "Suspended")
     put(s3, bucket, "k", b"null")
-    assert_equal(copy(), ("null", md5(b"null")), "the null version")
-    assert_equal(copy(VersionId="null"), ("null", md5(b"null")), "the null version by name")
+    assert_equal(copy(), ("null", md5(b"null")), "source version ID and ETag when the null version is current")
+    assert_equal(
+        copy(VersionId="null"), ("null", md5(b"null")), "source version ID and ETag when copying versionId=null"
+    )
     assert_equal(
         complete_upload(s3, plain, "c", upload, [{"PartNumber": 1, "ETag": md5(b"null")}]).get("VersionId"),
         None,
-        "of the object",
+        "version ID of the completed object in an unversioned bucket",
     )
 
 
-def test_copied_parts_bring_the_checksum_of_their_upload(server):
+def test_copied_parts_use_the_checksum_algorithm_of_their_upload(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     data = body("sums", 300 * KIB)
@@ -271,19 +297,25 @@ def test_copied_parts_bring_the_checksum_of_their_upload(server):
         checksums = {key: value for key, value in response["CopyPartResult"].items() if key.startswith("Checksum")}
         assert_equal(checksums, {field: base64.b64encode(checksum(cut)).decode()}, name)
         listed = s3.list_parts(Bucket=bucket, Key="c", UploadId=upload)
-        assert_equal(listed["Parts"][0][field], checksums[field], f"{name}: listed")
+        assert_equal(listed["Parts"][0][field], checksums[field], f"{name}: checksum in ListParts")
         created = complete_upload(s3, bucket, "c", upload, [part_entry(response, 1)])
         is_full_object = name == "crc64nvme"
         want = checksum(cut) if is_full_object else checksum(checksum(cut))
         assert_equal(
-            created[field], base64.b64encode(want).decode() + ("" if is_full_object else "-1"), f"{name}: of the object"
+            created[field],
+            base64.b64encode(want).decode() + ("" if is_full_object else "-1"),
+            f"{name}: checksum of the completed object",
         )
     upload = create_upload(s3, bucket, "c")
     response = copy_part(s3, bucket, "c", upload, 1, source)["CopyPartResult"]
-    assert_equal([name for name in response if name.startswith("Checksum")], [], "none is asked for")
+    assert_equal(
+        [name for name in response if name.startswith("Checksum")],
+        [],
+        "checksums of a part in an upload without a checksum algorithm",
+    )
 
 
-def test_managed_copies_go_in_parts(server):
+def test_boto3_managed_copy_uses_multipart(server):
     s3 = server.client()
     bucket, other = server.bucket(s3), server.bucket(s3)
     data, config = (
@@ -299,8 +331,8 @@ def test_managed_copies_go_in_parts(server):
     ):
         s3.copy(source, other, name, ExtraArgs=extra, Config=config)
         got = s3.get_object(Bucket=other, Key=name, ChecksumMode="ENABLED")
-        assert_equal(got["ETag"].endswith('-5"'), True, f"{name}: {got['ETag']}")
-        assert_equal(got["Body"].read() == data, True, f"{name}: bytes")
+        assert_equal(got["ETag"].endswith('-5"'), True, f"{name}: ETag {got['ETag']} has 5 parts")
+        assert_equal(got["Body"].read() == data, True, f"{name}: content matches")
         assert_equal(
             ("ChecksumCRC32" in got, got["Metadata"]), ("ChecksumAlgorithm" in extra, extra.get("Metadata", {})), name
         )
@@ -318,13 +350,15 @@ def test_tools_copy_and_move_in_parts_on_the_server(server):
     server.tool("rclone", "copyto", f"s:{bucket}/s", f"s:{bucket}/rclone", *cutoff)
     server.tool("rclone", "moveto", f"s:{bucket}/rclone", f"s:{bucket}/dir/rclone", *cutoff)
     keys = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-    assert_equal(keys, ["dir/aws", "dir/rclone", "s"], "keys")
+    assert_equal(keys, ["dir/aws", "dir/rclone", "s"], "keys after the copies and moves")
     for key in keys[:2]:
         got = s3.get_object(Bucket=bucket, Key=key)
-        assert_equal(got["Body"].read() == data, True, f"bytes of {key}")
-        # awscli of version 1 leaves metadata behind when it copies in parts.
+        assert_equal(got["Body"].read() == data, True, f"content of {key} matches")
+        # awscli v1 does not copy metadata in a multipart copy.
         assert_equal(
-            key == "dir/aws" or (got["ContentType"], got["Metadata"]["a"]) == ("text/x", "1"), True, f"headers of {key}"
+            key == "dir/aws" or (got["ContentType"], got["Metadata"]["a"]) == ("text/x", "1"),
+            True,
+            f"content type and metadata of {key} are preserved",
         )
         assert_equal("-" in got["ETag"], True, f"{key} was copied in parts: {got['ETag']}")
     assert_equal("Uploads" in s3.list_multipart_uploads(Bucket=bucket), False, "uploads left open")

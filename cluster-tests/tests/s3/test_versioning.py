@@ -1,4 +1,4 @@
-"""Versions through boto3 and by hand: ids, null versions, delete markers, and lists of them."""
+"""Versioning: version IDs, null versions, delete markers and version listings."""
 
 import base64
 import contextlib
@@ -20,7 +20,7 @@ NULL = "null"
 
 
 def history(s3, bucket, **kwargs):
-    """Every version and marker in the order of the document: (key, id, is marker, is latest)."""
+    """Returns the versions and delete markers as (key, version ID, is marker, is latest)."""
     page = s3.list_object_versions(Bucket=bucket, **kwargs)
     entries = [(item["Key"], item["VersionId"], False, item["IsLatest"]) for item in page.get("Versions", [])]
     entries += [(item["Key"], item["VersionId"], True, item["IsLatest"]) for item in page.get("DeleteMarkers", [])]
@@ -34,7 +34,7 @@ def ids(s3, bucket, key):
 def test_versioning_configuration_is_validated(server):
     s3 = server.client()
     bucket = server.bucket(s3)
-    assert_equal("Status" in s3.get_bucket_versioning(Bucket=bucket), False, "never configured")
+    assert_equal("Status" in s3.get_bucket_versioning(Bucket=bucket), False, "a new bucket has a versioning status")
     for status in ("Enabled", "Suspended", "Enabled"):
         set_versioning(s3, bucket, status)
     assert_error("MalformedXML", s3.put_bucket_versioning, Bucket=bucket, VersioningConfiguration={"Status": "On"})
@@ -51,7 +51,9 @@ def test_versioning_configuration_is_validated(server):
         "NoSuchBucket", s3.put_bucket_versioning, Bucket="never-made", VersioningConfiguration={"Status": "Enabled"}
     )
     assert_error("NoSuchBucket", s3.list_object_versions, Bucket="never-made")
-    assert_equal(s3.get_bucket_versioning(Bucket=bucket)["Status"], "Enabled", "after rejected requests")
+    assert_equal(
+        s3.get_bucket_versioning(Bucket=bucket)["Status"], "Enabled", "versioning status after rejected requests"
+    )
 
 
 def test_every_version_is_kept_and_read_by_its_id(server):
@@ -59,20 +61,32 @@ def test_every_version_is_kept_and_read_by_its_id(server):
     bucket = versioned_bucket(server, s3)
     sizes = [0, 10, 300 * KIB]
     versions = [put(s3, bucket, "k", body("v", size)) for size in sizes]
-    assert_equal(len(set(versions)), 3, "ids")
+    assert_equal(len(set(versions)), 3, "number of distinct version IDs")
     for size, version in zip(sizes, versions):
         got = s3.get_object(Bucket=bucket, Key="k", VersionId=version)
-        assert_equal((got["VersionId"], got["Body"].read() == body("v", size)), (version, True), f"{size}")
-        assert_equal(s3.head_object(Bucket=bucket, Key="k", VersionId=version)["VersionId"], version, "HEAD")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], versions[-1], "current")
+        assert_equal(
+            (got["VersionId"], got["Body"].read() == body("v", size)),
+            (version, True),
+            f"version ID and content of the {size}-byte version",
+        )
+        assert_equal(
+            s3.head_object(Bucket=bucket, Key="k", VersionId=version)["VersionId"], version, "version ID in HEAD"
+        )
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], versions[-1], "current version ID")
     latest = [entry[1] for entry in history(s3, bucket) if entry[3]]
-    assert_equal(latest, versions[-1:], "IsLatest")
-    assert_equal([entry[1] for entry in history(s3, bucket)], versions[::-1], "newest first")
+    assert_equal(latest, versions[-1:], "versions marked IsLatest")
+    assert_equal([entry[1] for entry in history(s3, bucket)], versions[::-1], "version IDs, newest first")
     deleted = s3.delete_object(Bucket=bucket, Key="k", VersionId=versions[-1])
-    assert_equal((deleted["VersionId"], "DeleteMarker" in deleted), (versions[-1], False), "deleted")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], versions[1], "the one before is current")
+    assert_equal(
+        (deleted["VersionId"], "DeleteMarker" in deleted), (versions[-1], False), "response to deleting a version"
+    )
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k")["VersionId"],
+        versions[1],
+        "current version ID after the latest was deleted",
+    )
     response = assert_error("NoSuchVersion", s3.get_object, Bucket=bucket, Key="k", VersionId=versions[-1])
-    assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 404, "status")
+    assert_equal(response["ResponseMetadata"]["HTTPStatusCode"], 404, "status of GET for a deleted version")
     s3.delete_object(Bucket=bucket, Key="k", VersionId=versions[-1])
     assert_error("InvalidArgument", s3.get_object, Bucket=bucket, Key="k", VersionId="no-such-id")
     assert_error("InvalidArgument", s3.delete_object, Bucket=bucket, Key="k", VersionId="no-such-id")
@@ -90,68 +104,106 @@ def test_delete_marker_hides_the_object_and_is_reported(server):
         assert_equal(
             (status, headers["x-amz-delete-marker"], headers["x-amz-version-id"]), (404, "true", marker), method
         )
-        assert_equal("last-modified" in headers, False, f"Last-Modified of {method} without an id")
+        assert_equal("last-modified" in headers, False, f"{method} without a version ID returns Last-Modified")
         status, headers, text = server.signed_request(method, f"/{bucket}/k", query=f"versionId={marker}")
         assert_equal(
             (status, headers["x-amz-delete-marker"], headers["x-amz-version-id"], headers["allow"]),
             (405, "true", marker, "DELETE"),
-            f"{method} of the marker",
+            f"status and headers of {method} for the delete marker",
         )
-        assert_equal("last-modified" in headers, True, f"Last-Modified of {method}")
+        assert_equal("last-modified" in headers, True, f"{method} for the delete marker returns Last-Modified")
         if method == "GET":
             error = ElementTree.fromstring(text)
             assert_equal(
                 [error.findtext(name) for name in ("Code", "Method", "ResourceType", "RequestId")],
                 ["MethodNotAllowed", "GET", "DeleteMarker", headers["x-amz-request-id"]],
-                "document",
+                "fields of the error document",
             )
     assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="k")
-    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "a list of objects")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k", VersionId=version)["Body"].read(), b"x", "the version below")
-    assert_equal(history(s3, bucket), [("k", version, False, False), ("k", marker, True, True)], "both are listed")
+    assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "key count while a delete marker is current")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k", VersionId=version)["Body"].read(),
+        b"x",
+        "content of the version behind the delete marker",
+    )
+    assert_equal(
+        history(s3, bucket),
+        [("k", version, False, False), ("k", marker, True, True)],
+        "listed version and delete marker",
+    )
     # A marker on top of a marker, and one for a key that never existed.
     second = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
     s3.delete_object(Bucket=bucket, Key="never")
-    assert_equal(len(ids(s3, bucket, "k")), 3, "two markers")
-    assert_equal(len(ids(s3, bucket, "never")), 1, "a marker alone")
+    assert_equal(len(ids(s3, bucket, "k")), 3, "entries for one version and two delete markers")
+    assert_equal(len(ids(s3, bucket, "never")), 1, "entries after deleting a key that never existed")
     for marker_id in (second, marker):
         deleted = s3.delete_object(Bucket=bucket, Key="k", VersionId=marker_id)
-        assert_equal((deleted["DeleteMarker"], deleted["VersionId"]), (True, marker_id), "a marker is deleted")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], version, "visible again")
+        assert_equal(
+            (deleted["DeleteMarker"], deleted["VersionId"]), (True, marker_id), "response to deleting a delete marker"
+        )
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k")["VersionId"],
+        version,
+        "current version ID after the delete markers were removed",
+    )
 
 
-def test_null_versions_come_from_before_and_from_suspension(server):
+def test_unversioned_and_suspended_writes_use_the_null_version(server):
     s3 = server.client()
     bucket = server.bucket(s3)
-    assert_equal(put(s3, bucket, "k", b"before"), None, "no id before versioning")
-    assert_equal("VersionId" in s3.get_object(Bucket=bucket, Key="k"), False, "nor in GET")
-    assert_equal(history(s3, bucket), [("k", NULL, False, True)], "listed as null")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k", VersionId=NULL)["Body"].read(), b"before", "by its name")
+    assert_equal(put(s3, bucket, "k", b"before"), None, "version ID of PUT in an unversioned bucket")
+    assert_equal(
+        "VersionId" in s3.get_object(Bucket=bucket, Key="k"), False, "GET returns a version ID in an unversioned bucket"
+    )
+    assert_equal(history(s3, bucket), [("k", NULL, False, True)], "listed versions in an unversioned bucket")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k", VersionId=NULL)["Body"].read(),
+        b"before",
+        "content of GET with versionId=null",
+    )
     set_versioning(s3, bucket, "Enabled")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], NULL, "of a versioned bucket")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k")["VersionId"], NULL, "version ID of GET after versioning was enabled"
+    )
     first = put(s3, bucket, "k", b"first")
     set_versioning(s3, bucket, "Suspended")
-    assert_equal(put(s3, bucket, "k", b"suspended"), NULL, "a put while suspended")
-    assert_equal(sorted(ids(s3, bucket, "k")), sorted([first, NULL]), "it replaced the null version")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"suspended", "current")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k", VersionId=first)["Body"].read(), b"first", "kept")
-    result = s3.delete_object(Bucket=bucket, Key="k")
-    assert_equal((result["DeleteMarker"], result["VersionId"]), (True, NULL), "a null marker")
+    assert_equal(put(s3, bucket, "k", b"suspended"), NULL, "version ID of PUT while versioning is suspended")
+    assert_equal(sorted(ids(s3, bucket, "k")), sorted([first, NULL]), "version IDs after the null version was replaced")
+    assert_equal(s3.get_object(Bucket=bucket, Key="k")["Body"].read(), b"suspended", "content of the current version")
     assert_equal(
-        sorted(history(s3, bucket)), sorted([("k", NULL, True, True), ("k", first, False, False)]), "in its place"
+        s3.get_object(Bucket=bucket, Key="k", VersionId=first)["Body"].read(),
+        b"first",
+        "content of the version written before the suspension",
+    )
+    result = s3.delete_object(Bucket=bucket, Key="k")
+    assert_equal(
+        (result["DeleteMarker"], result["VersionId"]), (True, NULL), "response to DELETE while versioning is suspended"
+    )
+    assert_equal(
+        sorted(history(s3, bucket)),
+        sorted([("k", NULL, True, True), ("k", first, False, False)]),
+        "versions after a delete marker replaced the null version",
     )
     assert_error("MethodNotAllowed", s3.get_object, Bucket=bucket, Key="k", VersionId=NULL)
-    assert_equal(put(s3, bucket, "k", b"over the marker"), NULL, "a put upon the null marker")
-    assert_equal(len(ids(s3, bucket, "k")), 2, "still two")
+    assert_equal(
+        put(s3, bucket, "k", b"over the marker"), NULL, "version ID of a PUT that replaces the null delete marker"
+    )
+    assert_equal(len(ids(s3, bucket, "k")), 2, "number of versions after the null delete marker was replaced")
     deleted = s3.delete_object(Bucket=bucket, Key="k", VersionId=NULL)
-    assert_equal((deleted["VersionId"], "DeleteMarker" in deleted), (NULL, False), "null is deleted by name")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k")["VersionId"], first, "first is current")
+    assert_equal(
+        (deleted["VersionId"], "DeleteMarker" in deleted), (NULL, False), "response to DELETE with versionId=null"
+    )
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k")["VersionId"],
+        first,
+        "current version ID after the null version was deleted",
+    )
     set_versioning(s3, bucket, "Enabled")
     put(s3, bucket, "k", b"enabled again")
-    assert_equal(len(ids(s3, bucket, "k")), 2, "a new version")
+    assert_equal(len(ids(s3, bucket, "k")), 2, "number of versions after versioning was enabled again")
 
 
-def test_bulk_deletes_name_versions_and_markers(server):
+def test_bulk_delete_reports_version_ids_and_delete_markers(server):
     s3 = server.client()
     bucket = versioned_bucket(server, s3)
     versions = {key: [put(s3, bucket, key, key.encode()) for _ in range(2)] for key in ("a", "b", "ü/c")}
@@ -159,24 +211,36 @@ def test_bulk_deletes_name_versions_and_markers(server):
         Bucket=bucket, Delete={"Objects": [{"Key": "a"}, {"Key": "b", "VersionId": versions["b"][0]}, {"Key": "never"}]}
     )
     found = {item["Key"]: item for item in result["Deleted"]}
-    assert_equal((found["a"]["DeleteMarker"], "VersionId" in found["a"]), (True, False), "a marker is made")
+    assert_equal(
+        (found["a"]["DeleteMarker"], "VersionId" in found["a"]), (True, False), "result for a key without a version ID"
+    )
     marker = found["a"]["DeleteMarkerVersionId"]
-    assert_equal((found["b"]["VersionId"], "DeleteMarker" in found["b"]), (versions["b"][0], False), "a version goes")
-    assert_equal(found["never"]["DeleteMarker"], True, "marker for a missing key")
+    assert_equal(
+        (found["b"]["VersionId"], "DeleteMarker" in found["b"]),
+        (versions["b"][0], False),
+        "result for a deleted version",
+    )
+    assert_equal(found["never"]["DeleteMarker"], True, "a delete marker is created for a missing key")
     result = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "a", "VersionId": marker}]})["Deleted"][0]
     assert_equal(
         (result["VersionId"], result["DeleteMarker"], result["DeleteMarkerVersionId"]),
         (marker, True, marker),
-        "a marker goes",
+        "result for a deleted delete marker",
     )
-    assert_equal(s3.get_object(Bucket=bucket, Key="a")["VersionId"], versions["a"][1], "visible again")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="a")["VersionId"],
+        versions["a"][1],
+        "current version ID after the delete marker was removed",
+    )
     errors = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "a", "VersionId": "bad"}]})["Errors"]
-    assert_equal([item["Code"] for item in errors], ["InvalidArgument"], "a bad id")
+    assert_equal([item["Code"] for item in errors], ["InvalidArgument"], "error codes for an invalid version ID")
     everything = [{"Key": key, "VersionId": version} for key, version, *_ in history(s3, bucket)]
     assert_equal(
-        len(s3.delete_objects(Bucket=bucket, Delete={"Objects": everything})["Deleted"]), len(everything), "all"
+        len(s3.delete_objects(Bucket=bucket, Delete={"Objects": everything})["Deleted"]),
+        len(everything),
+        "number of deleted versions and delete markers",
     )
-    assert_equal(history(s3, bucket), [], "nothing is left")
+    assert_equal(history(s3, bucket), [], "versions after all were deleted")
     s3.delete_bucket(Bucket=bucket)
 
 
@@ -202,16 +266,20 @@ def test_preconditions_apply_to_the_current_version(server):
     assert_error("PreconditionFailed", s3.put_object, Bucket=bucket, Key="k", Body=b"x", IfMatch=old["ETag"])
     assert_error("PreconditionFailed", s3.delete_object, Bucket=bucket, Key="k", IfMatch=old["ETag"])
     s3.delete_object(Bucket=bucket, Key="k", IfMatch=new["ETag"])
-    # The newest is a marker: as if there were nothing.
+    # The current version is a delete marker, so the key counts as absent.
     assert_error("NoSuchKey", s3.put_object, Bucket=bucket, Key="k", Body=b"x", IfMatch=new["ETag"])
     assert_error("NoSuchKey", s3.delete_object, Bucket=bucket, Key="k", IfMatch="*")
     s3.put_object(Bucket=bucket, Key="k", Body=b"again", IfNoneMatch="*")
-    assert_equal(len(ids(s3, bucket, "k")), 4, "three versions and a marker")
-    assert_equal(s3.get_object(Bucket=bucket, Key="k", VersionId=old["VersionId"])["Body"].read(), b"old", "untouched")
+    assert_equal(len(ids(s3, bucket, "k")), 4, "entries for three versions and a delete marker")
+    assert_equal(
+        s3.get_object(Bucket=bucket, Key="k", VersionId=old["VersionId"])["Body"].read(),
+        b"old",
+        "content of the first version",
+    )
 
 
-def expected(model, prefix="", delimiter=""):
-    """The whole list: (key, id) newest first, and (prefix, None)."""
+def expected_listing(model, prefix="", delimiter=""):
+    """Returns the expected entries: (key, version ID), newest first, and (prefix, None)."""
     entries = []
     for key in sorted((key for key in model if key.startswith(prefix)), key=str.encode):
         rest = key[len(prefix) :]
@@ -225,7 +293,7 @@ def expected(model, prefix="", delimiter=""):
 
 
 def pages(server, bucket, prefix, delimiter, size):
-    """Follows a list of versions by hand, in the order of the documents."""
+    """Pages through ListObjectVersions with raw requests. Returns the entries in response order."""
     names, cursor, rounds = [], {}, 0
     quoted = {"prefix": prefix, "delimiter": delimiter, "max-keys": str(size), "encoding-type": "url"}
     while True:
@@ -251,13 +319,13 @@ def pages(server, bucket, prefix, delimiter, size):
         if not truncated:
             return names
         if rounds > 5000:
-            raise AssertionError(f"{query}: no end")
+            raise AssertionError(f"{query}: pagination does not terminate")
         cursor = {"key-marker": unquote_plus(page.findtext(f"{namespace}NextKeyMarker"))}
         if version := page.findtext(f"{namespace}NextVersionIdMarker"):
             cursor["version-id-marker"] = version
 
 
-def test_lists_of_versions_agree_with_a_model(server):
+def test_version_listings_match_a_model(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     model = {}
@@ -273,16 +341,22 @@ def test_lists_of_versions_agree_with_a_model(server):
             model.setdefault(key, []).append(s3.delete_object(Bucket=bucket, Key=key)["VersionId"])
     for prefix in ("", "a", "a/", "dir/", "/", "nothing"):
         for delimiter in ("", "/", "b"):
-            want = expected(model, prefix, delimiter)
+            want = expected_listing(model, prefix, delimiter)
             for size in (1, 2, 7, 1000):
                 got = pages(server, bucket, prefix, delimiter, size)
-                # A document shows common prefixes last; by itself each group is in order.
+                # A response lists common prefixes last, so compare versions and prefixes separately.
                 label = f"{prefix!r} {delimiter!r} {size}"
                 assert_equal([entry for entry in got if entry[1]], [entry for entry in want if entry[1]], label)
                 assert_equal([entry for entry in got if not entry[1]], [entry for entry in want if not entry[1]], label)
     page = s3.list_object_versions(Bucket=bucket, MaxKeys=0)
-    assert_equal((page["IsTruncated"], "Versions" in page, page["MaxKeys"]), (False, False, 0), "max-keys=0")
-    assert_equal(s3.list_object_versions(Bucket=bucket, MaxKeys=5000)["MaxKeys"], 1000, "max-keys beyond 1,000")
+    assert_equal(
+        (page["IsTruncated"], "Versions" in page, page["MaxKeys"]), (False, False, 0), "response with max-keys=0"
+    )
+    assert_equal(
+        s3.list_object_versions(Bucket=bucket, MaxKeys=5000)["MaxKeys"],
+        1000,
+        "MaxKeys when more than 1,000 are requested",
+    )
     assert_error("InvalidArgument", s3.list_object_versions, Bucket=bucket, VersionIdMarker=NULL)
     assert_error("InvalidArgument", s3.list_object_versions, Bucket=bucket, KeyMarker="a", VersionIdMarker="bad")
     # A listing can resume after a deleted version.
@@ -290,7 +364,11 @@ def test_lists_of_versions_agree_with_a_model(server):
     *older, last, current = model[key]
     s3.delete_object(Bucket=bucket, Key=key, VersionId=last)
     rest = history(s3, bucket, Prefix=key, KeyMarker=key, VersionIdMarker=last)
-    assert_equal([entry[1] for entry in rest if entry[0] == key], older[::-1], "after a deleted version")
+    assert_equal(
+        [entry[1] for entry in rest if entry[0] == key],
+        older[::-1],
+        "versions listed after a deleted version ID marker",
+    )
 
 
 def test_requests_in_flight_when_versioning_is_enabled_preserve_versions(server):
@@ -330,14 +408,16 @@ def test_requests_in_flight_when_versioning_is_enabled_preserve_versions(server)
     assert_equal(
         responses[0].getheader("x-amz-version-id"),
         history(s3, bucket, Prefix="replaced")[0][1],
-        "the id of the slow version",
+        "version ID returned by the slow PUT",
     )
     assert_equal(
         [s3.get_object(Bucket=bucket, Key=key, VersionId=NULL)["Body"].read() for key in keys],
         [b"null"] * 3,
-        "the null versions",
+        "contents of the null versions",
     )
-    assert_equal(len(s3.list_object_versions(Bucket=bucket, Prefix="deleted")["DeleteMarkers"]), 1, "markers")
+    assert_equal(
+        len(s3.list_object_versions(Bucket=bucket, Prefix="deleted")["DeleteMarkers"]), 1, "number of delete markers"
+    )
 
 
 def test_replicated_writes_are_rejected_and_change_nothing(server):

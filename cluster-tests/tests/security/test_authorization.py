@@ -20,7 +20,7 @@ def test_route_tables_cover_every_route():
     """A new route must declare its permissions in `harness/routes.py`."""
     names = re.findall(r"^    (?:service|bucket|object) (\w+)\(", source("s3-types/op.rs"), re.M)
     # PostObject is signed in the form and authorized as PutObject; see test_post_object.py.
-    assert_equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "operations of S3")
+    assert_equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "S3 operations in the route table")
     sources = [source(path) for path in sorted((ROOT / "src/admin-api").rglob("*.rs")) if path.name != "tests.rs"]
     served = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+)"\)', "".join(sources))
     # These routes have path parameters.
@@ -129,7 +129,7 @@ def check_s3_operations(server):
             headers["x-amz-object-attributes"] = "ETag"
         document = DOCUMENTS.get(name, b"")
         allowed = identities.allowed_identities(method, path.replace("B", bucket, 1), query, headers, document)
-        assert_equal(allowed, {"root", "full", "key", "session", "one"}, f"{name} {query}")
+        assert_equal(allowed, {"root", "full", "key", "session", "one"}, f"identities allowed to call {name} {query}")
 
 
 def test_every_admin_route_requires_its_action(server):
@@ -146,7 +146,7 @@ def test_every_admin_route_requires_its_action(server):
         assert_equal(
             identities.allowed_identities(method, f"/minio/admin/v3/{path}", query, {}),
             expected,
-            f"{method} {path} {query}",
+            f"identities allowed to call {method} {path} {query}",
         )
 
 

@@ -35,13 +35,13 @@ def test_every_known_attack_has_a_test():
     )
     for title, count in ROWS.items():
         rows = re.findall(r"^\| (.*) \| (.*) \|$", tables[title], re.M)[1:]
-        assert_equal(len(rows) >= count, True, f"{len(rows)} rows of {title} are at least {count}")
+        assert_equal(len(rows) >= count, True, f"table {title} has at least {count} rows (found {len(rows)})")
         for attack, coverage in rows:
             referenced = set(re.findall(r"`(?:test_)?(\w+)`", coverage))
             assert_equal(
                 bool(referenced) or coverage.startswith("Does not apply: "), True, f"{attack} has a test, or a reason"
             )
-            assert_equal(referenced - tests, set(), f"tests of {attack} that are not there")
+            assert_equal(referenced - tests, set(), f"missing tests referenced for {attack}")
 
 
 def test_signatures_are_compared_in_constant_time():
@@ -50,14 +50,16 @@ def test_signatures_are_compared_in_constant_time():
         assert_equal(
             bool(re.search(r"\.(ct_eq|verify_slice)\(", source(f"auth/{name}"))),
             True,
-            f"a comparison in constant time in {name}",
+            f"{name} uses a constant-time comparison",
         )
 
 
 def test_no_private_key_is_in_the_sources():
     files = [path for path in (ROOT / "src").rglob("*.rs") if "test" not in str(path.relative_to(ROOT))]
     assert_equal(
-        [path for path in files if re.search(r"PRIVATE KEY-----\W+[\w+/]{40}", source(path))], [], "files with a key"
+        [path for path in files if re.search(r"PRIVATE KEY-----\W+[\w+/]{40}", source(path))],
+        [],
+        "source files that contain a private key",
     )
 
 
@@ -82,19 +84,19 @@ def test_anonymous_requests_cannot_override_response_headers(server):
     assert_equal(
         [server.raw_request("GET", f"/{bucket}/k{query}")[0] for query in ("", "?response-content-type=text%2Fhtml")],
         [200, 400],
-        "without and with an override",
+        "statuses without and with a response override",
     )
 
 
 @pytest.fixture
-def proxied():
+def server_behind_proxy():
     """A server that takes the client address from X-Forwarded-For."""
     with Server(variables={"SARSEN_TRUSTED_PROXIES": "127.0.0.1"}) as server:
         yield server
 
 
-def test_wrong_secret_opens_no_route_with_any_kind_of_payload(proxied):
-    server = proxied
+def test_wrong_secret_is_rejected_on_every_route_and_payload_type(server_behind_proxy):
+    server = server_behind_proxy
     s3, bucket = server.client(), server.bucket()
     routes = [(method, path.replace("B", bucket, 1), query) for _, method, path, query, _ in S3]
     routes += [
@@ -109,7 +111,9 @@ def test_wrong_secret_opens_no_route_with_any_kind_of_payload(proxied):
         client = {"x-forwarded-for": f"2001:db8:{number:x}::1"}
         for content in PAYLOADS:
             assert_equal(
-                server.signed_request(method, path, headers=client, query=query, secret="wrong", content=content)[0],
+                server.signed_request(method, path, headers=client, query=query, secret="wrong", payload_hash=content)[
+                    0
+                ],
                 403,
                 f"{method} {path}?{query} with {content}",
             )
@@ -117,7 +121,9 @@ def test_wrong_secret_opens_no_route_with_any_kind_of_payload(proxied):
                 headers = {**client, "x-amz-content-sha256": content} if content else client
                 status = server.raw_request(method, f"{path}?{link}&{query}", headers=headers)[0]
                 assert_equal(
-                    status in (400, 403), True, f"{status} for a link to {method} {path}?{query} with {content}"
+                    status in (400, 403),
+                    True,
+                    f"presigned {method} {path}?{query} with {content} is rejected (status {status})",
                 )
     assert_equal(s3.list_objects_v2(Bucket=bucket)["KeyCount"], 0, "objects written")
 
@@ -188,7 +194,7 @@ def test_users_cannot_escalate_their_privileges(server):
     assert_equal(
         (result["added"], len(result["failed"]), result["failed"]["userPolicies"][0]["name"]),
         ({}, len(documents), name),
-        "import with only ImportIAM",
+        "result of an import with only admin:ImportIAM",
     )
     assert_error("AccessDenied", user.list_buckets)
     assert_error("InvalidAccessKeyId", server.client(user="planted", secret=SECRET).list_buckets)
@@ -207,17 +213,23 @@ def test_clients_cannot_inject_internal_headers_or_condition_keys(server):
             "GET", f"/{bucket}", headers=dict.fromkeys(keys, "chief"), query=query, user=name, secret=SECRET
         )[0],
         403,
-        "keys of conditions",
+        "status with condition keys injected as headers and query parameters",
     )
     internal = {f"x-minio-{kind}-server-side-encryption-sealed-key": "planted" for kind in ("internal", "replication")}
-    assert_equal(server.signed_request("PUT", f"/{bucket}/k", b"plain")[0], 200, "an ordinary upload")
-    assert_equal(server.signed_request("PUT", f"/{bucket}/k", b"other", internal)[0], 501, "internal headers")
+    assert_equal(server.signed_request("PUT", f"/{bucket}/k", b"plain")[0], 200, "status of an ordinary PUT")
+    assert_equal(
+        server.signed_request("PUT", f"/{bucket}/k", b"other", internal)[0],
+        501,
+        "status of a PUT with MinIO's internal headers",
+    )
     _, headers, text = server.signed_request(
         "GET", f"/{bucket}/k", query="response-content-language=a%0D%0Aplanted%3A%20b"
     )
-    assert_equal("planted" in headers, False, "a header from a query")
+    assert_equal("planted" in headers, False, "a query parameter injected a response header")
     _, headers, text = server.signed_request("GET", f"/{bucket}/k", headers={"origin": "https://planted.example"})
-    assert_equal((text, "planted" in str(headers)), (b"plain", False), f"response headers: {headers}")
+    assert_equal(
+        (text, "planted" in str(headers)), (b"plain", False), f"body, and whether Origin is reflected in {headers}"
+    )
 
 
 def test_features_exploited_elsewhere_are_not_implemented(server):
@@ -244,16 +256,20 @@ def test_failed_sign_ins_are_logged_counted_and_audited_in_a_file():
         assert_equal(
             server.signed_request("GET", "/", headers={"x-forwarded-for": "192.0.2.7"}, user="mallory")[0],
             403,
-            "unknown access key",
+            "status with an unknown access key",
         )
         assert_admin_error("SignatureDoesNotMatch", admin(server, secret="wrong").group_list)
         assert_error("SignatureDoesNotMatch", sts_client(server, secret="wrong").assume_role, **ROLE)
-        assert_equal(server.raw_request("GET", "/")[0], 403, "anonymous request")
-        assert_equal(server.sample("node", "minio_s3_requests_rejected_auth_total{"), 3, "all of them")
+        assert_equal(server.raw_request("GET", "/")[0], 403, "status of an anonymous request")
         assert_equal(
-            server.sample("node", 'sarsen_auth_failures_total{reason="SignatureDoesNotMatch"'), 2, "wrong secrets"
+            server.sample("node", "minio_s3_requests_rejected_auth_total{"), 3, "count of all authentication rejections"
         )
-        wait_until("all is audited", lambda: audit.read_text().count("\n") == 4)
+        assert_equal(
+            server.sample("node", 'sarsen_auth_failures_total{reason="SignatureDoesNotMatch"'),
+            2,
+            "count of SignatureDoesNotMatch failures",
+        )
+        wait_until("all four requests are audited", lambda: audit.read_text().count("\n") == 4)
         rotated = audit.rename(server.home / "audit.log.1")
         assert_equal(
             sorted(json.loads(line).get("accessKey", "") for line in rotated.read_text().splitlines()),
@@ -271,5 +287,5 @@ def test_failed_sign_ins_are_logged_counted_and_audited_in_a_file():
         assert_equal(
             [(line["from"], line["name"]) for line in lines],
             [("192.0.2.7", "mallory"), ("127.0.0.1", USER), ("127.0.0.1", USER)],
-            "the log",
+            "addresses and names of the logged failures",
         )

@@ -33,7 +33,7 @@ def test_long_runs_of_question_marks_are_cheap_to_match():
         status, _, text = server.signed_request("GET", "/", headers=REFERER, user=key, secret=secret)
         assert_equal((status, OVER_BUDGET in text), (403, False), text)
         used = cpu_seconds(server) - before
-        assert_equal(used < 1, True, f"{used:.2f} CPU seconds for ListBuckets")
+        assert_equal(used < 1, True, f"ListBuckets takes under one CPU second (used {used:.2f})")
 
 
 def test_policy_that_exceeds_the_budget_denies(server):
@@ -47,7 +47,9 @@ def test_policy_that_exceeds_the_budget_denies(server):
         rest = [statement("Allow", ["s3:*"], "*")] if slow["Effect"] == "Deny" else []
         options = {"user": new_user(server, new_policy(server, slow, *rest))[0], "secret": SECRET}
         assert_equal(
-            server.signed_request("GET", f"/{bucket}/k", headers={"referer": "a"}, **options)[0], 200, "a short Referer"
+            server.signed_request("GET", f"/{bucket}/k", headers={"referer": "a"}, **options)[0],
+            200,
+            "status with a short Referer",
         )
         for method, path, payload, query, expected in [
             ("GET", f"/{bucket}/k", b"", "", 403),

@@ -48,7 +48,7 @@ def set_bucket_policy(server, bucket, *statements):
 
 
 @contextlib.contextmanager
-def held(server, method, path, body, query="", headers=None, **kwargs):
+def start_request(server, method, path, body, query="", headers=None, **kwargs):
     """Sends the head of a request and waits until it is admitted. Yields a function that completes it."""
     headers = {"content-length": str(len(body)), "expect": "100-continue", **(headers or {})}
     with raw_connection(server) as connection:
@@ -77,7 +77,9 @@ def test_repeated_header_does_not_defeat_a_write_once_policy(server, user):
             signed = request_head(server, "PUT", f"/{bucket}/k", {"content-length": "1"}, b"x", **user.credentials)
             connection.sendall(signed + unsigned + b"\r\nx")
             assert_equal(Response(connection).status, status, lines)
-    assert_equal(server.signed_request("GET", f"/{bucket}/k")[2], b"first", "the object")
+    assert_equal(
+        server.signed_request("GET", f"/{bucket}/k")[2], b"first", "object content after the rejected overwrites"
+    )
 
 
 def test_header_that_the_operation_ignores_does_not_meet_a_condition(server, user):
@@ -112,7 +114,7 @@ def test_tags_that_a_copy_inherits_are_subject_to_conditions(server, user):
     user.s3.copy_object(TaggingDirective="REPLACE", **copy)
 
 
-def test_held_request_fails_after_its_permission_is_removed(server, user):
+def test_pending_request_fails_after_its_permission_is_removed(server, user):
     s3, bucket = server.client(), server.bucket()
     s3.put_object(Bucket=bucket, Key="k", Body=b"kept")
     upload = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
@@ -134,16 +136,18 @@ def test_held_request_fails_after_its_permission_is_removed(server, user):
         ("PUT", f"{bucket}-new", "", b"<CreateBucketConfiguration/>"),
     ]:
         user.set_policy(anywhere("Allow", "s3:*"))
-        with held(server, method, f"/{path}", body, query, **user.credentials) as complete:
+        with start_request(server, method, f"/{path}", body, query, **user.credentials) as complete:
             user.set_policy(anywhere("Allow", "s3:GetObject"))
             assert_equal(complete().code, "AccessDenied", f"{method} {path}?{query}")
-    assert_equal(server.signed_request("GET", f"/{bucket}/k")[2], b"kept", "the object")
+    assert_equal(server.signed_request("GET", f"/{bucket}/k")[2], b"kept", "object content after the denied requests")
     assert_equal(
-        [part["ETag"] for part in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload)["Parts"]], [etag], "parts"
+        [part["ETag"] for part in s3.list_parts(Bucket=bucket, Key="k", UploadId=upload)["Parts"]],
+        [etag],
+        "part ETags after the denied requests",
     )
 
 
-def test_held_form_upload_fails_after_its_permission_is_removed(server, user):
+def test_pending_form_upload_fails_after_its_permission_is_removed(server, user):
     bucket = server.bucket()
     user.set_policy(anywhere("Allow", "s3:*"))
     fields = user.s3.generate_presigned_post(bucket, "k")["fields"]
@@ -159,11 +163,11 @@ def test_held_form_upload_fails_after_its_permission_is_removed(server, user):
         connection.sendall(request.encode() + start)
         user.set_policy(anywhere("Allow", "s3:GetObject"))
         connection.sendall(end)
-        assert_equal(Response(connection).code, "AccessDenied", "the form")
-    assert_equal(server.signed_request("HEAD", f"/{bucket}/k")[0], 404, "the object")
+        assert_equal(Response(connection).code, "AccessDenied", "error code of the form upload")
+    assert_equal(server.signed_request("HEAD", f"/{bucket}/k")[0], 404, "status of HEAD after the denied upload")
 
 
-def test_held_request_fails_after_its_credential_is_revoked(server):
+def test_pending_request_fails_after_its_credential_is_revoked(server):
     root, bucket, (name, _) = admin(server), server.bucket(), new_user(server, "readwrite")
     key, secret = new_service_account(admin(server, name, SECRET))
     session = assume(server, name, SECRET)
@@ -174,18 +178,18 @@ def test_held_request_fails_after_its_credential_is_revoked(server):
         ({"user": name, "secret": SECRET}, lambda: root.user_add(name, "another-secret"), "SignatureDoesNotMatch"),
         ({"user": key, "secret": secret}, lambda: root.user_remove(name), "InvalidAccessKeyId"),
     ]:
-        with held(server, "PUT", f"/{bucket}/k", b"data", **credentials) as complete:
+        with start_request(server, "PUT", f"/{bucket}/k", b"data", **credentials) as complete:
             change()
             assert_equal(complete().code, code, credentials["user"])
 
 
-def test_held_request_does_not_change_a_recreated_bucket(server):
+def test_pending_request_does_not_change_a_recreated_bucket(server):
     s3, bucket = server.client(), server.bucket()
     public = json.dumps(policy(statement("Allow", ["s3:GetObject"], f"{bucket}/*", Principal="*")))
-    with held(server, "PUT", f"/{bucket}", public.encode(), "policy") as complete:
+    with start_request(server, "PUT", f"/{bucket}", public.encode(), "policy") as complete:
         s3.delete_bucket(Bucket=bucket)
         s3.create_bucket(Bucket=bucket)
-        assert_equal(complete().code, "NoSuchBucket", "the held request")
+        assert_equal(complete().code, "NoSuchBucket", "error code of the pending request")
     assert_error("NoSuchBucketPolicy", s3.get_bucket_policy, Bucket=bucket)
 
 
@@ -201,7 +205,7 @@ def test_object_arn_does_not_allow_changes_to_the_bucket(server, user):
             assert_equal(
                 server.signed_request(method, f"/{bucket}", query=query, **user.credentials)[0],
                 403,
-                f"{method} {query}",
+                f"status of {method} {query} on the bucket",
             )
         assert_error("AccessDenied", user.s3.create_bucket, Bucket=f"{bucket}-new")
     assert_error("BucketAlreadyOwnedByYou", user.s3.create_bucket, Bucket=bucket)
@@ -221,9 +225,9 @@ def test_denied_admin_action_is_enforced_under_a_wildcard_allow(server, user):
         ("kms:CreateKey", "POST", "kms/key/create", "key-id=by-the-older-route"),
     ]:
         user.set_policy(anywhere("Allow", "admin:*"), anywhere("Deny", action))
-        assert_equal(user.admin_status(*request), 403, f"with a Deny of {action}")
+        assert_equal(user.admin_status(*request), 403, f"status with a Deny of {action}")
         user.set_policy(anywhere("Allow", "admin:*"))
-        assert_equal(user.admin_status(*request), 200, f"without a Deny of {action}")
+        assert_equal(user.admin_status(*request), 200, f"status without a Deny of {action}")
     user.set_policy(anywhere("Allow", "admin:*"), anywhere("Deny", "admin:AttachUserOrGroupPolicy"))
     assert_admin_error("AccessDenied", admin(server, user.name, SECRET).attach_policy, ["readonly"], user=victim)
 
@@ -242,8 +246,10 @@ def test_resource_limits_admin_actions_to_its_buckets(server, user):
     ]:
         statuses = [user.admin_status(*request, f"bucket={name}", document) for name in (own, other)]
         assert_equal(statuses, [200, 403], request)
-    assert_equal(user.admin_status("PUT", "import-bucket-metadata", "", settings), 403, "an import of all buckets")
-    assert_equal(user.admin_status("GET", "groups"), 403, "a cluster-wide action")
+    assert_equal(
+        user.admin_status("PUT", "import-bucket-metadata", "", settings), 403, "status of an import of all buckets"
+    )
+    assert_equal(user.admin_status("GET", "groups"), 403, "status of a cluster-wide action")
     assert_error("NoSuchTagSet", server.client().get_bucket_tagging, Bucket=other)
 
 
@@ -320,4 +326,6 @@ def test_explicit_deny_stops_list_buckets(server, user):
 def test_objects_are_served_with_nosniff(server):
     path = f"/{server.bucket()}/k"
     server.signed_request("PUT", path, b"<html>")
-    assert_equal(server.signed_request("GET", path)[1].get("x-content-type-options"), "nosniff", "the header")
+    assert_equal(
+        server.signed_request("GET", path)[1].get("x-content-type-options"), "nosniff", "X-Content-Type-Options header"
+    )

@@ -25,7 +25,7 @@ def send(server, caller, method, path, document, query="", code=200):
     )
 
 
-def imported(server, caller, kind, name, entry):
+def try_import(server, caller, kind, name, entry):
     """Returns whether the import of one entry succeeds."""
     packed = build_zip({f"iam-assets/{kind}.json": {name: entry}})
     return bool(admin_request(server, "PUT", "import-iam-v2", packed, **caller)["added"])
@@ -51,10 +51,12 @@ def test_only_root_creates_changes_or_exports_roots_service_accounts(server):
     send(server, caller, "POST", "update-service-account", {"newSecretKey": SECRET}, f"accessKey={key}", 403)
     admin_request(server, "DELETE", "delete-service-account", query=f"accessKey={key}", code=403, **caller)
     for access_key, parent, want in [("planted", USER, False), (key, name, False), ("admins-own", name, True)]:
-        got = imported(server, caller, "svcaccts", access_key, {"parent": parent, "secretKey": SECRET})
+        got = try_import(server, caller, "svcaccts", access_key, {"parent": parent, "secretKey": SECRET})
         assert_equal(got, want, f"import of {access_key} for {parent}")
     assert_equal(
-        (key in exported_keys(server), key in exported_keys(server, **caller)), (True, False), "root's key in exports"
+        (key in exported_keys(server), key in exported_keys(server, **caller)),
+        (True, False),
+        "root's service account appears in the exports of root and of another administrator",
     )
     assert "admins-own" in exported_keys(server, **caller)
     server.client(user=key, secret=secret).list_buckets()
@@ -80,8 +82,8 @@ def test_credential_with_a_policy_cannot_obtain_a_wider_one(server):
         send(server, caller, "POST", "update-service-account", {"newPolicy": wider}, f"accessKey={key}", 403)
         send(server, caller, "PUT", "add-user", {"secretKey": "taken-over"}, f"accessKey={name}", 403)
         admin_request(server, "GET", "export-iam", code=403, **caller)
-        assert not imported(server, caller, "svcaccts", "wider", {"parent": other, "secretKey": SECRET})
-        assert not imported(server, caller, "users", other, {"secretKey": "taken-over"})
+        assert not try_import(server, caller, "svcaccts", "wider", {"parent": other, "secretKey": SECRET})
+        assert not try_import(server, caller, "users", other, {"secretKey": "taken-over"})
     # Taking access away remains possible.
     send(server, session, "POST", "update-service-account", {"newStatus": "off"}, f"accessKey={key}", 204)
     assert_error("InvalidAccessKeyId", server.client(user=key, secret=secret).list_buckets)
@@ -97,11 +99,13 @@ def test_expiring_credential_cannot_obtain_a_longer_lived_one(server):
         send(server, caller, "POST", "update-service-account", {"newSecretKey": SECRET}, f"accessKey={permanent}", 403)
         later = {"newExpiration": in_minutes(120)}
         send(server, caller, "POST", "update-service-account", later, f"accessKey={expiring}", 403)
-        assert not imported(server, caller, "users", name, {"secretKey": "taken-over"})
+        assert not try_import(server, caller, "users", name, {"secretKey": "taken-over"})
         for minutes, want in [(120, False), (30, True)]:
             entry = {"parent": name, "secretKey": SECRET, "expiration": in_minutes(minutes)}
             assert_equal(
-                imported(server, caller, "svcaccts", f"key-{next(NUMBERS)}", entry), want, f"{minutes} minutes"
+                try_import(server, caller, "svcaccts", f"key-{next(NUMBERS)}", entry),
+                want,
+                f"import of a service account that expires in {minutes} minutes succeeds",
             )
 
 
@@ -125,10 +129,14 @@ def test_limited_credential_cannot_give_users_access(server):
             members = json.dumps({"group": planted, "members": [other], "isRemove": is_remove}).encode()
             admin_request(server, "PUT", "update-group-members", members, code=code, **caller)
         assert_equal(
-            imported(server, caller, "users", f"{planted}-2", {"secretKey": SECRET}), code == 200, "import of a user"
+            try_import(server, caller, "users", f"{planted}-2", {"secretKey": SECRET}),
+            code == 200,
+            "import of a user succeeds",
         )
         assert_equal(
-            imported(server, caller, "user_mappings", other, {"policy": "readonly"}), code == 200, "import of a mapping"
+            try_import(server, caller, "user_mappings", other, {"policy": "readonly"}),
+            code == 200,
+            "import of a policy mapping succeeds",
         )
         # Taking access away remains possible.
         admin_request(server, "PUT", "set-user-status", query=f"accessKey={other}&status=disabled", **caller)

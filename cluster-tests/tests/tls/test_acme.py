@@ -18,7 +18,7 @@ from harness.key_protocols import FakeService
 from harness.tls import EXPIRY, TlsServer, expiry, verified_certificate
 
 EAB_KEY = "a-key_of" * 8
-FAILED = "failed to obtain a certificate from the ACME server"
+ORDER_FAILED_LOG = "failed to obtain a certificate from the ACME server"
 
 
 def is_listening(port):
@@ -27,7 +27,7 @@ def is_listening(port):
 
 
 @contextmanager
-def running(command, ports, **variables):
+def run_process(command, ports, **variables):
     with subprocess.Popen(
         command, env={"PATH": os.environ["PATH"], **variables}, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     ) as process:
@@ -86,8 +86,8 @@ class AcmeServer(TlsServer):
             "-tlsalpn01=",
         ]
         with (
-            running(names, [self.dns]),
-            running(
+            run_process(names, [self.dns]),
+            run_process(
                 ["pebble", "-config", home / "config", "-dnsserver", dns],
                 [self.acme, self.management],
                 PEBBLE_VA_NOSLEEP="1",
@@ -120,10 +120,10 @@ class AcmeServer(TlsServer):
         """Waits for exactly `number` failed orders. Returns the last log line."""
 
         def lines():
-            return [line for line in self.log.read_text().splitlines() if FAILED in line]
+            return [line for line in self.log.read_text().splitlines() if ORDER_FAILED_LOG in line]
 
-        wait_until(f"failure {number}", lambda: len(lines()) >= number, 60)
-        assert_equal(len(lines()), number, "failures")
+        wait_until(f"failed order {number}", lambda: len(lines()) >= number, 60)
+        assert_equal(len(lines()), number, "number of failed orders")
         return lines()[-1]
 
     def stored_files(self):
@@ -149,7 +149,11 @@ def test_acme_tls_alpn_issues_and_renews_automatically():
     ):
         first = server.wait_for_certificate("s3.test")
         second = server.wait_for_certificate("other.test", after=first)
-        assert_equal(expiry(second) - expiry(first) >= 7, True, f"two thirds of its life had passed: {first}, {second}")
+        assert_equal(
+            expiry(second) - expiry(first) >= 7,
+            True,
+            f"renewal happens after two thirds of the lifetime: {first}, {second}",
+        )
 
 
 def test_acme_by_http_backs_off_and_keeps_account_and_certificate():
@@ -160,7 +164,7 @@ def test_acme_by_http_backs_off_and_keeps_account_and_certificate():
             assert_equal([word for word in fragments if word not in line], [], line)
 
         assert_failure(1, "Connection refused", "retry_s=120")
-        assert_equal(server.sample("node", EXPIRY), 0, "the metric without a certificate")
+        assert_equal(server.sample("node", EXPIRY), 0, "certificate expiry metric without a certificate")
         with server.pebble():
             server.process.send_signal(signal.SIGHUP)
             assert_failure(2, f":{server.closed}/.well-known/acme-challenge/", "retry_s=240")
@@ -169,19 +173,19 @@ def test_acme_by_http_backs_off_and_keeps_account_and_certificate():
             assert_failure(3, "accountDoesNotExist", "retry_s=480")
             server.process.send_signal(signal.SIGHUP)
             first = server.wait_for_certificate("s3.test")
-            assert_equal(server.sample("node", EXPIRY), expiry(first), "the metric")
+            assert_equal(server.sample("node", EXPIRY), expiry(first), "certificate expiry metric")
             for path in ("/.well-known/acme-challenge/unknown", "/minio/health/live"):
-                assert_equal(Server.raw_request(server, "GET", path)[0], 400, f"{path} in plain HTTP")
+                assert_equal(Server.raw_request(server, "GET", path)[0], 400, f"status of {path} over plain HTTP")
             account = server.stored_files()[0]
             server.kill()
             server.variables["SARSEN_ACME_DOMAINS"] += ",third.test"
             last = server.start().wait_for_certificate("third.test")
-            assert_equal(server.stored_files()[0] == account, True, "the account is the same")
+            assert_equal(server.stored_files()[0] == account, True, "the ACME account is unchanged")
         server.kill()
         assert_equal(
             verified_certificate(server.start(), "s3.test", cadata=server.root),
             last,
-            "the certificate, with Pebble gone",
+            "certificate after a restart without the ACME server",
         )
         server.stop()
         assert_failure(3)
@@ -229,8 +233,8 @@ def test_acme_keeps_the_good_certificate_when_the_new_one_is_unreadable():
         server.variables["SARSEN_ACME_DOMAINS"] += ",other.test"
         proxy.forced = b"-----BEGIN CERTIFICATE-----\nbm8gY2VydGlmaWNhdGU=\n-----END CERTIFICATE-----\n"
         server.start().wait_for_failure(1)
-        assert_equal(proxy.tampered, 1, "unreadable certificates handed out")
-        assert_equal(server.stored_files() == original, True, "the files are as they were")
+        assert_equal(proxy.tampered, 1, "number of unreadable certificates sent by the proxy")
+        assert_equal(server.stored_files() == original, True, "the stored account and certificate are unchanged")
         server.kill()
         proxy.forced = None
         server.variables["SARSEN_ACME_DOMAINS"] = "s3.test"

@@ -12,11 +12,11 @@ def test_certificate_reload_applies_to_new_connections_and_keeps_old_ones():
     server.flags = ["--certs-dir", str(certificates)]
     first = install_certificate(certificates, "first")
     with server:
-        assert_equal(server.served_fingerprint(), first, "the certificate")
+        assert_equal(server.served_fingerprint(), first, "fingerprint of the initial certificate")
         idle, busy, data = server.connect(), server.connect(), body("tls", MIB)
         idle.connect()
         socket = idle.sock
-        assert_equal(server.signed_request("PUT", "/bucket")[0], 200, "a bucket")
+        assert_equal(server.signed_request("PUT", "/bucket")[0], 200, "status of CreateBucket")
         # This upload stays in flight during the reload.
         busy.putrequest("PUT", "/bucket/key", skip_host=True)
         headers = sign("PUT", server.address, "/bucket/key", "", {}, data)
@@ -25,14 +25,16 @@ def test_certificate_reload_applies_to_new_connections_and_keeps_old_ones():
         busy.endheaders(data[: MIB // 2])
         second = install_certificate(certificates, "second")
         server.process.send_signal(signal.SIGHUP)
-        wait_until("shown to new connections", lambda: server.served_fingerprint() == second)
+        wait_until("new connections get the new certificate", lambda: server.served_fingerprint() == second)
         assert_equal(
-            (fingerprint(idle), send_request(idle, "GET", "/minio/health/live")[0]), (first, 200), "the old connection"
+            (fingerprint(idle), send_request(idle, "GET", "/minio/health/live")[0]),
+            (first, 200),
+            "certificate and probe status on the existing connection",
         )
-        assert_equal(idle.sock is socket, True, "it was not opened again")
+        assert_equal(idle.sock is socket, True, "the existing connection was not reopened")
         busy.send(data[MIB // 2 :])
-        assert_equal(busy.getresponse().status, 200, "the upload")
-        assert_equal(server.signed_request("GET", "/bucket/key")[2] == data, True, "its bytes")
+        assert_equal(busy.getresponse().status, 200, "status of the upload that spans the reload")
+        assert_equal(server.signed_request("GET", "/bucket/key")[2] == data, True, "uploaded content matches")
         # An invalid certificate is ignored.
         (certificates / "public.crt").write_text("no certificate")
         server.process.send_signal(signal.SIGHUP)
@@ -40,7 +42,7 @@ def test_certificate_reload_applies_to_new_connections_and_keeps_old_ones():
             "the rejection is logged",
             lambda: "failed to reload a certificate; keeping the previous one" in server.log.read_text(),
         )
-        assert_equal(server.served_fingerprint(), second, "the certificate")
+        assert_equal(server.served_fingerprint(), second, "fingerprint after an invalid certificate was installed")
         third = install_certificate(certificates, "third")
         server.process.send_signal(signal.SIGHUP)
         wait_until("the valid certificate is loaded", lambda: server.served_fingerprint() == third)

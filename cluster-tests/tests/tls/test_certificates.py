@@ -31,7 +31,7 @@ def certs(home, command, code=0, **variables):
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
     )
-    assert_equal(result.returncode, code, f"exit of certs {command}: {result.stdout}")
+    assert_equal(result.returncode, code, f"exit code of certs {command}: {result.stdout}")
     return result.stdout
 
 
@@ -58,7 +58,7 @@ class VerifiedTlsServer(TlsServer):
         certs(self.home, f"renew --ca ca --days {days} node")
         new = sha256(ssl.PEM_cert_to_DER_cert((self.home / "node/public.crt").read_text()))
         self.process.send_signal(signal.SIGHUP)
-        wait_until("the new certificate is shown", lambda: self.served_fingerprint() == new)
+        wait_until("the new certificate is served", lambda: self.served_fingerprint() == new)
 
     def expiry(self):
         return expiry(verified_certificate(self, "bucket.s3.test", cafile=self.ca_file))
@@ -70,7 +70,7 @@ class VerifiedTlsServer(TlsServer):
         return line in mc("admin", "info", "s", "--insecure")
 
 
-def test_certs_are_made_for_nodes_and_clients_and_checked():
+def test_certs_command_issues_and_checks_node_and_client_certificates():
     with VerifiedTlsServer(SARSEN_IDENTITY_TLS_ENABLE="on") as server:
         home = server.home
         certs(home, "client --ca ca ann readwrite")
@@ -114,28 +114,30 @@ def test_certs_are_renewed_under_load_and_no_request_fails():
     def load(number):
         while not done.is_set():
             data = body(f"{number}/{counts[number]}", 64 * KIB)
-            assert_equal(server.signed_request("PUT", f"/bucket/{number}", data)[0], 200, "a PUT")
-            assert_equal(server.signed_request("GET", f"/bucket/{number}")[2], data, "a GET")
+            assert_equal(
+                server.signed_request("PUT", f"/bucket/{number}", data)[0], 200, "status of PUT during the renewal"
+            )
+            assert_equal(server.signed_request("GET", f"/bucket/{number}")[2], data, "body of GET during the renewal")
             counts[number] += 1
 
     with VerifiedTlsServer() as server, ThreadPoolExecutor(len(counts)) as pool:
-        assert_equal(server.signed_request("PUT", "/bucket")[0], 200, "a bucket")
+        assert_equal(server.signed_request("PUT", "/bucket")[0], 200, "status of CreateBucket")
         clients = [pool.submit(load, number) for number in range(len(counts))]
         try:
             for days in range(45, 50):
                 before = sum(counts)
                 server.renew(days)
-                wait_until("requests go on", lambda: sum(counts) > before + len(counts), 60)
+                wait_until("requests continue after the renewal", lambda: sum(counts) > before + len(counts), 60)
         finally:
             done.set()
             for client in clients:
                 client.result()
-        assert_equal(round((server.expiry() - time.time()) / 86400), 49, "days left")
-        assert_equal(server.sample("node", EXPIRY), server.expiry(), "the metric")
-        assert_equal(server.reports_expiry_of(server), True, "admin info")
+        assert_equal(round((server.expiry() - time.time()) / 86400), 49, "days until the certificate expires")
+        assert_equal(server.sample("node", EXPIRY), server.expiry(), "certificate expiry metric")
+        assert_equal(server.reports_expiry_of(server), True, "admin info reports the certificate expiry")
 
 
-def test_certs_of_other_nodes_are_known_by_gossip():
+def test_peer_certificate_expiry_is_reported_through_gossip():
     first, second = nodes = VerifiedTlsServer(days=10), VerifiedTlsServer(days=20)
     first.drive_args = second.drive_args = [
         f"https://{node.address}{drive}" for node in nodes for drive in node.drives[:2]
@@ -170,7 +172,7 @@ ENCRYPTED_KEYS = {
 }
 
 
-def test_certs_and_keys_of_openssl_are_served_encrypted_or_not():
+def test_plain_and_encrypted_openssl_key_formats_are_accepted():
     server = TlsServer(variables={"MINIO_CERT_PASSWD": "sesame"})
     home = server.home / ".minio/certs"
     home.mkdir(parents=True)
