@@ -201,11 +201,8 @@ mod tests {
     }
 
     fn fixture(cipher_id: u8, chunk: &str) -> Vec<u8> {
-        let digits = chunk.as_bytes().chunks(2);
-        let bytes =
-            digits.map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap());
         let (salt, nonce) = SALT.split_at(SALT_LEN);
-        [salt, &[cipher_id], nonce, &bytes.collect::<Vec<u8>>()].concat()
+        [salt, &[cipher_id], nonce, &hex::decode(chunk).unwrap()].concat()
     }
 
     /// The vectors were generated independently, with Python's `cryptography` package.

@@ -4,8 +4,8 @@ mod canonical;
 mod chunk;
 mod claim;
 mod date;
+mod digest;
 mod form;
-mod hex;
 mod payload;
 mod sign;
 mod signing_key;
@@ -17,7 +17,7 @@ mod golden;
 pub use canonical::RequestView;
 pub use canonical::{url_decode, url_encode};
 pub use chunk::ChunkSigner;
-pub use claim::{Claim, ClaimV4};
+pub use claim::{ClaimV4, SignatureClaim};
 pub(crate) use claim::{presigned_payload, session_token, single_header};
 pub(crate) use date::parse as parse_date;
 pub use form::FormClaim;
@@ -25,7 +25,7 @@ pub use payload::PayloadHash;
 pub use sign::Signer;
 pub use signing_key::{Scope, SigningKey};
 pub(crate) use verify::SKEW_MS_MAX;
-pub use verify::{Endpoint, Verified};
+pub use verify::{Endpoint, VerifiedSignature};
 
 /// The only supported signing algorithm.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";

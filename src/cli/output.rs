@@ -96,9 +96,7 @@ pub fn format_size(bytes: u64) -> String {
 
 /// Formats a timestamp as `2026-12-18 17:03:14 UTC`.
 pub(crate) fn format_time(timestamp: Timestamp) -> String {
-    let text = s3_types::iso8601(timestamp);
-    let (date, time) = text.split_once('T').unwrap_or((&text, ""));
-    format!("{date} {} UTC", time.get(..8).unwrap_or(time))
+    timestamp.to_utc().strftime("%F %T UTC").to_string()
 }
 
 #[cfg(test)]

@@ -18,8 +18,7 @@ impl ResumeFile {
     /// Returns `None` if another process holds the lock or the file cannot be created. The upload
     /// still works in that case, but cannot be resumed.
     pub(crate) fn open(directory: &Path, identity: &[&str]) -> Option<Self> {
-        let name = Sha256::digest(identity.join("\0"));
-        let name: String = name.iter().map(|byte| format!("{byte:02x}")).collect();
+        let name = hex::encode(Sha256::digest(identity.join("\0")));
         let directory = directory.join("uploads");
         fs::create_dir_all(&directory).ok()?;
         let path = directory.join(name);

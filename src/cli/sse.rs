@@ -72,9 +72,8 @@ impl SseReadArgs {
 }
 
 fn decode_key(text: &str) -> Option<[u8; KEY_LEN]> {
-    let byte = |i: usize| u8::from_str_radix(text.get(2 * i..2 * i + 2)?, 16).ok();
     let bytes = match text.len() == 2 * KEY_LEN {
-        true => (0..KEY_LEN).map(byte).collect(),
+        true => hex::decode(text).ok(),
         false => STANDARD_NO_PAD.decode(text).ok(),
     };
     bytes?.try_into().ok()

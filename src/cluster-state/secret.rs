@@ -39,23 +39,13 @@ impl ClusterSecret {
 
     /// Encodes the secret as 64 hexadecimal digits, for the secret file. Never log the result.
     pub fn to_hex(&self) -> Zeroizing<String> {
-        Zeroizing::new(self.0.iter().map(|byte| format!("{byte:02x}")).collect())
+        Zeroizing::new(hex::encode(self.bytes()))
     }
 
     /// Reads 64 hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
-        let digits: Vec<u8> = text
-            .trim()
-            .chars()
-            .map(|c| c.to_digit(16).and_then(|d| u8::try_from(d).ok()))
-            .collect::<Option<_>>()?;
         let mut bytes = Zeroizing::new([0; LEN]);
-        if digits.len() != 2 * LEN {
-            return None;
-        }
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = pair.iter().fold(0, |high, low| (high << 4) | low);
-        }
+        hex::decode_to_slice(text.trim(), &mut *bytes).ok()?;
         Some(Self(bytes))
     }
 

@@ -41,11 +41,7 @@ fn append(fingerprint: &[u8; 32], nonce: &[u8; 12]) {
     let Some(path) = option_env!("NONCE_RECORD") else {
         return;
     };
-    let line: String = fingerprint[..16]
-        .iter()
-        .chain(nonce)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let line = hex::encode([&fingerprint[..16], nonce].concat());
     let file = OpenOptions::new().create(true).append(true).open(path);
     // A single 64-byte write does not interleave with other processes, and never crosses a page
     // boundary, so killing the process cannot tear it.

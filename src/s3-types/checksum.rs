@@ -379,11 +379,7 @@ mod tests {
         ];
         for (algorithm, hex) in table {
             let value = sum(algorithm, b"123456789");
-            let text: String = value
-                .as_bytes()
-                .iter()
-                .map(|b| format!("{b:02x}"))
-                .collect();
+            let text = hex::encode(value.as_bytes());
             assert_eq!(text, hex, "{algorithm:?}");
             assert_eq!(Checksum::parse(algorithm, &value.to_base64()), Some(value));
         }

@@ -1,6 +1,16 @@
 //! Percent-encoding as S3 uses it (RFC 3986, section 2.1).
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
 use crate::error::{ErrorCode, S3Error};
+
+/// The bytes that `encoding-type=url` escapes.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'*')
+    .remove(b'/');
 
 /// How to decode `+`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,27 +23,19 @@ pub(crate) enum Plus {
 
 /// Decodes once. A broken escape or bytes that are not UTF-8 are `InvalidURI`.
 pub(crate) fn decode(raw: &str, plus: Plus) -> Result<String, S3Error> {
-    let bad = || S3Error::from(ErrorCode::InvalidURI);
-    if !raw
-        .bytes()
-        .any(|b| b == b'%' || (b == b'+' && plus == Plus::Space))
-    {
-        return Ok(raw.to_owned());
+    // `percent_decode_str` would pass a malformed escape through.
+    let is_well_formed = raw.split('%').skip(1).all(|rest| {
+        let digits = rest.as_bytes().get(..2);
+        digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    });
+    let raw: &str = match plus {
+        Plus::Space if raw.contains('+') => &raw.replace('+', " "),
+        _ => raw,
+    };
+    match percent_decode_str(raw).decode_utf8() {
+        Ok(text) if is_well_formed => Ok(text.into_owned()),
+        _ => Err(ErrorCode::InvalidURI.into()),
     }
-    let mut bytes = Vec::with_capacity(raw.len());
-    let mut rest = raw.bytes();
-    while let Some(byte) = rest.next() {
-        match byte {
-            b'%' => {
-                let high = rest.next().and_then(digit).ok_or_else(bad)?;
-                let low = rest.next().and_then(digit).ok_or_else(bad)?;
-                bytes.push((high << 4) | low);
-            }
-            b'+' if plus == Plus::Space => bytes.push(b' '),
-            other => bytes.push(other),
-        }
-    }
-    String::from_utf8(bytes).map_err(|_| bad())
 }
 
 /// Percent-decodes a path once.
@@ -45,34 +47,11 @@ pub fn decode_path(raw: &str) -> Result<String, S3Error> {
     decode(raw, Plus::Literal)
 }
 
-fn digit(byte: u8) -> Option<u8> {
-    char::from(byte)
-        .to_digit(16)
-        .and_then(|d| u8::try_from(d).ok())
-}
-
 /// Appends `text` encoded for `encoding-type=url`. Alphanumerics and `-_.*/` are kept, a space
 /// becomes `+` as in AWS, and all other bytes become upper-case escapes.
 pub(crate) fn encode_into(out: &mut String, text: &str) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.' | b'*' | b'/');
-    if text.bytes().all(plain) {
-        out.push_str(text);
-        return;
-    }
-    for byte in text.bytes() {
-        match byte {
-            byte if plain(byte) => out.push(char::from(byte)),
-            b' ' => out.push('+'),
-            other => {
-                out.push('%');
-                for nibble in [other >> 4, other & 15] {
-                    let symbol = HEX.get(usize::from(nibble)).copied().unwrap_or(b'0');
-                    out.push(char::from(symbol));
-                }
-            }
-        }
-    }
+    let pieces = utf8_percent_encode(text, ESCAPED);
+    out.extend(pieces.map(|piece| if piece == "%20" { "+" } else { piece }));
 }
 
 #[cfg(test)]
@@ -94,6 +73,13 @@ mod tests {
         assert_eq!(decode("%252F", Plus::Literal).unwrap(), "%2F");
         assert_eq!(decode("a+b%20c", Plus::Literal).unwrap(), "a+b c");
         assert_eq!(decode("a+b%2Bc", Plus::Space).unwrap(), "a b+c");
+    }
+
+    #[test]
+    fn encodes_like_aws_listings() {
+        let mut encoded = String::new();
+        encode_into(&mut encoded, "a-_.*/ ~+%20ü");
+        assert_eq!(encoded, "a-_.*/+%7E%2B%2520%C3%BC");
     }
 
     proptest! {

@@ -1,129 +1,34 @@
-//! Times as S3 writes and reads them. Proleptic Gregorian calendar, UTC only.
+//! The time formats of S3, in UTC.
+//!
+//! The parsers split the text themselves, because those of `jiff` accept other inputs than S3 does.
 
+use jiff::fmt::temporal::DateTimePrinter;
 use types::Timestamp;
 
-const DAY_MS: u64 = 86_400_000;
-const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
 const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
-/// The last instant with a four-digit year: 9999-12-31T23:59:59.999Z.
-const MILLIS_MAX: u64 = 253_402_300_799_999;
-
-/// A civil date and time of day.
-struct CivilTime {
-    year: u64,
-    month: u64,
-    day: u64,
-    hour: u64,
-    minute: u64,
-    second: u64,
-    milli: u64,
-}
-
-impl CivilTime {
-    /// Converts with Howard Hinnant's `civil_from_days` algorithm, in which years start in March so
-    /// that a leap day is the last day of its year.
-    fn from_timestamp(at: Timestamp) -> Self {
-        let millis = at.as_millis().min(MILLIS_MAX);
-        let (days, rest) = (millis / DAY_MS, millis % DAY_MS);
-        let shifted = days + 719_468;
-        let era = shifted / 146_097;
-        let day_of_era = shifted % 146_097;
-        let year_of_era =
-            (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let march_month = (5 * day_of_year + 2) / 153;
-        let month = if march_month < 10 {
-            march_month + 3
-        } else {
-            march_month - 9
-        };
-        Self {
-            year: era * 400 + year_of_era + u64::from(month <= 2),
-            month,
-            day: day_of_year - (153 * march_month + 2) / 5 + 1,
-            hour: rest / 3_600_000,
-            minute: rest / 60_000 % 60,
-            second: rest / 1000 % 60,
-            milli: rest % 1000,
-        }
-    }
-
-    /// Returns the timestamp, if this is a valid date from 1970 to 9999.
-    fn to_timestamp(&self) -> Option<Timestamp> {
-        let leap = self.year.is_multiple_of(4)
-            && (!self.year.is_multiple_of(100) || self.year.is_multiple_of(400));
-        let days_in_month = match self.month {
-            4 | 6 | 9 | 11 => 30,
-            2 => 28 + u64::from(leap),
-            1..=12 => 31,
-            _ => return None,
-        };
-        let valid = (1970..=9999).contains(&self.year)
-            && (1..=days_in_month).contains(&self.day)
-            && self.hour < 24
-            && self.minute < 60
-            && self.second <= 60
-            && self.milli < 1000;
-        if !valid {
-            return None;
-        }
-        let year = self.year - u64::from(self.month <= 2);
-        let march_month = (self.month + 9) % 12;
-        let (era, year_of_era) = (year / 400, year % 400);
-        let day_of_year = (153 * march_month + 2) / 5 + self.day - 1;
-        let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-        let days = era * 146_097 + day_of_era - 719_468;
-        let seconds = self.hour * 3600 + self.minute * 60 + self.second.min(59);
-        Some(Timestamp::from_millis(
-            days * DAY_MS + seconds * 1000 + self.milli,
-        ))
-    }
-}
 
 /// Formats a time as in S3's XML: `2009-10-12T17:50:30.000Z`.
 pub fn iso8601(at: Timestamp) -> String {
-    let mut out = String::with_capacity(24);
+    let mut out = String::new();
     push_iso8601(&mut out, at);
     out
 }
 
-/// Appends [`iso8601`] without `format!`, because a listing page has up to 1,000 timestamps.
+/// Appends [`iso8601`] without a temporary string, because a listing page has up to 1,000 times.
 pub(crate) fn push_iso8601(out: &mut String, at: Timestamp) {
-    let c = CivilTime::from_timestamp(at);
-    let mut digits = |value: u64, divisors: &[u64], after: char| {
-        for divisor in divisors {
-            let digit = u32::try_from(value / divisor % 10).unwrap_or(0);
-            out.push(char::from_digit(digit, 10).unwrap_or('0'));
-        }
-        out.push(after);
-    };
-    digits(c.year, &[1000, 100, 10, 1], '-');
-    digits(c.month, &[10, 1], '-');
-    digits(c.day, &[10, 1], 'T');
-    digits(c.hour, &[10, 1], ':');
-    digits(c.minute, &[10, 1], ':');
-    digits(c.second, &[10, 1], '.');
-    digits(c.milli, &[100, 10, 1], 'Z');
+    DateTimePrinter::new()
+        .precision(Some(3))
+        .print_datetime(&at.to_utc(), &mut *out)
+        .expect("writing to a String cannot fail");
+    out.push('Z');
 }
 
 /// Formats an HTTP date, such as `Mon, 12 Oct 2009 17:50:30 GMT` (RFC 9110, section 5.6.7),
 /// truncated to seconds.
 pub fn http_date(at: Timestamp) -> String {
-    let c = CivilTime::from_timestamp(at);
-    let weekday = usize::try_from(at.as_millis().min(MILLIS_MAX) / DAY_MS % 7).unwrap_or(0);
-    let month = usize::try_from(c.month - 1).unwrap_or(0);
-    format!(
-        "{}, {:02} {} {:04} {:02}:{:02}:{:02} GMT",
-        WEEKDAYS.get(weekday).copied().unwrap_or_default(),
-        c.day,
-        MONTHS.get(month).copied().unwrap_or_default(),
-        c.year,
-        c.hour,
-        c.minute,
-        c.second
-    )
+    at.to_utc().strftime("%a, %d %b %Y %T GMT").to_string()
 }
 
 /// Parses the three date formats of RFC 9110, section 5.6.7. The weekday is ignored, and two-digit
@@ -145,20 +50,7 @@ pub fn parse_http_date(text: &str) -> Option<Timestamp> {
         _ => return None,
     };
     let month = MONTHS.iter().position(|name| name == month)?;
-    let mut clock = clock.split(':');
-    let civil = CivilTime {
-        year,
-        month: u64::try_from(month).ok()? + 1,
-        day: number(day)?,
-        hour: number(clock.next()?)?,
-        minute: number(clock.next()?)?,
-        second: number(clock.next()?)?,
-        milli: 0,
-    };
-    if clock.next().is_some() {
-        return None;
-    }
-    civil.to_timestamp()
+    to_timestamp([year, i16::try_from(month).ok()? + 1, number(day)?], clock)
 }
 
 /// Parses `2009-10-12T17:50:30Z`, or the same with a UTC offset. An optional fraction of up to nine
@@ -167,29 +59,26 @@ pub fn parse_iso8601(text: &str) -> Option<Timestamp> {
     let (text, offset_ms) = split_offset(text)?;
     let (date, clock) = text.split_once('T')?;
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    let mut date = date.split('-');
-    let mut clock = clock.split(':');
     if fraction.is_empty() || fraction.len() > 9 || !fraction.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
     let milli: String = fraction.chars().chain("00".chars()).take(3).collect();
-    let civil = CivilTime {
-        year: number(date.next()?)?,
-        month: number(date.next()?)?,
-        day: number(date.next()?)?,
-        hour: number(clock.next()?)?,
-        minute: number(clock.next()?)?,
-        second: number(clock.next()?)?,
-        milli: number(&milli)?,
-    };
-    if date.next().is_some() || clock.next().is_some() {
-        return None;
-    }
-    let millis = civil
-        .to_timestamp()?
-        .as_millis()
-        .checked_add_signed(-offset_ms);
+    let millis = to_timestamp(three_numbers(date, '-')?, clock)?.as_millis();
+    let millis = millis.checked_add_signed(i64::from(number(&milli)?) - offset_ms);
     millis.map(Timestamp::from_millis)
+}
+
+/// Combines a date with `HH:MM:SS`. A leap second counts as the second before it.
+fn to_timestamp([year, month, day]: [i16; 3], clock: &str) -> Option<Timestamp> {
+    let [hour, minute, second] = three_numbers(clock, ':')?;
+    let second = if second == 60 { 59 } else { second };
+    Timestamp::from_utc([year, month, day, hour, minute, second])
+}
+
+/// Parses exactly three numbers.
+fn three_numbers(text: &str, separator: char) -> Option<[i16; 3]> {
+    let mut fields = text.splitn(3, separator).map(number);
+    Some([fields.next()??, fields.next()??, fields.next()??])
 }
 
 /// Splits off the zone (`Z` or `+02:00`) and returns it as milliseconds ahead of UTC.
@@ -201,12 +90,12 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     let (hours, minutes) = offset.split_once(':')?;
     let hours = number(hours).filter(|hours| *hours < 24)?;
     let minutes = number(minutes).filter(|minutes| *minutes < 60)?;
-    let millis = i64::try_from((hours * 60 + minutes) * 60_000).ok()?;
+    let millis = i64::from(hours * 60 + minutes) * 60_000;
     Some((local, if text.contains('+') { millis } else { -millis }))
 }
 
 /// Parses one to four digits.
-fn number(text: &str) -> Option<u64> {
+fn number(text: &str) -> Option<i16> {
     if text.len() > 4 || !text.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
@@ -218,6 +107,9 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::*;
+
+    /// The last instant with a four-digit year: 9999-12-31T23:59:59.999Z.
+    const MILLIS_MAX: u64 = 253_402_300_799_999;
 
     fn secs(secs: u64) -> Timestamp {
         Timestamp::from_millis(secs * 1000)
@@ -245,6 +137,21 @@ mod tests {
             "2009-10-12T00:00:00.Z",
         ] {
             assert_eq!(parse_iso8601(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn leap_second_counts_as_previous_second() {
+        let parsed = parse_iso8601("2016-12-31T23:59:60Z");
+        assert_eq!(parsed, Some(secs(1_483_228_799)));
+        assert_eq!(parse_iso8601("2016-12-31T23:59:61Z"), None);
+    }
+
+    #[test]
+    fn formatting_saturates_at_end_of_year_9999() {
+        for at in [MILLIS_MAX + 1, u64::MAX].map(Timestamp::from_millis) {
+            assert_eq!(iso8601(at), "9999-12-31T23:59:59.999Z");
+            assert_eq!(http_date(at), "Fri, 31 Dec 9999 23:59:59 GMT");
         }
     }
 

@@ -16,7 +16,7 @@ use crate::files::{CertPair, FileMode, write_atomic};
 /// One day, the unit of certificate validity.
 pub const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates are backdated by this much to tolerate clock skew.
-const BACKDATED: Duration = DAY;
+const CLOCK_SKEW_ALLOWANCE: Duration = DAY;
 const CA_VALIDITY: Duration = DAY.saturating_mul(3650);
 
 /// A CA that can issue certificates.
@@ -39,7 +39,7 @@ impl CertificateAuthority {
     pub fn create(directory: &Path, now: SystemTime) -> Result<Self, Error> {
         let (files, key) = (Self::files(directory), KeyPair::generate()?);
         let mut params = ca_params(&key);
-        params.not_before = (now - BACKDATED).into();
+        params.not_before = (now - CLOCK_SKEW_ALLOWANCE).into();
         params.not_after = (now + CA_VALIDITY).into();
         let certificate = params.self_signed(&key)?;
         write_atomic(&files.private_key, key.serialize_pem(), FileMode::Private)?;
@@ -86,7 +86,7 @@ impl CertificateAuthority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![usage];
-        params.not_before = (now - BACKDATED).into();
+        params.not_before = (now - CLOCK_SKEW_ALLOWANCE).into();
         params.not_after = (now + validity).into();
         Ok(params.signed_by(key, &self.0)?.pem())
     }
@@ -95,8 +95,8 @@ impl CertificateAuthority {
 /// Returns the CA's parameters, except for its dates. They are derived from the key alone.
 fn ca_params(key: &KeyPair) -> CertificateParams {
     let mut params = CertificateParams::default();
-    let id = params.key_identifier(key).into_iter().take(8);
-    let id: String = id.map(|byte| format!("{byte:02x}")).collect();
+    let mut id = hex::encode(params.key_identifier(key));
+    id.truncate(16);
     let name = format!("Sarsen authority {id}");
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -11,7 +11,7 @@ use pem::Pem;
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use server_host::secret::{Secret, unhex};
+use server_host::secret::Secret;
 use zeroize::Zeroizing;
 
 use crate::{Error, files};
@@ -73,7 +73,7 @@ fn decrypt_legacy<C: BlockCipherDecrypt + KeyInit>(
     iv: &str,
     password: &str,
 ) -> Option<Vec<u8>> {
-    let iv = unhex(iv)?;
+    let iv = hex::decode(iv).ok()?;
     let salted = Zeroizing::new([password.as_bytes(), iv.get(..8)?].concat());
     let first = Md5::digest(&salted);
     let second = Md5::new_with_prefix(first).chain_update(&salted).finalize();

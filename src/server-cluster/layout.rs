@@ -6,7 +6,6 @@
 //! cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 
 use drive::BootstrapFile;
 use serde::{Deserialize, Serialize};
@@ -209,7 +208,7 @@ impl Layout {
 
     /// Returns the layout for `config`, with unlisted pools marked as removed. Pending pools are
     /// not recorded, because their configuration may still change.
-    pub(crate) fn updated(&self, config: &Config, is_active: impl Fn(u16) -> bool) -> Self {
+    pub(crate) fn with_config(&self, config: &Config, is_active: impl Fn(u16) -> bool) -> Self {
         let mut next = self.clone();
         next.pools
             .values_mut()
@@ -264,12 +263,7 @@ fn fingerprint(pool: &Pool) -> String {
 
 /// Returns the first eight bytes of the hash in hexadecimal.
 pub(crate) fn short_hex(hasher: Sha256) -> String {
-    let hash = hasher.finalize();
-    hash.iter().take(8).fold(String::new(), |mut text, byte| {
-        // Writing to a `String` cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(&hasher.finalize()[..8])
 }
 
 /// Adds a checksum member to a JSON layout, for storage on a drive.
@@ -354,7 +348,7 @@ mod tests {
             let numbered = layout.renumber(&config(drives));
             assert_eq!(describe(&numbered), expected, "{drives}");
             if agreed {
-                layout = layout.updated(&numbered, |_| true);
+                layout = layout.with_config(&numbered, |_| true);
             }
         }
     }
@@ -383,7 +377,7 @@ mod tests {
     #[test]
     fn bit_flip_never_yields_a_different_layout() {
         let layout = Layout::default();
-        let layout = layout.updated(&layout.renumber(&config("http://{a...d}/d")), |_| true);
+        let layout = layout.with_config(&layout.renumber(&config("http://{a...d}/d")), |_| true);
         let file = encode_layout_file(&layout.to_json());
         assert_eq!(decode_layout_file(&file).as_ref(), Some(&layout));
         assert_eq!(
@@ -402,7 +396,7 @@ mod tests {
         let (old, new) = ("http://{a...b}/d", "http://{c...d}/d");
         let mut layout = Layout::default();
         for drives in [old, &format!("{old} {new}"), new] {
-            layout = layout.updated(&layout.renumber(&config(drives)), |_| true);
+            layout = layout.with_config(&layout.renumber(&config(drives)), |_| true);
         }
         assert_eq!(describe(&layout.renumber(&config(old))), "1:3,4 3=a 4=b");
     }
@@ -410,7 +404,7 @@ mod tests {
     #[test]
     fn recognizes_pool_after_address_or_path_change() {
         let layout = Layout::default();
-        let layout = layout.updated(&layout.renumber(&config("http://{a...d}/d")), |_| true);
+        let layout = layout.with_config(&layout.renumber(&config("http://{a...d}/d")), |_| true);
         let table = [
             (
                 "http://a/d http://x/d http://c/d http://y/d",

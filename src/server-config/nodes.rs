@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::PathBuf;
 
+use s3_types::decode_path;
 use types::NodeId;
 
 use crate::error::Error;
@@ -128,7 +129,7 @@ fn parse(url: &str, default_port: u16) -> Result<(NodeAddress, String), String> 
     let address = Address::parse(&host_port)
         .filter(|address| address.port > 0 && is_node_host(&address.host));
     let address = address.ok_or_else(|| format!("{authority:?} is not HOST or HOST:PORT"))?;
-    let path = unescape(path).ok_or("invalid percent-encoding")?;
+    let path = decode_path(path).map_err(|_| "invalid percent-encoding")?;
     if path.is_empty() {
         return Err("the URL has no path".to_owned());
     }
@@ -149,18 +150,6 @@ fn is_node_host(host: &str) -> bool {
         Ok(address) => !address.is_unspecified(),
         Err(_) => !numeric,
     }
-}
-
-/// Decodes percent-encoding.
-fn unescape(path: &str) -> Option<String> {
-    let mut parts = path.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let digits = part.get(..2).filter(|digits| !digits.starts_with('+'))?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(part.get(2..)?.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
-use server_host::secret::unhex;
 
 /// A 32-byte key or key derivation secret. `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq)]
@@ -22,7 +21,7 @@ impl SecretBytes {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let bytes = if text.len() == 64 {
-            unhex(text)?
+            hex::decode(text).ok()?
         } else {
             STANDARD.decode(text).ok()?
         };

@@ -1,4 +1,4 @@
-//! Secret text that is kept out of logs, and decoding of key material.
+//! Secret text that is kept out of logs.
 
 use std::fmt;
 
@@ -22,19 +22,4 @@ impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("(secret)")
     }
-}
-
-/// Decodes hexadecimal text. Returns `None` if it is invalid.
-pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text
-        .chars()
-        .map(|c| c.to_digit(16).and_then(|digit| digit.try_into().ok()))
-        .collect();
-    let pairs = digits?;
-    Some(
-        pairs
-            .chunks_exact(2)
-            .map(|pair| pair.iter().fold(0, |byte, digit| byte << 4 | digit))
-            .collect(),
-    )
 }

@@ -1,5 +1,7 @@
 //! Core types shared by all crates: names, IDs, erasure geometry, sequence numbers and byte ranges.
 //!
+//! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
+//!
 //! # Invariants
 //!
 //! Values are validated when they are parsed, so code that receives one need not check it again.
@@ -30,7 +32,7 @@ mod usage;
 mod write_set;
 
 pub use geometry::{Geometry, GeometryError};
-pub use id::{DataId, DeploymentId, DriveId, IdError, Uuid};
+pub use id::{DataId, DeploymentId, DriveId, IdError};
 pub use name::{BucketName, NameError, ObjectKey};
 pub use node::{NodeId, StartId};
 pub use range::{ByteRange, RangeError, RangeSpec};

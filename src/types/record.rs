@@ -9,7 +9,8 @@ pub enum RecordKind {
     Object,
     /// An S3 delete marker: a version without data that hides the older versions.
     DeleteMarker,
-    /// The deletion of a version. Retained until all drives have it (commit rule 8).
+    /// The deletion of a version. Retained until all drives have it (commit rule 8, tombstone
+    /// collection).
     Tombstone,
 }
 
@@ -124,9 +125,7 @@ impl Etag {
             None => (text, None),
             Some((digest, parts)) => (digest, Some(parts.parse().ok()?)),
         };
-        let is_hex = digest.len() == 32 && digest.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let digest = u128::from_str_radix(digest, 16).ok().filter(|_| is_hex)?;
-        let digest = digest.to_be_bytes();
+        let digest = hex::FromHex::from_hex(digest).ok()?;
         Some(parts.map_or(Self::Md5(digest), |parts| Self::Multipart(digest, parts)))
     }
 
@@ -149,10 +148,11 @@ impl std::fmt::Display for Etag {
             Self::EncryptedMd5(digest) => ("~", digest, None),
             Self::EncryptedMultipart(digest, parts) => ("~", digest, Some(parts)),
         };
+        // Does not allocate, because a listing page has up to 1,000 ETags.
+        let mut digits = [0; 32];
+        hex::encode_to_slice(digest, &mut digits).map_err(|_| std::fmt::Error)?;
         f.write_str(prefix)?;
-        for byte in digest {
-            write!(f, "{byte:02x}")?;
-        }
+        f.write_str(str::from_utf8(&digits).map_err(|_| std::fmt::Error)?)?;
         parts.map_or(Ok(()), |parts| write!(f, "-{parts}"))
     }
 }

@@ -1,6 +1,8 @@
 //! Slots, epochs and sequence numbers, which order changes without relying on wall clocks.
 
-use crate::id::{IdError, Uuid};
+use uuid::Uuid;
+
+use crate::id::{IdError, parse_uuid};
 use std::fmt;
 
 /// One of [`Slot::COUNT`] hash partitions of the key space. Leases are granted per slot.
@@ -30,7 +32,8 @@ impl Slot {
 /// Identifies a lease by the cluster state generation (16 bits) and the Raft log index of its grant
 /// (48 bits).
 ///
-/// Fences and the membership indices of erasure sets use the same representation (commit rule 1).
+/// Fences and the membership indices of erasure sets use the same representation (commit rule 1,
+/// epochs).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(u64);
 
@@ -149,7 +152,7 @@ impl VersionId {
         if text == "null" {
             return Ok(Self::Null);
         }
-        let seq = SequenceNumber::from_bytes(Uuid::parse(text)?.to_bytes());
+        let seq = SequenceNumber::from_bytes(parse_uuid(text)?);
         if seq == SequenceNumber::ZERO {
             Err(IdError)
         } else {

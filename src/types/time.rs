@@ -2,6 +2,12 @@
 
 use std::time::Duration;
 
+use jiff::civil::{DateTime, datetime};
+
+/// The Unix epoch. Conversions use civil times, because `jiff::Timestamp` ends on 9999-12-30 and
+/// clients send 9999-12-31 to mean "never".
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
+
 /// Wall-clock time in milliseconds since the Unix epoch. Not used to order writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Timestamp(u64);
@@ -20,6 +26,21 @@ impl Timestamp {
     /// Returns the whole seconds since the Unix epoch.
     pub fn as_secs(self) -> u64 {
         self.0 / 1000
+    }
+
+    /// Creates a timestamp from the year, month, day, hour, minute and second in UTC.
+    ///
+    /// Returns `None` for an invalid date, a leap second, or a year outside 1970 to 9999.
+    pub fn from_utc([year, rest @ ..]: [i16; 6]) -> Option<Self> {
+        let [month, day, hour, minute, second] = rest.map(|field| i8::try_from(field).ok());
+        let time = DateTime::new(year, month?, day?, hour?, minute?, second?, 0).ok()?;
+        let millis = time.duration_since(EPOCH).as_millis();
+        millis.try_into().ok().map(Self)
+    }
+
+    /// Returns the date and time in UTC, saturating at the end of the year 9999.
+    pub fn to_utc(self) -> DateTime {
+        EPOCH.saturating_add(Duration::from_millis(self.0))
     }
 }
 

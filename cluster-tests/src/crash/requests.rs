@@ -3,11 +3,10 @@
 use std::fmt::{self, Display, Formatter, Write};
 
 use super::listing::xml_field;
-use super::uploads::UploadName;
+use super::uploads::UploadRef;
 use super::workload::{BUCKET, error_code};
 use crate::load::connection::{Body, BodyHandling, Connection, Request};
 use crate::load::list::encode;
-use crate::load::sign::hex;
 
 /// S3's minimum size in bytes for every part except the last.
 pub const MIN_PART_SIZE: u64 = 5 << 20;
@@ -16,7 +15,7 @@ pub const MIN_PART_SIZE: u64 = 5 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestError {
     /// The server returned 503.
-    Throttled,
+    ServiceUnavailable,
     /// The multipart upload does not exist.
     NoSuchUpload,
     /// Any other failure, with a description.
@@ -26,7 +25,7 @@ pub enum RequestError {
 impl Display for RequestError {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Throttled => formatter.write_str("503"),
+            Self::ServiceUnavailable => formatter.write_str("503"),
             Self::NoSuchUpload => formatter.write_str("no such upload"),
             Self::Other(message) => formatter.write_str(message),
         }
@@ -48,7 +47,7 @@ pub async fn send(
     let response = response.map_err(|error| failed(error.to_string()))?;
     match (response.status, error_code(&response.body)) {
         (200 | 204, _) => Ok(String::from_utf8_lossy(&response.body).into_owned()),
-        (503, _) => Err(RequestError::Throttled),
+        (503, _) => Err(RequestError::ServiceUnavailable),
         (404, code) if code == "NoSuchUpload" => Err(RequestError::NoSuchUpload),
         (status, code) => Err(failed(format!("{status} {code}"))),
     }
@@ -82,7 +81,7 @@ pub async fn copy(connection: &mut Connection, from: &str, to: &str) -> Result<(
 pub async fn create_upload(
     connection: &mut Connection,
     key: &str,
-) -> Result<UploadName, RequestError> {
+) -> Result<UploadRef, RequestError> {
     let path = object_path(key);
     let request = Request {
         query: "uploads=",
@@ -91,7 +90,7 @@ pub async fn create_upload(
     };
     let text = send(connection, &request).await?;
     let id = xml_field(&text, "UploadId").map(str::to_owned);
-    let name = id.map(|id| UploadName {
+    let name = id.map(|id| UploadRef {
         key: key.to_owned(),
         id,
     });
@@ -105,11 +104,11 @@ pub async fn create_upload(
 /// See [`send`].
 pub async fn upload_part(
     connection: &mut Connection,
-    name: &UploadName,
+    name: &UploadRef,
     number: usize,
     body: Body<'_>,
 ) -> Result<(), RequestError> {
-    let UploadName { key, id } = name;
+    let UploadRef { key, id } = name;
     let (path, query) = (
         object_path(key),
         format!("partNumber={number}&uploadId={id}"),
@@ -130,13 +129,13 @@ pub async fn upload_part(
 /// See [`send`].
 pub async fn complete(
     connection: &mut Connection,
-    name: &UploadName,
+    name: &UploadRef,
     parts: &[[u8; 16]],
 ) -> Result<(), RequestError> {
     let (path, query) = upload_target(name);
     let mut document = "<CompleteMultipartUpload>".to_owned();
     for (number, md5) in (1..).zip(parts) {
-        let (number, md5): (usize, _) = (number, hex(md5));
+        let (number, md5): (usize, _) = (number, hex::encode(md5));
         let written = write!(
             document,
             "<Part><PartNumber>{number}</PartNumber><ETag>\"{md5}\"</ETag></Part>"
@@ -158,7 +157,7 @@ pub async fn complete(
 /// # Errors
 ///
 /// See [`send`].
-pub async fn abort(connection: &mut Connection, name: &UploadName) -> Result<(), RequestError> {
+pub async fn abort(connection: &mut Connection, name: &UploadRef) -> Result<(), RequestError> {
     let (path, query) = upload_target(name);
     let request = Request {
         query: &query,
@@ -175,7 +174,7 @@ pub async fn abort(connection: &mut Connection, name: &UploadName) -> Result<(),
 /// See [`send`].
 pub async fn list_parts(
     connection: &mut Connection,
-    name: &UploadName,
+    name: &UploadRef,
 ) -> Result<Vec<(usize, u64, String)>, RequestError> {
     let (path, query) = upload_target(name);
     let request = Request {
@@ -230,13 +229,13 @@ pub async fn has_tag(connection: &mut Connection, key: &str) -> Result<bool, Req
 /// # Errors
 ///
 /// See [`send`].
-pub async fn list_uploads(connection: &mut Connection) -> Result<Vec<UploadName>, RequestError> {
+pub async fn list_uploads(connection: &mut Connection) -> Result<Vec<UploadRef>, RequestError> {
     let path = format!("/{BUCKET}");
-    let mut uploads: Vec<UploadName> = Vec::new();
+    let mut uploads: Vec<UploadRef> = Vec::new();
     loop {
         let query = match uploads.last() {
             None => "uploads=".to_owned(),
-            Some(UploadName { key, id }) => {
+            Some(UploadRef { key, id }) => {
                 format!("key-marker={}&upload-id-marker={id}&uploads=", encode(key))
             }
         };
@@ -246,7 +245,7 @@ pub async fn list_uploads(connection: &mut Connection) -> Result<Vec<UploadName>
         };
         let text = send(connection, &request).await?;
         let page = text.split("<Upload>").skip(1).map(|upload| {
-            Some(UploadName {
+            Some(UploadRef {
                 key: xml_field(upload, "Key")?.to_owned(),
                 id: xml_field(upload, "UploadId")?.to_owned(),
             })
@@ -263,7 +262,7 @@ pub async fn list_uploads(connection: &mut Connection) -> Result<Vec<UploadName>
 }
 
 /// Returns the path and query that address an upload.
-fn upload_target(name: &UploadName) -> (String, String) {
+fn upload_target(name: &UploadRef) -> (String, String) {
     (object_path(&name.key), format!("uploadId={}", name.id))
 }
 
@@ -271,7 +270,7 @@ fn expect_element(text: &str, element: &str) -> Result<(), RequestError> {
     match text.contains(element) {
         true => Ok(()),
         false => Err(RequestError::Other(format!(
-            "a 200 without {element}: {text}"
+            "status 200, but the response lacks {element}: {text}"
         ))),
     }
 }

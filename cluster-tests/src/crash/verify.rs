@@ -8,11 +8,10 @@ use md5::{Digest, Md5};
 use super::listing::{ListedObjects, list_objects};
 use super::oracle::{BodySpec, Oracle};
 use super::requests::{RequestError, abort, complete, list_parts, list_uploads};
-use super::uploads::{UploadName, UploadState};
+use super::uploads::{UploadRef, UploadState};
 use super::workload::{SHARED_PREFIX, Violation, fetch};
 use crate::load::body::splitmix;
 use crate::load::connection::Connection;
-use crate::load::sign::hex;
 
 /// How long requests may keep failing after a restart before that counts as a violation.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -20,7 +19,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The body read from a key and its expected ETag, or `None` if the key was absent.
-type Observed = Option<(BodySpec, String)>;
+type ReadResult = Option<(BodySpec, String)>;
 
 /// Reads `keys`, lists objects and uploads, and reads `keys` again, updating the oracle.
 ///
@@ -110,7 +109,7 @@ pub async fn close_uploads(
 async fn complete_upload(
     oracle: &mut Oracle,
     connection: &mut Connection,
-    name: &UploadName,
+    name: &UploadRef,
     deadline: Instant,
 ) -> Result<(), Violation> {
     let Some(upload) = oracle.upload(name).cloned() else {
@@ -122,7 +121,7 @@ async fn complete_upload(
     });
     if let Some(stored) = stored.await? {
         for ((number, md5), (_, size)) in (1..).zip(&md5s).zip(upload.part_ranges()) {
-            if !stored.contains(&(number, size, hex(md5))) {
+            if !stored.contains(&(number, size, hex::encode(md5))) {
                 let violation = format!("part {number} of {name} is not in {stored:?}");
                 return Err(Violation::Inconsistent(violation));
             }
@@ -144,9 +143,9 @@ async fn complete_upload(
     });
     match (result.await?, upload.state) {
         (Some(()), _) if replaced => oracle.upload_closed(name),
-        (Some(()), _) => oracle.completed(name, op_id),
-        (None, UploadState::Closing(None)) => oracle.aborted(name),
-        (None, _) if replaced => oracle.aborted(name),
+        (Some(()), _) => oracle.record_completion(name, op_id),
+        (None, UploadState::Closing(None)) => oracle.record_abort(name),
+        (None, _) if replaced => oracle.record_abort(name),
         (None, _) => {
             return Err(Violation::Inconsistent(format!(
                 "{name} cannot be completed"
@@ -159,14 +158,14 @@ async fn complete_upload(
 async fn abort_upload(
     oracle: &mut Oracle,
     connection: &mut Connection,
-    name: &UploadName,
+    name: &UploadRef,
     deadline: Instant,
 ) -> Result<(), Violation> {
     let result = retry_until(deadline, async || {
         allow_missing_upload(abort(connection, name).await)
     });
     match result.await? {
-        Some(()) => oracle.aborted(name),
+        Some(()) => oracle.record_abort(name),
         None => oracle.upload_gone(name).map_err(Violation::Inconsistent)?,
     }
     Ok(())
@@ -187,7 +186,7 @@ async fn verify_key(
     connection: &mut Connection,
     key: &str,
     deadline: Instant,
-) -> Result<Observed, Violation> {
+) -> Result<ReadResult, Violation> {
     let read = retry_until(deadline, async || {
         let fetched = fetch(connection, key).await;
         fetched.map_err(Violation::Unavailable)
@@ -209,14 +208,14 @@ async fn verify_key(
 /// Computes the ETag of an object uploaded in parts of `part` bytes, or in one request if 0.
 fn etag(bytes: &[u8], part: u64) -> String {
     let Some(part) = usize::try_from(part).ok().filter(|part| *part > 0) else {
-        return hex(&Md5::digest(bytes));
+        return hex::encode(Md5::digest(bytes));
     };
     let mut md5s = Md5::new();
     bytes
         .chunks(part)
         .for_each(|part| md5s.update(Md5::digest(part)));
     let parts = bytes.len().div_ceil(part);
-    format!("{}-{parts}", hex(&md5s.finalize()))
+    format!("{}-{parts}", hex::encode(md5s.finalize()))
 }
 
 /// Retries failed requests until `deadline`. Consistency violations are returned immediately.
@@ -238,7 +237,7 @@ async fn retry_until<T>(
 /// with a description.
 fn check_listing(
     oracle: &mut Oracle,
-    seen: &BTreeMap<&str, Observed>,
+    seen: &BTreeMap<&str, ReadResult>,
     listed: &ListedObjects,
 ) -> Vec<(String, String)> {
     let mut violations = Vec::new();

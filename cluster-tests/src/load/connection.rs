@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::body::{Bodies, VerifyMode};
-use super::sign::{EMPTY_SHA256, Signer, SigningInput, UNSIGNED, hex};
+use super::sign::{EMPTY_SHA256, Signer, SigningInput, UNSIGNED_PAYLOAD};
 use super::socket::{Socket, TlsConfig, connect};
 
 /// Size of the receive buffer in bytes, which also limits the response head.
@@ -307,7 +307,7 @@ impl Connection {
         }
         let digest = match (body, self.endpoint.payload) {
             (Body::Absent, _) => EMPTY_SHA256.to_owned(),
-            (_, PayloadSigning::Unsigned) => UNSIGNED.to_owned(),
+            (_, PayloadSigning::Unsigned) => UNSIGNED_PAYLOAD.to_owned(),
             (body, PayloadSigning::Sha256) => digest(&self.bodies, body),
         };
         let target = SigningInput {
@@ -469,7 +469,7 @@ fn digest(bodies: &Bodies, body: Body<'_>) -> String {
         hash.update(&chunk);
         offset += chunk.len() as u64;
     }
-    hex(&hash.finalize())
+    hex::encode(hash.finalize())
 }
 
 fn malformed(detail: &str) -> Error {

@@ -3,13 +3,13 @@
 //! one HMAC.
 
 use std::fmt::Write;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 /// The payload hash of a request whose body is not signed.
-pub const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
+pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 /// The SHA-256 of an empty body.
 pub const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
@@ -39,7 +39,7 @@ pub struct SigningInput<'a> {
     pub query: &'a str,
     /// The `x-amz-copy-source` header, if any.
     pub copy_source: Option<&'a str>,
-    /// Hex SHA-256 of the body, or [`UNSIGNED`].
+    /// Hex SHA-256 of the body, or [`UNSIGNED_PAYLOAD`].
     pub payload: &'a str,
 }
 
@@ -97,14 +97,14 @@ impl Signer {
              x-amz-date:{timestamp}\n\nhost;x-amz-content-sha256;{copy_name}x-amz-date\n{payload}"
         );
         debug_assert!(written.is_ok());
-        let hash = hex(&Sha256::digest(canonical.as_bytes()));
+        let hash = hex::encode(Sha256::digest(canonical.as_bytes()));
         canonical.clear();
         let written = write!(
             canonical,
             "AWS4-HMAC-SHA256\n{timestamp}\n{date}/{region}/s3/aws4_request\n{hash}"
         );
         debug_assert!(written.is_ok());
-        let signature = hex(&mac(&self.signing_key, canonical.as_bytes()));
+        let signature = hex::encode(mac(&self.signing_key, canonical.as_bytes()));
         if let Some(source) = copy_source {
             out.push_str("x-amz-copy-source: ");
             out.push_str(source);
@@ -138,41 +138,16 @@ impl Signer {
     }
 }
 
-/// Encodes bytes as lowercase hex.
-pub fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let pairs = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    pairs
-        .map(|digit| char::from(DIGITS[usize::from(digit)]))
-        .collect()
-}
-
 fn mac(key: &[u8], data: &[u8]) -> [u8; 32] {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.update(data);
     mac.finalize().into_bytes().into()
 }
 
-/// Formats Unix seconds as `20261123T104500Z`, using Hinnant's `civil_from_days`.
+/// Formats Unix seconds as `20261123T104500Z`.
 fn format_timestamp(second: u64) -> String {
-    let (days, rest) = (second / 86_400 + 719_468, second % 86_400);
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 {
-        shifted + 3
-    } else {
-        shifted - 9
-    };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    let (hour, minute) = (rest / 3600, rest / 60 % 60);
-    format!(
-        "{year:04}{month:02}{day:02}T{hour:02}{minute:02}{:02}Z",
-        rest % 60
-    )
+    let time = jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(second);
+    time.strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
 #[cfg(test)]

@@ -3,8 +3,14 @@
 use std::borrow::Cow;
 
 use http::{HeaderMap, Method};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
-use crate::sigv4::hex;
+/// All bytes except the unreserved characters (RFC 3986, section 2.3).
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
 
 /// The request line and headers, as sent. `path` and `query` are still percent-encoded. `headers`
 /// must include `host`, even for HTTP/2.
@@ -72,25 +78,12 @@ fn push_trimmed(out: &mut Vec<u8>, value: &[u8]) {
 /// Returns the canonical path, percent-encoded exactly once. `//` and `..` are not normalized, and
 /// `%2F` stays distinct from `/`.
 pub(super) fn path(raw: &str) -> Cow<'_, str> {
-    if raw.bytes().all(|b| is_unreserved(b) || b == b'/') {
+    let is_plain =
+        |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.' | b'~' | b'/');
+    if raw.bytes().all(is_plain) {
         return Cow::Borrowed(raw);
     }
-    let mut out = String::with_capacity(raw.len() + 16);
-    let mut rest = raw.as_bytes();
-    while let Some((byte, after)) = rest.split_first() {
-        if let Some((escaped, after)) = split_escape(rest) {
-            push_encoded(&mut out, escaped);
-            rest = after;
-            continue;
-        }
-        if *byte == b'/' {
-            out.push('/');
-        } else {
-            push_encoded(&mut out, *byte);
-        }
-        rest = after;
-    }
-    Cow::Owned(out)
+    Cow::Owned(recode(raw, '/', "/"))
 }
 
 /// Returns the canonical query: re-encoded, sorted, and omitting the parameter `without`.
@@ -102,7 +95,7 @@ pub(super) fn query(raw: &str, without: Option<&str>) -> String {
         .split('&')
         .filter(|pair| !pair.is_empty())
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-        .map(|(name, value)| (recode(name), recode(value)))
+        .map(|(name, value)| (recode(name, '+', "%20"), recode(value, '+', "%20")))
         .filter(|(name, _)| Some(name.as_str()) != without)
         .collect();
     pairs.sort();
@@ -118,69 +111,32 @@ pub(super) fn query(raw: &str, without: Option<&str>) -> String {
     out
 }
 
-fn recode(raw: &str) -> String {
+/// Decodes `raw` and encodes it again, except that an unescaped `separator` becomes `replacement`.
+fn recode(raw: &str, separator: char, replacement: &str) -> String {
     let mut out = String::with_capacity(raw.len());
-    let mut rest = raw.as_bytes();
-    while let Some((byte, after)) = rest.split_first() {
-        if let Some((escaped, after)) = split_escape(rest) {
-            push_encoded(&mut out, escaped);
-            rest = after;
-            continue;
+    for (i, part) in raw.split(separator).enumerate() {
+        if i > 0 {
+            out.push_str(replacement);
         }
-        push_encoded(&mut out, if *byte == b'+' { b' ' } else { *byte });
-        rest = after;
+        for byte in percent_decode_str(part) {
+            out.extend(percent_encode(&[byte], ESCAPED));
+        }
     }
     out
 }
 
 /// Decodes a name or value of a query, `+` being a space. `None` if it is not UTF-8.
 pub fn url_decode(raw: &str) -> Option<String> {
-    let mut out = Vec::with_capacity(raw.len());
-    let mut rest = raw.as_bytes();
-    while let Some((byte, after)) = rest.split_first() {
-        if let Some((escaped, after)) = split_escape(rest) {
-            out.push(escaped);
-            rest = after;
-            continue;
-        }
-        out.push(if *byte == b'+' { b' ' } else { *byte });
-        rest = after;
-    }
-    String::from_utf8(out).ok()
-}
-
-/// Decodes a leading `%XX`, and returns the byte and the remaining input.
-fn split_escape(bytes: &[u8]) -> Option<(u8, &[u8])> {
-    let (escape, after) = bytes.split_first_chunk::<3>()?;
-    let [b'%', high, low] = escape else {
-        return None;
+    let raw: &str = match raw.contains('+') {
+        true => &raw.replace('+', " "),
+        false => raw,
     };
-    Some(((hex::digit(*high)? << 4) | hex::digit(*low)?, after))
-}
-
-fn is_unreserved(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~')
-}
-
-fn push_encoded(out: &mut String, byte: u8) {
-    if is_unreserved(byte) {
-        out.push(char::from(byte));
-        return;
-    }
-    out.push('%');
-    for nibble in [byte >> 4, byte & 15] {
-        let digit = char::from_digit(u32::from(nibble), 16).unwrap_or('0');
-        out.push(digit.to_ascii_uppercase());
-    }
+    Some(percent_decode_str(raw).decode_utf8().ok()?.into_owned())
 }
 
 /// Encodes a name or value for a query, or one segment of a path, that is about to be signed.
 pub fn url_encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        push_encoded(&mut out, byte);
-    }
-    out
+    percent_encode(text.as_bytes(), ESCAPED).collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use crate::error::Error;
-use crate::sigv4::hex;
 use crate::sigv4::signing_key::SigningKey;
 
 /// Signs or checks the chunks of one body, in order (S3 API Reference, "Signature calculations
@@ -29,8 +28,8 @@ impl ChunkSigner {
 
     /// Signs the next chunk, given the SHA-256 of its data. The last chunk is empty.
     pub fn sign_chunk(&mut self, sha256: &[u8; 32]) -> [u8; 32] {
-        let previous = hex::encode(&self.previous);
-        let empty = hex::encode(&Sha256::digest(b""));
+        let previous = hex::encode(self.previous);
+        let empty = hex::encode(Sha256::digest(b""));
         self.previous = self.key.sign_lines(&[
             b"AWS4-HMAC-SHA256-PAYLOAD",
             self.date.as_bytes(),
@@ -44,7 +43,7 @@ impl ChunkSigner {
 
     /// Signs the trailers, given the SHA-256 of their newline-terminated `name:value` lines.
     pub fn sign_trailer(&mut self, sha256: &[u8; 32]) -> [u8; 32] {
-        let previous = hex::encode(&self.previous);
+        let previous = hex::encode(self.previous);
         self.previous = self.key.sign_lines(&[
             b"AWS4-HMAC-SHA256-TRAILER",
             self.date.as_bytes(),

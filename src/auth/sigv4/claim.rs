@@ -12,19 +12,19 @@ use crate::sigv2::ClaimV2;
 use crate::sigv4::canonical::{RequestView, url_decode};
 use crate::sigv4::payload::PayloadHash;
 use crate::sigv4::signing_key::Scope;
-use crate::sigv4::{ALGORITHM, date, hex};
+use crate::sigv4::{ALGORITHM, date, digest};
 
 /// Maximum lifetime of a presigned URL: one week.
 const EXPIRES_SECS_MAX: u64 = 604_800;
 
 /// The unverified authentication data of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Claim {
+pub enum SignatureClaim {
     /// The request has no credential.
     Anonymous,
-    /// A Signature Version 4.
+    /// The request is signed with AWS Signature Version 4.
     V4(Box<ClaimV4>),
-    /// A Signature Version 2.
+    /// The request is signed with AWS Signature Version 2.
     V2(Box<ClaimV2>),
 }
 
@@ -44,7 +44,7 @@ pub struct ClaimV4 {
     pub(super) token: Option<String>,
 }
 
-impl Claim {
+impl SignatureClaim {
     /// Parses the `Authorization` header or the presigned query.
     ///
     /// # Errors
@@ -77,9 +77,7 @@ impl Claim {
             }
         }
     }
-}
 
-impl Claim {
     /// Returns the access key and optional session token; `None` for an anonymous request.
     pub fn credential(&self) -> Option<(&AccessKey, Option<&str>)> {
         match self {
@@ -133,7 +131,7 @@ fn parse_authorization(view: &RequestView<'_>, text: &str) -> Result<ClaimV4, Er
         .and_then(parse_signed_headers)
         .ok_or(malformed("the signed headers are missing or malformed"))?;
     let signature = signature
-        .and_then(hex::decode32)
+        .and_then(digest::parse)
         .ok_or(malformed("the signature is missing or malformed"))?;
     let (date, signed_at) = header_date(view.headers)?;
     let payload = match single_header(view.headers, "x-amz-content-sha256")? {
@@ -241,7 +239,7 @@ fn parse_presigned(view: &RequestView<'_>, query: &PresignParams) -> Result<Clai
         scope,
         signed_headers: parse_signed_headers(&names)
             .ok_or(Error::QueryMalformed("error parsing X-Amz-SignedHeaders"))?,
-        signature: hex::decode32(&signature)
+        signature: digest::parse(&signature)
             .ok_or(Error::QueryMalformed("error parsing X-Amz-Signature"))?,
         date,
         signed_at,

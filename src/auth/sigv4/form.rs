@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::key::{AccessKey, SecretKey};
 use crate::sigv2;
 use crate::sigv4::claim::parse_credential;
-use crate::sigv4::{ALGORITHM, Endpoint, Scope, SigningKey, Verified, date, hex};
+use crate::sigv4::{ALGORITHM, Endpoint, Scope, SigningKey, VerifiedSignature, date, digest};
 
 const INCOMPLETE: Error = Error::FormMalformed(
     "policy, x-amz-algorithm, x-amz-credential, x-amz-date and x-amz-signature are required",
@@ -69,7 +69,11 @@ impl<'a> FormClaim<'a> {
     /// # Errors
     ///
     /// Fails if the scope does not match `endpoint`, or the signature is wrong.
-    pub fn verify(&self, secret: &SecretKey, endpoint: Endpoint<'_>) -> Result<Verified, Error> {
+    pub fn verify(
+        &self,
+        secret: &SecretKey,
+        endpoint: Endpoint<'_>,
+    ) -> Result<VerifiedSignature, Error> {
         let policy = self.policy.as_bytes();
         let is_valid = match &self.scope_and_time {
             None => sigv2::signature_matches(secret, policy, self.signature),
@@ -80,13 +84,13 @@ impl<'a> FormClaim<'a> {
             }
             Some((scope, _)) => {
                 let signature = SigningKey::derive(secret, scope.clone()).sign_lines(&[policy]);
-                hex::decode32(self.signature)
+                digest::parse(self.signature)
                     .is_some_and(|provided| signature.ct_eq(&provided).into())
             }
         };
         let at = self.scope_and_time.as_ref().map(|(_, at)| *at);
         is_valid
-            .then(|| Verified::for_form(self.access_key.clone(), at))
+            .then(|| VerifiedSignature::for_form(self.access_key.clone(), at))
             .ok_or(Error::SignatureMismatch)
     }
 }

@@ -9,7 +9,8 @@ use types::Timestamp;
 use crate::error::Error;
 use crate::key::{AccessKey, SecretKey};
 use crate::sigv4::{
-    Claim, ClaimV4, Endpoint, PayloadHash, RequestView, Scope, Signer, SigningKey, Verified, hex,
+    ClaimV4, Endpoint, PayloadHash, RequestView, Scope, SignatureClaim, Signer, SigningKey,
+    VerifiedSignature, digest,
 };
 
 const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
@@ -64,19 +65,24 @@ impl TestRequest {
     }
 
     fn claim(&self) -> Result<ClaimV4, Error> {
-        match Claim::parse(&self.view())? {
-            Claim::V4(claim) => Ok(*claim),
+        match SignatureClaim::parse(&self.view())? {
+            SignatureClaim::V4(claim) => Ok(*claim),
             other => panic!("{other:?}"),
         }
     }
 
-    fn verify_with(&self, secret: &str, region: &str, now: u64) -> Result<Verified, Error> {
+    fn verify_with(
+        &self,
+        secret: &str,
+        region: &str,
+        now: u64,
+    ) -> Result<VerifiedSignature, Error> {
         let claim = self.claim()?;
         let key = SigningKey::derive(&SecretKey::new(secret), claim.scope().clone());
         claim.verify(&self.view(), &key, Endpoint::s3(Some(region)), at(now))
     }
 
-    fn verify(&self) -> Result<Verified, Error> {
+    fn verify(&self) -> Result<VerifiedSignature, Error> {
         self.verify_with(SECRET, "us-east-1", NOW)
     }
 
@@ -184,7 +190,7 @@ fn chunked(payload: &str, extra: &[(&str, &str)], signed: &str, signature: &str)
 }
 
 fn hash(text: &str) -> [u8; 32] {
-    hex::decode32(text).unwrap()
+    digest::parse(text).unwrap()
 }
 
 fn sha(bytes: &[u8]) -> [u8; 32] {
@@ -365,7 +371,10 @@ fn rejects_malformed_authorization() {
     );
     assert!(matches!(with("AWS nobody"), Err(Error::HeaderMalformed(_))));
     let anonymous = new_request("GET", "/abc/k", &[("host", "h")]);
-    assert_eq!(Claim::parse(&anonymous.view()), Ok(Claim::Anonymous));
+    assert_eq!(
+        SignatureClaim::parse(&anonymous.view()),
+        Ok(SignatureClaim::Anonymous)
+    );
 }
 
 #[test]
@@ -405,7 +414,7 @@ fn rejects_invalid_presign_parameters() {
 #[test]
 fn session_token_is_signed_in_header_and_query() {
     let token = |request: &TestRequest| {
-        let claim = Claim::parse(&request.view())?;
+        let claim = SignatureClaim::parse(&request.view())?;
         let token = claim.credential().and_then(|(_, token)| token);
         Ok::<_, Error>(token.map(str::to_owned))
     };
@@ -525,7 +534,7 @@ proptest! {
                 request.headers.insert("x-amz-meta-a", value);
             }
             _ => {
-                let other = hex::encode(&Sha256::digest(b"other"));
+                let other = hex::encode(Sha256::digest(b"other"));
                 request.headers.insert("x-amz-content-sha256", HeaderValue::from_str(&other).unwrap());
             }
         }
@@ -545,12 +554,12 @@ proptest! {
             if let Ok(value) = HeaderValue::from_bytes(&bytes) {
                 request.headers.insert("x-amz-date", value);
             }
-            if let Ok(Claim::V4(claim)) = Claim::parse(&request.view()) {
+            if let Ok(SignatureClaim::V4(claim)) = SignatureClaim::parse(&request.view()) {
                 let _ = claim.check(&request.view(), Endpoint::s3(None), at(NOW));
             }
             request.headers.remove("authorization");
             request.query = format!("X-Amz-Credential={query}&X-Amz-Expires={text}&X-Amz-Date={text}");
-            let _ = Claim::parse(&request.view());
+            let _ = SignatureClaim::parse(&request.view());
         }
     }
 }

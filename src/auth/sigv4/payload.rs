@@ -3,7 +3,7 @@
 use http::HeaderMap;
 
 use crate::error::Error;
-use crate::sigv4::{hex, presigned_payload};
+use crate::sigv4::{digest, presigned_payload};
 
 /// How a request's signature covers its body (`x-amz-content-sha256`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,8 +22,8 @@ pub enum PayloadHash {
     StreamingUnsignedTrailer,
 }
 
-const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
-const SIGNED: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
+const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
+const STREAMING_SIGNED_PAYLOAD: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
 const SIGNED_TRAILER: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER";
 const UNSIGNED_TRAILER: &str = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
 
@@ -35,11 +35,11 @@ impl PayloadHash {
     /// [`Error::InvalidContentSha256`] if it is neither a SHA-256 nor a supported keyword.
     pub fn parse(text: &str) -> Result<Self, Error> {
         match text {
-            UNSIGNED => Ok(Self::Unsigned),
-            SIGNED => Ok(Self::StreamingSigned),
+            UNSIGNED_PAYLOAD => Ok(Self::Unsigned),
+            STREAMING_SIGNED_PAYLOAD => Ok(Self::StreamingSigned),
             SIGNED_TRAILER => Ok(Self::StreamingSignedTrailer),
             UNSIGNED_TRAILER => Ok(Self::StreamingUnsignedTrailer),
-            other => hex::decode32(other)
+            other => digest::parse(other)
                 .map(Self::Sha256)
                 .ok_or(Error::InvalidContentSha256),
         }
@@ -57,9 +57,9 @@ impl PayloadHash {
     /// Returns the header's value, which is also the last line of the canonical request.
     pub fn to_text(self) -> String {
         match self {
-            Self::Absent | Self::Unsigned => UNSIGNED.to_owned(),
-            Self::Sha256(hash) => hex::encode(&hash),
-            Self::StreamingSigned => SIGNED.to_owned(),
+            Self::Absent | Self::Unsigned => UNSIGNED_PAYLOAD.to_owned(),
+            Self::Sha256(hash) => hex::encode(hash),
+            Self::StreamingSigned => STREAMING_SIGNED_PAYLOAD.to_owned(),
             Self::StreamingSignedTrailer => SIGNED_TRAILER.to_owned(),
             Self::StreamingUnsignedTrailer => UNSIGNED_TRAILER.to_owned(),
         }
@@ -86,8 +86,8 @@ mod tests {
             );
         }
         for good in [
-            UNSIGNED,
-            SIGNED,
+            UNSIGNED_PAYLOAD,
+            STREAMING_SIGNED_PAYLOAD,
             SIGNED_TRAILER,
             UNSIGNED_TRAILER,
             &"0".repeat(64),

@@ -8,7 +8,7 @@ use crate::sigv4::canonical::{self, Parts, RequestView};
 use crate::sigv4::chunk::ChunkSigner;
 use crate::sigv4::payload::PayloadHash;
 use crate::sigv4::signing_key::{Scope, SigningKey};
-use crate::sigv4::{ALGORITHM, date, hex};
+use crate::sigv4::{ALGORITHM, date};
 
 /// Headers that proxies and HTTP libraries change, so they stay unsigned.
 const UNSIGNED_HEADERS: [HeaderName; 8] = [
@@ -114,7 +114,7 @@ impl Signer {
             self.access_key,
             self.key.scope(),
             signed_headers.join(";"),
-            hex::encode(&signature)
+            hex::encode(signature)
         );
         headers.insert(header::AUTHORIZATION, header_value(&text));
         chunks
@@ -135,7 +135,7 @@ impl Signer {
             ("x-amz-date", date),
         ];
         let policy = policy(&fields);
-        let signature = hex::encode(&self.key.sign_lines(&[policy.as_bytes()]));
+        let signature = hex::encode(self.key.sign_lines(&[policy.as_bytes()]));
         fields.extend([("policy", policy), ("x-amz-signature", signature)]);
         fields
     }
@@ -179,7 +179,7 @@ impl Signer {
         };
         let canonical = canonical::request(&view, &parts);
         let signature = self.key.sign_request(&date, &canonical);
-        format!("{query}&X-Amz-Signature={}", hex::encode(&signature))
+        format!("{query}&X-Amz-Signature={}", hex::encode(signature))
     }
 }
 

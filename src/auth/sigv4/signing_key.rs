@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 use crate::key::SecretKey;
-use crate::sigv4::{ALGORITHM, hex};
+use crate::sigv4::ALGORITHM;
 
 /// The credential scope of a signing key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -73,7 +73,7 @@ impl SigningKey {
 
     /// Signs a canonical request made at `date` (16 characters).
     pub(super) fn sign_request(&self, date: &str, canonical: &[u8]) -> [u8; 32] {
-        let hash = hex::encode(&Sha256::digest(canonical));
+        let hash = hex::encode(Sha256::digest(canonical));
         let scope = self.scope.to_string();
         self.sign_lines(&[
             ALGORITHM.as_bytes(),

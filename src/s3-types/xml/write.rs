@@ -118,7 +118,7 @@ impl Document {
 
     /// Writes an element without escaping. Use only for numbers, booleans and IDs, which cannot
     /// contain markup.
-    pub fn unescaped(&mut self, name: &str, value: impl fmt::Display) {
+    pub fn unescaped_text(&mut self, name: &str, value: impl fmt::Display) {
         self.open(name);
         write!(self.out, "{value}").expect("writing to a String cannot fail");
         self.close(name);
@@ -132,18 +132,11 @@ impl Document {
 
     /// Writes `<ETag>"tag"</ETag>`, with the quotes escaped as in AWS.
     pub(crate) fn etag(&mut self, etag: Etag) {
-        self.open("ETag");
-        self.out.push_str("&quot;");
-        // Faster than `Display`, which matters for the 1,000 ETags of a listing page.
-        for digit in etag.digest().iter().flat_map(|byte| [byte >> 4, byte & 15]) {
-            self.out
-                .push(char::from_digit(u32::from(digit), 16).unwrap_or('0'));
-        }
-        if let Etag::Multipart(_, parts) = etag {
-            write!(self.out, "-{parts}").expect("writing to a String cannot fail");
-        }
-        self.out.push_str("&quot;");
-        self.close("ETag");
+        let etag = match etag {
+            Etag::Multipart(..) => etag,
+            _ => Etag::Md5(etag.digest()),
+        };
+        self.unescaped_text("ETag", format_args!("&quot;{etag}&quot;"));
     }
 
     /// Writes an element whose content is produced by `write`.
