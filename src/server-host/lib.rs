@@ -28,16 +28,18 @@ use std::thread::available_parallelism;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use admin_api::{HostMemory, HostMetrics};
+use procfs::net::InterfaceDeviceStatus;
+use procfs::{Current, CurrentSI, FromBufRead, KernelStats, Meminfo, ProcError, ProcessCGroups};
 use rustix::fs::{major, minor};
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::system::{sysinfo, uname};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 /// The fixed-point scale of load averages in sysinfo(2).
 const LOAD_UNIT: u64 = 1 << 16;
-/// Milliseconds per tick in `/proc`, regardless of the kernel's timer frequency. See time(7).
-pub(crate) const TICK_MS: u64 = 10;
+/// An open file limit below this is logged, because clients may have to wait for a connection.
+const LOW_FILE_LIMIT: u64 = 4096;
 
 /// Keeps one of tokio's blocking threads from exiting after ten idle seconds. Never returns.
 ///
@@ -56,13 +58,12 @@ pub fn host_metrics() -> HostMetrics {
     let (system, info) = (uname(), sysinfo());
     let text = |text: &CStr| text.to_string_lossy().into_owned();
     // Unavailable values are reported as zero.
-    let read_file = |path: &str| read_to_string(path).unwrap_or_default();
     HostMetrics {
         processors: available_parallelism().map_or(1, usize::from),
-        cpu_time_ms: parse_cpu_ms(&read_file("/proc/stat")),
+        cpu_time_ms: KernelStats::current().map_or([0; 3], cpu_time_ms),
         load: info.loads.map(|load| load * 100 / LOAD_UNIT),
-        memory: parse_meminfo(&read_file("/proc/meminfo")),
-        traffic: parse_net_bytes(&read_file("/proc/net/dev")),
+        memory: Meminfo::current().map(host_memory).unwrap_or_default(),
+        traffic: InterfaceDeviceStatus::current().map_or([0; 2], external_traffic),
         system: [
             text(system.sysname()),
             text(system.release()),
@@ -70,6 +71,24 @@ pub fn host_metrics() -> HostMetrics {
         ],
         uptime_secs: u64::try_from(info.uptime).unwrap_or(0),
         ..HostMetrics::default()
+    }
+}
+
+/// Raises the open file limit to the hard limit.
+pub fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
+    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+        tracing::warn!(%error, "failed to raise the open file limit");
+    }
+    if let Some(files) = limit.maximum.filter(|files| *files < LOW_FILE_LIMIT) {
+        tracing::warn!(
+            files,
+            "the open file limit is low; connections are limited to half of it"
+        );
     }
 }
 
@@ -81,19 +100,27 @@ pub fn descriptors_max() -> u64 {
 /// Returns the memory available in bytes: physical memory or the lowest cgroup limit. See
 /// cgroups(7).
 pub fn memory_max() -> u64 {
-    memory_max_with(|path| read_to_string(path).unwrap_or_default())
+    let physical = match Meminfo::current() {
+        Ok(info) => Some(info.mem_total),
+        // The parser rejects a file that lacks any standard field, as a sandbox's may.
+        Err(ProcError::InternalError(_)) => {
+            Some(sysinfo().totalram * u64::from(sysinfo().mem_unit))
+        }
+        Err(_) => None,
+    };
+    memory_max_with(physical, |path| read_to_string(path).unwrap_or_default())
 }
 
-fn memory_max_with(read_file: impl Fn(&str) -> String) -> u64 {
-    let groups = read_file("/proc/self/cgroup");
-    let group_path = groups.lines().find_map(|line| line.strip_prefix("0::"));
+fn memory_max_with(physical: Option<u64>, read_file: impl Fn(&str) -> String) -> u64 {
+    let groups = ProcessCGroups::from_buf_read(read_file("/proc/self/cgroup").as_bytes());
+    let unified = groups.iter().flatten().find(|group| group.hierarchy == 0);
+    let group_path = unified.map_or("/", |group| &group.pathname);
     let file = |group: &Path| format!("/sys/fs/cgroup{}/memory.max", group.display());
-    let files = Path::new(group_path.unwrap_or("/")).ancestors().map(file);
+    let files = Path::new(group_path).ancestors().map(file);
     let cgroup_v1 = "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned();
     let limits = files.chain([cgroup_v1]);
     let limits = limits.filter_map(|file| read_file(&file).trim().parse().ok());
-    let physical =
-        Some(parse_meminfo(&read_file("/proc/meminfo")).total).filter(|total| *total > 0);
+    let physical = physical.filter(|total| *total > 0);
     limits.chain(physical).min().unwrap_or(u64::MAX)
 }
 
@@ -113,46 +140,30 @@ pub async fn device_counters(directory: PathBuf) -> Option<Vec<u64>> {
     Some(stat.split_whitespace().flat_map(str::parse).collect())
 }
 
-/// Parses user, system and idle CPU time from proc_stat(5).
-fn parse_cpu_ms(stat: &str) -> [u64; 3] {
-    let all = stat.lines().next().unwrap_or_default();
-    let ticks = all.split_whitespace().skip(1).flat_map(str::parse::<u64>);
-    let ticks: Vec<u64> = ticks.collect();
-    let sum = |fields: &[usize]| {
-        let ticks = fields.iter().filter_map(|field| ticks.get(*field));
-        ticks.sum::<u64>() * TICK_MS
-    };
-    // User and nice; system, irq and softirq; idle and iowait.
-    [sum(&[0, 1]), sum(&[2, 5, 6]), sum(&[3, 4])]
+/// Sums the time of all processors into user, system and idle time.
+fn cpu_time_ms(KernelStats { total, .. }: KernelStats) -> [u64; 3] {
+    let interrupts = total.irq_ms().unwrap_or(0) + total.softirq_ms().unwrap_or(0);
+    [
+        total.user_ms() + total.nice_ms(),
+        total.system_ms() + interrupts,
+        total.idle_ms() + total.iowait_ms().unwrap_or(0),
+    ]
 }
 
-/// See proc_meminfo(5).
-fn parse_meminfo(info: &str) -> HostMemory {
-    let bytes = |name: &str| {
-        let line = info.lines().find_map(|line| line.strip_prefix(name));
-        let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-        kib.unwrap_or(0) * 1024
-    };
+fn host_memory(info: Meminfo) -> HostMemory {
     HostMemory {
-        total: bytes("MemTotal:"),
-        free: bytes("MemFree:"),
-        available: bytes("MemAvailable:"),
-        cached: bytes("Cached:"),
+        total: info.mem_total,
+        free: info.mem_free,
+        available: info.mem_available.unwrap_or(0),
+        cached: info.cached,
     }
 }
 
-/// Parses the bytes received and sent, excluding loopback, from proc_pid_net(5).
-fn parse_net_bytes(devices: &str) -> [u64; 2] {
-    let devices = devices.lines().filter_map(|line| line.split_once(':'));
-    let external = devices.filter(|(name, _)| name.trim() != "lo");
-    external.fold([0, 0], |[received, sent], (_, counts)| {
-        let count = |field| {
-            let count = counts.split_whitespace().nth(field);
-            count
-                .and_then(|count| count.parse::<u64>().ok())
-                .unwrap_or(0)
-        };
-        [received + count(0), sent + count(8)]
+/// Sums the bytes received and sent, excluding loopback.
+fn external_traffic(devices: InterfaceDeviceStatus) -> [u64; 2] {
+    let external = devices.0.values().filter(|device| device.name != "lo");
+    external.fold([0, 0], |[received, sent], device| {
+        [received + device.recv_bytes, sent + device.sent_bytes]
     })
 }
 
@@ -177,20 +188,30 @@ pub fn interfaces() -> Vec<IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use procfs::{FromBufReadSI, current_system_info};
+
     use super::*;
 
     #[test]
     fn parses_cpu_memory_and_network_counters() {
-        let stat = "cpu  200 100 30 4000 1000 10 10 0 0 0\ncpu0 1 1 1 1\n";
-        assert_eq!(parse_cpu_ms(stat), [3000, 500, 50_000]);
+        let stat =
+            "cpu  200 100 30 4000 1000 10 10 0 0 0\ncpu0 1 1 1 1\nctxt 1\nbtime 1\nprocesses 1\n";
+        let stat = KernelStats::from_buf_read(stat.as_bytes(), current_system_info()).unwrap();
+        assert_eq!(cpu_time_ms(stat), [3000, 500, 50_000]);
         let info = "MemTotal:  10 kB\nMemFree:    2 kB\nMemAvailable:  7 kB\nBuffers: 1 kB\nCached:  4 kB\nSwapCached: 9 kB\n";
-        let memory = parse_meminfo(info);
+        // The parser requires a complete file, and uses the last line with each name.
+        let info = read_to_string("/proc/meminfo").unwrap() + info;
+        let memory = host_memory(Meminfo::from_buf_read(info.as_bytes()).unwrap());
         assert_eq!(
             [memory.total, memory.free, memory.available, memory.cached],
             [10, 2, 7, 4].map(|kib| kib * 1024)
         );
-        let devices = "Inter-|   Receive |  Transmit\n face |bytes packets|bytes\n    lo: 9 9 9 9 9 9 9 9 9 9\n  eth0: 5 1 0 0 0 0 0 0 7 1\n  eth1:1 1 0 0 0 0 0 0 2 1\n";
-        assert_eq!(parse_net_bytes(devices), [6, 9]);
+        let devices = "Inter-|   Receive |  Transmit\n face |bytes packets|bytes\n    \
+                       lo: 9 9 9 9 9 9 9 9 9 9 9 9 9 9 9 9\n  \
+                       eth0: 5 1 0 0 0 0 0 0 7 1 0 0 0 0 0 0\n  \
+                       eth1: 1 1 0 0 0 0 0 0 2 1 0 0 0 0 0 0\n";
+        let devices = InterfaceDeviceStatus::from_buf_read(devices.as_bytes()).unwrap();
+        assert_eq!(external_traffic(devices), [6, 9]);
     }
 
     #[test]
@@ -199,11 +220,12 @@ mod tests {
             "/proc/self/cgroup" => "0::/slice/unit\n",
             "/sys/fs/cgroup/slice/unit/memory.max" => "max\n",
             "/sys/fs/cgroup/slice/memory.max" => "4096\n",
-            "/proc/meminfo" => "MemTotal: 8 kB\n",
             _ => "",
         };
-        assert_eq!(memory_max_with(|path| read_file(path).to_owned()), 4096);
-        assert_eq!(memory_max_with(|_| String::new()), u64::MAX);
+        let read_file = |path: &str| read_file(path).to_owned();
+        assert_eq!(memory_max_with(Some(8192), read_file), 4096);
+        assert_eq!(memory_max_with(Some(1024), read_file), 1024);
+        assert_eq!(memory_max_with(None, |_| String::new()), u64::MAX);
     }
 
     #[test]
@@ -211,6 +233,7 @@ mod tests {
         let metrics = host_metrics();
         assert!(metrics.processors > 0 && metrics.cpu_time_ms[2] > 0);
         assert!(metrics.memory.total > metrics.memory.free);
+        assert!(memory_max() <= metrics.memory.total);
         assert!(metrics.system.iter().all(|text| !text.is_empty()));
     }
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::fs::{DirEntry, read_dir, read_to_string};
+use std::fs::read_to_string;
 use std::time::{Duration, Instant};
 
 use admin_api::{Profile, ProfileRequest};
 use parking_lot::Mutex;
+use procfs::process::{Process, Stat};
+use procfs::ticks_per_second;
 use tokio::time::sleep;
-
-use crate::TICK_MS;
 
 /// The count and CPU time of the threads that share a name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Profiler {
     ///
     /// Fails if there is no profile to stop.
     pub async fn run(&self, mode: ProfileRequest) -> Result<Profile, String> {
-        let now = (Instant::now(), sample_threads());
+        let now = (Instant::now(), group_usage(threads()));
         let (started, before) = match mode {
             ProfileRequest::Timed(time) => {
                 sleep(time).await;
@@ -46,7 +46,7 @@ impl Profiler {
         let texts = [
             (
                 "cpu",
-                describe(&before, &sample_threads(), started.elapsed()),
+                describe(&before, &group_usage(threads()), started.elapsed()),
             ),
             (
                 "mem",
@@ -58,38 +58,35 @@ impl Profiler {
     }
 }
 
+/// Reads the statistics of this process's threads. Threads that have just exited are skipped.
+fn threads() -> impl Iterator<Item = Stat> {
+    let tasks = Process::myself().and_then(|process| process.tasks());
+    tasks.into_iter().flatten().flat_map(|task| task?.stat())
+}
+
 /// Lists each thread with the kernel function that it is blocked in. See proc_pid_wchan(5).
 fn wait_channels() -> String {
-    let threads = read_dir("/proc/self/task").into_iter().flatten().flatten();
-    let line = |thread: DirEntry| {
-        let read_file = |name| read_to_string(thread.path().join(name)).unwrap_or_default();
-        format!("{:<16} {}\n", read_file("comm").trim(), read_file("wchan"))
+    let line = |thread: Stat| {
+        let channel = read_to_string(format!("/proc/self/task/{}/wchan", thread.pid));
+        format!(
+            "{:<16} {}\n",
+            thread.comm.trim(),
+            channel.unwrap_or_default()
+        )
     };
-    threads.map(line).collect()
+    threads().map(line).collect()
 }
 
-fn sample_threads() -> BTreeMap<String, CpuUsage> {
+/// Sums the CPU time of `threads` by name.
+fn group_usage(threads: impl IntoIterator<Item = Stat>) -> BTreeMap<String, CpuUsage> {
     let mut all: BTreeMap<String, CpuUsage> = BTreeMap::new();
-    for thread in read_dir("/proc/self/task").into_iter().flatten().flatten() {
-        // Threads that have just exited are skipped.
-        let stat = read_to_string(thread.path().join("stat")).unwrap_or_default();
-        if let Some((name, user_ms, system_ms)) = parse_stat(&stat) {
-            let usage = all.entry(group_name(name)).or_default();
-            usage.threads += 1;
-            usage.user_ms += user_ms;
-            usage.system_ms += system_ms;
-        }
+    for thread in threads {
+        let usage = all.entry(group_name(&thread.comm)).or_default();
+        usage.threads += 1;
+        usage.user_ms += thread.utime * 1000 / ticks_per_second();
+        usage.system_ms += thread.stime * 1000 / ticks_per_second();
     }
     all
-}
-
-/// Parses a thread's name and its user and system milliseconds from proc_pid_stat(5).
-fn parse_stat(stat: &str) -> Option<(&str, u64, u64)> {
-    let (_, rest) = stat.split_once('(')?;
-    let (name, rest) = rest.rsplit_once(')')?;
-    let mut fields = rest.split_whitespace().skip(11);
-    let mut ms = || Some(fields.next()?.parse::<u64>().ok()? * TICK_MS);
-    Some((name, ms()?, ms()?))
 }
 
 /// Strips the numeric suffix from a thread name.
@@ -129,12 +126,15 @@ fn describe(
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromRead;
+
     use super::*;
 
     #[test]
     fn reports_thread_groups_sorted_by_cpu_time() {
-        let stat = "7 (drive (a)-12) S 1 1 1 0 -1 0 0 0 0 0 25 4 0 0 20 0 1 0 5";
-        assert_eq!(parse_stat(stat), Some(("drive (a)-12", 250, 40)));
+        let stat = "7 (drive (a)-12) S 1 1 1 0 -1 0 0 0 0 0 25 4".to_owned() + &" 0".repeat(37);
+        let group = group_usage([Stat::from_read(stat.as_bytes()).unwrap()])["drive (a)"];
+        assert_eq!((group.user_ms, group.system_ms), (250, 40));
         assert_eq!(group_name("drive (a)-12"), "drive (a)");
         let usage = |user_ms, system_ms| CpuUsage {
             threads: 2,
@@ -155,6 +155,7 @@ mod tests {
                 "      1        0        2  a"
             ]
         );
-        assert!(!sample_threads().is_empty());
+        assert!(!group_usage(threads()).is_empty());
+        assert!(!wait_channels().is_empty());
     }
 }

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-/// The unit of times in `/proc/<pid>/stat`, which is the same on all supported Linux platforms.
-const TICKS_PER_SECOND: f64 = 100.0;
+use procfs::process::{Io, LimitValue, Limits, Stat, Status};
+use procfs::{FromRead, ticks_per_second};
 
 /// The resource usage of a process. Unavailable values are zero.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -23,34 +23,27 @@ pub(crate) struct ProcessStats {
 impl ProcessStats {
     /// Reads a directory such as `/proc/self`.
     pub(crate) fn read(directory: &Path) -> Self {
-        let text = |name: &str| fs::read_to_string(directory.join(name)).unwrap_or_default();
-        let (stat, status, io, limits) = (text("stat"), text("status"), text("io"), text("limits"));
-        // The command name in parentheses may contain spaces, so fields are counted from its end.
-        let after = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-        let ticks = |index: usize| number(after.split_whitespace().nth(index)) as f64;
-        let field = |text: &str, name: &str| {
-            number(
-                text.lines()
-                    .find_map(|line| line.strip_prefix(name)?.split_whitespace().next()),
-            )
-        };
-        Self {
-            cpu_seconds: (ticks(11) + ticks(12)) / TICKS_PER_SECOND,
-            resident_bytes: field(&status, "VmRSS:") * 1024,
-            virtual_bytes: field(&status, "VmSize:") * 1024,
-            files_open: fs::read_dir(directory.join("fd"))
-                .map_or(0, |entries| entries.count() as u64),
-            files_max: field(&limits, "Max open files"),
-            read_bytes: field(&io, "rchar:"),
-            written_bytes: field(&io, "wchar:"),
-            read_calls: field(&io, "syscr:"),
-            write_calls: field(&io, "syscw:"),
+        let mut stats = Self::default();
+        if let Ok(stat) = Stat::from_file(directory.join("stat")) {
+            stats.cpu_seconds = (stat.utime + stat.stime) as f64 / ticks_per_second() as f64;
         }
+        if let Ok(status) = Status::from_file(directory.join("status")) {
+            stats.resident_bytes = status.vmrss.unwrap_or(0) * 1024;
+            stats.virtual_bytes = status.vmsize.unwrap_or(0) * 1024;
+        }
+        // Before Linux 6.2, `Process::fd_count` also counts `.`, `..` and its own descriptors.
+        stats.files_open = fs::read_dir(directory.join("fd")).map_or(0, Iterator::count) as u64;
+        if let Ok(limits) = Limits::from_file(directory.join("limits"))
+            && let LimitValue::Value(limit) = limits.max_open_files.soft_limit
+        {
+            stats.files_max = limit;
+        }
+        if let Ok(io) = Io::from_file(directory.join("io")) {
+            (stats.read_bytes, stats.written_bytes) = (io.rchar, io.wchar);
+            (stats.read_calls, stats.write_calls) = (io.syscr, io.syscw);
+        }
+        stats
     }
-}
-
-fn number(word: Option<&str>) -> u64 {
-    word.and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -61,18 +54,19 @@ mod tests {
     fn parses_stat_with_parentheses_in_command_name() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
+        let stat = "7 (a) b (c)) S 1 2 3 4 5 6 7 8 9 10 250 50";
+        write("stat", &format!("{stat}{}\n", " 0".repeat(37)));
+        // The parsers require complete files, and use the last line with each name.
+        let amend = |name: &str, lines: &str| {
+            let real = fs::read_to_string(Path::new("/proc/self").join(name)).unwrap();
+            write(name, &(real + lines));
+        };
+        amend("status", "VmSize:\t    2048 kB\nVmRSS:\t    1024 kB\n");
+        amend("limits", "Max open files   1024   4096   files\n");
+        let storage = "read_bytes: 0\nwrite_bytes: 0\ncancelled_write_bytes: 0\n";
         write(
-            "stat",
-            "7 (a) b (c)) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20 0 9 0 1\n",
-        );
-        write(
-            "status",
-            "Name:\tx\nVmSize:\t    2048 kB\nVmRSS:\t    1024 kB\n",
-        );
-        write("io", "rchar: 5\nwchar: 6\nsyscr: 7\nsyscw: 8\n");
-        write(
-            "limits",
-            "Limit  Soft Limit  Hard Limit  Units\nMax open files   1024   4096   files\n",
+            "io",
+            &format!("rchar: 5\nwchar: 6\nsyscr: 7\nsyscw: 8\n{storage}"),
         );
         fs::create_dir(dir.path().join("fd")).unwrap();
         fs::write(dir.path().join("fd/0"), "").unwrap();
