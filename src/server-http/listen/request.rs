@@ -28,7 +28,7 @@ pub(super) struct InFlightGuard {
 impl InFlightGuard {
     pub(super) fn new(activity: Arc<Activity>, metrics: Arc<Metrics>) -> Self {
         activity.begin_request();
-        metrics.request_started();
+        metrics.in_flight.inc();
         Self { activity, metrics }
     }
 }
@@ -36,7 +36,7 @@ impl InFlightGuard {
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.activity.end_request();
-        self.metrics.request_finished();
+        self.metrics.in_flight.dec();
     }
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn respond<S: Service>(
         match future.catch_unwind().await {
             Ok(response) => response.map(|body| body.map_err(Into::into).boxed_unsync()),
             Err(_) => {
-                guard.metrics.record_panic();
+                guard.metrics.panics.inc();
                 tracing::error!(address = %caller.address, "request handler panicked");
                 error_response(StatusCode::INTERNAL_SERVER_ERROR, INTERNAL_ERROR)
             }

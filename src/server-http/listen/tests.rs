@@ -146,7 +146,7 @@ async fn panic_returns_500_and_keeps_connection() {
         "{response}"
     );
     assert!(response.ends_with("/next Http"), "{response}");
-    assert_eq!(server.metrics.panics(), 1);
+    assert_eq!(server.metrics.panics.get(), 1);
 }
 
 #[tokio::test]
@@ -273,7 +273,7 @@ async fn traffic_is_counted() {
     let server = start().await;
     let request = get("/a");
     let response = server.round_trip(&request).await;
-    let traffic = server.metrics.traffic();
+    let traffic = (server.metrics.received.get(), server.metrics.sent.get());
     assert_eq!(traffic, (request.len() as u64, response.len() as u64));
 }
 

@@ -155,7 +155,7 @@ impl<S> TimeoutStream<S> {
         let len = written.as_ref().copied().unwrap_or(0);
         let waited = self.stalled.take().map(|(since, _)| since.elapsed());
         self.throughput.record(len, waited.unwrap_or_default());
-        self.metrics.add_sent(len);
+        self.metrics.sent.inc_by(len as u64);
         Poll::Ready(written)
     }
 
@@ -215,7 +215,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
         let before = buf.filled().len();
         if let Poll::Ready(result) = Pin::new(&mut self.inner).poll_read(cx, buf) {
             let read = buf.filled().len().saturating_sub(before);
-            self.metrics.add_received(read);
+            self.metrics.received.inc_by(read as u64);
             if read > 0 && self.activity.on_bytes_received() {
                 self.deadline = Some(Instant::now() + self.timeouts.header);
             }

@@ -1,46 +1,35 @@
-//! Prometheus text, format 0.0.4.
+//! Converts metric families to the names and labels of an endpoint, and encodes them as text.
 
 use std::collections::BTreeSet;
-use std::fmt::{Display, Write};
+
+use prometheus::TextEncoder;
+use prometheus::core::Collector;
+use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
 
 use crate::metrics::v3;
 
-/// Builds a metrics response one family at a time. Every sample gets a `server` label.
+/// Builds a metrics response. Every sample gets a `server` label.
+///
+/// Each family is encoded when it is added, because its text is much smaller than its samples.
 #[derive(Debug)]
 pub(crate) struct Page {
     text: String,
-    server: String,
+    server: LabelPair,
     /// The requested path, if this is a version 3 page.
     v3_path: Option<&'static str>,
-    /// The version 3 name of the current family; `None` if the family is skipped.
-    v3_name: Option<String>,
     /// The version 3 families so far. Version 2 has some on several pages.
     v3_written: BTreeSet<String>,
 }
 
-/// The type of a metric family.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Counter,
-    Gauge,
-}
-
 impl Page {
-    pub(crate) fn new(server: &str) -> Self {
+    /// Creates a page. With a `v3_path`, it converts metrics to version 3 and keeps only those
+    /// below that path.
+    pub(crate) fn new(server: &str, v3_path: Option<&'static str>) -> Self {
         Self {
             text: String::new(),
-            server: server.to_owned(),
-            v3_path: None,
-            v3_name: None,
+            server: label("server", server),
+            v3_path,
             v3_written: BTreeSet::new(),
-        }
-    }
-
-    /// Creates a page that converts metrics to version 3 and keeps only those below `path`.
-    pub(crate) fn v3(server: &str, path: &'static str) -> Self {
-        Self {
-            v3_path: Some(path),
-            ..Self::new(server)
         }
     }
 
@@ -56,67 +45,79 @@ impl Page {
         }
     }
 
-    /// Begins a family; its samples must follow.
-    pub(crate) fn family(&mut self, name: &str, kind: Kind, help: &str) {
-        if let Some(path) = self.v3_path {
-            self.v3_name =
-                v3::rename(name, path).filter(|name| self.v3_written.insert(name.clone()));
-            if self.v3_name.is_none() {
-                return;
-            }
-        }
-        let name = self.v3_name.as_deref().unwrap_or(name);
-        let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
+    /// Adds a family, unless it has no samples.
+    pub(crate) fn family(
+        &mut self,
+        name: &str,
+        kind: MetricType,
+        help: &str,
+        samples: impl IntoIterator<Item = Metric>,
+    ) {
+        let name = match self.v3_path {
+            Some(path) => v3::rename(name, path).filter(|it| self.v3_written.insert(it.clone())),
+            None => Some(name.to_owned()),
         };
-        self.text
-            .push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
-    }
-
-    /// Adds a sample with `labels` and the `server` label.
-    pub(crate) fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
-        if !self.is_v3() {
-            self.write_sample(name, labels, &value);
-        } else if let Some(name) = self.v3_name.clone() {
-            self.write_sample(&name, &v3::relabel(&name, labels), &value);
-        }
-    }
-
-    fn write_sample(&mut self, name: &str, labels: &[(&str, &str)], value: &dyn Display) {
-        self.text.push_str(name);
-        let mut separator = '{';
-        for (label, text) in labels
-            .iter()
-            .copied()
-            .chain([("server", self.server.as_str())])
-        {
-            self.text.push(separator);
-            separator = ',';
-            self.text.push_str(label);
-            self.text.push_str("=\"");
-            for c in text.chars() {
-                match c {
-                    '\\' => self.text.push_str("\\\\"),
-                    '"' => self.text.push_str("\\\""),
-                    '\n' => self.text.push_str("\\n"),
-                    other => self.text.push(other),
-                }
+        let Some(name) = name else { return };
+        let mut family = MetricFamily::default();
+        for mut sample in samples {
+            let mut labels = sample.take_label();
+            if self.is_v3() {
+                v3::relabel(&name, &mut labels);
             }
-            self.text.push('"');
+            labels.push(self.server.clone());
+            sample.set_label(labels);
+            family.mut_metric().push(sample);
         }
-        writeln!(self.text, "}} {value}").expect("writing to a String cannot fail");
+        family.set_name(name);
+        family.set_field_type(kind);
+        family.set_help(help.to_owned());
+        if !family.get_metric().is_empty() {
+            let encoded = TextEncoder.encode_utf8(&[family], &mut self.text);
+            encoded.expect("the family has a name and samples");
+        }
     }
 
-    /// Adds a family with a single sample.
-    pub(crate) fn single(&mut self, name: &str, kind: Kind, help: &str, value: impl Display) {
-        self.family(name, kind, help);
-        self.sample(name, &[], value);
+    /// Adds the current values of a collector.
+    pub(crate) fn collect(&mut self, collector: &dyn Collector) {
+        for mut family in collector.collect() {
+            let (kind, samples) = (family.get_field_type(), family.take_metric());
+            self.family(family.name(), kind, family.help(), samples);
+        }
+    }
+
+    /// Adds a counter with a single sample.
+    pub(crate) fn counter(&mut self, name: &str, help: &str, value: u64) {
+        self.family(name, MetricType::COUNTER, help, [sample(&[], value as f64)]);
+    }
+
+    /// Adds a gauge with a single sample.
+    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: impl Into<u64>) {
+        let samples = [sample(&[], value.into() as f64)];
+        self.family(name, MetricType::GAUGE, help, samples);
     }
 
     pub(crate) fn into_text(self) -> String {
         self.text
     }
+}
+
+/// Creates a sample that suits both a counter and a gauge family.
+pub(super) fn sample(labels: &[(&str, &str)], value: f64) -> Metric {
+    let (mut counter, mut gauge) = (Counter::default(), Gauge::default());
+    counter.set_value(value);
+    gauge.set_value(value);
+    let mut sample = Metric::from_gauge(gauge);
+    sample.set_counter(counter);
+    sample.set_label(labels.iter().map(|it| label(it.0, it.1)).collect());
+    sample
+}
+
+/// Creates a label.
+pub(super) fn label(name: &str, value: &str) -> LabelPair {
+    let mut label = LabelPair::default();
+    label.set_name(name.to_owned());
+    label.set_value(value.to_owned());
+    label
 }
 
 #[cfg(test)]
@@ -125,11 +126,20 @@ mod tests {
 
     #[test]
     fn labels_are_escaped() {
-        let mut page = Page::new("a:1");
-        page.family("x_total", Kind::Counter, "Help.");
-        page.sample("x_total", &[("drive", "/a\"\\\n")], 3);
+        let mut page = Page::new("a:1", None);
+        let samples = [sample(&[("drive", "/a\"\\\n")], 3.0)];
+        page.family("x_total", MetricType::COUNTER, "Help.", samples);
         let expected = "# HELP x_total Help.\n# TYPE x_total counter\n\
                         x_total{drive=\"/a\\\"\\\\\\n\",server=\"a:1\"} 3\n";
+        assert_eq!(page.into_text(), expected);
+    }
+
+    #[test]
+    fn large_integers_have_no_exponent_and_empty_families_are_omitted() {
+        let mut page = Page::new("a:1", None);
+        page.family("empty", MetricType::GAUGE, "Help.", []);
+        page.gauge("x", "Help.", 1_u64 << 53);
+        let expected = "# HELP x Help.\n# TYPE x gauge\nx{server=\"a:1\"} 9007199254740992\n";
         assert_eq!(page.into_text(), expected);
     }
 }

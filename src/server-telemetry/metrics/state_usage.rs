@@ -1,8 +1,9 @@
 //! Gauges for the size of the cluster state, its limits and its format level.
 
 use cluster_state::{FormatLevel, Limit, Limits, State};
+use prometheus::proto::MetricType::GAUGE;
 
-use crate::metrics::page::{Kind, Page};
+use crate::metrics::page::{Page, sample};
 
 /// The samples of each gauge, with the value of its label.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,10 +37,8 @@ impl StateUsage {
 
     pub(super) fn write(&self, page: &mut Page) {
         let mut gauge = |name, help, label, samples: &[(&str, u64)]| {
-            page.family(name, Kind::Gauge, help);
-            for (label_value, value) in samples {
-                page.sample(name, &[(label, label_value)], value);
-            }
+            let to_sample = |&(text, value): &(&str, u64)| sample(&[(label, text)], value as f64);
+            page.family(name, GAUGE, help, samples.iter().map(to_sample));
         };
         let help = "Records in the cluster state.";
         gauge("sarsen_cluster_state_records", help, "kind", &self.records);

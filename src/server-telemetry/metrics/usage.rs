@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use prometheus::proto::MetricType::GAUGE;
 use types::BucketUsage;
 
-use crate::metrics::page::{Kind, Page};
+use crate::metrics::page::{Page, sample};
 
 /// The most recently counted usage of all buckets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,27 +45,20 @@ impl Usage {
     pub(super) fn write_totals(&self, page: &mut Page) {
         for (suffix, help, value) in FAMILIES {
             let sum: u64 = self.buckets.iter().map(|bucket| value(&bucket.usage)).sum();
-            page.single(
-                &format!("minio_cluster_usage_{suffix}"),
-                Kind::Gauge,
-                help,
-                sum,
-            );
+            page.gauge(&format!("minio_cluster_usage_{suffix}"), help, sum);
         }
         let name = "minio_usage_last_activity_nano_seconds";
         let help = "Time since bucket usage was last counted.";
-        page.single(name, Kind::Gauge, help, self.age.as_nanos());
+        page.family(name, GAUGE, help, [sample(&[], self.age.as_nanos() as f64)]);
     }
 
     /// Writes the usage and quota of each bucket.
     pub(super) fn write_per_bucket(&self, page: &mut Page) {
         let mut family = |name: &str, help, value: &dyn Fn(&BucketMetrics) -> Option<u64>| {
-            page.family(name, Kind::Gauge, help);
-            for bucket in &self.buckets {
-                if let Some(value) = value(bucket) {
-                    page.sample(name, &[("bucket", &bucket.name)], value);
-                }
-            }
+            let samples = self.buckets.iter().filter_map(|bucket| {
+                Some(sample(&[("bucket", &bucket.name)], value(bucket)? as f64))
+            });
+            page.family(name, GAUGE, help, samples);
         };
         for (suffix, help, value) in FAMILIES {
             let name = format!("minio_bucket_usage_{suffix}");

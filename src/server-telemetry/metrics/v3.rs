@@ -1,5 +1,9 @@
 //! Paths and names of MinIO's metrics version 3, as a mapping from the version 2 names.
 
+use prometheus::proto::LabelPair;
+
+use crate::metrics::page::label;
+
 /// The group of metrics that have no version 3 equivalent. They keep their names.
 const OTHER_GROUP: &str = "/sarsen";
 
@@ -115,16 +119,17 @@ pub(super) fn rename(v2_name: &str, path: &str) -> Option<String> {
 }
 
 /// Converts the labels of the metric with this version 3 name.
-pub(super) fn relabel<'a>(name: &str, labels: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+pub(super) fn relabel(name: &str, labels: &mut Vec<LabelPair>) {
     let is_request = name.starts_with("minio_api_");
     let is_set = name.starts_with("minio_cluster_erasure_set_");
-    let labels = labels.iter().map(|&(label, value)| match label {
-        "api" if is_request => ("name", value),
-        "pool" if is_set => ("pool_id", value),
-        "set" if is_set => ("set_id", value),
-        _ => (label, value),
-    });
-    labels.chain(is_request.then_some(("type", "s3"))).collect()
+    for label in labels.iter_mut() {
+        match label.name() {
+            "api" if is_request => label.set_name("name".to_owned()),
+            "pool" | "set" if is_set => label.set_name(format!("{}_id", label.name())),
+            _ => {}
+        }
+    }
+    labels.extend(is_request.then(|| label("type", "s3")));
 }
 
 fn is_below(group: &str, path: &str) -> bool {

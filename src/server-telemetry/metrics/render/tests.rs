@@ -100,8 +100,8 @@ fn requests_are_counted_by_operation_and_outcome() {
     metrics.record_request("PutObject", 200, Duration::from_millis(60));
     metrics.record_request("PutObject", 404, Duration::from_millis(1));
     metrics.record_request("PutObject", 503, Duration::from_secs(60));
-    metrics.request_started();
-    metrics.add_sent(7);
+    metrics.in_flight.inc();
+    metrics.sent.inc_by(7);
     let page = render(Section::Node, &metrics, &test_snapshot());
     let labels = "{api=\"putobject\",server=\"127.0.0.1:9000\"}";
     assert_eq!(
