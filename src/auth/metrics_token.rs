@@ -3,16 +3,13 @@
 //! A token is a JWT (RFC 7519) with the claims `exp`, `sub` (an access key) and `iss`, signed with
 //! HS512 and the secret of that key.
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hmac::{Hmac, KeyInit, Mac};
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode};
 use serde::Deserialize;
-use serde_json::{Value, from_slice};
-use sha2::Sha512;
 use types::Timestamp;
 
 use crate::key::{AccessKey, SecretKey};
-use crate::sigv4::{PayloadHash, Verified};
+use crate::sigv4::{PayloadHash, VerifiedSignature};
 
 /// The required `iss` claim.
 const ISSUER: &str = "prometheus";
@@ -32,29 +29,28 @@ pub fn verify_metrics_token(
     token: &str,
     now: Timestamp,
     lookup_secret: impl FnOnce(&AccessKey) -> Option<SecretKey>,
-) -> Option<Verified> {
+) -> Option<VerifiedSignature> {
     if token.len() > TOKEN_LEN_MAX {
         return None;
     }
-    let (signed, signature) = token.rsplit_once('.')?;
-    let (header, claims) = signed.split_once('.')?;
-    let header: Value = from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
-    if header.get("alg").and_then(Value::as_str) != Some("HS512") {
-        return None;
-    }
-    let claims: Claims = from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
-    let key = AccessKey::parse(&claims.sub)?;
-    let secret = lookup_secret(&key)?;
-    let mut mac = Hmac::<Sha512>::new_from_slice(secret.reveal().as_bytes()).ok()?;
-    mac.update(signed.as_bytes());
-    mac.verify_slice(&URL_SAFE_NO_PAD.decode(signature).ok()?)
-        .ok()?;
+    let key = AccessKey::parse(&insecure_decode_claims::<Claims>(token).ok()?.sub)?;
+    let secret = DecodingKey::from_secret(lookup_secret(&key)?.reveal().as_bytes()).ok()?;
+    let mut validation = Validation::new(Algorithm::HS512);
+    // The library would compare `exp` with the system clock instead of `now`.
+    validation.validate_exp = false;
+    validation.validate_aud = false;
+    let claims: Claims = decode(token, &secret, &validation).ok()?.claims;
     let is_valid = claims.iss == ISSUER && claims.exp > now.as_secs() as f64;
-    is_valid.then(|| Verified::unchunked(key, PayloadHash::Unsigned))
+    is_valid.then(|| VerifiedSignature::without_chunk_signer(key, PayloadHash::Unsigned))
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+    use hmac::{Hmac, KeyInit, Mac};
+    use sha2::Sha512;
+
     use super::*;
 
     fn token(header: &str, claims: &str, secret: &str) -> String {
@@ -98,6 +94,7 @@ mod tests {
             (HS512, GOOD, "another-secret"),
             (r#"{"alg":"none"}"#, GOOD, "a-long-secret"),
             (r#"{"alg":"HS256"}"#, GOOD, "a-long-secret"),
+            (r#"{"alg":"HS512","crit":["x"]}"#, GOOD, "a-long-secret"),
             (
                 HS512,
                 r#"{"exp":1000,"sub":"ann","iss":"prometheus"}"#,

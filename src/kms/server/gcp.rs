@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use auth::{SecretKey, url_encode};
-use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use pkcs8::PrivateKeyInfoRef;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -56,13 +54,15 @@ impl ServiceAccount {
             key_id: key_id?,
             token_url: url?,
         };
-        account.key_pair().and(Some(account))
+        // Signing once validates the private key.
+        account.assertion().and(Some(account))
     }
 
     /// Signs the JWT that is exchanged for an access token (RFC 7523).
     fn assertion(&self) -> Option<SecretKey> {
         let now = now().as_secs();
-        let header = json!({ "alg": "RS256", "typ": "JWT", "kid": self.key_id });
+        let mut header = Header::new(Algorithm::RS256);
+        header.kid = Some(self.key_id.clone());
         let claims = json!({
             "iss": self.email,
             "scope": "https://www.googleapis.com/auth/cloud-platform",
@@ -70,18 +70,12 @@ impl ServiceAccount {
             "iat": now,
             "exp": now + ASSERTION_TTL_SECS,
         });
-        let parts = [header, claims].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()));
-        let (text, key, random) = (parts.join("."), self.key_pair()?, SystemRandom::new());
-        let mut signature = vec![0; key.public_modulus_len()];
-        key.sign(&RSA_PKCS1_SHA256, &random, text.as_bytes(), &mut signature)
-            .ok()?;
-        let signature = BASE64_URL_SAFE_NO_PAD.encode(signature);
-        Some(SecretKey::new([text, signature].join(".")))
-    }
-
-    fn key_pair(&self) -> Option<RsaKeyPair> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(self.private_key.reveal().as_bytes());
-        RsaKeyPair::from_pkcs8(Zeroizing::new(der.ok()?).secret_pkcs8_der()).ok()
+        let der = Zeroizing::new(der.ok()?);
+        let info = PrivateKeyInfoRef::try_from(der.secret_pkcs8_der()).ok()?;
+        let key = EncodingKey::from_rsa_der(info.private_key.as_bytes());
+        let token = jsonwebtoken::encode(&header, &claims, &key);
+        token.ok().map(SecretKey::new)
     }
 }
 

@@ -1,16 +1,15 @@
 //! JSON Web Tokens (RFC 7519) and JSON Web Keys (RFC 7517).
+//!
+//! `jsonwebtoken` verifies the signatures. Its header and key types cannot represent ES512, and its
+//! claim validation reads the system clock, so this module parses tokens and validates claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use auth::JWT_CLAIMS;
-use aws_lc_rs::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ECDSA_P521_SHA512_FIXED, ED25519,
-    RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512,
-    RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters,
-    RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
-};
+use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::DecodingKey;
 use s3_types::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -27,7 +26,7 @@ const SUBJECT_MAX: usize = 255;
 pub(super) struct Token<'a> {
     header: Header,
     signed: &'a str,
-    signature: Vec<u8>,
+    signature: &'a str,
     claims: Claims,
 }
 
@@ -35,6 +34,7 @@ pub(super) struct Token<'a> {
 struct Header {
     alg: String,
     kid: Option<String>,
+    crit: Option<Value>,
 }
 
 /// The claims of a JWT.
@@ -76,14 +76,44 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }
 
+impl Jwk {
+    /// Returns the key if `algorithm` is allowed for its type and curve.
+    ///
+    /// `none` and HMAC are never allowed, so a token cannot have a public key used as a secret.
+    fn decoding_key(&self, algorithm: &str) -> Option<DecodingKey> {
+        // Some providers add leading zeros, which the verifier rejects.
+        let number = |text: &Option<String>| -> Option<Vec<u8>> {
+            let bytes = decode_base64(text.as_deref()?)?;
+            Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
+        };
+        let (x, y) = (self.x.as_deref(), self.y.as_deref());
+        match (self.kty.as_str(), self.crv.as_deref(), algorithm) {
+            ("RSA", _, "RS256" | "RS384" | "RS512" | "PS256" | "PS384" | "PS512") => {
+                let (n, e) = (number(&self.n)?, number(&self.e)?);
+                Some(DecodingKey::from_rsa_raw_components(&n, &e))
+            }
+            ("EC", Some("P-256"), "ES256")
+            | ("EC", Some("P-384"), "ES384")
+            | ("EC", Some("P-521"), "ES512") => DecodingKey::from_ec_components(x?, y?).ok(),
+            ("OKP", Some("Ed25519"), "EdDSA") => DecodingKey::from_ed_components(x?).ok(),
+            _ => None,
+        }
+    }
+}
+
 impl<'a> Token<'a> {
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let (signed, signature) = text.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
+        let header: Header = serde_json::from_slice(&decode_base64(header)?).ok()?;
+        // No critical header extension is supported (RFC 7515, 4.1.11).
+        if header.crit.is_some() || decode_base64(signature).is_none() {
+            return None;
+        }
         Some(Self {
-            header: serde_json::from_slice(&decode_base64(header)?).ok()?,
+            header,
             signed,
-            signature: decode_base64(signature)?,
+            signature,
             claims: serde_json::from_slice(&decode_base64(claims)?).ok()?,
         })
     }
@@ -95,61 +125,24 @@ impl<'a> Token<'a> {
 
     /// Returns whether `key` is a signing key that matches the header's key ID and algorithm.
     pub(super) fn matches_key(&self, key: &Jwk) -> bool {
-        let Header { alg, kid } = &self.header;
+        let Header { alg, kid, .. } = &self.header;
         key.purpose.as_deref() != Some("enc")
             && key.alg.as_ref().is_none_or(|key_alg| key_alg == alg)
             && (kid.is_none() || *kid == key.kid)
     }
 
-    /// Verifies the signature.
-    ///
-    /// The algorithm must fit the key type, so a token cannot have a public key used as an HMAC
-    /// secret.
+    /// Verifies the signature. RSA keys must have 2,048 to 8,192 bits.
     pub(super) fn is_signed_by(&self, key: &Jwk) -> bool {
-        let rsa = |algorithm| self.verify_rsa(key, algorithm);
-        let verified = match (key.kty.as_str(), self.header.alg.as_str()) {
-            ("RSA", "RS256") => rsa(&RSA_PKCS1_2048_8192_SHA256),
-            ("RSA", "RS384") => rsa(&RSA_PKCS1_2048_8192_SHA384),
-            ("RSA", "RS512") => rsa(&RSA_PKCS1_2048_8192_SHA512),
-            ("RSA", "PS256") => rsa(&RSA_PSS_2048_8192_SHA256),
-            ("RSA", "PS384") => rsa(&RSA_PSS_2048_8192_SHA384),
-            ("RSA", "PS512") => rsa(&RSA_PSS_2048_8192_SHA512),
-            ("EC", "ES256") => self.verify_curve(key, "P-256", &ECDSA_P256_SHA256_FIXED),
-            ("EC", "ES384") => self.verify_curve(key, "P-384", &ECDSA_P384_SHA384_FIXED),
-            ("EC", "ES512") => self.verify_curve(key, "P-521", &ECDSA_P521_SHA512_FIXED),
-            ("OKP", "EdDSA") => self.verify_curve(key, "Ed25519", &ED25519),
-            _ => None,
+        let (algorithm, signed) = (self.header.alg.as_str(), self.signed.as_bytes());
+        let verify = |key: DecodingKey| {
+            if algorithm == "ES512" {
+                let point = key.try_get_as_bytes().ok()?;
+                let key = UnparsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, point);
+                return Some(key.verify(signed, &decode_base64(self.signature)?).is_ok());
+            }
+            jsonwebtoken::crypto::verify(self.signature, signed, &key, algorithm.parse().ok()?).ok()
         };
-        verified.is_some()
-    }
-
-    fn verify_rsa(&self, key: &Jwk, algorithm: &RsaParameters) -> Option<()> {
-        let number = |text: &Option<String>| {
-            let bytes = decode_base64(text.as_deref()?)?;
-            Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
-        };
-        let (n, e): (Vec<u8>, Vec<u8>) = (number(&key.n)?, number(&key.e)?);
-        let key = RsaPublicKeyComponents { n, e };
-        key.verify(algorithm, self.signed.as_bytes(), &self.signature)
-            .ok()
-    }
-
-    fn verify_curve(
-        &self,
-        key: &Jwk,
-        curve: &str,
-        algorithm: &'static dyn VerificationAlgorithm,
-    ) -> Option<()> {
-        if key.crv.as_deref() != Some(curve) {
-            return None;
-        }
-        let x = decode_base64(key.x.as_deref()?)?;
-        let point = match key.kty.as_str() {
-            "EC" => [&[4], &x[..], &decode_base64(key.y.as_deref()?)?[..]].concat(),
-            _ => x,
-        };
-        let key = UnparsedPublicKey::new(algorithm, point);
-        key.verify(self.signed.as_bytes(), &self.signature).ok()
+        key.decoding_key(algorithm).and_then(verify) == Some(true)
     }
 
     /// Checks the issuer, audience, subject and validity period, and returns the claims.
@@ -230,9 +223,11 @@ impl Claims {
 #[cfg(test)]
 mod tests {
     use aws_lc_rs::rand::SystemRandom;
+    use aws_lc_rs::rsa::KeySize;
     use aws_lc_rs::signature::{
         ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING,
-        ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair,
+        ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256,
+        RSA_PSS_SHA512, RsaKeyPair, RsaPublicKeyComponents,
     };
     use serde_json::json;
 
@@ -303,6 +298,8 @@ mod tests {
             let forged = verify(&token(&header, &good, &pair), &key);
             assert_eq!(forged, Err(ErrorCode::SignatureDoesNotMatch), "{header}");
         }
+        let critical = json!({"alg": "ES256", "kid": "a", "crit": ["x"], "x": 1});
+        assert_eq!(verify(&token(&critical, &good, &pair), &key), invalid);
         let forged = verify(&token(&header, &good, &other), &key);
         assert_eq!(forged, Err(ErrorCode::SignatureDoesNotMatch));
     }
@@ -333,6 +330,25 @@ mod tests {
         let signature = text(pair.sign(signed.as_bytes()).as_ref());
         let key = json!({"kty": "OKP", "crv": "Ed25519", "x": text(pair.public_key().as_ref())});
         is_ann(format!("{signed}.{signature}"), key);
+    }
+
+    #[test]
+    fn accepts_rsa_modulus_with_leading_zero() {
+        let text = |part: &[u8]| URL_SAFE_NO_PAD.encode(part);
+        let pair = RsaKeyPair::generate(KeySize::Rsa2048).unwrap();
+        let RsaPublicKeyComponents::<Vec<u8>> { n, e } = pair.public_key().into();
+        let key = json!({"kty": "RSA", "n": text(&[&[0], &n[..]].concat()), "e": text(&e)});
+        let key = serde_json::from_value(key).unwrap();
+        let claims = json!({"iss": "https://idp", "sub": "ann", "aud": "sarsen", "exp": 2e9});
+        for (alg, padding) in [("RS256", &RSA_PKCS1_SHA256), ("PS512", &RSA_PSS_SHA512)] {
+            let parts = [&json!({ "alg": alg }), &claims].map(Value::to_string);
+            let signed = parts.map(|part| text(part.as_bytes())).join(".");
+            let (random, mut signature) = (SystemRandom::new(), [0; 256]);
+            pair.sign(padding, &random, signed.as_bytes(), &mut signature)
+                .unwrap();
+            let token = format!("{signed}.{}", text(&signature));
+            assert_eq!(verify(&token, &key), Ok("ann".to_owned()), "{alg}");
+        }
     }
 
     #[test]

@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand, ValueEnum};
-use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderValue, Method};
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Map, Value, json};
-use sha2::Sha512;
 
 use crate::commands::admin::operations::value_name;
 use crate::config::Alias;
@@ -107,7 +104,11 @@ impl PrometheusCommand {
         let mut bearer = String::new();
         if !public {
             session.client(&alias)?.require_secret()?;
-            let token = bearer_token(&entry, SCRAPE_TOKEN_TTL);
+            let token = bearer_token(&entry, SCRAPE_TOKEN_TTL).ok_or_else(|| {
+                Error::Usage(format!(
+                    "the alias `{alias}` has no secret key: run `alias set`"
+                ))
+            })?;
             bearer = format!("\n  bearer_token: {token}");
             record["bearerToken"] = token.into();
         }
@@ -126,14 +127,13 @@ async fn print_metrics(
 ) -> Result<(), Error> {
     // Use an anonymous client, because signing would overwrite the `Authorization` header.
     let client = session.new_client(alias, &Alias::new(&entry.url, "", ""))?;
-    let bearer = HeaderValue::from_str(&format!(
-        "Bearer {}",
-        bearer_token(entry, ONE_SHOT_TOKEN_TTL)
-    ));
-    let bearer = bearer.expect("a JWT contains only base64url characters and dots");
-    let response = client
-        .send(&ApiRequest::service(Method::GET, path).header("authorization", bearer))
-        .await?;
+    let mut request = ApiRequest::service(Method::GET, path);
+    if let Some(token) = bearer_token(entry, ONE_SHOT_TOKEN_TTL) {
+        let bearer = HeaderValue::from_str(&format!("Bearer {token}"));
+        let bearer = bearer.expect("a JWT contains only base64url characters and dots");
+        request = request.header("authorization", bearer);
+    }
+    let response = client.send(&request).await?;
     let page = String::from_utf8_lossy(&response.body);
     let families = page.split("# HELP ").filter_map(parse_family);
     session.output.print(families.collect(), page.trim_end())
@@ -160,17 +160,10 @@ fn parse_family(text: &str) -> Option<Value> {
     Some(json!({ "name": name, "help": help, "type": kind, "metrics": samples }))
 }
 
-/// Creates a JWT (RFC 7519) signed with the alias's secret key using HS512.
-fn bearer_token(alias: &Alias, lifetime: Duration) -> String {
+/// Creates a JWT (RFC 7519) signed with the alias's secret key. Returns `None` if it has none.
+fn bearer_token(alias: &Alias, lifetime: Duration) -> Option<String> {
     let expires = now().as_secs() + lifetime.as_secs();
-    let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS512","typ":"JWT"}"#);
     let claims = json!({ "exp": expires, "sub": alias.access_key, "iss": "prometheus" });
-    let signing_input = format!("{header}.{}", URL_SAFE_NO_PAD.encode(claims.to_string()));
-    let mut mac = Hmac::<Sha512>::new_from_slice(alias.secret_key.as_bytes())
-        .expect("HMAC takes keys of any length");
-    mac.update(signing_input.as_bytes());
-    format!(
-        "{signing_input}.{}",
-        URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes())
-    )
+    let key = EncodingKey::from_secret(alias.secret_key.as_bytes()).ok()?;
+    jsonwebtoken::encode(&Header::new(Algorithm::HS512), &claims, &key).ok()
 }
