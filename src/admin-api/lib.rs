@@ -27,10 +27,10 @@ mod deployment;
 mod diagnostics;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
-mod http_client;
 mod iam;
 mod keyed_semaphore;
 mod kms;
+mod outbound;
 mod providers;
 mod request;
 mod response;
@@ -39,7 +39,8 @@ mod settings;
 mod sts;
 mod unsupported;
 
-pub use deployment::availability::{Availability, FaultTolerance, Tolerance};
+pub use admin_types::info::{FaultTolerance, Tolerance};
+pub use deployment::availability::Availability;
 pub use deployment::damage::{DamageControl, DamagedVersion};
 pub use deployment::diagnostics::{
     Diagnostics, DriveTestParams, ObjectTestParams, Profile, ProfileRequest, RecordsByDrive,
@@ -50,10 +51,9 @@ pub use deployment::heal::{
 };
 pub use deployment::host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
 pub use deployment::{
-    AdminFuture, Deployment, Drive, DriveState, LockedKey, Node, NodeState, Pool, ReportedStatus,
-    ServiceAction, UsageSnapshot,
+    AbandonPlan, AdminFuture, Deployment, Drive, DriveState, LockedKey, Node, NodeState, Pool,
+    ReportedStatus, ServiceAction, UsageSnapshot,
 };
-pub use http_client::{connect_to, port_of};
 pub use kms::batch::notify_finished_jobs;
 pub use providers::IdentityProviders;
 pub use providers::certificate::ClientCertificate;

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
+use http_client::is_link_local_endpoint;
 use s3_types::{ErrorCode, S3Error};
 
-use crate::http_client::is_link_local_endpoint;
 pub(crate) use schema::{COMMENT, ENDPOINT_KEYS, REDACTED};
 pub use schema::{SUBSYSTEMS, SettingKey, Subsystem};
 

@@ -6,20 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
-use http::{HeaderValue, Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Full};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use http::{HeaderValue, Request, StatusCode};
+use http_client::Client;
 use parking_lot::RwLock;
 use server_certs::trust::{client_config, client_config_with_cert};
 use server_config::Webhook;
-use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
-use tower::util::{ServiceFn, service_fn};
+use tokio::time::sleep;
 
 use crate::CONCURRENT_SENDS;
 
@@ -48,11 +42,9 @@ pub(crate) struct WebhookSender {
 /// A webhook's configuration and HTTP client.
 pub(crate) struct WebhookEndpoint {
     webhook: Webhook,
-    client: Client<HttpsConnector<ServiceFn<Dial>>, Full<Bytes>>,
+    client: Client,
     token: Option<HeaderValue>,
 }
-
-type Dial = fn(Uri) -> BoxFuture<'static, io::Result<TokioIo<TcpStream>>>;
 
 impl WebhookEndpoint {
     pub(crate) fn new(webhook: &Webhook, ca_paths: &[PathBuf]) -> io::Result<Self> {
@@ -67,13 +59,6 @@ impl WebhookEndpoint {
             }
             None => client_config(ca_paths),
         };
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
-        let dial: Dial =
-            |url| Box::pin(async move { admin_api::connect_to(&url).await.map(TokioIo::new) });
-        let connector = connector
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(service_fn(dial));
         let token = webhook.token.as_ref().map(|token| {
             let mut token = HeaderValue::from_str(token.expose()).map_err(io::Error::other)?;
             token.set_sensitive(true);
@@ -81,7 +66,7 @@ impl WebhookEndpoint {
         });
         Ok(Self {
             webhook: webhook.clone(),
-            client: Client::builder(TokioExecutor::new()).build(connector),
+            client: Client::new(tls, webhook.timeout)?,
             token: token.transpose()?,
         })
     }
@@ -93,19 +78,8 @@ impl WebhookEndpoint {
         if let Some(token) = &self.token {
             request = request.header(AUTHORIZATION, token);
         }
-        let request = request.body(Full::new(lines)).map_err(io::Error::other)?;
-        let exchange = async {
-            let response = self.client.request(request).await;
-            let response = response.map_err(io::Error::other)?;
-            let status = response.status();
-            // Drain the body so that the connection can be reused.
-            let mut body = response.into_body();
-            while let Some(frame) = body.frame().await {
-                frame.map_err(io::Error::other)?;
-            }
-            Ok(status)
-        };
-        timeout(self.webhook.timeout, exchange).await?
+        let request = request.body(lines).map_err(io::Error::other)?;
+        self.client.send(request).await
     }
 }
 

@@ -24,8 +24,6 @@ use throttle::LoginThrottle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::http_client::connect;
-
 pub use dn::DistinguishedName;
 
 /// Timeout of one login or lookup.
@@ -221,7 +219,7 @@ impl LdapProvider {
             let bound = conn.simple_bind(&entry.dn, password.reveal()).await?;
             if bound.rc != SUCCESS {
                 let (user, result) = (&entry.dn, bound.rc);
-                tracing::info!(user, result, "LDAP server rejected a login");
+                tracing::info!(user, result_code = result, "LDAP server rejected a login");
                 return Ok(None);
             }
             // Bind as the lookup account again: users often cannot read groups.
@@ -313,7 +311,7 @@ impl LdapProvider {
             transport: link,
             ..
         } = &self.config;
-        let stream = connect(host, *port).await?;
+        let stream = http_client::connect(host, *port).await?;
         let settings = LdapConnSettings::new()
             .set_std_stream(StdStream::Tcp(stream.into_std()?))
             .set_config(Arc::clone(&self.tls))

@@ -8,7 +8,6 @@ mod token;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Owner, SecretKey, built_in};
@@ -22,11 +21,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tokio_rustls::TlsConnector;
 use types::Timestamp;
 
 use self::token::{Jwk, Token};
-use crate::http_client::fetch;
+use crate::outbound::fetch;
 use crate::providers::ROLE_ARN_PREFIX;
 
 /// How long signing keys are cached. This bounds how long a revoked key is accepted.
@@ -131,7 +129,7 @@ pub(crate) async fn authenticate(
 /// Verifies the tokens of one OIDC provider.
 pub struct OidcProvider {
     config: OidcConfig,
-    tls: TlsConnector,
+    tls: ClientConfig,
     cache: Mutex<ProviderCache>,
 }
 
@@ -165,7 +163,7 @@ impl OidcProvider {
     pub fn new(config: OidcConfig, tls: ClientConfig) -> Self {
         Self {
             config,
-            tls: TlsConnector::from(Arc::new(tls)),
+            tls,
             cache: Mutex::default(),
         }
     }

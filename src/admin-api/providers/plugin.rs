@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Owner, SecretKey, url_encode};
@@ -12,9 +11,8 @@ use http::{Method, StatusCode, Uri};
 use rustls::ClientConfig;
 use s3_types::{ErrorCode, S3Error};
 use serde::Deserialize;
-use tokio_rustls::TlsConnector;
 
-use crate::http_client::send_request;
+use crate::outbound::send_request;
 use crate::providers::ROLE_ARN_PREFIX;
 
 /// Prefix of the names of users that the plugin authenticates.
@@ -39,7 +37,7 @@ pub struct PluginConfig {
 /// Client of the identity plugin.
 pub struct IdentityPlugin {
     config: PluginConfig,
-    tls: TlsConnector,
+    tls: ClientConfig,
 }
 
 /// The plugin's response to a valid token.
@@ -53,7 +51,6 @@ struct PluginResponse {
 impl IdentityPlugin {
     /// Creates the client. Every login calls the plugin; nothing is cached.
     pub fn new(config: PluginConfig, tls: ClientConfig) -> Self {
-        let tls = TlsConnector::from(Arc::new(tls));
         Self { config, tls }
     }
 

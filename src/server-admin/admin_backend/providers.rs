@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use admin_api::{LdapProvider, OidcProvider, port_of};
+use admin_api::{LdapProvider, OidcProvider};
 use futures_util::future::join_all;
 use http::Uri;
 use server_certs::trust::client_config;
@@ -41,11 +41,11 @@ pub(super) async fn probe(old: IdentityConfig, new: IdentityConfig) -> Result<()
 /// Returns the setting name and `host:port` of each webhook and identity provider.
 fn outbound_endpoints(config: &Config) -> Vec<(&str, String)> {
     let address = |endpoint: &Uri| {
-        format!(
-            "{}:{}",
-            endpoint.host().unwrap_or_default(),
-            port_of(endpoint)
-        )
+        let is_secure = endpoint.scheme_str() == Some("https");
+        let port = endpoint
+            .port_u16()
+            .unwrap_or(if is_secure { 443 } else { 80 });
+        format!("{}:{port}", endpoint.host().unwrap_or_default())
     };
     let (hooks, identity) = (&config.webhooks, &config.identity);
     let hooks = hooks.audit.iter().chain(&hooks.log);

@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use cluster_state::{Encryption, KeyRotateSpec};
 use http::Uri;
+use http_client::is_link_local_endpoint;
 use s3_types::{ErrorCode, S3Error, parse_iso8601};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use types::{Timestamp, parse_duration};
 
 use super::yaml;
-use crate::http_client::is_link_local_endpoint;
 use crate::settings::REDACTED;
 use crate::unsupported;
 
@@ -101,7 +101,7 @@ pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3
     let definition: Definition =
         serde_norway::from_str(text).map_err(|error| invalid_definition(&error.to_string()))?;
     if definition.replicate.or(definition.expire).is_some() {
-        return Err(unsupported::feature_error(unsupported::JOBS));
+        return Err(unsupported::feature_error(unsupported::BATCH_JOB_MESSAGE));
     }
     let job = definition.keyrotate.filter(|job| job.api_version == "v1");
     let job = job.ok_or_else(|| {

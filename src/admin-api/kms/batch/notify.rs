@@ -7,12 +7,11 @@ use std::time::Duration;
 use cluster_state::ClusterState;
 use http::{Method, Uri};
 use rustls::ClientConfig;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::sleep;
-use tokio_rustls::TlsConnector;
 
 use super::{definition, metric};
-use crate::http_client;
+use crate::outbound::send_request;
 
 /// Maximum number of delivery attempts.
 const ATTEMPTS_MAX: usize = 3;
@@ -35,8 +34,7 @@ pub async fn notify_finished_jobs(
                 && let Some(batch) = &job.batch
                 && let Some((url, token)) = definition::notify_target(&batch.definition)
             {
-                let tls = TlsConnector::from(Arc::new(tls()));
-                tokio::spawn(post(url, token, metric(*id, job), tls));
+                tokio::spawn(post(url, token, json!(metric(*id, job)), tls()));
             }
         }
         if changes.changed().await.is_err() {
@@ -45,15 +43,14 @@ pub async fn notify_finished_jobs(
     }
 }
 
-async fn post(url: Uri, token: Option<String>, payload: Value, tls: TlsConnector) {
+async fn post(url: Uri, token: Option<String>, payload: Value, tls: ClientConfig) {
     for _ in 0..ATTEMPTS_MAX {
         let (token, document) = (token.clone(), payload.to_string().into());
-        let reason =
-            match http_client::send_request(Method::POST, &url, token, document, &tls).await {
-                Ok((status, _)) if status.is_success() => return,
-                Ok((status, _)) => format!("the server returned {status}"),
-                Err(error) => error.to_string(),
-            };
+        let reason = match send_request(Method::POST, &url, token, document, &tls).await {
+            Ok((status, _)) if status.is_success() => return,
+            Ok((status, _)) => format!("the server returned {status}"),
+            Err(error) => error.to_string(),
+        };
         tracing::warn!(
             host = url.host(),
             reason,

@@ -1,19 +1,14 @@
 //! The ACME order flow, from account registration to the issued chain.
 
-use std::error::Error as StdError;
-use std::fs;
-use std::iter::successors;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::Request;
-use http_body_util::Limited;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use http_body_util::{BodyExt, Full};
+use http_client::Client;
 use instant_acme::{
     Account, AuthorizationStatus, BodyWrapper, BytesResponse, ExternalAccountKey, HttpClient,
     Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
@@ -23,6 +18,7 @@ use server_certs::trust::client_config;
 use server_config::AcmeConfig;
 use tokio::time::error::Elapsed;
 
+use super::ORDER_TIMEOUT;
 use super::challenges::Challenges;
 
 const POLLING: RetryPolicy = RetryPolicy::new()
@@ -38,6 +34,8 @@ pub(super) enum Error {
     Acme(#[from] instant_acme::Error),
     #[error(transparent)]
     Tls(#[from] server_certs::Error),
+    #[error(transparent)]
+    Client(#[from] io::Error),
     #[error("account.json: {0}")]
     Account(#[from] serde_json::Error),
     #[error("the order timed out")]
@@ -84,7 +82,8 @@ pub(super) async fn order(
 
 /// Loads the account from `file`, or registers a new one and stores it there.
 async fn load_or_create_account(config: &AcmeConfig, file: &Path) -> Result<Account, Error> {
-    let builder = Account::builder_with_http(Box::new(HttpsClient::new(config)));
+    let client = Client::new(client_config(&config.ca_paths), ORDER_TIMEOUT)?;
+    let builder = Account::builder_with_http(Box::new(HttpsClient(client)));
     if file.exists() {
         let credentials = serde_json::from_slice(&files::read(file)?)?;
         return Ok(builder.from_credentials(credentials).await?);
@@ -120,32 +119,25 @@ async fn wait_for_validation(order: &mut Order) -> Result<(), Error> {
     Err(Error::Rejected)
 }
 
-/// An HTTPS client that uses this server's trusted CAs.
-struct HttpsClient(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
-
-impl HttpsClient {
-    fn new(config: &AcmeConfig) -> Self {
-        let tls = client_config(&config.ca_paths);
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
-        let connector = connector.https_only().enable_http1().build();
-        Self(Client::builder(TokioExecutor::new()).build(connector))
-    }
-}
+/// Adapts [`Client`] to `instant_acme`, and rejects URLs without HTTPS (RFC 8555, 6.1).
+struct HttpsClient(Client);
 
 impl HttpClient for HttpsClient {
     fn request(
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let (url, sending) = (request.uri().clone(), self.0.request(request));
+        let (client, url) = (self.0.clone(), request.uri().clone());
         Box::pin(async move {
-            let response = sending.await.map_err(|error| {
-                let cause = successors(error.source(), |&error| error.source()).last();
-                instant_acme::Error::Other(format!("{url}: {}", cause.unwrap_or(&error)).into())
-            })?;
-            Ok(response
-                .map(|body| Limited::new(body, RESPONSE_LEN_MAX))
-                .into())
+            let (parts, body) = request.into_parts();
+            let Ok(body) = body.collect().await;
+            let request = Request::from_parts(parts, body.to_bytes());
+            let response = match url.scheme_str() {
+                Some("https") => client.fetch(request, RESPONSE_LEN_MAX).await,
+                _ => Err(io::Error::other("ACME requires HTTPS")),
+            };
+            let with_url = |error| instant_acme::Error::Other(format!("{url}: {error}").into());
+            Ok(response.map_err(with_url)?.map(Full::new).into())
         })
     }
 }

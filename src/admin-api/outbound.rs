@@ -1,0 +1,51 @@
+//! JSON requests to identity providers and batch job webhooks.
+
+use std::io;
+use std::time::Duration;
+
+use auth::SecretKey;
+use bytes::Bytes;
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::{Method, Request, StatusCode, Uri};
+use http_client::Client;
+use rustls::ClientConfig;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_LEN_MAX: usize = 256 * 1024;
+
+/// Fetches `url` with an optional bearer token. Any status other than 200 is an error.
+pub(crate) async fn fetch(
+    url: &Uri,
+    token: Option<&SecretKey>,
+    tls: &ClientConfig,
+) -> io::Result<Bytes> {
+    let authorization = token.map(|token| format!("Bearer {}", token.reveal()));
+    match send_request(Method::GET, url, authorization, Bytes::new(), tls).await? {
+        (StatusCode::OK, body) => Ok(body),
+        (status, _) => Err(io::Error::other(format!("the server returned {status}"))),
+    }
+}
+
+/// Sends a request with an optional `Authorization` header, on a new connection.
+pub(crate) async fn send_request(
+    method: Method,
+    url: &Uri,
+    authorization: Option<String>,
+    body: Bytes,
+    tls: &ClientConfig,
+) -> io::Result<(StatusCode, Bytes)> {
+    let mut request = Request::builder()
+        .method(method)
+        .uri(url)
+        .header(ACCEPT, "application/json");
+    if let Some(authorization) = authorization {
+        request = request.header(AUTHORIZATION, authorization);
+    }
+    if !body.is_empty() {
+        request = request.header(CONTENT_TYPE, "application/json");
+    }
+    let request = request.body(body).map_err(io::Error::other)?;
+    let client = Client::new(tls.clone(), REQUEST_TIMEOUT)?;
+    let response = client.fetch(request, RESPONSE_LEN_MAX).await?;
+    Ok((response.status(), response.into_body()))
+}
