@@ -4,6 +4,9 @@ pub(crate) mod quota;
 
 use std::collections::BTreeMap;
 
+use admin_types::buckets::{
+    BucketImportReport, BucketImportResult, BucketQuota, SettingImportResult,
+};
 use auth::{Action, Identity, Policy, Resource};
 use cluster_state::{Bucket, Command, Versioning};
 use iam::{bucket_encryption, map_kms_error, set_encryption_command};
@@ -11,7 +14,7 @@ use s3_types::{
     Element, Encryption, ErrorCode, S3Error, TagSet, TagTarget, encryption_configuration,
     parse_encryption, parse_tagging, parse_versioning,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use types::{BucketId, BucketName};
 
 use crate::archive::{Files, pack, unpack};
@@ -77,7 +80,7 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
         bucket_encryption(bucket).map(|it| (ENCRYPTION, encryption_configuration(&it)));
     let quota = bucket
         .quota
-        .map(|it| (QUOTA, quota::quota_json(Some(it)).to_string()));
+        .map(|it| (QUOTA, json!(BucketQuota::new(Some(it))).to_string()));
     let all = [versioning, tags, policy, encryption, quota];
     Ok(all.into_iter().flatten().collect())
 }
@@ -87,7 +90,7 @@ pub(crate) async fn import(
     only: Option<&str>,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let mut report: BTreeMap<String, Value> = BTreeMap::new();
+    let mut report: BTreeMap<String, BucketImportResult> = BTreeMap::new();
     let mut ids: BTreeMap<String, BucketId> = BTreeMap::new();
     for (path, file) in unpack(&ctx.body)? {
         let Some((name, setting)) = path.split_once('/') else {
@@ -99,9 +102,10 @@ pub(crate) async fn import(
         if !report.contains_key(name) {
             let created = ensure_bucket(name, ctx).await;
             ids.extend(created.iter().map(|id| (name.to_owned(), *id)));
-            let created =
-                created.map_or_else(|error| json!({ "error": error.message }), |_| json!({}));
-            report.insert(name.to_owned(), created);
+            let bucket = report.entry(name.to_owned()).or_default();
+            if let Err(error) = created {
+                bucket.error = error.message.to_string();
+            }
         }
         if is_placeholder(setting, &file) {
             continue;
@@ -110,42 +114,45 @@ pub(crate) async fn import(
         let setting_name = known.map_or(path.as_str(), |(_, name)| name);
         if let Some((bucket, id)) = report.get_mut(name).zip(ids.get(name)) {
             let result = import_setting(name, *id, setting, &file, ctx).await;
-            bucket[setting_name] = match result {
+            let is_set = result.is_ok();
+            let error = match result {
                 Ok(()) if setting == VERSIONING && has_exclusions(&file) => {
-                    json!({ "isSet": true, "error": EXCLUSIONS_DROPPED })
+                    EXCLUSIONS_DROPPED.to_owned()
                 }
-                Ok(()) => match missing_key_warning(setting, &file, ctx).await {
-                    None => json!({ "isSet": true }),
-                    Some(reason) => json!({ "isSet": true, "error": reason }),
-                },
-                Err(error) => json!({ "isSet": false, "error": error.message }),
+                Ok(()) => missing_key_warning(setting, &file, ctx)
+                    .await
+                    .unwrap_or_default(),
+                Err(error) => error.message.to_string(),
             };
+            let result = SettingImportResult { is_set, error };
+            bucket.settings.insert(setting_name.to_owned(), result);
         }
     }
-    let is_set = |setting: &&mut Value| setting["isSet"] == true;
     let versionings = report
         .values_mut()
-        .filter_map(|it| it.get_mut("versioning"));
-    let versionings: Vec<&mut Value> = versionings.filter(is_set).collect();
+        .filter_map(|bucket| bucket.settings.get_mut("versioning"));
+    let versionings: Vec<_> = versionings.filter(|setting| setting.is_set).collect();
     if !versionings.is_empty()
         && let Err(reason) = ctx.deployment.sync_leaseholders().await
     {
         for setting in versionings {
-            setting["error"] = reason.as_str().into();
+            setting.error.clone_from(&reason);
         }
     }
     report.values_mut().for_each(summarize_errors);
-    json_response(&json!({ "buckets": report }))
+    json_response(&BucketImportReport { buckets: report })
 }
 
 /// Repeats the errors of a bucket's settings as the bucket's error, which `mc` prints.
-fn summarize_errors(bucket: &mut Value) {
-    let settings = bucket.as_object().into_iter().flatten();
-    let errors: Vec<String> = settings
-        .filter_map(|(name, result)| Some(format!("{name}: {}", result["error"].as_str()?)))
+fn summarize_errors(bucket: &mut BucketImportResult) {
+    let errors: Vec<String> = bucket
+        .settings
+        .iter()
+        .filter(|(_, result)| !result.error.is_empty())
+        .map(|(name, result)| format!("{name}: {}", result.error))
         .collect();
     if !errors.is_empty() {
-        bucket["error"] = errors.join(" ").into();
+        bucket.error = errors.join(" ");
     }
 }
 
@@ -234,7 +241,11 @@ async fn import_setting(
         TAGS => Action::PutBucketTagging,
         VERSIONING => Action::PutBucketVersioning,
         QUOTA => Action::SetBucketQuota,
-        _ => return Err(unsupported::feature_error(unsupported::SETTING)),
+        _ => {
+            return Err(unsupported::feature_error(
+                unsupported::BUCKET_SETTING_MESSAGE,
+            ));
+        }
     };
     check_not_denied(action, name, ctx)?;
     let bucket = name.to_owned();
@@ -277,7 +288,11 @@ async fn import_setting(
             name: bucket,
             quota: quota::parse(file)?,
         },
-        _ => return Err(unsupported::feature_error(unsupported::SETTING)),
+        _ => {
+            return Err(unsupported::feature_error(
+                unsupported::BUCKET_SETTING_MESSAGE,
+            ));
+        }
     };
     ctx.propose(command.for_bucket(name, id)).await
 }

@@ -6,10 +6,10 @@ pub(crate) mod idp;
 
 use std::collections::BTreeSet;
 
+use admin_types::config::{ConfigHelp, ConfigHistoryEntry, KeyHelp};
 use cluster_state::{Command, Revision, SettingsChange};
 use http::{HeaderValue, Method};
 use s3_types::{ErrorCode, Query, S3Error};
-use serde::Serialize;
 
 use crate::context::AdminContext;
 use crate::response::{AdminResponse, empty_response, format_time, json_response};
@@ -40,34 +40,6 @@ pub(crate) enum ConfigOp {
     Restore(u64),
     Export,
     Import,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Help {
-    sub_sys: &'static str,
-    description: &'static str,
-    multiple_targets: bool,
-    keys_help: Vec<HelpKey>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct HelpKey {
-    key: String,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    description: &'static str,
-    optional: bool,
-    multiple_targets: bool,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct HistoryEntry {
-    restore_id: String,
-    create_time: String,
-    data: String,
 }
 
 impl ConfigOp {
@@ -261,7 +233,7 @@ async fn propose(change: SettingsChange, ctx: &AdminContext) -> Result<(), S3Err
 async fn history(count: usize, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let history = &ctx.state.settings.history;
     let entries = history.iter().skip(history.len().saturating_sub(count));
-    let entries = entries.map(|revision| HistoryEntry {
+    let entries = entries.map(|revision| ConfigHistoryEntry {
         restore_id: revision.id.to_string(),
         create_time: format_time(revision.since_ms),
         data: Settings::from_stored(&revision.text).to_redacted_string(),
@@ -272,18 +244,16 @@ async fn history(count: usize, ctx: &AdminContext) -> Result<AdminResponse, S3Er
 
 fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3Error> {
     if subsystem.is_empty() {
-        let subsystem = |def: &'static Subsystem| HelpKey {
+        let subsystem = |def: &'static Subsystem| KeyHelp {
             key: def.name.to_owned(),
-            kind: "",
-            description: def.description,
+            kind: String::new(),
+            description: def.description.to_owned(),
             optional: true,
             multiple_targets: def.multiple_targets,
         };
-        return json_response(&Help {
-            sub_sys: "",
-            description: "",
-            multiple_targets: false,
+        return json_response(&ConfigHelp {
             keys_help: SUBSYSTEMS.iter().map(subsystem).collect(),
+            ..ConfigHelp::default()
         });
     }
     let section = Section::parse(subsystem)?;
@@ -291,19 +261,19 @@ fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3
         "" => section.subsystem.keys.iter().collect(),
         key => vec![section.key(key)?],
     };
-    let key_help = |key: &'static SettingKey| HelpKey {
+    let key_help = |key: &'static SettingKey| KeyHelp {
         key: match variables {
             true => format!("MINIO_{}", section.env_name(key)),
             false => key.name.to_owned(),
         },
-        kind: key.kind,
-        description: key.description,
+        kind: key.kind.to_owned(),
+        description: key.description.to_owned(),
         optional: true,
         multiple_targets: section.subsystem.multiple_targets,
     };
-    json_response(&Help {
-        sub_sys: section.subsystem.name,
-        description: section.subsystem.description,
+    json_response(&ConfigHelp {
+        sub_sys: section.subsystem.name.to_owned(),
+        description: section.subsystem.description.to_owned(),
         multiple_targets: section.subsystem.multiple_targets,
         keys_help: keys.into_iter().map(key_help).collect(),
     })

@@ -1,5 +1,11 @@
 //! Fuzz targets for the private parsers of the admin API and STS; see `cluster-tests/fuzz`.
 
+use admin_types::access_keys::{AddServiceAccountRequest, UpdateServiceAccountRequest};
+use admin_types::heal::HealOptions;
+use admin_types::iam::{
+    AddUserRequest, PolicyAttachmentRequest, RotateRootRequest, UpdateGroupRequest,
+};
+use admin_types::iam_archive::{GroupEntry, ImportedServiceAccount, MappingEntry};
 use cluster_state::Credential;
 use http::Method;
 use s3_types::Query;
@@ -7,8 +13,7 @@ use serde::de::DeserializeOwned;
 
 use crate::archive;
 use crate::buckets::quota;
-use crate::cluster::heal;
-use crate::iam::{groups, import, policies, root, service_accounts, users};
+use crate::iam::{service_accounts, users};
 use crate::request::from_json;
 use crate::router::op::Op;
 use crate::settings::Settings;
@@ -38,24 +43,24 @@ pub fn admin_json(input: &[u8]) -> Option<()> {
     };
     match kind {
         b'u' => {
-            let user: users::NewUser = from_json(document).ok()?;
+            let user: AddUserRequest = from_json(document).ok()?;
             users::check_credential(&credential(user.secret_key)).ok()
         }
         b'k' => {
-            let attributes: service_accounts::Attributes = from_json(document).ok()?;
+            let attributes = from_json(document).ok()?;
             let mut key = service_accounts::new_account(credential(String::new()), None);
-            attributes.apply_to(&mut key, 0).ok()
+            service_accounts::apply_attributes(attributes, &mut key, 0).ok()
         }
         b'q' => quota::parse(document).ok().map(drop),
-        b'n' => parse_json::<service_accounts::AddRequest>(document),
-        b'c' => parse_json::<service_accounts::UpdateRequest>(document),
-        b'g' => parse_json::<groups::UpdateGroupRequest>(document),
-        b'h' => parse_json::<heal::Options>(document),
-        b'p' => parse_json::<policies::AssociationRequest>(document),
-        b'r' => parse_json::<root::NewRoot>(document),
-        b'G' => parse_json::<import::GroupEntry>(document),
-        b'K' => parse_json::<import::ServiceAccountEntry>(document),
-        b'M' => parse_json::<import::Mapping>(document),
+        b'n' => parse_json::<AddServiceAccountRequest>(document),
+        b'c' => parse_json::<UpdateServiceAccountRequest>(document),
+        b'g' => parse_json::<UpdateGroupRequest>(document),
+        b'h' => parse_json::<HealOptions>(document),
+        b'p' => parse_json::<PolicyAttachmentRequest>(document),
+        b'r' => parse_json::<RotateRootRequest>(document),
+        b'G' => parse_json::<GroupEntry>(document),
+        b'K' => parse_json::<ImportedServiceAccount>(document),
+        b'M' => parse_json::<MappingEntry>(document),
         _ => None,
     }
 }

@@ -3,8 +3,9 @@
 use auth::{Salt, SecretKey, decrypt_payload, encrypt_payload};
 use bytes::Bytes;
 use http::Method;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::error::Error;
 use crate::json_lines::JsonLines;
@@ -40,14 +41,14 @@ impl<'a> AdminRequest<'a> {
     }
 
     /// Sets an unencrypted JSON body.
-    pub(crate) fn json(mut self, document: &Value) -> Self {
-        self.request = self.request.body(document.to_string());
+    pub(crate) fn json(mut self, document: &impl Serialize) -> Self {
+        self.request = self.request.body(json!(document).to_string());
         self
     }
 
     /// Sets a JSON body, encrypted with the alias's secret key.
-    pub(crate) fn encrypted_json(self, document: &Value) -> Result<Self, Error> {
-        self.encrypted_text(&document.to_string())
+    pub(crate) fn encrypted_json(self, document: &impl Serialize) -> Result<Self, Error> {
+        self.encrypted_text(&json!(document).to_string())
     }
 
     /// Sets a text body, encrypted with the alias's secret key.
@@ -90,6 +91,18 @@ impl<'a> AdminRequest<'a> {
         serde_json::from_slice(&response.body).map_err(|_| self.invalid_response())
     }
 
+    /// Returns the parsed response, and the original for `--json` output.
+    pub(crate) async fn read_document<T: DeserializeOwned + Default>(
+        self,
+    ) -> Result<(T, Value), Error> {
+        let invalid = self.invalid_response();
+        let json = self.read_json().await?;
+        Ok((
+            admin_types::from_response(&json).map_err(|_| invalid)?,
+            json,
+        ))
+    }
+
     /// Like [`Self::read_json`], but returns `null` for the empty body that older servers send.
     pub(crate) async fn read_optional_json(self) -> Result<Value, Error> {
         self.client.require_secret()?;
@@ -121,6 +134,18 @@ impl<'a> AdminRequest<'a> {
         serde_json::from_slice(&plaintext).map_err(|_| self.invalid_response())
     }
 
+    /// Like [`Self::read_document`], for an encrypted response.
+    pub(crate) async fn read_encrypted_document<T: DeserializeOwned + Default>(
+        self,
+    ) -> Result<(T, Value), Error> {
+        let invalid = self.invalid_response();
+        let json = self.read_encrypted_json().await?;
+        Ok((
+            admin_types::from_response(&json).map_err(|_| invalid)?,
+            json,
+        ))
+    }
+
     /// Sends the request and decrypts the text response.
     pub(crate) async fn read_encrypted_text(self) -> Result<String, Error> {
         let secret = self.client.require_secret()?;
@@ -134,6 +159,15 @@ impl<'a> AdminRequest<'a> {
     fn invalid_response(&self) -> Error {
         Error::InvalidResponse(self.request.key.clone())
     }
+}
+
+/// Parses a response of `route`, or a line or entry of it.
+pub(crate) fn parse_document<T: DeserializeOwned + Default>(
+    route: &str,
+    json: &Value,
+) -> Result<T, Error> {
+    admin_types::from_response(json)
+        .map_err(|_| Error::InvalidResponse(format!("{ADMIN_API_PREFIX}{route}")))
 }
 
 /// Encrypts an admin API payload with a key derived from `secret` and a random salt.

@@ -1,31 +1,16 @@
 //! Handlers for bucket quotas.
 
+use admin_types::buckets::BucketQuota;
 use cluster_state::Command;
 use s3_types::{ErrorCode, S3Error};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::context::AdminContext;
 use crate::request::from_json;
 use crate::response::{AdminResponse, empty_response, json_response};
 
-/// A quota request. Older clients send the limit as `quota`, newer ones as `size`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Quota {
-    quota: u64,
-    size: u64,
-    /// Bytes per second.
-    rate: u64,
-    /// Requests per second.
-    requests: u64,
-    #[serde(rename = "quotatype")]
-    kind: String,
-}
-
 /// Parses a quota into bytes. `None` removes the quota.
 pub(crate) fn parse(document: &[u8]) -> Result<Option<u64>, S3Error> {
-    let request: Quota = from_json(document)?;
+    let request: BucketQuota = from_json(document)?;
     let reject = |reason| Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
     if !matches!(request.kind.as_str(), "" | "hard") {
         return reject("Only hard quotas are supported.");
@@ -33,23 +18,14 @@ pub(crate) fn parse(document: &[u8]) -> Result<Option<u64>, S3Error> {
     if request.rate > 0 || request.requests > 0 {
         return reject("Only size quotas are supported, not bandwidth or request limits.");
     }
-    let bytes = if request.size > 0 {
-        request.size
-    } else {
-        request.quota
-    };
-    Ok(Some(bytes).filter(|bytes| *bytes > 0))
-}
-
-/// Formats a quota for both old and new clients.
-pub(crate) fn quota_json(quota: Option<u64>) -> Value {
-    let (bytes, kind) = (quota.unwrap_or(0), quota.map_or("", |_| "hard"));
-    json!({ "quota": bytes, "size": bytes, "rate": 0, "requests": 0, "quotatype": kind })
+    Ok(request.size_limit())
 }
 
 pub(crate) fn info(bucket: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let bucket = ctx.state.buckets.get(bucket);
-    json_response(&quota_json(bucket.ok_or(ErrorCode::NoSuchBucket)?.quota))
+    json_response(&BucketQuota::new(
+        bucket.ok_or(ErrorCode::NoSuchBucket)?.quota,
+    ))
 }
 
 pub(crate) async fn set(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -103,7 +79,7 @@ mod tests {
                 "{text}"
             );
         }
-        let encoded = quota_json(Some(9)).to_string();
+        let encoded = serde_json::to_string(&BucketQuota::new(Some(9))).unwrap();
         assert_eq!(parse(encoded.as_bytes()), Ok(Some(9)));
     }
 }

@@ -1,8 +1,8 @@
 //! `mc idp`: identity provider configuration. It edits the same settings as `mc admin config`.
 
+use admin_types::config::{IdpConfig, IdpSetting, IdpSummary};
 use http::Method;
 use s3_types::{ErrorCode, S3Error};
-use serde::Serialize;
 
 use crate::config::{sections, stored_settings, update_settings};
 use crate::context::AdminContext;
@@ -29,35 +29,8 @@ pub(crate) enum IdpOp {
     List(&'static Subsystem),
 }
 
-#[derive(Serialize)]
-struct ListEntry {
-    #[serde(rename = "type")]
-    kind: &'static str,
-    name: String,
-    enabled: bool,
-    #[serde(rename = "roleARN", skip_serializing_if = "Option::is_none")]
-    role: Option<String>,
-}
-
-#[derive(Serialize)]
-struct Info {
-    #[serde(rename = "type")]
-    kind: &'static str,
-    name: String,
-    info: Vec<Value>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Value {
-    key: &'static str,
-    value: String,
-    is_cfg: bool,
-    is_env: bool,
-}
-
-fn kind(subsystem: &Subsystem) -> &'static str {
-    subsystem.name.trim_start_matches(PREFIX)
+fn kind(subsystem: &Subsystem) -> String {
+    subsystem.name.trim_start_matches(PREFIX).to_owned()
 }
 
 impl IdpOp {
@@ -92,7 +65,7 @@ impl IdpOp {
                     .await
             }
             Self::Info(section) => {
-                let info = Info {
+                let info = IdpConfig {
                     kind: kind(section.subsystem),
                     info: effective_values(&section, &settings, ctx),
                     name: section.target,
@@ -152,7 +125,7 @@ async fn config_line(section: &Section, ctx: &AdminContext) -> Result<String, S3
 }
 
 /// Returns `None` if the provider is not configured.
-fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Option<ListEntry> {
+fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Option<IdpSummary> {
     let info = effective_values(&section, settings, ctx);
     let value = |name: &str| info.iter().find(|value| value.key == name);
     let is_off = value("enable").is_some_and(|value| {
@@ -162,8 +135,8 @@ fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Opti
             "off" | "false" | "0" | "no" | "disable" | "disabled"
         )
     });
-    Some(ListEntry {
-        role: value(ROLE_KEY).map(|value| value.value.clone()),
+    Some(IdpSummary {
+        role_arn: value(ROLE_KEY).map(|value| value.value.clone()),
         kind: kind(section.subsystem),
         enabled: ENDPOINT_KEYS.iter().any(|name| value(name).is_some()) && !is_off,
         name: Some(section.target).filter(|_| !info.is_empty())?,
@@ -171,26 +144,25 @@ fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Opti
 }
 
 /// Returns the values in effect on this node, with secrets redacted.
-fn effective_values(section: &Section, settings: &Settings, ctx: &AdminContext) -> Vec<Value> {
+fn effective_values(section: &Section, settings: &Settings, ctx: &AdminContext) -> Vec<IdpSetting> {
     let values = settings.section(section);
     let value = |key: &'static SettingKey| {
         let variable = ctx.deployment.env_override(&section.env_name(key));
         let stored = || values.and_then(|values| values.get(key)).cloned();
         let is_env = variable.is_some();
         let value = variable.map(|(_, value)| value).or_else(stored)?;
-        Some(Value {
-            key: key.name,
+        Some(IdpSetting {
+            key: key.name.to_owned(),
             value: key.redact(&value).to_owned(),
-            // Configured, as opposed to derived.
             is_cfg: true,
             is_env,
         })
     };
-    let mut info: Vec<Value> = section.subsystem.keys.iter().filter_map(value).collect();
+    let mut info: Vec<IdpSetting> = section.subsystem.keys.iter().filter_map(value).collect();
     if info.iter().any(|value| value.key == "role_policy") {
         let name = Some(&*section.target).filter(|name| *name != DEFAULT_TARGET);
-        info.push(Value {
-            key: ROLE_KEY,
+        info.push(IdpSetting {
+            key: ROLE_KEY.to_owned(),
             value: format!("{ROLE_ARN_PREFIX}{}", name.unwrap_or_default()),
             is_cfg: false,
             is_env: false,

@@ -1,12 +1,13 @@
 //! Account info: the caller's effective policy and accessible buckets.
 
+use admin_types::buckets::BucketQuota;
+use admin_types::iam::{AccountBucket, AccountInfo, BucketAccess, BucketDetails};
 use auth::{Action, Owner, Resource, built_in};
 use cluster_state::{Bucket, Identities, Versioning};
 use s3_types::{ErrorCode, S3Error};
 use serde_json::{Value, json};
 use types::{BucketName, ObjectKey};
 
-use crate::buckets::quota;
 use crate::cluster::info::backend;
 use crate::context::AdminContext;
 use crate::deployment::UsageSnapshot;
@@ -29,7 +30,8 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         let read = is_allowed(Action::ListBucket, Resource::Bucket(name.clone()))
             || is_allowed(Action::GetObject, object());
         let write = is_allowed(Action::PutObject, object());
-        (read || write).then(|| bucket_json(&name, bucket, usage.as_ref(), (read, write)))
+        (read || write)
+            .then(|| account_bucket(&name, bucket, usage.as_ref(), BucketAccess { read, write }))
     };
     let mut buckets = Vec::new();
     for (name, bucket) in &ctx.state.buckets {
@@ -39,37 +41,33 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         buckets.extend(entry.await?);
     }
     let (nodes, pools) = (ctx.deployment.nodes(), ctx.deployment.pools());
-    json_response(&json!({
-        "AccountName": ctx.access_key(),
-        "Server": backend(&nodes, &pools),
-        "Policy": effective_policy(ctx),
-        "Buckets": buckets,
-    }))
+    json_response(&AccountInfo {
+        account_name: ctx.access_key().to_owned(),
+        server: backend(&nodes, &pools),
+        policy: effective_policy(ctx),
+        buckets,
+    })
 }
 
-fn bucket_json(
+fn account_bucket(
     name: &BucketName,
     bucket: &Bucket,
     usage: Option<&UsageSnapshot>,
-    (read, write): (bool, bool),
-) -> Value {
-    let mut entry = json!({
-        "name": name.as_str(),
-        "created": format_time(bucket.created_ms),
-        "access": { "read": read, "write": write },
-        "details": {
-            "versioning": bucket.versioning == Versioning::Enabled,
-            "versioningSuspended": bucket.versioning == Versioning::Suspended,
+    access: BucketAccess,
+) -> AccountBucket {
+    let usage = usage.and_then(|usage| usage.buckets.get(&bucket.id()));
+    AccountBucket {
+        name: name.as_str().to_owned(),
+        created: format_time(bucket.created_ms),
+        access,
+        details: BucketDetails {
+            versioning: bucket.versioning == Versioning::Enabled,
+            versioning_suspended: bucket.versioning == Versioning::Suspended,
+            quota: bucket.quota.map(|bytes| BucketQuota::new(Some(bytes))),
         },
-    });
-    if let Some(quota) = bucket.quota {
-        entry["details"]["quota"] = quota::quota_json(Some(quota));
+        size: usage.map(|usage| usage.bytes),
+        objects: usage.map(|usage| usage.objects),
     }
-    if let Some(bucket_usage) = usage.and_then(|usage| usage.buckets.get(&bucket.id())) {
-        entry["size"] = bucket_usage.bytes.into();
-        entry["objects"] = bucket_usage.objects.into();
-    }
-    entry
 }
 
 /// Returns the caller's identity policies as one document. Bucket policies are not included.

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_types::iam::AddUserRequest;
+use admin_types::iam_archive::{ExportedServiceAccount, GroupEntry, MappingEntry};
 use cluster_state::Identities;
 use s3_types::S3Error;
 use serde_json::{Value, json};
@@ -58,11 +60,12 @@ fn policies(identities: &Identities) -> Value {
 
 fn users(identities: &Identities) -> Value {
     let user = |(name, user): (_, &cluster_state::User)| {
-        let secret = &user.credential.secret_key;
-        (
-            name,
-            json!({ "secretKey": secret, "status": status_label(user.enabled) }),
-        )
+        let entry = AddUserRequest {
+            secret_key: user.credential.secret_key.clone(),
+            policy: String::new(),
+            status: status_label(user.enabled),
+        };
+        (name, entry)
     };
     let users = identities.users.iter();
     let users = users
@@ -76,36 +79,36 @@ fn groups(identities: &Identities) -> Value {
     let groups = groups
         .filter(|(name, _)| Realm::Builtin.contains(name))
         .map(|(name, group)| {
-            let members: Vec<&str> = identities.members(name).collect();
-            let group = json!({
-                "version": 1,
-                "status": status_label(group.enabled),
-                "members": members,
-                "updatedAt": format_time(group.changed_ms),
-            });
+            let group = GroupEntry {
+                status: status_label(group.enabled),
+                members: Some(identities.members(name).map(str::to_owned).collect()),
+                version: 1,
+                updated_at: format_time(group.changed_ms),
+            };
             (name, group)
         });
     json!(groups.collect::<BTreeMap<_, _>>())
 }
 
-/// Returns the service accounts. Root's are included only if root is the caller.
+/// Returns the service accounts. Root's are included only if the caller is root, or a service
+/// account or session that acts as root (see [`may_export`]).
 fn service_accounts(ctx: &AdminContext) -> Value {
     let keys = ctx.state.identities.service_accounts.iter();
     let keys = keys
         .filter(|(_, key)| may_export(key, ctx))
         .map(|(name, key)| {
-            let document = json!({
-                "parent": ctx.owner_of(key),
-                "accessKey": name,
-                "secretKey": key.credential.secret_key,
-                "groups": null,
-                "claims": null,
-                "sessionPolicy": key.policy.as_deref().map(policy_json),
-                "status": if key.enabled { "on" } else { "off" },
-                "name": key.name,
-                "description": key.description,
-                "expiration": key.expires_ms.map(format_time),
-            });
+            let document = ExportedServiceAccount {
+                parent: ctx.owner_of(key).to_owned(),
+                access_key: name.clone(),
+                secret_key: key.credential.secret_key.clone(),
+                groups: (),
+                claims: (),
+                session_policy: key.policy.as_deref().map(policy_json),
+                status: if key.enabled { "on" } else { "off" },
+                name: key.name.clone(),
+                description: key.description.clone(),
+                expiration: key.expires_ms.map(format_time),
+            };
             (name, document)
         });
     json!(keys.collect::<BTreeMap<_, _>>())
@@ -116,8 +119,11 @@ fn mappings<'a>(entities: impl Iterator<Item = (&'a String, &'a BTreeSet<String>
     let entries = entities.filter(|(_, policies, _)| !policies.is_empty());
     let entries = entries.map(|(name, policies, changed_ms)| {
         let policies: Vec<&str> = policies.iter().map(String::as_str).collect();
-        let mapping =
-            json!({ "version": 1, "policy": policies.join(","), "updatedAt": format_time(changed_ms) });
+        let mapping = MappingEntry {
+            policy: policies.join(","),
+            version: 1,
+            updated_at: format_time(changed_ms),
+        };
         (name, mapping)
     });
     json!(entries.collect::<BTreeMap<_, _>>())

@@ -1,29 +1,15 @@
 //! Handlers for IAM groups.
 
-use std::collections::BTreeSet;
-
+use admin_types::iam::{GroupInfo, UpdateGroupRequest};
 use auth::Action;
 use cluster_state::IdentityChange;
 use s3_types::{ErrorCode, S3Error};
-use serde::{Deserialize, Serialize};
 
 use crate::context::AdminContext;
 use crate::iam::policies::check_name;
 use crate::iam::users::status_label;
 use crate::iam::{AccountStatus, Realm};
 use crate::response::{AdminResponse, empty_response, format_time, json_response};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct UpdateGroupRequest {
-    group: String,
-    /// Go writes an empty list as `null`.
-    members: Option<BTreeSet<String>>,
-    #[serde(default)]
-    group_status: String,
-    #[serde(default)]
-    is_remove: bool,
-}
 
 /// Adds users to a group or removes them. Removing an empty list of users deletes the group.
 pub(crate) async fn update(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -63,23 +49,14 @@ pub(crate) async fn set_status(
 }
 
 pub(crate) fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct GroupInfo<'a> {
-        name: &'a str,
-        status: &'static str,
-        members: Vec<&'a str>,
-        policy: String,
-        updated_at: String,
-    }
     let identities = &ctx.state.identities;
     let group = identities.groups.get(name);
     let group = group.ok_or(ErrorCode::XMinioAdminNoSuchGroup)?;
     let policies = group.policies.iter().map(String::as_str);
     json_response(&GroupInfo {
-        name,
+        name: name.to_owned(),
         status: status_label(group.enabled),
-        members: identities.members(name).collect(),
+        members: identities.members(name).map(str::to_owned).collect(),
         policy: policies.collect::<Vec<_>>().join(","),
         updated_at: format_time(group.changed_ms),
     })

@@ -4,22 +4,25 @@
 //! Each entry requires the same permission as the equivalent single request. Otherwise
 //! `admin:ImportIAM` would grant full control.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use admin_types::iam::AddUserRequest;
+use admin_types::iam_archive::{
+    GroupEntry, IamImportReport, ImportFailure, ImportItem, ImportedServiceAccount, MappingEntry,
+};
 use auth::Action;
 use cluster_state::{AssignMode, Credential, IdentityChange, PolicyTarget};
 use s3_types::{ErrorCode, S3Error};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::archive::{Files, unpack};
 use crate::context::{AdminContext, delegation};
 use crate::iam::Realm;
 use crate::iam::export::FOLDER;
 use crate::iam::policies::{self, check_name};
-use crate::iam::service_accounts::{self, Attributes};
-use crate::iam::users::{self, NewUser, check_credential};
+use crate::iam::service_accounts;
+use crate::iam::users::{self, check_credential};
 use crate::providers::ldap::normalize_name;
 use crate::request::{from_json, split_names};
 use crate::response::{AdminResponse, empty_response, json_response};
@@ -37,57 +40,38 @@ pub(crate) enum ImportResponse {
 }
 
 /// The import results, grouped by entry type.
-#[derive(Default, Serialize)]
+#[derive(Default)]
 struct Report {
-    added: BTreeMap<&'static str, Vec<Value>>,
-    skipped: BTreeMap<&'static str, Vec<Value>>,
-    failed: BTreeMap<&'static str, Vec<Value>>,
-    #[serde(skip)]
+    results: IamImportReport,
     first_error: Option<S3Error>,
 }
 
 impl Report {
     fn has_failed(&self, kind: &str, name: &str) -> bool {
-        self.failed
-            .get(kind)
-            .is_some_and(|failed| failed.iter().any(|item| item["name"] == name))
+        let failed = self.results.failed.get(kind);
+        failed.is_some_and(|failed| failed.iter().any(|item| item.name == name))
     }
 
-    /// Records the result of importing `entry`.
-    fn record(&mut self, kind: &'static str, entry: Value, result: Result<(), S3Error>) {
+    /// Records the result of importing `item`.
+    fn record(&mut self, kind: &str, item: ImportItem, result: Result<(), S3Error>) {
         let Err(error) = result else {
-            self.added.entry(kind).or_default().push(entry);
+            let added = self.results.added.entry(kind.to_owned());
+            added.or_default().push(item);
             return;
         };
-        // A policy mapping is an object whose only key is the user or group name.
-        let name = entry.as_object().and_then(|mapping| mapping.keys().next());
-        let name = name.map(String::as_str).or(entry.as_str());
-        let failed = json!({ "name": name, "message": error.message });
-        self.failed.entry(kind).or_default().push(failed);
+        let name = match item {
+            ImportItem::Name(name) => name,
+            ImportItem::Mapping(mapping) => mapping.into_keys().next().unwrap_or_default(),
+        };
+        let message = error.message.to_string();
+        let failed = self.results.failed.entry(kind.to_owned());
+        failed.or_default().push(ImportFailure { name, message });
         self.first_error.get_or_insert(error);
     }
 }
 
-#[derive(Deserialize)]
-pub(crate) struct GroupEntry {
-    #[serde(default)]
-    status: String,
-    #[serde(default)]
-    members: Option<BTreeSet<String>>,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Mapping {
-    policy: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ServiceAccountEntry {
-    parent: String,
-    secret_key: String,
-    #[serde(flatten)]
-    attributes: Attributes,
+fn mapping_item(name: &str, mapping: &MappingEntry) -> ImportItem {
+    ImportItem::Mapping([(name.to_owned(), split_names(&mapping.policy))].into())
 }
 
 /// Imports an archive. Existing entries with the same name are replaced.
@@ -99,7 +83,7 @@ pub(crate) async fn import_iam(
     let mut report = Report::default();
     // Only LDAP mappings apply. Other STS users get their policies from their tokens, and MinIO's
     // names for them have no meaning here.
-    let (ldap_users, unsupported) = parse_file::<Mapping>(&files, "stsuser_mappings")?
+    let (ldap_users, unsupported) = parse_file::<MappingEntry>(&files, "stsuser_mappings")?
         .into_iter()
         .partition::<BTreeMap<_, _>, _>(|(name, _)| Realm::Ldap.contains(name));
     let users = parse_file(&files, "user_mappings")?
@@ -113,32 +97,33 @@ pub(crate) async fn import_iam(
     let policies = parse_file::<Value>(&files, "policies")?;
     for (name, policy) in &policies {
         let result = self::import_policy(name, policy, ctx).await;
-        report.record("policies", name.as_str().into(), result);
+        report.record("policies", ImportItem::Name(name.clone()), result);
     }
-    for (name, new) in parse_file::<NewUser>(&files, "users")? {
+    for (name, new) in parse_file::<AddUserRequest>(&files, "users")? {
         let result = import_user(&name, new, ctx).await;
-        report.record("users", name.into(), result);
+        report.record("users", ImportItem::Name(name), result);
     }
     for (name, entry) in parse_file::<GroupEntry>(&files, "groups")? {
         let result = import_group(&name, entry, ctx).await;
-        report.record("groups", name.into(), result);
+        report.record("groups", ImportItem::Name(name), result);
     }
-    for (name, key) in parse_file::<ServiceAccountEntry>(&files, "svcaccts")? {
+    for (name, key) in parse_file::<ImportedServiceAccount>(&files, "svcaccts")? {
         let result = self::import_service_account(&name, key, ctx).await;
-        report.record("serviceAccounts", name.into(), result);
+        report.record("serviceAccounts", ImportItem::Name(name), result);
     }
     assign_all(mappings, &policies, &mut report, ctx).await;
-    let unsupported: Vec<Value> = unsupported
+    let unsupported: Vec<ImportItem> = unsupported
         .into_iter()
-        .map(|(name, mapping)| json!({ name: split_names(&mapping.policy) }))
+        .map(|(name, mapping)| mapping_item(&name, &mapping))
         .collect();
     if !unsupported.is_empty() {
-        report.skipped.insert("stsPolicies", unsupported);
+        let skipped = &mut report.results.skipped;
+        skipped.insert("stsPolicies".to_owned(), unsupported);
     }
     match (format, report.first_error.take()) {
         (ImportResponse::StatusOnly, Some(error)) => Err(error),
         (ImportResponse::StatusOnly, None) => Ok(empty_response()),
-        (ImportResponse::Report, _) => json_response(&report),
+        (ImportResponse::Report, _) => json_response(&report.results),
     }
 }
 
@@ -158,12 +143,12 @@ fn parse_file<T: DeserializeOwned>(
 ///
 /// Without the Deny statements, the Allow statements would grant more than on the source.
 async fn assign_all(
-    mappings: Vec<(PolicyTarget, Mapping)>,
+    mappings: Vec<(PolicyTarget, MappingEntry)>,
     policies: &BTreeMap<String, Value>,
     report: &mut Report,
     ctx: &AdminContext,
 ) {
-    let has_effect = |effect, mapping: &Mapping| {
+    let has_effect = |effect, mapping: &MappingEntry| {
         split_names(&mapping.policy)
             .iter()
             .any(|name| may_have_effect(effect, name, policies, ctx))
@@ -181,15 +166,9 @@ async fn assign_all(
         .map(|item| (item, true))
         .chain(others.into_iter().map(|item| (item, false)));
     for ((target, mapping), is_denying) in all {
-        let (kind, entry) = match &target {
-            PolicyTarget::User(name) => (
-                "userPolicies",
-                json!({ name: split_names(&mapping.policy) }),
-            ),
-            PolicyTarget::Group(name) => (
-                "groupPolicies",
-                json!({ name: split_names(&mapping.policy) }),
-            ),
+        let (kind, item) = match &target {
+            PolicyTarget::User(name) => ("userPolicies", mapping_item(name, &mapping)),
+            PolicyTarget::Group(name) => ("groupPolicies", mapping_item(name, &mapping)),
         };
         let result = match is_safe {
             true => assign(target, &mapping, ctx).await,
@@ -199,7 +178,7 @@ async fn assign_all(
             )),
         };
         is_safe &= result.is_ok() || !is_denying;
-        report.record(kind, entry, result);
+        report.record(kind, item, result);
     }
 }
 
@@ -222,7 +201,7 @@ fn may_have_effect(
 /// Returns whether the policies and the group that a mapping refers to were imported.
 fn can_assign(
     target: &PolicyTarget,
-    mapping: &Mapping,
+    mapping: &MappingEntry,
     report: &Report,
     ctx: &AdminContext,
 ) -> bool {
@@ -237,7 +216,7 @@ fn can_assign(
 
 async fn assign(
     target: PolicyTarget,
-    mapping: &Mapping,
+    mapping: &MappingEntry,
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
     ctx.authorize(Action::AttachUserOrGroupPolicy)?;
@@ -255,7 +234,7 @@ async fn import_policy(name: &str, policy: &Value, ctx: &AdminContext) -> Result
     policies::put(name.to_owned(), policy.to_string(), ctx).await
 }
 
-async fn import_user(name: &str, new: NewUser, ctx: &AdminContext) -> Result<(), S3Error> {
+async fn import_user(name: &str, new: AddUserRequest, ctx: &AdminContext) -> Result<(), S3Error> {
     ctx.authorize(Action::CreateUser)?;
     let credential = Credential {
         access_key: name.to_owned(),
@@ -282,7 +261,7 @@ async fn import_group(name: &str, entry: GroupEntry, ctx: &AdminContext) -> Resu
 
 async fn import_service_account(
     name: &str,
-    entry: ServiceAccountEntry,
+    entry: ImportedServiceAccount,
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
     let credential = Credential {
@@ -290,7 +269,7 @@ async fn import_service_account(
         secret_key: entry.secret_key,
     };
     let mut key = service_accounts::new_account(credential, None);
-    entry.attributes.apply_to(&mut key, ctx.now.as_millis())?;
+    service_accounts::apply_attributes(entry.attributes, &mut key, ctx.now.as_millis())?;
     for action in [Action::CreateServiceAccount, Action::UpdateServiceAccount] {
         service_accounts::authorize_with_lifetime(action, &key, false, ctx)?;
     }

@@ -3,12 +3,15 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_types::iam::{
+    GroupMapping, PolicyAttachmentRequest, PolicyAttachmentResponse, PolicyEntities, PolicyInfo,
+    PolicyMapping, UserMapping,
+};
 use auth::{BUILT_IN, Policy, built_in};
 use cluster_state::{
     AssignMode, Identities, IdentityChange, IndexKey, PolicyTarget, PolicyText, User,
 };
 use s3_types::{ErrorCode, S3Error};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use types::BucketName;
 
@@ -98,23 +101,13 @@ pub(crate) fn info(
     detail: PolicyDetail,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    #[derive(Serialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct PolicyInfo<'a> {
-        policy_name: &'a str,
-        policy: Value,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        create_date: Option<String>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        update_date: Option<String>,
-    }
     let policy = ctx.state.identities.policies.get(name);
     let text =
         policy_text(&ctx.state.identities, name).ok_or(ErrorCode::XMinioAdminNoSuchPolicy)?;
     match detail {
         PolicyDetail::Document => Ok(raw_json_response(text.into_owned())),
         PolicyDetail::WithDates => json_response(&PolicyInfo {
-            policy_name: name,
+            policy_name: name.to_owned(),
             policy: policy_json(&text),
             create_date: policy.map(|policy| format_time(policy.created_ms)),
             update_date: policy.map(|policy| format_time(policy.changed_ms)),
@@ -196,32 +189,13 @@ async fn assign(
     Ok(())
 }
 
-#[derive(Deserialize)]
-pub(crate) struct AssociationRequest {
-    policies: BTreeSet<String>,
-    #[serde(default)]
-    user: String,
-    #[serde(default)]
-    group: String,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct AssociationResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    policies_attached: Option<BTreeSet<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    policies_detached: Option<BTreeSet<String>>,
-    updated_at: String,
-}
-
 /// Attaches policies to a user or group, or detaches them.
 pub(crate) async fn attach_or_detach(
     realm: Realm,
     assignment: AssignMode,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let request: AssociationRequest = ctx.decrypt_json_body().await?;
+    let request: PolicyAttachmentRequest = ctx.decrypt_json_body().await?;
     let entity = match (request.user, request.group) {
         (user, group) if group.is_empty() && !user.is_empty() => PolicyTarget::User(user),
         (user, group) if user.is_empty() && !group.is_empty() => PolicyTarget::Group(group),
@@ -247,46 +221,12 @@ pub(crate) async fn attach_or_detach(
         false => (None, changed),
     };
     let updated_at = format_time(ctx.now.as_millis());
-    let response = AssociationResponse {
+    let response = PolicyAttachmentResponse {
         policies_attached,
         policies_detached,
         updated_at,
     };
     ctx.encrypted_json_response(&response).await
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Mappings<'a> {
-    timestamp: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    user_mappings: Vec<UserMapping<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    group_mappings: Vec<GroupMapping<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    policy_mappings: Vec<PolicyMapping<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct UserMapping<'a> {
-    user: &'a str,
-    policies: &'a BTreeSet<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    member_of_mappings: Vec<GroupMapping<'a>>,
-}
-
-#[derive(Serialize)]
-struct GroupMapping<'a> {
-    group: &'a str,
-    policies: &'a BTreeSet<String>,
-}
-
-#[derive(Serialize)]
-struct PolicyMapping<'a> {
-    policy: &'a str,
-    users: Vec<&'a str>,
-    groups: Vec<&'a str>,
 }
 
 /// Lists the policy mappings of a realm by user, group and policy.
@@ -307,7 +247,7 @@ pub(crate) async fn entities(
     let users = users.filter(|(name, _)| is_listed(&entity.users, name));
     let users = users.map(|(name, user)| user_mapping(identities, name, user));
     let has_any =
-        |user: &UserMapping<'_>| !user.policies.is_empty() || !user.member_of_mappings.is_empty();
+        |user: &UserMapping| !user.policies.is_empty() || !user.member_of_mappings.is_empty();
     let attached = identities.users.values().flat_map(|user| &user.policies);
     let via_groups = identities.groups.values().flat_map(|group| &group.policies);
     let policies: BTreeSet<&String> = attached.chain(via_groups).collect();
@@ -315,14 +255,11 @@ pub(crate) async fn entities(
         .into_iter()
         .filter(|name| is_selected(&entity.policies, name));
     let policies = policies.map(|name| policy_mapping(identities, realm, name));
-    let mappings = Mappings {
+    let mappings = PolicyEntities {
         timestamp: format_time(ctx.now.as_millis()),
         user_mappings: users.filter(has_any).collect(),
         group_mappings: groups
-            .map(|(group, entity)| GroupMapping {
-                group,
-                policies: &entity.policies,
-            })
+            .map(|(name, group)| group_mapping(name, &group.policies))
             .collect(),
         policy_mappings: policies
             .filter(|entity| !entity.users.is_empty() || !entity.groups.is_empty())
@@ -331,29 +268,32 @@ pub(crate) async fn entities(
     ctx.encrypted_json_response(&mappings).await
 }
 
-fn user_mapping<'a>(identities: &'a Identities, name: &'a str, user: &'a User) -> UserMapping<'a> {
+fn group_mapping(name: &str, policies: &BTreeSet<String>) -> GroupMapping {
+    GroupMapping {
+        group: name.to_owned(),
+        policies: policies.iter().cloned().collect(),
+    }
+}
+
+fn user_mapping(identities: &Identities, name: &str, user: &User) -> UserMapping {
     let groups = user.groups.iter();
     let groups = groups.filter_map(|group| {
         let policies = &identities.groups.get(group)?.policies;
-        (!policies.is_empty()).then_some(GroupMapping { group, policies })
+        (!policies.is_empty()).then(|| group_mapping(group, policies))
     });
     UserMapping {
-        user: name,
-        policies: &user.policies,
+        user: name.to_owned(),
+        policies: user.policies.iter().cloned().collect(),
         member_of_mappings: groups.collect(),
     }
 }
 
-fn policy_mapping<'a>(
-    identities: &'a Identities,
-    realm: Realm,
-    policy: &'a str,
-) -> PolicyMapping<'a> {
+fn policy_mapping(identities: &Identities, realm: Realm, policy: &str) -> PolicyMapping {
     let key = || IndexKey::Policy(policy.to_owned());
-    let users = identities.users.find(key()).map(|(name, _)| name.as_str());
-    let groups = identities.groups.find(key()).map(|(name, _)| name.as_str());
+    let users = identities.users.find(key()).map(|(name, _)| name.clone());
+    let groups = identities.groups.find(key()).map(|(name, _)| name.clone());
     PolicyMapping {
-        policy,
+        policy: policy.to_owned(),
         users: users.filter(|name| realm.contains(name)).collect(),
         groups: groups.filter(|name| realm.contains(name)).collect(),
     }

@@ -1,25 +1,18 @@
 //! Rotation of the root credential.
 
+use admin_types::iam::RotateRootRequest;
 use cluster_state::{Command, Credential};
 use s3_types::{ErrorCode, S3Error};
-use serde::Deserialize;
 
 use crate::context::AdminContext;
 use crate::iam::users::check_credential;
 use crate::response::{AdminResponse, no_content_response};
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct NewRoot {
-    access_key: Option<String>,
-    secret_key: String,
-}
-
 /// Replaces root's secret key, and optionally its access key.
 ///
 /// The caller supplies the secret. If the server generated it, a lost response would lock root out.
 pub(crate) async fn rotate(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let new: NewRoot = ctx.decrypt_json_body().await?;
+    let new: RotateRootRequest = ctx.decrypt_json_body().await?;
     let old = ctx.state.root.clone().ok_or(ErrorCode::AccessDenied)?;
     let name = new.access_key.filter(|name| !name.is_empty());
     let credential = Credential {

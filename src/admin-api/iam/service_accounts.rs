@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use admin_types::access_keys::{
+    AccessKeyInfo, AddServiceAccountRequest, AddServiceAccountResponse, Credentials,
+    ServiceAccountAttributes, ServiceAccountList, UpdateServiceAccountRequest, UserKeys,
+};
 use auth::{Action, Owner, Policy, Resource};
 use cluster_state::{Credential, IdentityChange, IndexKey, ServiceAccount};
 use iam::RequestContext;
 use s3_types::{ErrorCode, S3Error, parse_iso8601};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::context::{AdminContext, delegation};
@@ -22,95 +25,63 @@ const LIFETIME_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
 /// The policy condition key for that lifetime, in seconds.
 const LIFETIME_CONDITION_KEY: &str = "svc:DurationSeconds";
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct AddRequest {
-    target_user: Option<String>,
-    access_key: Option<String>,
-    secret_key: Option<String>,
-    #[serde(flatten)]
-    attributes: Attributes,
-}
-
-/// The attributes of a service account other than its credential.
-#[derive(Deserialize)]
-pub(crate) struct Attributes {
-    #[serde(alias = "newPolicy", alias = "sessionPolicy")]
-    policy: Option<Value>,
-    #[serde(alias = "newName")]
-    name: Option<String>,
-    #[serde(alias = "newDescription")]
-    description: Option<String>,
-    #[serde(alias = "newExpiration")]
-    expiration: Option<String>,
-    #[serde(alias = "newStatus")]
-    status: Option<String>,
-}
-
-impl Attributes {
-    /// Validates and applies the attributes that are present, and leaves the others unchanged.
-    pub(crate) fn apply_to(self, key: &mut ServiceAccount, now_ms: u64) -> Result<(), S3Error> {
-        let invalid =
-            |reason: &str| S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason.to_owned());
-        if let Some(policy) = self.policy {
-            let text = policy.to_string();
-            if text.len() > POLICY_MAX {
-                return Err(ErrorCode::PolicyTooLarge.into());
-            }
-            let malformed = |error: auth::MalformedPolicy| {
-                S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
-            };
-            Policy::validate_for_identity(&text).map_err(malformed)?;
-            key.policy = Some(text);
+/// Validates and applies the attributes that are present, and leaves the others unchanged.
+pub(crate) fn apply_attributes(
+    attributes: ServiceAccountAttributes,
+    key: &mut ServiceAccount,
+    now_ms: u64,
+) -> Result<(), S3Error> {
+    let invalid =
+        |reason: &str| S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason.to_owned());
+    if let Some(policy) = attributes.policy {
+        let text = policy.to_string();
+        if text.len() > POLICY_MAX {
+            return Err(ErrorCode::PolicyTooLarge.into());
         }
-        for (new, text) in [
-            (self.name, &mut key.name),
-            (self.description, &mut key.description),
-        ] {
-            if new.as_ref().is_some_and(|new| new.len() > NAME_LEN_MAX) {
-                return Err(invalid(
-                    "A name or a description must not exceed 256 bytes.",
-                ));
-            }
-            if new
-                .as_ref()
-                .is_some_and(|new| new.contains(char::is_control))
-            {
-                return Err(invalid(
-                    "A name or a description must not contain control characters.",
-                ));
-            }
-            *text = new.unwrap_or_else(|| std::mem::take(text));
-        }
-        if let Some(expiry) = self.expiration {
-            let expiry = parse_iso8601(&expiry)
-                .ok_or_else(|| invalid("The expiration must be an ISO 8601 timestamp."))?
-                .as_millis();
-            // The Unix epoch means no expiry.
-            key.expires_ms = Some(expiry).filter(|expiry| *expiry > 0);
-            if expiry > 0 && !LIFETIME_MS.contains(&expiry.saturating_sub(now_ms)) {
-                return Err(invalid(
-                    "The expiration must be between 15 minutes and 365 days from now, or unset.",
-                ));
-            }
-        }
-        key.enabled = match self.status.as_deref() {
-            None | Some("") => key.enabled,
-            Some("on" | "enabled") => true,
-            Some("off" | "disabled") => false,
-            Some(_) => return Err(invalid("The status must be on or off.")),
+        let malformed = |error: auth::MalformedPolicy| {
+            S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
         };
-        Ok(())
+        Policy::validate_for_identity(&text).map_err(malformed)?;
+        key.policy = Some(text);
     }
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Credentials<'a> {
-    access_key: &'a str,
-    secret_key: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expiration: Option<String>,
+    for (new, text) in [
+        (attributes.name, &mut key.name),
+        (attributes.description, &mut key.description),
+    ] {
+        if new.as_ref().is_some_and(|new| new.len() > NAME_LEN_MAX) {
+            return Err(invalid(
+                "A name or a description must not exceed 256 bytes.",
+            ));
+        }
+        if new
+            .as_ref()
+            .is_some_and(|new| new.contains(char::is_control))
+        {
+            return Err(invalid(
+                "A name or a description must not contain control characters.",
+            ));
+        }
+        *text = new.unwrap_or_else(|| std::mem::take(text));
+    }
+    if let Some(expiry) = attributes.expiration {
+        let expiry = parse_iso8601(&expiry)
+            .ok_or_else(|| invalid("The expiration must be an ISO 8601 timestamp."))?
+            .as_millis();
+        // The Unix epoch means no expiry.
+        key.expires_ms = Some(expiry).filter(|expiry| *expiry > 0);
+        if expiry > 0 && !LIFETIME_MS.contains(&expiry.saturating_sub(now_ms)) {
+            return Err(invalid(
+                "The expiration must be between 15 minutes and 365 days from now, or unset.",
+            ));
+        }
+    }
+    key.enabled = match attributes.status.as_deref() {
+        None | Some("") => key.enabled,
+        Some("on" | "enabled") => true,
+        Some("off" | "disabled") => false,
+        Some(_) => return Err(invalid("The status must be on or off.")),
+    };
+    Ok(())
 }
 
 /// Returns a service account with all permissions of its owner and no expiry.
@@ -129,7 +100,7 @@ pub(crate) fn new_account(credential: Credential, owner: Option<String>) -> Serv
 
 /// Creates a service account for the caller or, with permission, for another user.
 pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let new: AddRequest = ctx.decrypt_json_body().await?;
+    let new: AddServiceAccountRequest = ctx.decrypt_json_body().await?;
     let non_empty = |key: Option<String>| key.filter(|key| !key.is_empty());
     let generated = Credential::random().map_err(|_| ErrorCode::InternalError)?;
     let credential = Credential {
@@ -137,7 +108,7 @@ pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         secret_key: non_empty(new.secret_key).unwrap_or(generated.secret_key),
     };
     let mut key = new_account(credential, None);
-    new.attributes.apply_to(&mut key, ctx.now.as_millis())?;
+    apply_attributes(new.attributes, &mut key, ctx.now.as_millis())?;
     let owner = non_empty(new.target_user).unwrap_or_else(|| ctx.parent_user().to_owned());
     authorize_with_lifetime(
         Action::CreateServiceAccount,
@@ -155,14 +126,14 @@ pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     check_credential(&key.credential)?;
     key.owner = Some(owner).filter(|owner| owner != ctx.root_access_key());
     delegation::check_key(None, &key, ctx)?;
-    let (credential, expires_ms) = (key.credential.clone(), key.expires_ms);
+    let credentials = Credentials {
+        access_key: key.credential.access_key.clone(),
+        secret_key: key.credential.secret_key.clone(),
+        expiration: key.expires_ms.map(format_time),
+    };
     set(key, None, ctx).await?;
-    ctx.encrypted_json_response(&json!({ "credentials": Credentials {
-        access_key: &credential.access_key,
-        secret_key: &credential.secret_key,
-        expiration: expires_ms.map(format_time),
-    }}))
-    .await
+    ctx.encrypted_json_response(&AddServiceAccountResponse { credentials })
+        .await
 }
 
 /// Authorizes an action on a service account, with its lifetime as a condition key.
@@ -199,16 +170,8 @@ pub(crate) fn with_min_lifetime(requester: &RequestContext) -> RequestContext {
     )
 }
 
-#[derive(Deserialize)]
-pub(crate) struct UpdateRequest {
-    #[serde(rename = "newSecretKey")]
-    secret_key: Option<String>,
-    #[serde(flatten)]
-    attributes: Attributes,
-}
-
 pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let mut changes: UpdateRequest = ctx.decrypt_json_body().await?;
+    let mut changes: UpdateServiceAccountRequest = ctx.decrypt_json_body().await?;
     let existing = find(name, ctx)?;
     let (mut key, replaces) = (existing.clone(), Some(existing.revision));
     if let Some(secret_key) = changes.secret_key.filter(|secret| !secret.is_empty()) {
@@ -225,7 +188,7 @@ pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminRespon
     if changes.attributes.policy.take_if(is_blank).is_some() {
         key.policy = None;
     }
-    changes.attributes.apply_to(&mut key, ctx.now.as_millis())?;
+    apply_attributes(changes.attributes, &mut key, ctx.now.as_millis())?;
     if key.expires_ms != existing.expires_ms {
         let (requester, action) = (with_lifetime(&key, ctx), Action::CreateServiceAccount);
         requester.check_not_denied(&ctx.state, action, &Resource::Service)?;
@@ -254,59 +217,39 @@ pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResp
     Ok(no_content_response())
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct KeyInfo<'a> {
-    access_key: &'a str,
-    parent_user: &'a str,
-    account_status: &'static str,
-    implied_policy: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    policy: Option<&'a str>,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    name: &'a str,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    description: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expiration: Option<String>,
-}
-
-impl<'a> KeyInfo<'a> {
-    fn new(key: &'a ServiceAccount, ctx: &'a AdminContext) -> Self {
-        Self {
-            access_key: &key.credential.access_key,
-            parent_user: ctx.owner_of(key),
-            account_status: if key.enabled { "on" } else { "off" },
-            implied_policy: key.policy.is_none(),
-            policy: key.policy.as_deref(),
-            name: &key.name,
-            description: &key.description,
-            expiration: key.expires_ms.map(format_time),
-        }
+fn key_info(key: &ServiceAccount, ctx: &AdminContext) -> AccessKeyInfo {
+    AccessKeyInfo {
+        access_key: key.credential.access_key.clone(),
+        parent_user: ctx.owner_of(key).to_owned(),
+        account_status: if key.enabled { "on" } else { "off" }.to_owned(),
+        implied_policy: key.policy.is_none(),
+        policy: key.policy.clone(),
+        name: key.name.clone(),
+        description: key.description.clone(),
+        expiration: key.expires_ms.map(format_time),
+        ..AccessKeyInfo::default()
     }
 }
 
 pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let key = find(name, ctx)?;
-    let mut info = json!(KeyInfo::new(key, ctx));
+    let mut info = key_info(key, ctx);
     if key.policy.is_none() {
         let owner = key.owner.clone().map_or(Owner::Root, Owner::User);
-        info["policy"] = merged_policy(&owner, &ctx.state.identities)
-            .to_string()
-            .into();
+        info.policy = Some(merged_policy(&owner, &ctx.state.identities).to_string());
     }
-    info["userType"] = "Service Account".into();
-    info["userProvider"] = match Realm::Ldap.contains(ctx.owner_of(key)) {
-        true => "ldap".into(),
-        false => "builtin".into(),
-    };
+    info.user_type = Some("Service Account".to_owned());
+    info.user_provider = Some(match Realm::Ldap.contains(ctx.owner_of(key)) {
+        true => "ldap".to_owned(),
+        false => "builtin".to_owned(),
+    });
     ctx.encrypted_json_response(&info).await
 }
 
 /// Lists the service accounts of one user.
 pub(crate) async fn list(user: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let accounts = accounts_of_user(user.unwrap_or(ctx.parent_user()), ctx);
-    ctx.encrypted_json_response(&json!({ "accounts": accounts }))
+    ctx.encrypted_json_response(&ServiceAccountList { accounts })
         .await
 }
 
@@ -350,28 +293,31 @@ async fn keys_by_user<'a>(
     users: Vec<&'a str>,
     key_types: KeyTypes,
     ctx: &AdminContext,
-) -> BTreeMap<&'a str, Value> {
+) -> BTreeMap<&'a str, UserKeys> {
     let only = match users[..] {
         [user] if user != ctx.root_access_key() => Some(user),
         _ => None,
     };
     let sessions = sessions::list_by_owner(key_types, only, ctx).await;
     let user_entry = |user| {
-        let keys = if key_types.service_accounts {
+        let service_accounts = if key_types.service_accounts {
             accounts_of_user(user, ctx)
         } else {
             Vec::new()
         };
-        let sessions = sessions.get(user).map_or(&[][..], Vec::as_slice);
+        let sts_keys = sessions.get(user).cloned().unwrap_or_default();
         (
             user,
-            json!({ "serviceAccounts": keys, "stsKeys": sessions }),
+            UserKeys {
+                service_accounts,
+                sts_keys,
+            },
         )
     };
     users.into_iter().map(user_entry).collect()
 }
 
-fn accounts_of_user<'a>(user: &str, ctx: &'a AdminContext) -> Vec<KeyInfo<'a>> {
+fn accounts_of_user(user: &str, ctx: &AdminContext) -> Vec<AccessKeyInfo> {
     let owner = (user != ctx.root_access_key()).then(|| user.to_owned());
     let keys = ctx
         .state
@@ -379,9 +325,9 @@ fn accounts_of_user<'a>(user: &str, ctx: &'a AdminContext) -> Vec<KeyInfo<'a>> {
         .service_accounts
         .find(IndexKey::Owner(owner));
     // `mc` crashes if a listed key has no expiration, so the Unix epoch stands for none.
-    let to_info = |key: &'a ServiceAccount| KeyInfo {
+    let to_info = |key: &ServiceAccount| AccessKeyInfo {
         expiration: Some(format_time(key.expires_ms.unwrap_or(0))),
-        ..KeyInfo::new(key, ctx)
+        ..key_info(key, ctx)
     };
     keys.map(|(_, key)| to_info(key)).collect()
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use admin_types::access_keys::{AccessKeyInfo, OidcProviderKeys, OidcUserKeys, UserKeys};
 use auth::{Action, Owner, Session};
 use cluster_state::{IdentityChange, RevocationTarget};
 use http::Method;
 use s3_types::{ErrorCode, Query, S3Error};
-use serde_json::{Value, json};
 
 use crate::context::AdminContext;
 use crate::iam::account::merged_policy;
@@ -70,7 +70,8 @@ impl RevokeRequest {
 
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         let session = ctx.requester.identity().session();
-        let subject = |user: Option<String>| match (&user, session.map(|session| &session.owner)) {
+        let target_of = |user: Option<String>| match (&user, session.map(|session| &session.owner))
+        {
             (None, Some(Owner::Federated(name, _))) => RevocationTarget::Federated(name.clone()),
             _ => match user
                 .as_deref()
@@ -84,13 +85,13 @@ impl RevokeRequest {
             Self::OwnType => {
                 let kind = session.and_then(|session| session.revoke_type.clone());
                 (
-                    Some(subject(None)),
+                    Some(target_of(None)),
                     Some(kind.ok_or_else(|| {
                         invalid("The request is not signed by a session with a TokenRevokeType.")
                     })?),
                 )
             }
-            Self::User(user, kind) => (Some(subject(user)), kind),
+            Self::User(user, kind) => (Some(target_of(user)), kind),
             Self::FederatedUser(name, kind) => (name.map(RevocationTarget::Federated), kind),
         };
         ctx.change_iam(match (subject, kind) {
@@ -134,7 +135,7 @@ fn owner_of<'a>(session: &'a Session, ctx: &'a AdminContext) -> &'a str {
     }
 }
 
-fn describe(session: &Session, ctx: &AdminContext) -> Value {
+fn describe(session: &Session, ctx: &AdminContext) -> AccessKeyInfo {
     let owner = owner_of(session, ctx);
     let is_disabled = ctx
         .state
@@ -142,13 +143,14 @@ fn describe(session: &Session, ctx: &AdminContext) -> Value {
         .users
         .get(owner)
         .is_some_and(|user| !user.enabled);
-    json!({
-        "accessKey": session.access_key,
-        "parentUser": owner,
-        "accountStatus": if is_disabled { "off" } else { "on" },
-        "impliedPolicy": session.policy.is_none(),
-        "expiration": format_time(session.expires_ms),
-    })
+    AccessKeyInfo {
+        access_key: session.access_key.clone(),
+        parent_user: owner.to_owned(),
+        account_status: if is_disabled { "off" } else { "on" }.to_owned(),
+        implied_policy: session.policy.is_none(),
+        expiration: Some(format_time(session.expires_ms)),
+        ..AccessKeyInfo::default()
+    }
 }
 
 /// Returns the sessions to include in a listing, by owner name.
@@ -156,8 +158,8 @@ pub(crate) async fn list_by_owner(
     key_types: KeyTypes,
     only: Option<&str>,
     ctx: &AdminContext,
-) -> BTreeMap<String, Vec<Value>> {
-    let mut by_owner: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+) -> BTreeMap<String, Vec<AccessKeyInfo>> {
+    let mut by_owner: BTreeMap<String, Vec<AccessKeyInfo>> = BTreeMap::new();
     if key_types.sessions && ctx.check_not_denied(Action::ListTemporaryAccounts).is_ok() {
         for session in active_sessions(only, ctx).await {
             by_owner
@@ -178,12 +180,12 @@ pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse
     ctx.authorize(Action::ListTemporaryAccounts)?;
     let mut info = describe(&session, ctx);
     let implied = || merged_policy(&session.owner, &ctx.state.identities).to_string();
-    info["policy"] = session.policy.clone().unwrap_or_else(implied).into();
-    info["userType"] = "STS".into();
-    info["userProvider"] = match &session.owner {
-        Owner::Federated(name, _) => name.split(['-', '=']).next().into(),
-        Owner::User(name) if Realm::Ldap.contains(name) => "ldap".into(),
-        Owner::Root | Owner::User(_) => "builtin".into(),
+    info.policy = Some(session.policy.clone().unwrap_or_else(implied));
+    info.user_type = Some("STS".to_owned());
+    info.user_provider = match &session.owner {
+        Owner::Federated(name, _) => name.split(['-', '=']).next().map(str::to_owned),
+        Owner::User(name) if Realm::Ldap.contains(name) => Some("ldap".to_owned()),
+        Owner::Root | Owner::User(_) => Some("builtin".to_owned()),
     };
     ctx.encrypted_json_response(&info).await
 }
@@ -196,7 +198,7 @@ pub(crate) async fn list_oidc(
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     ctx.authorize(Action::ListServiceAccounts)?;
-    let mut providers: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    let mut providers: BTreeMap<String, Vec<OidcUserKeys>> = BTreeMap::new();
     for (name, sessions) in list_by_owner(key_types, None, ctx).await {
         let Some((provider, subject)) = name
             .strip_prefix("openid")
@@ -211,7 +213,14 @@ pub(crate) async fn list_oidc(
             UserFilter::Only(names) => names.contains(&name) || names.contains(subject),
         };
         if is_selected && only.is_none_or(|only| only.eq_ignore_ascii_case(provider)) {
-            let entry = json!({ "minioAccessKey": name, "ID": subject, "serviceAccounts": [], "stsKeys": sessions });
+            let entry = OidcUserKeys {
+                user: name.clone(),
+                subject: subject.to_owned(),
+                keys: UserKeys {
+                    service_accounts: Vec::new(),
+                    sts_keys: sessions,
+                },
+            };
             providers
                 .entry(provider.to_owned())
                 .or_default()
@@ -220,7 +229,7 @@ pub(crate) async fn list_oidc(
     }
     let providers = providers
         .into_iter()
-        .map(|(name, users)| json!({ "configName": name, "users": users }));
+        .map(|(config_name, users)| OidcProviderKeys { config_name, users });
     ctx.encrypted_json_response(&providers.collect::<Vec<_>>())
         .await
 }

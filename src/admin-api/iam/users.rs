@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use admin_types::iam::{AddUserRequest, UserInfo};
 use auth::{AccessKey, Action};
 use cluster_state::{Credential, IdentityChange, PolicyTarget, User};
 use s3_types::{ErrorCode, S3Error};
-use serde::{Deserialize, Serialize};
 use types::BucketName;
 
 use crate::context::{AdminContext, delegation};
@@ -17,43 +17,19 @@ const NAME_LEN_MIN: usize = 3;
 const SECRET_LEN_MIN: usize = 8;
 const SECRET_LEN_MAX: usize = 256;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct NewUser {
-    #[serde(default)]
-    pub(crate) secret_key: String,
-    #[serde(default)]
-    policy: String,
-    #[serde(default)]
-    pub(crate) status: String,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct UserInfo {
-    #[serde(skip_serializing_if = "String::is_empty")]
-    policy_name: String,
-    status: &'static str,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    member_of: Vec<String>,
-    updated_at: String,
-}
-
-impl UserInfo {
-    fn new(user: &User) -> Self {
-        let policies = user.policies.iter().map(String::as_str);
-        Self {
-            policy_name: policies.collect::<Vec<_>>().join(","),
-            status: status_label(user.enabled),
-            member_of: user.groups.iter().cloned().collect(),
-            updated_at: format_time(user.changed_ms),
-        }
+fn user_info(user: &User) -> UserInfo {
+    let policies = user.policies.iter().map(String::as_str);
+    UserInfo {
+        policy_name: policies.collect::<Vec<_>>().join(","),
+        status: status_label(user.enabled),
+        member_of: user.groups.iter().cloned().collect(),
+        updated_at: format_time(user.changed_ms),
     }
 }
 
 /// Returns the API value for an account status.
-pub(crate) fn status_label(enabled: bool) -> &'static str {
-    if enabled { "enabled" } else { "disabled" }
+pub(crate) fn status_label(enabled: bool) -> String {
+    if enabled { "enabled" } else { "disabled" }.to_owned()
 }
 
 /// Checks that a credential can sign requests and meets the length limits.
@@ -77,7 +53,7 @@ pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
 
 /// Creates a user, or changes the secret key of an existing one.
 pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let new: NewUser = ctx.decrypt_json_body().await?;
+    let new: AddUserRequest = ctx.decrypt_json_body().await?;
     let credential = Credential {
         access_key: name,
         secret_key: new.secret_key,
@@ -192,15 +168,12 @@ pub(crate) async fn list(
     let users = identities.users.iter().filter(|(_, user)| {
         bucket.is_none() || !identities.effective_policies(user).is_disjoint(&relevant)
     });
-    let users: BTreeMap<&String, UserInfo> = users
-        .map(|(name, user)| (name, UserInfo::new(user)))
-        .collect();
+    let users: BTreeMap<&String, UserInfo> =
+        users.map(|(name, user)| (name, user_info(user))).collect();
     ctx.encrypted_json_response(&users).await
 }
 
 pub(crate) fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let user = ctx.state.identities.users.get(name);
-    json_response(&UserInfo::new(
-        user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?,
-    ))
+    json_response(&user_info(user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?))
 }

@@ -7,6 +7,9 @@ pub(crate) mod fuzz;
 mod notify;
 mod yaml;
 
+use std::collections::BTreeMap;
+
+use admin_types::batch::{JobList, JobMetric, JobStatus, JobSummary, RotationProgress};
 use auth::Action;
 use cluster_state::{
     Command, Encryption, KeyRotateSpec, KeysChange, RewrapJob, RewrapJobState, RewrapProgress,
@@ -15,7 +18,6 @@ use cluster_state::{
 use http::Method;
 use iam::map_kms_error;
 use s3_types::{ErrorCode, Query, S3Error};
-use serde_json::{Value, json};
 
 use crate::context::AdminContext;
 use crate::response::{
@@ -80,13 +82,14 @@ impl JobOp {
                     .jobs
                     .iter()
                     .filter(|_| kind.is_empty() || kind == JOB_TYPE);
-                json_response(
-                    &json!({ "jobs": jobs.map(|(id, job)| summary(*id, job)).collect::<Value>() }),
-                )
+                let jobs = jobs.map(|(id, job)| summary(*id, job)).collect();
+                json_response(&JobList { jobs })
             }
             Self::Status(name) => {
                 let (id, job) = find(&ctx.state, &name)?;
-                json_response(&json!({ "LastMetric": metric(id, job) }))
+                json_response(&JobStatus {
+                    last_metric: Some(metric(id, job)),
+                })
             }
             Self::Describe(name) => {
                 let batch = find(&ctx.state, &name)?.1.batch.as_ref();
@@ -107,7 +110,7 @@ impl JobOp {
 
 /// Returns the progress of the named job, or of all jobs if the name is empty, for the metrics
 /// stream.
-pub(crate) fn metrics(state: &State, job_id: &str) -> Value {
+pub(crate) fn metrics(state: &State, job_id: &str) -> BTreeMap<String, JobMetric> {
     let jobs = state
         .keys
         .jobs
@@ -155,37 +158,37 @@ fn find<'a>(state: &'a State, job_id: &str) -> Result<(u64, &'a RewrapJob), S3Er
     Ok((*id, job))
 }
 
-fn summary(id: u64, job: &RewrapJob) -> Value {
+fn summary(id: u64, job: &RewrapJob) -> JobSummary {
     let elapsed_ms = job.progress.updated_ms.saturating_sub(job.started_ms);
-    json!({
-        "id": job_name(id),
-        "type": JOB_TYPE,
-        "user": job.requested_by,
-        "started": format_time(job.started_ms),
-        "elapsed": elapsed_ms.saturating_mul(1_000_000),
-    })
+    JobSummary {
+        id: job_name(id),
+        kind: JOB_TYPE.to_owned(),
+        user: job.requested_by.clone(),
+        started: format_time(job.started_ms),
+        elapsed: elapsed_ms.saturating_mul(1_000_000),
+    }
 }
 
-fn metric(id: u64, job: &RewrapJob) -> Value {
+fn metric(id: u64, job: &RewrapJob) -> JobMetric {
     let progress = &job.progress;
-    let (bucket, key) = progress.after.clone().unwrap_or_default();
-    let is_complete = progress.state == RewrapJobState::Done && progress.failed == 0;
-    json!({
-        "jobID": job_name(id),
-        "jobType": JOB_TYPE,
-        "startTime": format_time(job.started_ms),
-        "lastUpdate": format_time(progress.updated_ms),
-        "retryAttempts": 0,
-        "complete": is_complete,
-        "failed": !is_complete && !job.is_running(),
-        "cancelled": progress.state == RewrapJobState::Cancelled,
-        "rotation": {
-            "lastBucket": bucket,
-            "lastObject": key,
-            "objects": progress.rewrapped,
-            "objectsFailed": progress.failed,
-            "lastError": progress.error,
-            "keysInUse": progress.in_use,
+    let (last_bucket, last_object) = progress.after.clone().unwrap_or_default();
+    let complete = progress.state == RewrapJobState::Done && progress.failed == 0;
+    JobMetric {
+        job_id: job_name(id),
+        job_type: JOB_TYPE.to_owned(),
+        start_time: format_time(job.started_ms),
+        last_update: format_time(progress.updated_ms),
+        retry_attempts: 0,
+        complete,
+        failed: !complete && !job.is_running(),
+        cancelled: progress.state == RewrapJobState::Cancelled,
+        rotation: RotationProgress {
+            last_bucket,
+            last_object,
+            objects: progress.rewrapped,
+            objects_failed: progress.failed,
+            last_error: progress.error.clone(),
+            keys_in_use: progress.in_use.clone(),
         },
-    })
+    }
 }

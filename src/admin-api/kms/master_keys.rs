@@ -1,15 +1,16 @@
 //! Master key management: MinIO's `/minio/kms/v1` API, the admin routes that older clients use
 //! instead, and key rotation.
 
-use std::collections::BTreeMap;
-
+use admin_types::info::KeySourceStatus;
+use admin_types::kms::{
+    KmsMetrics, KmsRoute, KmsStatus, KmsVersion, MasterKeyInfo, MasterKeyStatus,
+};
 use auth::{Action, Resource, wildcard_match};
 use cluster_state::{Command, KeysChange};
 use http::Method;
 use iam::map_kms_error;
 use kms::{BUILT_IN, Error, Keyring, NAME_LEN_MAX};
 use s3_types::{ErrorCode, Query, S3Error};
-use serde_json::{Value, json};
 
 use crate::context::AdminContext;
 use crate::response::{AdminResponse, empty_response, json_response};
@@ -90,19 +91,23 @@ impl KmsOp {
             KmsOpKind::Status => json_response(&status(keyring).await),
             KmsOpKind::Metrics => {
                 let health = keyring.health();
-                json_response(&json!({
-                    "kes_http_request_success": health.succeeded,
-                    "kes_http_request_error": health.rejected,
-                    "kes_http_request_failure": health.failed,
-                }))
+                json_response(&KmsMetrics {
+                    succeeded: health.succeeded,
+                    rejected: health.rejected,
+                    failed: health.failed,
+                })
             }
             KmsOpKind::Apis => {
                 let routes = ROUTES.split(", ").filter_map(|route| route.split_once(' '));
-                let route =
-                    |(method, path)| json!({ "Method": method, "Path": format!("/v1/{path}") });
-                json_response(&routes.map(route).collect::<Value>())
+                let route = |(method, path)| KmsRoute {
+                    method,
+                    path: format!("/v1/{path}"),
+                };
+                json_response(&routes.map(route).collect::<Vec<_>>())
             }
-            KmsOpKind::Version => json_response(&json!({ "version": env!("CARGO_PKG_VERSION") })),
+            KmsOpKind::Version => json_response(&KmsVersion {
+                version: env!("CARGO_PKG_VERSION"),
+            }),
             KmsOpKind::List(pattern) => list(pattern, ctx).await,
             KmsOpKind::Create => {
                 let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -129,13 +134,16 @@ impl KmsOp {
                 Ok(empty_response())
             }
             KmsOpKind::Probe => {
-                let mut report = json!({ "key-id": key });
+                let mut report = MasterKeyStatus {
+                    key_id: Some(key.to_owned()),
+                    ..MasterKeyStatus::default()
+                };
                 match keyring.probe(key).await {
                     Ok(()) => {}
                     Err(error @ Error::WrongKey(_)) => {
-                        report["decryption-error"] = error.to_string().into()
+                        report.decryption_error = Some(error.to_string())
                     }
-                    Err(error) => report["encryption-error"] = error.to_string().into(),
+                    Err(error) => report.encryption_error = Some(error.to_string()),
                 }
                 json_response(&report)
             }
@@ -144,32 +152,32 @@ impl KmsOp {
 }
 
 /// Returns the last known KMS status for server info, without contacting the key server.
-pub(crate) fn cached_status(keyring: &Keyring) -> Value {
+pub(crate) fn cached_status(keyring: &Keyring) -> KeySourceStatus {
     let (source, last_error) = (keyring.source(), keyring.health().last_error);
     let advice = "Keys are protected by the cluster secret, which can be recovered from half of a node's \
          drives unless SARSEN_STATE_DIR or SARSEN_CLUSTER_SECRET is set. A key server is safer.";
-    json!({
-        "status": state_label(last_error.as_ref()),
-        "endpoint": source.endpoints().join(","),
-        "source": source.kind(),
-        "defaultKey": source.default_key(),
-        "error": last_error.map(|error| error.to_string()),
-        "advice": (source.kind() == BUILT_IN).then_some(advice),
-    })
+    KeySourceStatus {
+        status: state_label(last_error.as_ref()).to_owned(),
+        endpoint: source.endpoints().join(","),
+        source: Some(source.kind().to_owned()),
+        default_key: source.default_key().to_owned(),
+        error: last_error.map(|error| error.to_string()),
+        advice: (source.kind() == BUILT_IN).then(|| advice.to_owned()),
+    }
 }
 
-async fn status(keyring: &Keyring) -> Value {
+async fn status(keyring: &Keyring) -> KmsStatus {
     let source = keyring.source();
     let state = state_label(keyring.probe(source.default_key()).await.err().as_ref());
     let endpoints = source
         .endpoints()
         .into_iter()
         .map(|endpoint| (endpoint, state));
-    json!({
-        "name": source.kind(),
-        "default-key-id": source.default_key(),
-        "endpoints": endpoints.collect::<BTreeMap<_, _>>(),
-    })
+    KmsStatus {
+        name: source.kind(),
+        default_key_id: source.default_key().to_owned(),
+        endpoints: endpoints.collect(),
+    }
 }
 
 fn state_label(last_error: Option<&Error>) -> &'static str {
@@ -192,7 +200,7 @@ async fn list(pattern: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Erro
     let visible = names.into_iter().filter(is_visible);
     json_response(
         &visible
-            .map(|name| json!({ "name": name }))
-            .collect::<Value>(),
+            .map(|name| MasterKeyInfo { name })
+            .collect::<Vec<_>>(),
     )
 }

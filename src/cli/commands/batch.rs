@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_types::batch::{JobList, JobStatus, JobSummary};
 use clap::{Args, Subcommand};
 use http::Method;
 use indicatif::ProgressBar;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::sleep;
 
 use crate::admin::AdminRequest;
@@ -90,32 +91,24 @@ impl BatchCommand {
             session.output,
         );
         let request = |method, path| AdminRequest::new(&client, method, path);
-        let line = |job: &Value| {
-            ["id", "type", "user", "started"]
-                .map(|name| job[name].as_str().unwrap_or_default())
-                .join("  ")
-        };
+        let line =
+            |job: &JobSummary| format!("{}  {}  {}  {}", job.id, job.kind, job.user, job.started);
         match self {
             Self::Generate { .. } => output.print_line(KEYROTATE_TEMPLATE),
             Self::Start { file, .. } => {
                 let definition = std::fs::read(&file).map_err(Error::file(&file))?;
-                let job: Value = request(Method::POST, "start-job")
+                let (job, json) = request(Method::POST, "start-job")
                     .raw_body(definition)
-                    .read_json()
+                    .read_document()
                     .await?;
-                output.print(json!({ "result": job }), line(&job))
+                output.print(json!({ "result": json }), line(&job))
             }
             Self::List { kind, .. } => {
                 let list =
                     request(Method::GET, "list-jobs").query("jobType", &kind.unwrap_or_default());
-                let response: Value = list.read_json().await?;
-                let lines: Vec<String> = response["jobs"]
-                    .as_array()
-                    .into_iter()
-                    .flatten()
-                    .map(line)
-                    .collect();
-                output.print(response, lines.join("\n"))
+                let (JobList { jobs }, json) = list.read_document().await?;
+                let lines: Vec<String> = jobs.iter().map(line).collect();
+                output.print(json, lines.join("\n"))
             }
             Self::Status(JobArgs { id, .. }) => wait_for_job(session, &client, &id).await,
             Self::Describe(JobArgs { id, .. }) => {
@@ -146,39 +139,32 @@ pub(crate) async fn wait_for_job(
         true => ProgressBar::new_spinner(),
         false => ProgressBar::hidden(),
     };
-    let (metric, mut report) = loop {
+    let (metric, json, mut report) = loop {
         let request = AdminRequest::new(client, Method::GET, "status-job").query("jobId", id);
-        let response: Value = request.read_json().await?;
-        let metric = response
-            .get("LastMetric")
-            .ok_or_else(|| Error::InvalidResponse(id.to_owned()))?;
-        let [rewrapped, failed] =
-            ["objects", "objectsFailed"].map(|name| &metric["rotation"][name]);
+        let (JobStatus { last_metric }, json) = request.read_document().await?;
+        let metric = last_metric.ok_or_else(|| Error::InvalidResponse(id.to_owned()))?;
+        let (rewrapped, failed) = (metric.rotation.objects, metric.rotation.objects_failed);
         let line = format!("{id}: {rewrapped} re-wrapped, {failed} failed");
-        if metric["complete"] == true || metric["failed"] == true {
-            break (metric.clone(), line);
+        if metric.complete || metric.failed {
+            break (metric, json, line);
         }
-        match metric["rotation"]["lastError"].as_str() {
+        match &metric.rotation.last_error {
             Some(reason) => bar.set_message(format!("{line}; {reason}")),
             None => bar.set_message(line),
         }
         sleep(POLL_INTERVAL).await;
     };
     bar.finish_and_clear();
-    for (key, count) in metric["rotation"]["keysInUse"]
-        .as_object()
-        .into_iter()
-        .flatten()
-    {
+    for (key, count) in &metric.rotation.keys_in_use {
         report += &format!("\n  {key} is still in use (count: {count})");
     }
-    session.output.print(json!({ "metric": metric }), report)?;
-    if metric["complete"] == true {
+    let record = json!({ "metric": json["LastMetric"] });
+    session.output.print(record, report)?;
+    if metric.complete {
         return Ok(());
     }
-    let reason = metric["rotation"]["lastError"]
-        .as_str()
-        .unwrap_or("it was cancelled");
+    let reason = metric.rotation.last_error;
+    let reason = reason.as_deref().unwrap_or("it was cancelled");
     Err(Error::Usage(format!(
         "job `{id}` did not complete, so keep the old keys: {reason}"
     )))

@@ -1,8 +1,9 @@
 //! `quota` and the legacy `admin bucket quota`: manage bucket size limits.
 
+use admin_types::buckets::BucketQuota;
 use clap::{Args, Subcommand};
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::admin::AdminRequest;
 use crate::commands::find::parse_size;
@@ -46,17 +47,15 @@ impl QuotaCommand {
         };
         let quota = match requested {
             Some(bytes) => {
-                let kind = if bytes > 0 { "hard" } else { "" };
-                let document = json!({ "quota": bytes, "size": bytes, "quotatype": kind });
+                let document = BucketQuota::new((bytes > 0).then_some(bytes));
                 let set = request(Method::PUT, "set-bucket-quota").json(&document);
                 set.send().await?;
                 bytes
             }
             None => {
-                let response: Value = request(Method::GET, "get-bucket-quota").read_json().await?;
-                // Older servers send only `quota`.
-                let nonzero = |name: &str| response[name].as_u64().filter(|bytes| *bytes > 0);
-                nonzero("size").or_else(|| nonzero("quota")).unwrap_or(0)
+                let response: BucketQuota =
+                    request(Method::GET, "get-bucket-quota").read_json().await?;
+                response.size_limit().unwrap_or(0)
             }
         };
         let record = json!({ "op": op, "bucket": target.bucket, "quota": quota, "type": "hard" });

@@ -2,12 +2,12 @@
 
 use std::io::{read_to_string, stdin};
 
+use admin_types::config::{ConfigHelp, ConfigHistoryEntry};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use http::Method;
 use s3_types::{http_date, parse_iso8601};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::admin::AdminRequest;
@@ -78,18 +78,6 @@ pub(crate) struct SubsystemArgs {
     /// Subsystem name, such as api.
     #[arg(value_name = "SUBSYSTEM")]
     name: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct HelpResponse {
-    keys_help: Vec<HelpKey>,
-}
-
-#[derive(Deserialize)]
-struct HelpKey {
-    key: String,
-    description: String,
 }
 
 impl ConfigCommand {
@@ -229,35 +217,32 @@ pub(crate) fn quote_settings(settings: &[String]) -> Result<Vec<String>, Error> 
 }
 
 async fn print_help(session: &Session, request: AdminRequest<'_>) -> Result<(), Error> {
-    let response: Value = request.read_json().await?;
-    let invalid = |_| Error::InvalidResponse("help-config-kv".to_owned());
-    let help: HelpResponse = serde_json::from_value(response.clone()).map_err(invalid)?;
+    let (help, json): (ConfigHelp, _) = request.read_document().await?;
     let lines = help.keys_help.iter();
     let lines = lines.map(|key| format!("{:<31} {}", key.key, key.description));
     session.output.print(
-        json!({ "help": response }),
+        json!({ "help": json }),
         lines.collect::<Vec<_>>().join("\n"),
     )
 }
 
 async fn print_history(session: &Session, client: &S3Client, count: u32) -> Result<(), Error> {
     let request = AdminRequest::new(client, Method::GET, "list-config-history-kv");
-    let revisions: Vec<Value> = request
+    let (revisions, _): (Vec<ConfigHistoryEntry>, _) = request
         .query("count", &count.to_string())
-        .read_encrypted_json()
+        .read_encrypted_document()
         .await?;
     let (mut entries, mut lines) = (Vec::new(), Vec::new());
     for revision in revisions {
-        let field = |name: &str| revision[name].as_str().unwrap_or_default();
-        let date = parse_iso8601(field("createTime")).unwrap_or_default();
+        let date = parse_iso8601(&revision.create_time).unwrap_or_default();
         let line = format!(
             "RestoreId: {}\nDate: {}\n\n{}",
-            field("restoreId"),
+            revision.restore_id,
             format_time(date),
-            field("data")
+            revision.data
         );
         lines.push(line);
-        entries.push(json!({ "restoreId": field("restoreId"), "createTime": http_date(date), "targets": field("data") }));
+        entries.push(json!({ "restoreId": revision.restore_id, "createTime": http_date(date), "targets": revision.data }));
     }
     session
         .output

@@ -1,8 +1,8 @@
 //! `admin group`: manages IAM groups.
 
+use admin_types::iam::{GroupInfo, UpdateGroupRequest};
 use clap::{Args, Subcommand};
 use http::Method;
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::admin::AdminRequest;
@@ -52,16 +52,6 @@ pub(crate) struct GroupArgs {
     /// Group name.
     #[arg(value_name = "GROUP")]
     name: String,
-}
-
-#[derive(Deserialize)]
-struct GroupInfo {
-    #[serde(default)]
-    status: String,
-    #[serde(default)]
-    members: Vec<String>,
-    #[serde(default)]
-    policy: String,
 }
 
 impl GroupCommand {
@@ -115,8 +105,12 @@ async fn update_members(
 ) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&group.alias)?.alias)?;
     let name = &group.name;
-    let document =
-        json!({ "group": name, "members": members, "groupStatus": "enabled", "isRemove": remove });
+    let document = UpdateGroupRequest {
+        group: name.clone(),
+        members: Some(members.iter().cloned().collect()),
+        group_status: "enabled".to_owned(),
+        is_remove: remove,
+    };
     AdminRequest::new(&client, Method::PUT, "update-group-members")
         .json(&document)
         .send()
@@ -148,10 +142,8 @@ async fn set_status(session: &Session, group: &GroupArgs, status: &str) -> Resul
 }
 
 async fn get_group(client: &S3Client, name: &str) -> Result<GroupInfo, Error> {
-    AdminRequest::new(client, Method::GET, "group")
-        .query("group", name)
-        .read_json()
-        .await
+    let request = AdminRequest::new(client, Method::GET, "group").query("group", name);
+    Ok(request.read_document().await?.0)
 }
 
 /// Returns the names of the policies attached to a group.

@@ -1,11 +1,15 @@
 //! Lists and describes access keys: service accounts and STS sessions.
 
+use std::collections::BTreeMap;
+
+use admin_types::access_keys::{AccessKeyInfo, OidcProviderKeys, ServiceAccountList, UserKeys};
 use clap::Args;
 use http::Method;
 use s3_types::parse_iso8601;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::admin::{AdminRequest, array_items, str_field};
+use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -43,19 +47,20 @@ pub(crate) struct ListKeysArgs {
 impl ListKeysArgs {
     /// Lists keys grouped by user. `idp` is `builtin`, `ldap` or `openid`.
     pub(crate) async fn run(self, session: &Session, idp: &str) -> Result<(), Error> {
-        let response = self.fetch(session, idp).await?;
-        // The OIDC response is an array of providers. The others are maps keyed by user name.
-        for provider in array_items(&response) {
-            let users = array_items(&provider["users"])
-                .map(|oidc_user| format_user_keys(str_field(oidc_user, "ID"), oidc_user));
-            let users = users.collect::<Vec<_>>().join("\n");
-            let name = str_field(provider, "configName");
-            session
-                .output
-                .print(provider.clone(), format!("Provider: {name}\n{users}"))?;
+        if idp == "openid" {
+            let (providers, json): (Vec<OidcProviderKeys>, _) = self.fetch(session, idp).await?;
+            for (index, provider) in providers.iter().enumerate() {
+                let users = provider.users.iter();
+                let users = users.map(|user| format_user_keys(&user.subject, &user.keys));
+                let users = users.collect::<Vec<_>>().join("\n");
+                let text = format!("Provider: {}\n{users}", provider.config_name);
+                session.output.print(json[index].clone(), text)?;
+            }
+            return Ok(());
         }
-        for (user, keys) in response.as_object().into_iter().flatten() {
-            let record = json!({ "user": user, "stsKeys": keys["stsKeys"], "svcaccs": keys["serviceAccounts"] });
+        let (users, json): (BTreeMap<String, UserKeys>, _) = self.fetch(session, idp).await?;
+        for (user, keys) in &users {
+            let record = json!({ "user": user, "stsKeys": json[user]["stsKeys"], "svcaccs": json[user]["serviceAccounts"] });
             session.output.print(record, format_user_keys(user, keys))?;
         }
         Ok(())
@@ -69,8 +74,11 @@ impl ListKeysArgs {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         for user in &self.users {
             let request = AdminRequest::new(&client, Method::GET, "list-service-accounts");
-            let response: Value = request.query("user", user).read_encrypted_json().await?;
-            for (index, key) in array_items(&response["accounts"]).enumerate() {
+            let (list, json): (ServiceAccountList, _) = request
+                .query("user", user)
+                .read_encrypted_document()
+                .await?;
+            for (index, key) in list.accounts.iter().enumerate() {
                 let header = if index == 0 {
                     "   Access Key        | Expiry\n"
                 } else {
@@ -78,16 +86,22 @@ impl ListKeysArgs {
                 };
                 let line = format!(
                     "{header}{:20} | {}",
-                    str_field(key, "accessKey"),
-                    format_expiration(key)
+                    key.access_key,
+                    format_expiration(key.expiration.as_deref())
                 );
-                session.output.print(key.clone(), line)?;
+                session
+                    .output
+                    .print(json["accounts"][index].clone(), line)?;
             }
         }
         Ok(())
     }
 
-    async fn fetch(&self, session: &Session, idp: &str) -> Result<Value, Error> {
+    async fn fetch<T: DeserializeOwned + Default>(
+        &self,
+        session: &Session,
+        idp: &str,
+    ) -> Result<(T, Value), Error> {
         let provider = self.alias.split_once(':').filter(|_| idp == "openid");
         let alias = provider.map_or(self.alias.as_str(), |(alias, _)| alias);
         let client = session.client(&session.parse_remote(alias)?.alias)?;
@@ -114,20 +128,27 @@ impl ListKeysArgs {
             }
         };
         if self.users.is_empty() && !self.own {
-            match request().query("all", "true").read_encrypted_json().await {
+            match request()
+                .query("all", "true")
+                .read_encrypted_document()
+                .await
+            {
                 Err(error) if error.code() == "AccessDenied" && !self.all => {}
                 response => return response,
             }
         }
-        request().read_encrypted_json().await
+        request().read_encrypted_document().await
     }
 }
 
-fn format_user_keys(user: &str, keys: &Value) -> String {
+fn format_user_keys(user: &str, keys: &UserKeys) -> String {
     let mut lines = vec![format!("User: {user}")];
-    for (kind, is_session) in [("stsKeys", true), ("serviceAccounts", false)] {
-        for key in array_items(&keys[kind]) {
-            let (name, expiration) = (str_field(key, "accessKey"), format_expiration(key));
+    for (keys, is_session) in [(&keys.sts_keys, true), (&keys.service_accounts, false)] {
+        for key in keys {
+            let (name, expiration) = (
+                &key.access_key,
+                format_expiration(key.expiration.as_deref()),
+            );
             lines.push(format!(
                 "  {name}, expires: {expiration}, sts: {is_session}"
             ));
@@ -137,8 +158,8 @@ fn format_user_keys(user: &str, keys: &Value) -> String {
 }
 
 /// Returns a key's expiration time, or `no-expiry` if it is missing or the Unix epoch.
-pub(super) fn format_expiration(key: &Value) -> &str {
-    let expiration = str_field(key, "expiration");
+pub(super) fn format_expiration(expiration: Option<&str>) -> &str {
+    let expiration = expiration.unwrap_or_default();
     match parse_iso8601(expiration) {
         Some(time) if time.as_millis() > 0 => expiration,
         _ => "no-expiry",
@@ -165,7 +186,7 @@ impl KeyInfoArgs {
             let request = |path| {
                 AdminRequest::new(&client, Method::GET, path)
                     .query("accessKey", name)
-                    .read_encrypted_json()
+                    .read_encrypted_document()
             };
             let response = match request(path).await {
                 // Older MinIO releases only have a separate route for each key type.
@@ -177,42 +198,47 @@ impl KeyInfoArgs {
                 }
                 response => response,
             }?;
-            self.print(session, name, Value::Object(response))?;
+            self.print(session, name, response)?;
         }
         Ok(())
     }
 
-    fn print(&self, session: &Session, name: &str, mut info: Value) -> Result<(), Error> {
-        info["accessKey"] = name.into();
-        info["provider"] = info["userProvider"].clone();
-        info["policy"] = serde_json::from_str(str_field(&info, "policy")).unwrap_or_default();
+    fn print(
+        &self,
+        session: &Session,
+        name: &str,
+        (info, mut record): (AccessKeyInfo, Value),
+    ) -> Result<(), Error> {
+        record["accessKey"] = name.into();
+        record["provider"] = info.user_provider.into();
+        record["policy"] =
+            serde_json::from_str(&info.policy.unwrap_or_default()).unwrap_or_default();
         if self.policy {
-            return match &info["policy"] {
+            return match &record["policy"] {
                 Value::Null => Err(Error::Usage(format!(
                     "`{name}` has no policy of its own and inherits those of its user"
                 ))),
                 policy => session.output.print_line(format!("{policy:#}")),
             };
         }
-        let policy = if info["impliedPolicy"] == true {
+        let policy = if info.implied_policy {
             "implied"
         } else {
             "embedded"
         };
-        let text = |name| str_field(&info, name);
         let lines = [
             ("AccessKey", name),
-            ("ParentUser", text("parentUser")),
-            ("Status", text("accountStatus")),
+            ("ParentUser", info.parent_user.as_str()),
+            ("Status", info.account_status.as_str()),
             ("Policy", policy),
-            ("Name", text("name")),
-            ("Description", text("description")),
-            ("Expiration", format_expiration(&info)),
+            ("Name", info.name.as_str()),
+            ("Description", info.description.as_str()),
+            ("Expiration", format_expiration(info.expiration.as_deref())),
         ];
         let lines = lines.iter().filter(|(_, value)| !value.is_empty());
         let lines: Vec<_> = lines
             .map(|(title, value)| format!("{title}: {value}"))
             .collect();
-        session.output.print(info, lines.join("\n"))
+        session.output.print(record, lines.join("\n"))
     }
 }

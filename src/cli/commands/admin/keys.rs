@@ -1,20 +1,23 @@
 //! `admin accesskey` and its older name `admin user svcacct`: manage service accounts.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_types::access_keys::{
+    AddServiceAccountRequest, AddServiceAccountResponse, Credentials, ServiceAccountAttributes,
+    UpdateServiceAccountRequest,
+};
 use clap::{Args, Subcommand};
 use http::Method;
 use s3_types::{iso8601, parse_iso8601};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use types::Timestamp;
 
 use crate::admin::AdminRequest;
 use crate::commands::admin::key_info::{
     ACCESS_KEY_INFO, KeyInfoArgs, ListKeysArgs, format_expiration,
 };
+use crate::commands::admin::policies::read_policy;
 use crate::commands::parse_duration;
 use crate::error::Error;
 use crate::s3_client::{S3Client, now};
@@ -160,60 +163,21 @@ pub(crate) fn parse_date(text: &str) -> Result<Timestamp, String> {
 }
 
 impl KeySettingsArgs {
-    /// Returns the request fields for the given flags, with `prefix` prepended in camel case.
-    fn fields(&self, prefix: &str) -> Result<Map<String, Value>, Error> {
-        let mut fields = Map::new();
-        let mut put = |name: &str, value: Value| {
-            let name = match (prefix, name.split_at(1)) {
-                ("", _) => name.to_owned(),
-                (prefix, (first, rest)) => format!("{prefix}{}{rest}", first.to_uppercase()),
-            };
-            fields.insert(name, value);
-        };
-        for (name, value) in [
-            ("secretKey", &self.secret_key),
-            ("name", &self.name),
-            ("description", &self.description),
-        ] {
-            if let Some(value) = value {
-                put(name, value.as_str().into());
-            }
-        }
-        if let Some(path) = &self.policy {
-            let text = fs::read_to_string(path).map_err(Error::file(path))?;
-            let policy = serde_json::from_str(&text);
-            put(
-                "policy",
-                policy.map_err(|error| {
-                    Error::Usage(format!(
-                        "`{}` is not a valid policy: {error}",
-                        path.display()
-                    ))
-                })?,
-            );
-        }
+    /// Returns the attributes that the flags set.
+    fn attributes(&self) -> Result<ServiceAccountAttributes, Error> {
         let after = |after: Duration| {
             let after = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
             Timestamp::from_millis(now().as_millis().saturating_add(after))
         };
-        if let Some(expires) = self.expiry.or_else(|| self.expiry_duration.map(after)) {
-            put("expiration", iso8601(expires).into());
-        }
-        Ok(fields)
+        let expires = self.expiry.or_else(|| self.expiry_duration.map(after));
+        Ok(ServiceAccountAttributes {
+            policy: self.policy.as_deref().map(read_policy).transpose()?,
+            name: self.name.clone(),
+            description: self.description.clone(),
+            expiration: expires.map(iso8601),
+            status: None,
+        })
     }
-}
-
-#[derive(Default, Deserialize)]
-struct CreateKeyResponse {
-    credentials: Credentials,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Credentials {
-    access_key: String,
-    secret_key: String,
-    expiration: Option<String>,
 }
 
 impl AccessKeyCommand {
@@ -229,14 +193,18 @@ impl AccessKeyCommand {
                 create(session, &client, path, user, args).await
             }
             Self::Edit { key, settings } => {
-                let fields = settings.fields("new")?;
-                if fields.is_empty() {
+                let (attributes, secret_key) = (settings.attributes()?, settings.secret_key);
+                if secret_key.is_none() && attributes == ServiceAccountAttributes::default() {
                     return Err(Error::Usage(
                         "no changes specified: add --secret-key, --policy or another flag"
                             .to_owned(),
                     ));
                 }
-                edit(session, &key, fields, "Edited").await
+                let update = UpdateServiceAccountRequest {
+                    secret_key,
+                    attributes,
+                };
+                edit(session, &key, update, "Edited").await
             }
             Self::Enable(key) => edit(session, &key, status_update("on"), "Enabled").await,
             Self::Disable(key) => edit(session, &key, status_update("off"), "Disabled").await,
@@ -256,8 +224,10 @@ impl AccessKeyCommand {
     }
 }
 
-fn status_update(status: &str) -> Map<String, Value> {
-    Map::from_iter([("newStatus".to_owned(), status.into())])
+fn status_update(status: &str) -> UpdateServiceAccountRequest {
+    let mut update = UpdateServiceAccountRequest::default();
+    update.attributes.status = Some(status.to_owned());
+    update
 }
 
 pub(crate) async fn create(
@@ -270,25 +240,25 @@ pub(crate) async fn create(
         settings,
     }: CreateKeyArgs,
 ) -> Result<(), Error> {
-    let mut fields = settings.fields("")?;
-    for (name, value) in [("targetUser", user), ("accessKey", access_key)] {
-        if let Some(value) = value {
-            fields.insert(name.to_owned(), value.into());
-        }
-    }
-    let create = AdminRequest::new(client, Method::PUT, path).encrypted_json(&fields.into())?;
+    let document = AddServiceAccountRequest {
+        target_user: user,
+        access_key,
+        attributes: settings.attributes()?,
+        secret_key: settings.secret_key,
+    };
+    let create = AdminRequest::new(client, Method::PUT, path).encrypted_json(&document)?;
     let Credentials {
         access_key,
         secret_key,
         expiration,
     } = create
-        .read_encrypted_json::<CreateKeyResponse>()
+        .read_encrypted_json::<AddServiceAccountResponse>()
         .await?
         .credentials;
     // The Unix epoch means that the key does not expire.
     let expiration = expiration.unwrap_or_else(|| iso8601(Timestamp::default()));
     let record = json!({ "accessKey": access_key, "secretKey": secret_key, "accountStatus": "enabled", "expiration": expiration });
-    let expires = format_expiration(&record).to_owned();
+    let expires = format_expiration(Some(&expiration));
     session.output.print(
         record,
         format!("Access Key: {access_key}\nSecret Key: {secret_key}\nExpiration: {expires}"),
@@ -298,13 +268,13 @@ pub(crate) async fn create(
 async fn edit(
     session: &Session,
     key: &KeyArgs,
-    fields: Map<String, Value>,
+    update: UpdateServiceAccountRequest,
     action: &str,
 ) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&key.alias)?.alias)?;
     let edit = AdminRequest::new(&client, Method::POST, "update-service-account")
         .query("accessKey", &key.access_key);
-    edit.encrypted_json(&fields.into())?.send().await?;
+    edit.encrypted_json(&update)?.send().await?;
     let line = format!("{action} access key `{}` successfully.", key.access_key);
     session
         .output
@@ -339,8 +309,15 @@ mod tests {
             expiry: None,
             expiry_duration: None,
         };
-        assert!(settings(None).fields("new").unwrap().is_empty());
-        assert_eq!(settings(Some("x")).fields("new").unwrap()["newName"], "x");
-        assert_eq!(settings(Some("x")).fields("").unwrap()["name"], "x");
+        let attributes = |name| settings(name).attributes().unwrap();
+        let update = |name| {
+            json!(UpdateServiceAccountRequest {
+                secret_key: None,
+                attributes: attributes(name)
+            })
+        };
+        assert_eq!(update(None), json!({}));
+        assert_eq!(update(Some("x")), json!({ "newName": "x" }));
+        assert_eq!(json!(attributes(Some("x"))), json!({ "name": "x" }));
     }
 }

@@ -1,8 +1,10 @@
 //! `admin kms`: manages master keys and re-wraps object keys.
 
+use admin_types::batch::JobSummary;
+use admin_types::kms::{MasterKeyInfo, MasterKeyStatus};
 use clap::Subcommand;
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::admin::AdminRequest;
 use crate::commands::batch;
@@ -61,10 +63,11 @@ impl KmsCommand {
             Self::Key(command) => command.run(session).await,
             Self::Rewrap { alias } => {
                 let client = session.client(&session.parse_remote(&alias)?.alias)?;
-                let job: Value = AdminRequest::new(&client, Method::POST, "kms/rewrap")
-                    .read_json()
-                    .await?;
-                batch::wait_for_job(session, &client, job["id"].as_str().unwrap_or_default()).await
+                let (job, _): (JobSummary, _) =
+                    AdminRequest::new(&client, Method::POST, "kms/rewrap")
+                        .read_document()
+                        .await?;
+                batch::wait_for_job(session, &client, &job.id).await
             }
         }
     }
@@ -102,20 +105,18 @@ impl MasterKeyCommand {
                 output.print(json!({ "keyId": name }), line)
             }
             Self::List { .. } => {
-                let keys: Vec<Value> = request(Method::GET, "key/list")
+                let (keys, _): (Vec<MasterKeyInfo>, _) = request(Method::GET, "key/list")
                     .query("pattern", "*")
-                    .read_json()
+                    .read_document()
                     .await?;
-                let names: Vec<&str> = keys.iter().filter_map(|key| key["name"].as_str()).collect();
+                let names: Vec<String> = keys.into_iter().map(|key| key.name).collect();
                 output.print(json!({ "target": alias, "keys": names }), names.join("\n"))
             }
             Self::Status { .. } => {
-                let status: Value = request(Method::GET, "key/status").read_json().await?;
-                let name = status["key-id"].as_str().unwrap_or(name);
-                match status["encryption-error"]
-                    .as_str()
-                    .or(status["decryption-error"].as_str())
-                {
+                let status: MasterKeyStatus =
+                    request(Method::GET, "key/status").read_json().await?;
+                let name = status.key_id.as_deref().unwrap_or(name);
+                match status.encryption_error.or(status.decryption_error) {
                     Some(reason) => Err(Error::Usage(format!(
                         "master key `{name}` is unusable: {reason}"
                     ))),

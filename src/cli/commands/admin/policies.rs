@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use admin_types::iam::{PolicyAttachmentRequest, PolicyAttachmentResponse, PolicyEntities};
 use clap::{Args, Subcommand};
 use http::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::admin::AdminRequest;
@@ -201,15 +201,20 @@ fn policy_record(name: &str) -> Value {
     json!({ "policy": name, "policyInfo": { "PolicyName": "", "Policy": null }, "isGroup": false })
 }
 
-async fn create(session: &Session, policy: &PolicyArgs, file: &PathBuf) -> Result<(), Error> {
-    let client = session.client(&session.parse_remote(&policy.alias)?.alias)?;
+/// Reads a JSON policy file.
+pub(super) fn read_policy(file: &Path) -> Result<Value, Error> {
     let text = fs::read_to_string(file).map_err(Error::file(file))?;
-    let document: Value = serde_json::from_str(&text).map_err(|error| {
+    serde_json::from_str(&text).map_err(|error| {
         Error::Usage(format!(
             "`{}` is not a valid policy: {error}",
             file.display()
         ))
-    })?;
+    })
+}
+
+async fn create(session: &Session, policy: &PolicyArgs, file: &Path) -> Result<(), Error> {
+    let client = session.client(&session.parse_remote(&policy.alias)?.alias)?;
+    let document = read_policy(file)?;
     let create =
         AdminRequest::new(&client, Method::PUT, "add-canned-policy").query("name", &policy.name);
     create.json(&document).send().await?;
@@ -232,13 +237,6 @@ async fn info(session: &Session, policy: &PolicyArgs, file: Option<PathBuf>) -> 
     )
 }
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct AttachmentResponse {
-    policies_attached: Vec<String>,
-    policies_detached: Vec<String>,
-}
-
 /// Attaches or detaches policies. `idp` is `builtin` or `ldap`.
 pub(crate) async fn update_attachments(
     session: &Session,
@@ -248,7 +246,11 @@ pub(crate) async fn update_attachments(
 ) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&attachment.alias)?.alias)?;
     let (kind, name) = attachment.principal();
-    let document = json!({ "policies": attachment.policies, kind: name });
+    let document = PolicyAttachmentRequest {
+        policies: attachment.policies.iter().cloned().collect(),
+        user: attachment.user.clone().unwrap_or_default(),
+        group: attachment.group.clone().unwrap_or_default(),
+    };
     let request = AdminRequest::new(
         &client,
         Method::POST,
@@ -261,7 +263,7 @@ pub(crate) async fn update_attachments(
     {
         // Treat this as success, so that provisioning scripts can be rerun.
         Err(error) if error.code() == "XMinioAdminPolicyChangeAlreadyApplied" => {
-            AttachmentResponse::default()
+            PolicyAttachmentResponse::default()
         }
         changed => changed?,
     };
@@ -270,11 +272,8 @@ pub(crate) async fn update_attachments(
         _ => (changed.policies_detached, "Detached", "From"),
     };
     // If the server does not list the changes, report the requested ones.
-    let names = if changed.is_empty() {
-        &attachment.policies
-    } else {
-        &changed
-    };
+    let changed = changed.filter(|names| !names.is_empty());
+    let names = changed.as_ref().unwrap_or(&attachment.policies);
     let record = json!({ format!("policies{verb}"): names, kind: name });
     let kind = if kind == "user" { "User" } else { "Group" };
     session.output.print(
@@ -323,61 +322,42 @@ pub(crate) async fn list_entities(
             request = request.query(kind, name);
         }
     }
-    let response: Value = request.read_encrypted_json().await?;
-    let mut lines = vec![format!(
-        "Query time: {}",
-        response["timestamp"].as_str().unwrap_or_default()
-    )];
-    let names = |args: &Value| -> Vec<String> {
-        let names = args.as_array().into_iter().flatten();
-        names
-            .filter_map(|name| name.as_str().map(|name| format!("      {name}")))
-            .collect()
+    let (entities, json) = request.read_encrypted_document().await?;
+    session
+        .output
+        .print(json!({ "result": json }), format_entities(&entities))
+}
+
+fn format_entities(entities: &PolicyEntities) -> String {
+    let list = |names: &[String]| -> String {
+        let lines = names.iter().map(|name| format!("\n      {name}"));
+        lines.collect()
     };
-    for (mappings, title, key, parts) in [
-        (
-            "policyMappings",
-            "Policy -> Entity",
-            "policy",
-            &[("users", "User Mappings:"), ("groups", "Group Mappings:")][..],
-        ),
-        (
-            "userMappings",
-            "User -> Policy",
-            "user",
-            &[("policies", "")][..],
-        ),
-        (
-            "groupMappings",
-            "Group -> Policy",
-            "group",
-            &[("policies", "")][..],
-        ),
-    ] {
-        let mappings = response[mappings]
-            .as_array()
-            .filter(|mappings| !mappings.is_empty());
-        if mappings.is_some() {
-            lines.push(format!("  {title} Mappings:"));
-        }
-        for mapping in mappings.into_iter().flatten() {
-            let kind = title.split(' ').next().unwrap_or_default();
-            lines.push(format!(
-                "    {kind}: {}",
-                mapping[key].as_str().unwrap_or_default()
-            ));
-            for (part, title) in parts {
-                let names = names(&mapping[part]);
-                if !names.is_empty() && !title.is_empty() {
-                    lines.push(format!("      {title}"));
-                }
-                lines.extend(names);
+    let mut text = format!("Query time: {}", entities.timestamp);
+    if !entities.policy_mappings.is_empty() {
+        text += "\n  Policy -> Entity Mappings:";
+    }
+    for mapping in &entities.policy_mappings {
+        text += &format!("\n    Policy: {}", mapping.policy);
+        for (kind, names) in [("User", &mapping.users), ("Group", &mapping.groups)] {
+            if !names.is_empty() {
+                text += &format!("\n      {kind} Mappings:{}", list(names));
             }
         }
     }
-    session
-        .output
-        .print(json!({ "result": response }), lines.join("\n"))
+    if !entities.user_mappings.is_empty() {
+        text += "\n  User -> Policy Mappings:";
+    }
+    for mapping in &entities.user_mappings {
+        text += &format!("\n    User: {}{}", mapping.user, list(&mapping.policies));
+    }
+    if !entities.group_mappings.is_empty() {
+        text += "\n  Group -> Policy Mappings:";
+    }
+    for mapping in &entities.group_mappings {
+        text += &format!("\n    Group: {}{}", mapping.group, list(&mapping.policies));
+    }
+    text
 }
 
 #[cfg(test)]
@@ -402,10 +382,10 @@ mod tests {
         ] {
             assert!(parse(bad).is_err(), "{bad:?}");
         }
-        let parse = parse(&["readwrite,diagnostics", "group=staff"])
+        let args = parse(&["readwrite,diagnostics", "group=staff"])
             .ok()
             .unwrap();
-        assert_eq!(parse.principal(), ("group", "staff"));
-        assert_eq!(parse.policies, ["readwrite", "diagnostics"]);
+        assert_eq!(args.principal(), ("group", "staff"));
+        assert_eq!(args.policies, ["readwrite", "diagnostics"]);
     }
 }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use admin_types::access_keys::ServiceAccountList;
+use admin_types::iam::RotateRootRequest;
 use clap::Subcommand;
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::admin::{AdminRequest, array_items, str_field};
+use crate::admin::AdminRequest;
 use crate::commands::admin::users::generate_secret;
 use crate::config::{Alias, Config};
 use crate::error::Error;
@@ -138,8 +140,8 @@ async fn list_access_keys(
 ) -> Result<Vec<String>, Error> {
     let client = session.new_client(name, alias)?;
     let request = AdminRequest::new(&client, Method::GET, "list-service-accounts");
-    let response: Value = request.read_encrypted_json().await?;
-    let keys = array_items(&response["accounts"]).map(|key| str_field(key, "accessKey").to_owned());
+    let (response, _): (ServiceAccountList, _) = request.read_encrypted_document().await?;
+    let keys = response.accounts.into_iter().map(|key| key.access_key);
     Ok(keys.collect())
 }
 
@@ -154,7 +156,10 @@ async fn send_rotation(
     new: &Alias,
 ) -> Result<Option<Error>, Error> {
     let client = session.new_client(name, old)?;
-    let document = json!({ "secretKey": new.secret_key });
+    let document = RotateRootRequest {
+        access_key: None,
+        secret_key: new.secret_key.clone(),
+    };
     let rotate =
         AdminRequest::new(&client, Method::PUT, "rotate-root").encrypted_json(&document)?;
     let Err(error) = rotate.send().await else {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_types::iam::{AddUserRequest, PolicyInfo, UserInfo};
 use auth::SecretKey;
 use clap::{Args, Subcommand};
 use http::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::admin::AdminRequest;
@@ -78,14 +78,6 @@ pub(crate) struct UsersArgs {
     /// User names.
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct UserInfo {
-    policy_name: String,
-    status: String,
-    member_of: Vec<String>,
 }
 
 impl UserCommand {
@@ -179,7 +171,11 @@ async fn add(
             (secret.clone(), Some(secret))
         }
     };
-    let document = json!({ "secretKey": secret, "status": "enabled" });
+    let document = AddUserRequest {
+        secret_key: secret.clone(),
+        policy: String::new(),
+        status: "enabled".to_owned(),
+    };
     let add = AdminRequest::new(&client, Method::PUT, "add-user").query("accessKey", name);
     add.encrypted_json(&document)?.send().await?;
     let record = json!({ "accessKey": name, "secretKey": secret, "userStatus": "enabled" });
@@ -195,9 +191,10 @@ async fn add(
 
 async fn list(session: &Session, alias: &str) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let users: BTreeMap<String, UserInfo> = AdminRequest::new(&client, Method::GET, "list-users")
-        .read_encrypted_json()
-        .await?;
+    let (users, _): (BTreeMap<String, UserInfo>, _) =
+        AdminRequest::new(&client, Method::GET, "list-users")
+            .read_encrypted_document()
+            .await?;
     let mut groups = BTreeMap::new();
     for (name, user) in users {
         let line = format!("{:<10} {name:<21} {}", user.status, user.policy_name);
@@ -209,7 +206,7 @@ async fn list(session: &Session, alias: &str) -> Result<(), Error> {
 
 async fn get_user(client: &S3Client, name: &str) -> Result<UserInfo, Error> {
     let request = AdminRequest::new(client, Method::GET, "user-info");
-    request.query("accessKey", name).read_json().await
+    Ok(request.query("accessKey", name).read_document().await?.0)
 }
 
 async fn print_merged_policy(session: &Session, alias: &str, name: &str) -> Result<(), Error> {
@@ -227,8 +224,8 @@ async fn print_merged_policy(session: &Session, alias: &str, name: &str) -> Resu
     for name in &names {
         let request =
             AdminRequest::new(&client, Method::GET, "info-canned-policy").query("name", name);
-        let response: Value = request.query("v", "2").read_json().await?;
-        match &response["Policy"]["Statement"] {
+        let response: PolicyInfo = request.query("v", "2").read_json().await?;
+        match &response.policy["Statement"] {
             Value::Array(list) => statements.extend_from_slice(list),
             statement => statements.push(statement.clone()),
         }

@@ -1,9 +1,9 @@
 //! Configuration commands shared by OIDC and LDAP identity providers.
 
+use admin_types::config::{IdpConfig, IdpSetting, IdpSummary};
 use clap::{Args, Subcommand};
 use http::Method;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::admin::AdminRequest;
 use crate::commands::admin::config::quote_settings;
@@ -52,15 +52,6 @@ pub(crate) struct ProviderSettingsArgs {
     /// Optional provider name, followed by settings such as client_id=sarsen.
     #[arg(value_name = "NAME|KEY=VALUE", required = true)]
     settings: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct ProviderSummary {
-    name: String,
-    enabled: bool,
-    /// The ARN that users pass to STS to assume the provider's role.
-    #[serde(default, rename = "roleARN")]
-    role: String,
 }
 
 impl ProviderSettingsArgs {
@@ -126,16 +117,16 @@ impl ProviderCommand {
 async fn list(session: &Session, alias: &str, kind: &str) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
     let list = AdminRequest::new(&client, Method::GET, &format!("idp-config/{kind}"));
-    let providers: Vec<Value> = list.read_encrypted_json().await?;
+    let (providers, json): (Vec<IdpSummary>, _) = list.read_encrypted_document().await?;
     let mut lines = Vec::new();
-    for provider in &providers {
-        let invalid = |_| Error::InvalidResponse("idp-config".to_owned());
-        let summary: ProviderSummary = serde_json::from_value(provider.clone()).map_err(invalid)?;
-        let status = if summary.enabled { "on" } else { "off" };
-        let line = format!("{status:<4} {:<20} {}", summary.name, summary.role);
+    for provider in providers {
+        let status = if provider.enabled { "on" } else { "off" };
+        let role = provider.role_arn.unwrap_or_default();
+        let line = format!("{status:<4} {:<20} {role}", provider.name);
         lines.push(line.trim_end().to_owned());
     }
-    session.output.print(providers.into(), lines.join("\n"))
+    let json = if json.is_null() { json!([]) } else { json };
+    session.output.print(json, lines.join("\n"))
 }
 
 impl ProviderArgs {
@@ -146,17 +137,12 @@ impl ProviderArgs {
     async fn info(&self, session: &Session, kind: &str) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         let config = AdminRequest::new(&client, Method::GET, &self.path(kind));
-        let config: Value = config.read_encrypted_json().await?;
-        let settings = config["info"].as_array().into_iter().flatten();
-        let line = |setting: &Value| {
-            let field = |name: &str| setting[name].as_str().unwrap_or_default();
-            let origin = match setting["isEnv"] == true {
-                true => " (environment)",
-                false => "",
-            };
-            format!("{:<14} {}{origin}", field("key"), field("value"))
+        let (config, json): (IdpConfig, _) = config.read_encrypted_document().await?;
+        let line = |setting: &IdpSetting| {
+            let origin = if setting.is_env { " (environment)" } else { "" };
+            format!("{:<14} {}{origin}", setting.key, setting.value)
         };
-        let lines: Vec<String> = settings.map(line).collect();
-        session.output.print(config.clone(), lines.join("\n"))
+        let lines: Vec<String> = config.info.iter().map(line).collect();
+        session.output.print(json, lines.join("\n"))
     }
 }
