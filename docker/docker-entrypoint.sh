@@ -4,7 +4,7 @@
 set -eu
 
 case ${1:-server} in
-    server | cluster-state | pool | certs | -*) set -- sarsen "$@" ;;
+    server | cluster-state | certs | -*) set -- sarsen "$@" ;;
 esac
 
 # Non-root users have a different home, but often mount certificates under /root.

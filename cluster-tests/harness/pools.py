@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import BINARY, KIB, MIB, PASSWORD, USER, assert_equal, body, wait_until
@@ -52,18 +53,28 @@ def wait_for_migration(server, seconds=120):
     wait_until("all keys are in their new pools", lambda: server.metric("sarsen_slots_moving") == 0, seconds)
 
 
-def pool_command(server, command, *pool, stdin=""):
-    """Runs a `sarsen pool` subcommand and returns its output."""
-    environment = {"PATH": os.environ["PATH"], "SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
-    result = subprocess.run(
-        [BINARY, "pool", command, server.address, *map(str, pool)],
-        env=environment,
-        input=stdin,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=60,
-    )
+def admin_command(server, command, action, *arguments, stdin=""):
+    """Runs `sarsen admin COMMAND ACTION` as root through one node, and returns its output."""
+    with tempfile.TemporaryDirectory() as home:
+        url = f"http://{USER}:{PASSWORD}@{server.address}"
+        result = subprocess.run(
+            [BINARY, "admin", command, action, "node", *map(str, arguments)],
+            env={"PATH": os.environ["PATH"], "HOME": home, "SARSEN_HOST_node": url},
+            input=stdin,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=60,
+        )
     if result.returncode:
-        raise AssertionError(f"pool {command} {pool}: {result.stdout}")
+        raise AssertionError(f"admin {command} {action} {arguments}: {result.stdout}")
     return result.stdout
+
+
+def decommission(server, action, *arguments, stdin=""):
+    """Runs `sarsen admin decommission ACTION` and returns its output."""
+    return admin_command(server, "decommission", action, *arguments, stdin=stdin)
+
+
+def start_rebalance(server):
+    admin_command(server, "rebalance", "start")

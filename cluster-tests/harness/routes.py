@@ -62,8 +62,11 @@ S3 = [
     ("AbortMultipartUpload", "DELETE", "/B/up", "uploadId=none", "AbortMultipartUpload"),
 ]
 
-# Admin routes: method, path, query and actions as above. `own` is allowed unless denied, and `root`
-# is for root only. Destructive requests have arguments that fail after authorization.
+# Admin routes: method, path, query and actions as above. Destructive requests have arguments that
+# fail after authorization. A lower-case word before the actions changes who may call the route:
+# - `own`: a self-service route, allowed unless a policy denies it.
+# - `person`: denied to STS sessions even if their policy allows the action.
+# - `root`: for root only.
 ADMIN = [
     ("PUT", "add-user", "accessKey=somebody", "CreateUser"),
     ("DELETE", "remove-user", "accessKey=nobody", "DeleteUser"),
@@ -126,6 +129,8 @@ ADMIN = [
     ("GET", "pools/status", "pool=none", "ServerInfo Decommission"),
     ("POST", "pools/decommission", "pool=none", "Decommission"),
     ("POST", "pools/cancel", "pool=none", "Decommission"),
+    ("GET", "pools/abandon", "pool=none", "root Decommission"),
+    ("POST", "pools/abandon", "pool=none", "root Decommission"),
     ("POST", "rebalance/stop", "", "Rebalance"),
     ("POST", "rebalance/start", "", "Rebalance"),
     ("GET", "rebalance/status", "", "Rebalance"),

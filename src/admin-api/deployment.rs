@@ -44,6 +44,13 @@ pub trait Deployment: DamageControl + Diagnostics {
     /// has been emptied and a node may already run without it.
     fn check_decommission(&self, pool: u16, drain: bool) -> AdminFuture<Result<(), String>>;
 
+    /// Checks that `pool` is lost, and plans to abandon it.
+    ///
+    /// # Errors
+    ///
+    /// Fails without a Raft quorum, if the pool is readable, or if no other pool can take over.
+    fn plan_abandon(&self, pool: u16) -> AdminFuture<Result<AbandonPlan, String>>;
+
     /// Waits until all writes use the bucket configuration committed so far.
     ///
     /// # Errors
@@ -117,7 +124,7 @@ pub struct Pool {
     pub number: u16,
     /// The command-line arguments that define the pool.
     pub args: String,
-    /// Its line in `sarsen pool status`.
+    /// Its line in `sarsen admin decommission status`.
     pub summary: String,
     /// The estimated time until the objects that are leaving it have moved.
     pub time_left: Option<Duration>,
@@ -129,6 +136,17 @@ pub struct Pool {
     pub standard: Geometry,
     /// Erasure geometry of the `REDUCED_REDUNDANCY` storage class.
     pub reduced: Geometry,
+}
+
+/// The effect of abandoning a lost pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AbandonPlan {
+    /// The pool number.
+    pub pool: u16,
+    /// The pools that take over its slots.
+    pub successors: Vec<u16>,
+    /// What is lost, as lines of text for the operator.
+    pub loss: String,
 }
 
 /// The status of a node.

@@ -7,7 +7,8 @@ mod self_service;
 use std::iter::repeat;
 use std::sync::Arc;
 
-use auth::{Endpoint, Identity, PayloadHash, Permit, RequestView, Verified};
+use admin_types::error::ErrorResponse;
+use auth::{Endpoint, Identity, PayloadHash, Permit, RequestView, VerifiedSignature};
 use bytes::Bytes;
 use cluster_state::ClusterState;
 use futures_util::future::BoxFuture;
@@ -17,11 +18,10 @@ use http::{HeaderValue, Method, Request};
 use hyper::body::{Body, Incoming};
 use iam::{
     AuthenticatedRequest, ClientConnection, Iam, REQUEST_ID, RequestContext, RequestInfo,
-    RequestInfoSlot, admission_of, new_request_id, request_span, run_to_completion,
+    RequestInfoCell, admission_of, new_request_id, request_span, run_to_completion,
 };
 use kms::Keyring;
 use s3_types::{Domains, ErrorCode, S3Error};
-use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tracing::Instrument;
@@ -41,7 +41,7 @@ use crate::iam::{groups, policies, root, service_accounts, users};
 use crate::providers::ldap::LdapProvider;
 use crate::request::read_body;
 use crate::response::streaming::StreamLimiter;
-use crate::response::{AdminResponse, raw_json_response};
+use crate::response::{AdminResponse, raw_json_response, to_json};
 use crate::unsupported::unknown_route_error;
 
 /// Maximum number of concurrent requests. Deriving the key of an encrypted payload takes 64 MiB.
@@ -155,7 +155,7 @@ impl AdminHandler {
         // Authorize again: access may have been revoked while the client delayed the body.
         let identified = self.authenticate_locally(parts, now).await?;
         let (requester, permit) = admit(&identified)?;
-        RequestInfoSlot::publish(parts, served);
+        RequestInfoCell::publish(parts, served);
         let secret = self.iam.secret(&identified);
         let secret = secret.ok_or(ErrorCode::AccessDenied)?;
         let ctx = AdminContext {
@@ -243,9 +243,7 @@ impl AdminHandler {
         admission_of(parts)?.record_identity(&identity);
         if let Err(error) = self.cluster_state.barrier().await {
             tracing::warn!(%error, "failed to confirm that users and policies are up to date");
-            // Server info must work without a Raft quorum, so that operators can diagnose the
-            // outage.
-            if !is_server_info(parts) {
+            if !works_without_quorum(parts) {
                 return Err(ErrorCode::ServiceUnavailable.into());
             }
         }
@@ -289,10 +287,11 @@ fn hold_until_written(
     Ok(())
 }
 
-/// Returns whether this is a server info request (`mc admin info`).
-fn is_server_info(parts: &Parts) -> bool {
+/// Returns whether this is a read-only request that operators need to diagnose the loss of the Raft
+/// quorum. The preview of abandoning a pool then fails with the remedy.
+fn works_without_quorum(parts: &Parts) -> bool {
     let path = parts.uri.path().strip_prefix(API_PREFIX);
-    parts.method == Method::GET && path == Some("info")
+    parts.method == Method::GET && matches!(path, Some("info" | "pools/list" | "pools/abandon"))
 }
 
 /// Checks that the caller may perform `op`, and returns the proof.
@@ -319,7 +318,9 @@ fn authorize(
         Op::Cluster(ClusterOp::ExportIam) => {
             CredentialLimits::of(requester.identity(), state).is_limited()
         }
-        Op::RotateRoot | Op::RotateNodeCa { .. } => !is_root,
+        Op::RotateRoot
+        | Op::RotateNodeCa { .. }
+        | Op::Cluster(ClusterOp::PreviewAbandon(_) | ClusterOp::AbandonPool(_)) => !is_root,
         _ => false,
     };
     if is_denied {
@@ -357,10 +358,10 @@ fn authorize(
 /// Reads the whole body and verifies it against the signed SHA-256 digest.
 async fn read_signed_body(
     incoming: Incoming,
-    verified: Option<&Verified>,
+    verified: Option<&VerifiedSignature>,
     len_max: usize,
 ) -> Result<Bytes, S3Error> {
-    let Some(PayloadHash::Sha256(signed)) = verified.map(Verified::payload) else {
+    let Some(PayloadHash::Sha256(signed)) = verified.map(VerifiedSignature::payload) else {
         return Err(S3Error::invalid_request("The body must be signed."));
     };
     let body = read_body(incoming, len_max).await?;
@@ -434,14 +435,14 @@ fn error_response(error: &S3Error, parts: &Parts, request_id: &str) -> AdminResp
         ErrorCode::AccessDenied if error.message == "Access Denied" => "Access Denied.",
         _ => &error.message,
     };
-    let document = json!({
-        "Code": error.code.as_str(),
-        "Message": message,
-        "Resource": parts.uri.path(),
-        "RequestId": request_id,
-        "HostId": "",
-    });
-    let mut response = raw_json_response(document.to_string());
+    let document = ErrorResponse {
+        code: error.code.as_str().to_owned(),
+        message: message.to_owned(),
+        resource: parts.uri.path().to_owned(),
+        request_id: request_id.to_owned(),
+        host_id: String::new(),
+    };
+    let mut response = raw_json_response(to_json(&document).unwrap_or_default());
     *response.status_mut() = error.code.status();
     response
 }

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use admin_types::error::ErrorResponse;
 use auth::{PayloadHash, url_encode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -139,7 +140,6 @@ impl ApiResponse {
             return None;
         }
         let element = Element::parse(&self.body, "Error", MAX_XML_LEN);
-        let json = || serde_json::from_slice::<serde_json::Value>(&self.body).unwrap_or_default();
         let region = Some(self.header("x-amz-bucket-region")).filter(|region| !region.is_empty());
         let mut api_error = ApiError {
             resource: resource.to_owned(),
@@ -156,9 +156,9 @@ impl ApiResponse {
             }
             Err(_) if self.status.is_success() => return None,
             Err(_) => {
-                let json = json();
-                let field = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
-                (api_error.code, api_error.message) = (field("Code"), field("Message"));
+                let json = serde_json::from_slice(&self.body).unwrap_or_default();
+                let error: ErrorResponse = admin_types::from_response(&json).unwrap_or_default();
+                (api_error.code, api_error.message) = (error.code, error.message);
             }
         }
         if api_error.code.is_empty() {

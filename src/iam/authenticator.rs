@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{
-    AccessKey, Action, Claim, ConditionValues, Endpoint, FormClaim, Identity, Owner, RequestView,
-    Resource, SecretKey, SessionKey, Verified, verify_metrics_token,
+    AccessKey, Action, ConditionValues, Endpoint, FormClaim, Identity, Owner, RequestView,
+    Resource, SecretKey, SessionKey, SignatureClaim, VerifiedSignature, verify_metrics_token,
 };
 use cluster_state::{ClusterState, State};
 use parking_lot::RwLock;
@@ -56,14 +56,18 @@ pub struct AuthenticatedRequest {
     /// The caller.
     pub identity: Identity,
     /// The verified signature; `None` for an anonymous request.
-    pub verified: Option<Verified>,
+    pub verified: Option<VerifiedSignature>,
     /// The cluster state at the time of authentication.
     pub state: Arc<State>,
     pub(crate) key_owner: Option<Arc<AccessKeyOwner>>,
 }
 
 impl AuthenticatedRequest {
-    fn signed(verified: Verified, key_owner: Arc<AccessKeyOwner>, state: Arc<State>) -> Self {
+    fn from_signature(
+        verified: VerifiedSignature,
+        key_owner: Arc<AccessKeyOwner>,
+        state: Arc<State>,
+    ) -> Self {
         Self {
             identity: Identity::from_verified(
                 &verified,
@@ -82,7 +86,11 @@ impl AuthenticatedRequest {
     ///
     /// `InvalidRequest` if the request was signed with SigV2.
     pub fn require_sigv4(self) -> Result<Self, S3Error> {
-        match self.verified.as_ref().is_some_and(Verified::is_version_2) {
+        match self
+            .verified
+            .as_ref()
+            .is_some_and(VerifiedSignature::is_version_2)
+        {
             true => Err(map_auth_error(&auth::Error::UnsupportedMechanism)),
             false => Ok(self),
         }
@@ -125,11 +133,6 @@ impl Iam {
             root_disabled,
             ..self
         }
-    }
-
-    /// Whether requests on behalf of root are rejected.
-    pub fn is_root_disabled(&self) -> bool {
-        self.root_disabled
     }
 
     /// Sets the identity providers whose users are accepted.
@@ -207,14 +210,14 @@ impl Iam {
         endpoint: Endpoint<'_>,
         now: Timestamp,
     ) -> Result<AuthenticatedRequest, S3Error> {
-        let claim = Claim::parse(view).map_err(|error| map_auth_error(&error))?;
+        let claim = SignatureClaim::parse(view).map_err(|error| map_auth_error(&error))?;
         let verify = |key_owner: &AccessKeyOwner| match &claim {
-            Claim::Anonymous => Err(auth::Error::SignatureMismatch),
-            Claim::V4(claim) => {
+            SignatureClaim::Anonymous => Err(auth::Error::SignatureMismatch),
+            SignatureClaim::V4(claim) => {
                 let key = key_owner.signing_key(claim.scope());
                 claim.verify(view, &key, endpoint, now)
             }
-            Claim::V2(claim) => {
+            SignatureClaim::V2(claim) => {
                 let bucket = domains.bucket_from_headers(view.headers);
                 claim.verify(view, bucket.as_deref(), &key_owner.secret, now)
             }
@@ -250,7 +253,7 @@ impl Iam {
     async fn verify_credential(
         &self,
         credential: Option<(&AccessKey, Option<&str>)>,
-        verify: impl FnOnce(&AccessKeyOwner) -> Result<Verified, auth::Error>,
+        verify: impl FnOnce(&AccessKeyOwner) -> Result<VerifiedSignature, auth::Error>,
         now: Timestamp,
     ) -> Result<AuthenticatedRequest, S3Error> {
         self.catch_up().await;
@@ -272,7 +275,9 @@ impl Iam {
         if let Some(session) = &key_owner.session {
             self.sessions.record(session, now);
         }
-        Ok(AuthenticatedRequest::signed(verified, key_owner, state))
+        Ok(AuthenticatedRequest::from_signature(
+            verified, key_owner, state,
+        ))
     }
 
     /// Checks that the credential of a request in progress is still valid, and returns the caller
@@ -293,7 +298,7 @@ impl Iam {
         self.check_staleness()?;
         let state = self.cluster_state.view();
         let Some((key, before)) = ctx.identity().access_key().zip(ctx.key_owner()) else {
-            return Ok((ctx.refreshed(None, now), state));
+            return Ok((ctx.with_current_state(None, now), state));
         };
         let current = match &before.session {
             Some(session) if session.expires_ms <= now.as_millis() => {
@@ -315,7 +320,7 @@ impl Iam {
             return Err(map_auth_error(&auth::Error::SignatureMismatch));
         }
         self.check_enabled(&current, now)?;
-        Ok((ctx.refreshed(Some(current), now), state))
+        Ok((ctx.with_current_state(Some(current), now), state))
     }
 
     /// Creates the authorization context of a request. `context` is not called for the root
@@ -355,7 +360,7 @@ impl Iam {
         let found =
             verified.and_then(|verified| Some((key_owner(verified.access_key())?, verified)));
         let (key_owner, verified) = found.ok_or(ScrapeError::InvalidToken(claimed))?;
-        let scraper = AuthenticatedRequest::signed(verified, key_owner, Arc::clone(&state));
+        let scraper = AuthenticatedRequest::from_signature(verified, key_owner, Arc::clone(&state));
         let ctx = self.request_context(&scraper, || context);
         let permit = ctx.authorize(&state, Action::Prometheus, Resource::Service);
         permit.map(drop).map_err(|_| ScrapeError::Denied)

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use admin_api::{
-    AdminFuture, Deployment, Drive, DriveState, HealJobError, HealReport, HealRequest, LockedKey,
-    Node, NodeState, Pool, ReportedStatus, ServiceAction, Settings, UsageSnapshot,
+    AbandonPlan, AdminFuture, Deployment, Drive, DriveState, HealJobError, HealReport, HealRequest,
+    LockedKey, Node, NodeState, Pool, ReportedStatus, ServiceAction, Settings, UsageSnapshot,
 };
 use membership::{NodeDriveStatus, NodeStatus};
 use proto::{Convert, admin as pb};
@@ -252,6 +252,11 @@ impl Deployment for ClusterAdmin {
                 false => rebalance::check_can_fill(&node, pool),
             }
         })
+    }
+
+    fn plan_abandon(&self, pool: u16) -> AdminFuture<Result<AbandonPlan, String>> {
+        let node = Arc::clone(&self.node);
+        Box::pin(async move { pool_admin::plan_abandon(&node, pool).await })
     }
 
     fn sync_leaseholders(&self) -> AdminFuture<Result<(), String>> {

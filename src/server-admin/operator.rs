@@ -16,7 +16,7 @@ use rustls::ServerConfig;
 use serde::Serialize;
 use serde_json::json;
 use server_cluster::root_key::RootKey;
-use server_config::{PoolAction, RemoteNode};
+use server_config::RemoteNode;
 use server_drives::discovery::find_local_secret;
 use server_http::admission::Connection;
 use server_http::listen::{AlpnHandler, ConnectionFuture};
@@ -26,14 +26,11 @@ use server_telemetry::request_log::peer_address;
 use tokio_rustls::server::TlsStream;
 
 use crate::node_admin::NodeAdminService;
-use crate::pool_admin;
 
 /// Time limit for the response to an operator command.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Enough for the largest backup at 1 MiB/s.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
-const ROOT_DISABLED: &str =
-    "root access is disabled by API_ROOT_ACCESS=off; use `sarsen admin` as another administrator";
 
 /// The request of an operator command. Audit records contain its JSON form.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -42,14 +39,11 @@ pub enum OperatorRequest {
     BackUpState,
     /// Returns where the node stores the cluster secret.
     SecretLocation,
-    /// Runs a pool command and returns its output.
-    Pools(PoolAction),
 }
 
 convert_oneof!(OperatorRequest => pb::OperatorRequest, pb::operator_request::Kind {
     BackUpState => BackUpState(Empty {}),
     SecretLocation => GetSecretLocation(Empty {}),
-    Pools(action) => Pools(action),
 });
 
 /// A failed admin request, with the address of the node.
@@ -83,7 +77,7 @@ pub fn send_request<'a>(
         let keys: Vec<JoinKey> = [key].into_iter().chain(secret).collect();
         let time_limit = match request {
             OperatorRequest::BackUpState => BACKUP_TIMEOUT,
-            _ => RESPONSE_TIMEOUT,
+            OperatorRequest::SecretLocation => RESPONSE_TIMEOUT,
         };
         let request = pb::OperatorRequest::encode_to_vec(&request.to_proto());
         let response = rpc::join::call(OPERATOR_ALPN, &node, &keys, &request, time_limit).await;
@@ -174,7 +168,7 @@ impl AlpnHandler for NodeAdminServer {
                 peer_address(&stream),
             );
             auth_failures.delay_handshake(from, RESPONSE_TIMEOUT).await;
-            let keys = handler.key.accepted().await;
+            let keys = handler.key.accepted_keys().await;
             let caller = rpc::join::caller_ip(&stream);
             let respond = async |request: Vec<u8>, key: JoinKey| {
                 connection.mark_authenticated();
@@ -224,6 +218,9 @@ impl RequestHandler {
     }
 
     /// Executes an authenticated request, which is `None` if it could not be decoded.
+    ///
+    /// Disabling root access has no effect here: backups are encrypted, and no other user can take
+    /// them.
     async fn execute(&self, request: Option<OperatorRequest>) -> Result<Vec<u8>, String> {
         match request.ok_or("unknown request; the node may be running a different release")? {
             request @ OperatorRequest::BackUpState => {
@@ -233,13 +230,6 @@ impl RequestHandler {
             }
             OperatorRequest::SecretLocation => {
                 Ok(self.node.topology.secret_location.backup_advice().into())
-            }
-            // Backups stay possible: they are encrypted, and no other user can take them.
-            _ if self.node.iam.is_root_disabled() => Err(ROOT_DISABLED.to_owned()),
-            request @ OperatorRequest::Pools(action) => {
-                tracing::info!(?request, "received operator request");
-                let output = pool_admin::execute(&self.node, action).await;
-                output.map(String::into_bytes)
             }
         }
     }

@@ -1,56 +1,22 @@
-//! The `sarsen pool` commands, and the pool status that all interfaces print.
+//! The status line of a pool, and the checks before a lost pool is abandoned.
 
 use std::time::Duration;
 
-use cluster_state::{Command, PoolChange, Pools, State};
+use admin_api::AbandonPlan;
+use cluster_state::{Pools, State};
 use drive::Drive;
-use server_config::PoolAction;
 use server_drives::drive_handle::is_online;
 use server_drives::status::reported_health;
-use server_host::clock_ms;
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::local_node::{LocalNode, all_drives};
-use server_node::rebalance::{check_can_drain, check_can_fill, strengths};
+use server_node::rebalance::strengths;
 use server_telemetry::router::MonitoredNode;
 use types::Slot;
 
-/// Executes a pool command and returns its output.
-pub(crate) async fn execute(node: &LocalNode, command: PoolAction) -> Result<String, String> {
-    let drain = |pool, drain| PoolChange::Drain {
-        pool,
-        drain,
-        now_ms: clock_ms(),
-    };
-    let change = match command {
-        PoolAction::Status => None,
-        PoolAction::Decommission(pool) => {
-            check_can_drain(node, pool).await?;
-            Some(drain(pool, true))
-        }
-        PoolAction::Cancel(pool) => {
-            check_can_fill(node, pool)?;
-            Some(drain(pool, false))
-        }
-        PoolAction::Rebalance => Some(PoolChange::Rebalance),
-        PoolAction::PreviewAbandon(pool) => {
-            plan_abandon(node, pool).await?;
-            return Ok(describe_loss(node, pool, &node.newest_usage().await));
-        }
-        PoolAction::Abandon(pool) => Some(plan_abandon(node, pool).await?),
-    };
-    if let Some(change) = change {
-        let result = node.cluster_state.propose(Command::Pools(change)).await;
-        result.map_err(|error| error.to_string())?;
-    }
-    if let PoolAction::Abandon(pool) = command {
-        tracing::warn!(pool, "pool abandoned by an operator; its objects are lost");
-    }
-    let pools = node.topology.pools().into_iter();
-    Ok(pools.map(|pool| summarize(node, pool) + "\n").collect())
-}
-
 /// Checks that a pool is lost, and chooses the pools that take over its slots.
-async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<PoolChange, String> {
+pub(crate) async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<AbandonPlan, String> {
+    // Fetched first, so that a slow peer cannot outdate the checks.
+    let usage = node.newest_usage().await;
     node.cluster_state.barrier().await.map_err(|error| {
         format!(
             "{error}: if these nodes are permanently lost, run `sarsen cluster-state recover` \
@@ -60,12 +26,13 @@ async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<PoolChange, String>
     let (state, unavailable) = (node.cluster_state.view(), node.health().unavailable_pools());
     if !state.has_pool(pool) || state.pools.is_decommissioned(pool) {
         return Err(format!(
-            "pool {pool} does not exist or holds no objects: see `sarsen pool status`"
+            "pool {pool} does not exist or holds no objects: see `sarsen admin decommission status`"
         ));
     }
     if !unavailable.contains(&pool) {
         return Err(format!(
-            "pool {pool} is readable: remove it without data loss by `sarsen pool decommission`"
+            "pool {pool} is readable: remove it without data loss by \
+             `sarsen admin decommission start`"
         ));
     }
     if is_reported_readable(node, pool) {
@@ -81,7 +48,7 @@ async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<PoolChange, String>
             && !unavailable.contains(other)
     });
     if candidates.is_empty() {
-        let remedy = "bring one back, add one, or end a decommission by `sarsen pool cancel`";
+        let remedy = "bring one back, add one, or run `sarsen admin decommission cancel`";
         return Err(format!("no other pool can take new objects: {remedy}"));
     }
     let mut strongest = candidates.clone();
@@ -90,7 +57,11 @@ async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<PoolChange, String>
         true => candidates.into_keys().collect(),
         false => strongest.into_keys().collect(),
     };
-    Ok(PoolChange::Abandon { pool, successors })
+    Ok(AbandonPlan {
+        pool,
+        successors,
+        loss: describe_loss(node, pool, &usage),
+    })
 }
 
 /// Whether gossip, which other nodes relay, shows a read quorum in every set of a pool.
@@ -133,7 +104,7 @@ fn describe_loss(node: &LocalNode, pool: u16, snapshot: &UsageSnapshot) -> Strin
                       decommission the pool first, and wait until no more objects move.";
         lines.push(advice.to_owned());
     }
-    lines.push("This cannot be undone, even if the drives come back.\n".to_owned());
+    lines.push("This cannot be undone, even if the drives come back.".to_owned());
     lines.join("\n")
 }
 
@@ -152,12 +123,13 @@ pub(crate) fn summarize(node: &LocalNode, pool: u16) -> String {
     let mut handles = node.topology.handles();
     let offline = handles.find(|handle| handle.identity().pool == pool && !is_online(handle));
     if node.health().unavailable_pools().contains(&pool) {
-        parts.push("UNAVAILABLE: bring its drives back, or run `sarsen pool abandon`".to_owned());
+        let remedy = "bring its drives back, or run `sarsen admin decommission abandon`";
+        parts.push(format!("UNAVAILABLE: {remedy}"));
     } else if let Some(handle) = offline.filter(|_| is_moving) {
         // Keys move without the drive, but a slot's move ends only when all drives confirm it.
-        let (path, node) = (handle.path().display(), handle.node());
+        let endpoint = handle.endpoint();
         parts.push(format!(
-            "waiting for offline drive {path} on node {node}: reattach or replace it"
+            "waiting for offline drive {endpoint}: reattach or replace it"
         ));
     }
     parts.join("; ")
@@ -171,7 +143,7 @@ fn describe_phase(state: &State, pool: u16) -> String {
         _ if state.is_abandoned(pool) => "abandoned".to_owned(),
         false if leaving > 0 => format!("in use, {leaving} slots are leaving it"),
         false if slots == 0 && !pools.needs_rebalance => {
-            "unused until `sarsen pool rebalance`".to_owned()
+            "unused until `sarsen admin rebalance start`".to_owned()
         }
         false => "in use".to_owned(),
         true if pools.is_decommissioned(pool) => "empty".to_owned(),

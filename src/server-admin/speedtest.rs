@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::SpeedTestRequest;
+use admin_types::speed_test::SpeedTestError;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use proto::Method;
 use proto::admin::Request;
-use serde_json::{Value, json};
 use server_node::local_node::LocalNode;
+use server_node::streaming::json_line;
 use tokio::sync::mpsc;
 use types::NodeId;
 
@@ -38,6 +39,10 @@ impl SpeedTestRunner {
             }
             SpeedTestRequest::Network(time) => network::measure(self, time, sender).await,
         }
+    }
+
+    fn address(&self, node: &NodeId) -> String {
+        self.nodes.get(node).cloned().unwrap_or_default()
     }
 
     /// Runs a request on all nodes concurrently. `time` is its expected duration, and `local`
@@ -72,17 +77,14 @@ impl SpeedTestRunner {
     }
 }
 
-/// Sends a JSON line. Returns whether the client is still connected.
-async fn send_line(sender: &mpsc::Sender<Bytes>, value: Value) -> bool {
-    sender.send((value.to_string() + "\n").into()).await.is_ok()
-}
-
 /// Converts an amount over a duration to a rate per second.
 fn per_second(amount: u64, duration: Duration) -> u64 {
     let rate = u128::from(amount) * 1_000_000 / duration.as_micros().max(1);
     u64::try_from(rate).unwrap_or(u64::MAX)
 }
 
-fn error_json(reason: &str) -> Value {
-    json!({ "error": reason })
+/// Returns the line that reports a failed test.
+pub(crate) fn error_line(error: String) -> Bytes {
+    let endpoint = None;
+    json_line(&SpeedTestError { error, endpoint })
 }

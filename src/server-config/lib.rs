@@ -131,7 +131,7 @@ pub struct Config {
 pub struct Limits {
     /// Maximum number of concurrent requests. `None` selects it automatically.
     pub requests_max: Option<usize>,
-    /// How long a request may wait for a slot.
+    /// How long a request may wait for a request slot.
     pub queue_timeout: Duration,
     /// How long a client may take to send the request headers.
     pub header_timeout: Duration,

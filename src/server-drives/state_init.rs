@@ -24,7 +24,7 @@ use crate::status::drive_report;
 /// The node ID in a single-node deployment.
 pub const SINGLE_NODE_ID: u64 = 1;
 /// Why a drive of an abandoned pool stays offline.
-pub(crate) const ABANDONED: &str = "its pool was abandoned";
+pub(crate) const ABANDONED_POOL_REASON: &str = "its pool was abandoned";
 /// Time limit for Raft to start accepting proposals.
 const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -50,7 +50,7 @@ pub enum StateInitError {
     /// A pool that may hold data is missing from the drive arguments.
     #[error(
         "pool {0} is in use, but none of its drives are in the configured directories: list it \
-         again, then decommission it or, if it is lost, run `sarsen pool abandon`"
+         again, then decommission it or, if it is lost, run `sarsen admin decommission abandon`"
     )]
     PoolNotConfigured(u16),
     /// A cluster node has no drive outside abandoned pools.
@@ -304,11 +304,11 @@ async fn activate_pools(
     {
         drive.set_rebuild_state(RebuildState::InSync).await?;
     }
-    let used = |drive: &Arc<LocalDrive>| !topology.added.contains(&drive.identity().drive);
-    let used = drives.iter().any(used);
+    let is_used = |drive: &Arc<LocalDrive>| !topology.added.contains(&drive.identity().drive);
+    let used = drives.iter().any(is_used);
     let drives = drives.iter().map(|drive| drive_entry(&drive.identity()));
     let drives: Vec<PositionedDrive> = drives.collect();
-    tracing::warn!(drives = drives.len(), used, "adding pool");
+    tracing::warn!(drives = drives.len(), may_hold_data = used, "adding pool");
     let change = PoolChange::Expand { drives, used };
     cluster_state.propose(Command::Pools(change)).await?;
     Ok(())
@@ -370,7 +370,7 @@ async fn activate_accepted_drives(
             .filter(|_| is_accepted_stale(&view, &identity))
             && let Err(error) = accept_stale_drive(&drive).await
         {
-            tracing::error!(drive = %identity.drive, %error, "failed to accept stale drive");
+            tracing::error!(path = %handle.endpoint(), %error, "failed to accept stale drive");
         }
         let drive = assigned.drive.clone();
         let entry = PositionedDrive {
@@ -407,7 +407,7 @@ pub fn admit<'a>(
             let (entry, view) = (drive_entry(&drive.identity()), cluster_state.view());
             if view.is_abandoned(entry.pool) || view.pools.abandoned_drives.contains(&entry.drive) {
                 drop(drive);
-                handle.mark_offline(ABANDONED);
+                handle.mark_offline(ABANDONED_POOL_REASON);
                 continue;
             }
             if is_quorum_member(&view, &drive) || !view.has_pool(entry.pool) {
@@ -419,8 +419,7 @@ pub fn admit<'a>(
                 continue;
             }
             tracing::warn!(
-                drive = entry.drive,
-                index = entry.index,
+                path = %handle.endpoint(),
                 "admitting drive; it counts toward quorum after a rebuild"
             );
             cluster_state

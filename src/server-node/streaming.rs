@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::{StreamRequest, TraceKind};
+use admin_types::diagnostics::LogEntry;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex as SyncMutex;
 use proto::Convert;
 use proto::admin::PollEventsRequest;
-use serde_json::{Value, json};
-use server_telemetry::broadcast::{Received, Subscription};
+use serde::Serialize;
+use server_telemetry::broadcast::{BroadcastItem, Subscription};
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::node_context::NodeContext;
 use server_telemetry::request_log::RequestSinks;
@@ -59,19 +60,25 @@ struct RemoteFeed {
 /// A stream of JSON lines for one subscriber. Waiting for a line is cancel-safe.
 type Feed = BoxStream<'static, Bytes>;
 
+/// Serializes an admin document as one line of a streaming response.
+pub fn json_line(document: &impl Serialize) -> Bytes {
+    // Admin documents have no map keys or values that JSON cannot represent.
+    (serde_json::to_string(document).unwrap_or_default() + "\n").into()
+}
+
 /// Streams `backlog` and then live events, skipping those for which `render` returns `None`.
 fn event_stream<T: Clone + Send + 'static>(
     (backlog, subscription): (Vec<T>, Subscription<T>),
-    render: impl Fn(T) -> Option<Value> + Send + 'static,
-) -> BoxStream<'static, Received<Value>> {
+    render: impl Fn(T) -> Option<Bytes> + Send + 'static,
+) -> BoxStream<'static, BroadcastItem<Bytes>> {
     let later = stream::unfold(subscription, |mut subscription| async move {
         Some((subscription.next().await, subscription))
     });
-    let all = stream::iter(backlog).map(Received::Event).chain(later);
+    let all = stream::iter(backlog).map(BroadcastItem::Event).chain(later);
     all.filter_map(move |received| {
         ready(match received {
-            Received::Event(event) => render(event).map(Received::Event),
-            Received::Missed(count) => Some(Received::Missed(count)),
+            BroadcastItem::Event(event) => render(event).map(BroadcastItem::Event),
+            BroadcastItem::Missed(count) => Some(BroadcastItem::Missed(count)),
         })
     })
     .boxed()
@@ -100,7 +107,7 @@ impl EventSources {
             StreamRequest::Trace { kinds, .. } => self.trace(filter, kinds),
             StreamRequest::Logs { last, .. } => {
                 event_stream(self.log_buffer.subscribe(*last), move |line| {
-                    Some(line.to_json(&node_info))
+                    Some(json_line(&line.to_log_entry(&node_info)))
                 })
             }
         };
@@ -109,18 +116,24 @@ impl EventSources {
             matches!(filter, StreamRequest::Trace { .. }),
         );
         let events = events.map(move |received| match received {
-            Received::Event(event) => event,
-            Received::Missed(count) => {
-                let reason = format!("dropped {count} events of this node because the client read too slowly");
+            BroadcastItem::Event(event) => event,
+            BroadcastItem::Missed(count) => {
+                let reason = format!(
+                    "dropped {count} events of this node because the client read too slowly"
+                );
                 match is_trace {
-                    true => node_info.notice(&reason),
-                    false => json!({ "node": node_info.node, "level": "WARN", "message": reason, "ConsoleMsg": reason }),
+                    true => json_line(&node_info.notice(&reason)),
+                    false => json_line(&LogEntry {
+                        node: node_info.node.clone(),
+                        level: "WARN".to_owned(),
+                        message: reason.clone(),
+                        console_msg: reason,
+                        ..LogEntry::default()
+                    }),
                 }
             }
         });
-        events
-            .map(|event| (event.to_string() + "\n").into())
-            .boxed()
+        events.boxed()
     }
 
     /// Subscribes only to the sources of `kinds`, because tracing slows down the traced operations.
@@ -128,12 +141,12 @@ impl EventSources {
         &self,
         filter: &StreamRequest,
         kinds: &BTreeSet<TraceKind>,
-    ) -> BoxStream<'static, Received<Value>> {
+    ) -> BoxStream<'static, BroadcastItem<Bytes>> {
         let any = |some: &[TraceKind]| some.iter().any(|kind| kinds.contains(kind));
         let (wanted, node) = (filter.clone(), self.node_info.node.clone());
         let render = move |event: &TraceEvent| {
             matches_filter(&wanted, event.kind, event.outcome.is_err(), event.duration)
-                .then(|| event.to_trace(&node))
+                .then(|| json_line(&event.to_trace(&node)))
         };
         let mut all = Vec::new();
         if any(&[TraceKind::S3, TraceKind::Internal]) {
@@ -142,7 +155,7 @@ impl EventSources {
                 (Vec::new(), self.sinks.trace.subscribe()),
                 move |it| {
                     matches_filter(&filter, it.kind(), it.has_failed(), it.duration())
-                        .then(|| it.to_trace(&node_info))
+                        .then(|| json_line(&it.to_trace(&node_info)))
                 },
             ));
         }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::TraceKind;
+use admin_types::diagnostics::LogEntry;
 use iam::span_request_id;
 use parking_lot::Mutex;
 use s3_types::iso8601;
-use serde_json::{Value, json};
 use server_host::clock_ms;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -103,16 +103,16 @@ impl LogLine {
     }
 
     /// Formats the line as a MinIO log entry. `mc` prints only entries that have a deployment ID.
-    pub fn to_json(&self, node_info: &NodeContext) -> Value {
-        let time = iso8601(self.time);
-        json!({
-            "deploymentid": node_info.deployment,
-            "node": node_info.node,
-            "level": self.level.as_str(),
-            "time": time,
-            "message": self.text,
-            "ConsoleMsg": format!("{time} {:>5} {}: {}", self.level.as_str(), self.target, self.text),
-        })
+    pub fn to_log_entry(&self, node_info: &NodeContext) -> LogEntry {
+        let (time, level) = (iso8601(self.time), self.level.as_str());
+        LogEntry {
+            deploymentid: Some(node_info.deployment.clone()),
+            node: node_info.node.clone(),
+            level: level.to_owned(),
+            message: self.text.clone(),
+            console_msg: format!("{time} {level:>5} {}: {}", self.target, self.text),
+            time: Some(time),
+        }
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
     use tracing_subscriber::registry;
 
     use super::*;
-    use crate::broadcast::Received;
+    use crate::broadcast::BroadcastItem;
 
     #[tokio::test]
     async fn new_subscriber_gets_recent_lines_then_live_ones() {
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(last, expected);
         assert_eq!(log_buffer.lines.lock().len(), CAPACITY);
         tracing::warn!("more");
-        let Received::Event(line) = subscription.next().await else {
+        let BroadcastItem::Event(line) = subscription.next().await else {
             panic!("expected a log line")
         };
         assert_eq!((line.level, text(&line).as_str()), (Level::WARN, "more"));

@@ -1,8 +1,8 @@
 //! Identifies this node in log lines, traces and audit records.
 
 use admin_api::TraceKind;
+use admin_types::diagnostics::TraceEntry;
 use s3_types::{Domains, iso8601};
-use serde_json::{Value, json};
 use server_host::clock_ms;
 use types::Timestamp;
 
@@ -19,16 +19,15 @@ pub struct NodeContext {
 
 impl NodeContext {
     /// Builds a trace event that carries a message for subscribers.
-    pub fn notice(&self, message: &str) -> Value {
-        json!({
-            "type": TraceKind::S3 as u64,
-            "nodename": self.node,
-            "funcname": "trace.Notice",
-            "time": iso8601(Timestamp::from_millis(clock_ms())),
-            "path": "",
-            "dur": 0,
-            "msg": message,
-            "error": message,
-        })
+    pub fn notice(&self, message: &str) -> TraceEntry {
+        TraceEntry {
+            kind: TraceKind::S3 as u64,
+            nodename: self.node.clone(),
+            funcname: "trace.Notice".to_owned(),
+            time: iso8601(Timestamp::from_millis(clock_ms())),
+            msg: Some(Some(message.to_owned())),
+            error: Some(message.to_owned()),
+            ..TraceEntry::default()
+        }
     }
 }

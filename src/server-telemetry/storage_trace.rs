@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use admin_api::TraceKind;
+use admin_types::diagnostics::TraceEntry;
 use bytes::Bytes;
 use cluster_state::{ClusterState, State};
 use drive::{DriveFuture, ShardRead, ShardReader};
 use s3_types::iso8601;
-use serde_json::{Value, json};
 use server_host::clock_ms;
 use store::{HealEvent, Store};
 use types::Timestamp;
@@ -36,17 +36,18 @@ pub type TraceChannel = Arc<Broadcaster<Arc<TraceEvent>>>;
 
 impl TraceEvent {
     /// Formats the event as a MinIO trace entry.
-    pub fn to_trace(&self, node: &str) -> Value {
-        json!({
-            "type": self.kind as u64,
-            "nodename": node,
-            "funcname": self.name,
-            "time": iso8601(self.time),
-            "path": self.path,
-            "dur": u64::try_from(self.duration.as_nanos()).ok(),
-            "msg": self.outcome.as_ref().ok(),
-            "error": self.outcome.as_ref().err(),
-        })
+    pub fn to_trace(&self, node: &str) -> TraceEntry {
+        TraceEntry {
+            kind: self.kind as u64,
+            nodename: node.to_owned(),
+            funcname: self.name.to_owned(),
+            time: iso8601(self.time),
+            path: self.path.clone(),
+            dur: u64::try_from(self.duration.as_nanos()).unwrap_or(u64::MAX),
+            msg: Some(self.outcome.clone().ok()),
+            error: self.outcome.clone().err(),
+            ..TraceEntry::default()
+        }
     }
 
     fn from_heal(visit: &HealEvent<'_>, state: &State) -> Self {

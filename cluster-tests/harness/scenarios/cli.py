@@ -55,10 +55,12 @@ def common_mc_user_commands_work_unchanged(server):
     assert_equal(
         mc("admin", "user", "info", "mycluster1", "8pu2T6NBB6"),
         "AccessKey: 8pu2T6NBB6\nStatus: enabled\nPolicyName: readwrite\nMemberOf: []",
-        "the user",
+        "output of admin user info",
     )
     assert_equal(
-        "enabled    8pu2T6NBB6            readwrite" in mc("admin", "user", "list", "mycluster1"), True, "the list"
+        "enabled    8pu2T6NBB6            readwrite" in mc("admin", "user", "list", "mycluster1"),
+        True,
+        "admin user list shows the user",
     )
     mc("admin", "user", "disable", "mycluster1", "8pu2T6NBB6")
     assert_error("InvalidAccessKeyId", user.get_object, Bucket=bucket, Key="k")
@@ -105,14 +107,18 @@ def cli_manages_policies_and_service_accounts(server):
     }
     (mc.home / "p.json").write_text(json.dumps(policy))
     mc("admin", "policy", "create", "mycluster1", "one-bucket", "p.json")
-    assert_equal(json.loads(mc("admin", "policy", "info", "mycluster1", "one-bucket")), policy, "the policy")
     assert_equal(
-        {"readwrite", "one-bucket"} <= set(mc("admin", "policy", "list", "mycluster1").split()), True, "the policies"
+        json.loads(mc("admin", "policy", "info", "mycluster1", "one-bucket")), policy, "output of admin policy info"
+    )
+    assert_equal(
+        {"readwrite", "one-bucket"} <= set(mc("admin", "policy", "list", "mycluster1").split()),
+        True,
+        "admin policy list shows built-in and new policies",
     )
     assert_equal(
         mc("admin", "policy", "attach", "mycluster1", "one-bucket", "--user", "nobodys-secret"),
         "Attached Policies: [one-bucket]\nTo User: nobodys-secret",
-        "response",
+        "output of admin policy attach",
     )
     user = server.client(user="nobodys-secret", secret=secret)
     user.put_object(Bucket=bucket, Key="k", Body=b"x")
@@ -136,7 +142,7 @@ def cli_manages_policies_and_service_accounts(server):
     assert_equal(
         mc.records("admin", "accesskey", "info", "mycluster1", created["accessKey"])[0]["name"],
         "backup",
-        "the name of the key",
+        "name of the service account",
     )
     mc("admin", "user", "svcacct", "disable", "mycluster1", created["accessKey"])
     assert_error("InvalidAccessKeyId", service_account.get_object, Bucket=bucket, Key="k")
@@ -144,7 +150,7 @@ def cli_manages_policies_and_service_accounts(server):
     assert_equal(
         created["accessKey"] in mc("admin", "user", "svcacct", "ls", "mycluster1", "nobodys-secret"),
         True,
-        "the keys of the user",
+        "svcacct ls shows the service account",
     )
     mc.assert_fails(
         "the secret key is missing",
@@ -163,23 +169,29 @@ def cli_manages_policies_and_service_accounts(server):
     assert_equal(
         (result["secretKey"], result["path"], mc("cat", f"program/{bucket}/k")),
         ("-another-secret", "on", "y"),
-        "a secret that looks like a flag",
+        "alias with a secret key that starts with a hyphen",
     )
     mc("alias", "set", "typed", url, created["accessKey"], "--path", "on", stdin=b"-another-secret\n")
     mc("admin", "accesskey", "rm", "mycluster1", created["accessKey"])
     assert_equal(
-        mc("admin", "accesskey", "ls", "mycluster1", "nobodys-secret"), "User: nobodys-secret", "the keys of the user"
+        mc("admin", "accesskey", "ls", "mycluster1", "nobodys-secret"),
+        "User: nobodys-secret",
+        "output of accesskey ls after the key was removed",
     )
 
 
 def cli_manages_buckets_and_objects(server):
     mc, s3 = client(server, "sarsen"), server.client()
     mc.assert_fails("unknown alias", "mb", "mycluster2/b")
-    assert_equal(mc("mb", "mycluster1/made-by-mc"), "Bucket created successfully `mycluster1/made-by-mc`.", "response")
+    assert_equal(
+        mc("mb", "mycluster1/made-by-mc"), "Bucket created successfully `mycluster1/made-by-mc`.", "output of mb"
+    )
     mc.assert_fails("BucketAlreadyOwnedByYou", "mb", "mycluster1/made-by-mc")
     mc("mb", "--ignore-existing", "--with-versioning", "mycluster1/made-by-mc")
     assert_equal(
-        mc("version", "info", "mycluster1/made-by-mc"), "mycluster1/made-by-mc versioning is enabled", "versioning"
+        mc("version", "info", "mycluster1/made-by-mc"),
+        "mycluster1/made-by-mc versioning is enabled",
+        "output of version info",
     )
     (mc.home / "a b+ü.txt").write_bytes(b"one\ntwo\nthree\n")
     mc("cp", "a b+ü.txt", "mycluster1/made-by-mc", "--attr", "Cache-Control=no-cache;owner=ann", "--tags", "x=1&y=a b")
@@ -187,22 +199,28 @@ def cli_manages_buckets_and_objects(server):
     assert_equal(
         [result[key] for key in ("ContentType", "CacheControl", "Metadata")],
         ["text/plain", "no-cache", {"owner": "ann"}],
-        "the object",
+        "content type, cache control and metadata of the uploaded object",
     )
     assert_equal(mc("tag", "list", "mycluster1/made-by-mc/a b+ü.txt").splitlines()[1:], ["x : 1", "y : a b"], "tags")
-    assert_equal(mc.raw("cat", "mycluster1/made-by-mc/a b+ü.txt"), b"one\ntwo\nthree\n", "cat")
-    assert_equal(mc.raw("head", "-n", "2", "mycluster1/made-by-mc/a b+ü.txt"), b"one\ntwo\n", "head")
+    assert_equal(mc.raw("cat", "mycluster1/made-by-mc/a b+ü.txt"), b"one\ntwo\nthree\n", "output of cat")
+    assert_equal(mc.raw("head", "-n", "2", "mycluster1/made-by-mc/a b+ü.txt"), b"one\ntwo\n", "output of head")
     listed = mc.records("ls", "mycluster1/made-by-mc/")[0]
     assert_equal(
         [listed[key] for key in ("status", "type", "size", "key", "versionOrdinal")],
         ["success", "file", 14, "a b+ü.txt", 1],
-        "the list",
+        "fields of the ls record",
     )
     assert_equal(
-        mc.records("stat", "mycluster1/made-by-mc/a b+ü.txt")[0]["metadata"]["X-Amz-Meta-Owner"], "ann", "stat"
+        mc.records("stat", "mycluster1/made-by-mc/a b+ü.txt")[0]["metadata"]["X-Amz-Meta-Owner"],
+        "ann",
+        "user metadata in the stat record",
     )
     mc("cp", "mycluster1/made-by-mc/a b+ü.txt", "mycluster1/made-by-mc/folder/")
-    assert_equal(s3.head_object(Bucket="made-by-mc", Key="folder/a b+ü.txt")["Metadata"], {"owner": "ann"}, "the copy")
+    assert_equal(
+        s3.head_object(Bucket="made-by-mc", Key="folder/a b+ü.txt")["Metadata"],
+        {"owner": "ann"},
+        "user metadata of the copy",
+    )
     mc("mv", "mycluster1/made-by-mc/folder/a b+ü.txt", "back")
     assert_equal((mc.home / "back").read_bytes(), b"one\ntwo\nthree\n", "downloaded content")
     assert_error("404", s3.head_object, Bucket="made-by-mc", Key="folder/a b+ü.txt")
@@ -224,10 +242,12 @@ def folders_are_copied_and_mirrored(server):
     mc("cp", "-r", f"mycluster1/{bucket}/plain/", "down")
     assert_same_tree(read_tree(mc.home / "down"), want, "cp --recursive")
     mc("cp", "-r", f"mycluster1/{bucket}/named/", "down-named")
-    assert_same_tree(read_tree(mc.home / "down-named" / "up"), want, "with the folder's name")
-    assert_equal(mc("diff", "up", f"mycluster1/{bucket}/plain"), "", "differences")
+    assert_same_tree(
+        read_tree(mc.home / "down-named" / "up"), want, "cp --recursive of a folder without a trailing slash"
+    )
+    assert_equal(mc("diff", "up", f"mycluster1/{bucket}/plain"), "", "output of diff for identical trees")
     mc("mirror", "up", "mycluster1/a-new-bucket")
-    assert_equal(mc("mirror", "up", "mycluster1/a-new-bucket"), "", "second mirror run")
+    assert_equal(mc("mirror", "up", "mycluster1/a-new-bucket"), "", "output of a second mirror run")
     gone, changed = sorted(want)[0], sorted(want)[1]
     (mc.home / "up" / gone).unlink()
     (mc.home / "up" / changed).write_bytes(b"changed")
@@ -238,10 +258,14 @@ def folders_are_copied_and_mirrored(server):
     assert_equal(
         len(mc("find", "mycluster1/a-new-bucket", "--name", "*.bin", "--larger", "100KiB").splitlines()),
         sum(len(data) > 100 * KIB and name.endswith(".bin") for name, data in read_tree(mc.home / "up").items()),
-        "find",
+        "number of objects that find matches",
     )
     result = mc.records("du", "mycluster1/a-new-bucket")[0]
-    assert_equal((result["objects"], result["size"]), (299, sum(map(len, read_tree(mc.home / "up").values()))), "du")
+    assert_equal(
+        (result["objects"], result["size"]),
+        (299, sum(map(len, read_tree(mc.home / "up").values()))),
+        "object count and size reported by du",
+    )
     mc("rm", "--recursive", "--force", "mycluster1/a-new-bucket")
     assert_equal(mc("ls", "-r", "mycluster1/a-new-bucket"), "", "remaining objects")
     mc("rb", "mycluster1/a-new-bucket")
@@ -250,26 +274,26 @@ def folders_are_copied_and_mirrored(server):
 def cli_sets_anonymous_access_and_presigns_urls(server):
     mc, bucket, s3 = client(server), server.bucket(), server.client()
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
-    assert_equal(server.raw_request("GET", f"/{bucket}/k")[0], 403, "before")
+    assert_equal(server.raw_request("GET", f"/{bucket}/k")[0], 403, "status of anonymous GET on a private bucket")
     assert_equal(
         mc("anonymous", "set", "download", f"mycluster1/{bucket}"),
         f"Access permission for `mycluster1/{bucket}` is set to `download`",
-        "response",
+        "output of anonymous set",
     )
     assert_equal(
         (server.raw_request("GET", f"/{bucket}/k")[2], server.raw_request("PUT", f"/{bucket}/k", b"y")[0]),
         (b"x", 403),
-        "download",
+        "anonymous GET body and PUT status with download access",
     )
     mc("policy", "set", "public", f"mycluster1/{bucket}")
-    assert_equal(server.raw_request("PUT", f"/{bucket}/k", b"y")[0], 200, "public")
+    assert_equal(server.raw_request("PUT", f"/{bucket}/k", b"y")[0], 200, "status of anonymous PUT with public access")
     assert_equal(
         mc("anonymous", "get", f"mycluster1/{bucket}"),
         f"Access permission for `mycluster1/{bucket}` is `public`",
-        "output",
+        "output of anonymous get",
     )
     mc("anonymous", "set", "none", f"mycluster1/{bucket}")
-    assert_equal(server.raw_request("GET", f"/{bucket}/k")[0], 403, "none")
+    assert_equal(server.raw_request("GET", f"/{bucket}/k")[0], 403, "status of anonymous GET after access was removed")
     link = mc.records("share", "download", "--expire", "1h", f"mycluster1/{bucket}/k")[0]["share"]
     assert_equal(server.raw_request("GET", target(link), headers=host(link))[2], b"y", "presigned GET")
     form = (
@@ -281,18 +305,20 @@ def cli_sets_anonymous_access_and_presigns_urls(server):
         subprocess.run(command, shell=True, input=b"z", capture_output=True).returncode
         for command in (form.replace("/plain", "/html"), form.replace("@it", "@other"), form)
     ]
-    assert_equal(sent, [22, 22, 0], "exit codes of curl for another type, another key, and as it was shared")
+    assert_equal(sent, [22, 22, 0], "exit codes of curl for a wrong content type, a wrong key and the unmodified form")
     assert_equal(s3.get_object(Bucket=bucket, Key="@it's new")["Body"].read(), b"z", "content uploaded by POST")
 
 
 def ready_and_ping_report_server_state(server):
     mc = client(server)
-    assert_equal(mc("ready", "mycluster1"), "The cluster 'mycluster1' is ready", "response")
-    assert_equal(len(mc("ping", "mycluster1", "--count", "2", "--interval", "0").splitlines()), 2, "responses")
+    assert_equal(mc("ready", "mycluster1"), "The cluster 'mycluster1' is ready", "output of ready")
+    assert_equal(
+        len(mc("ping", "mycluster1", "--count", "2", "--interval", "0").splitlines()), 2, "number of ping output lines"
+    )
     mc.variables["MC_HOST_nobody"] = f"http://127.0.0.1:{free_port()}"
     process = mc.spawn("ready", "nobody")
     time.sleep(0.5)
-    assert_equal(process.poll(), None, "still waiting")
+    assert_equal(process.poll(), None, "exit code of ready while the server is unreachable")
     process.kill()
     assert_equal("The cluster is unreachable" in process.communicate()[0].decode(), True, "output while waiting")
     typed = "COMP_WORDS=(mc admin user dis); COMP_CWORD=3; _mc mc dis user; echo ${COMPREPLY[@]}"
@@ -313,14 +339,30 @@ def run_maintenance_commands(server):
     mc("tag", "remove", f"mycluster1/{bucket}")
     for label, file in files.items():
         mc("admin", "cluster", label, "import", "mycluster1", file)
-    assert_equal("ann-of-before" in mc("admin", "user", "list", "mycluster1"), True, "the user is back")
-    assert_equal("a : b" in mc("tag", "list", f"mycluster1/{bucket}"), True, "the tags are back")
-    assert_equal(mc("admin", "heal", f"mycluster1/{bucket}").splitlines()[-1], "1 objects are healthy.", "a heal")
-    assert_equal(f"{len(server.drives)} drives online" in mc("admin", "info", "mycluster1"), True, "admin info")
-    assert_equal("in use" in mc("admin", "decommission", "status", "mycluster1"), True, "its pool")
-    assert_equal("Completed" in mc("admin", "rebalance", "status", "mycluster1"), True, "nothing moves")
-    assert_equal("in use" in mc("admin", "pool", "status", "mycluster1", "0"), True, "its pool by number")
-    mc.assert_fails("no other pool", "admin", "pool", "decommission", "mycluster1", "0")
+    assert_equal("ann-of-before" in mc("admin", "user", "list", "mycluster1"), True, "the user exists after the import")
+    assert_equal("a : b" in mc("tag", "list", f"mycluster1/{bucket}"), True, "the bucket tags exist after the import")
+    assert_equal(
+        mc("admin", "heal", f"mycluster1/{bucket}").splitlines()[-1], "1 object is healthy.", "summary of admin heal"
+    )
+    assert_equal(
+        f"{len(server.drives)} drives online" in mc("admin", "info", "mycluster1"),
+        True,
+        "admin info reports all drives online",
+    )
+    assert_equal(
+        "in use" in mc("admin", "decommission", "status", "mycluster1"),
+        True,
+        "decommission status reports the pool as in use",
+    )
+    assert_equal(
+        "Completed" in mc("admin", "rebalance", "status", "mycluster1"), True, "rebalance status reports completion"
+    )
+    assert_equal(
+        "in use" in mc("admin", "decommission", "status", "mycluster1", "0"),
+        True,
+        "the status of pool 0 reports it as in use",
+    )
+    mc.assert_fails("no other pool", "admin", "decommission", "start", "mycluster1", "0")
     return mc, bucket, s3
 
 
@@ -344,10 +386,12 @@ def toggle_group(server):
     ]:
         mc("admin", *args)
         assert_status_on_all_nodes(server, status, args, "PUT", f"/{bucket}/k", user=name, secret=SECRET)
-    assert_equal(mc.records("admin", "group", "info", ALIAS, "shift")[0]["members"], [name], "its members")
-    assert_equal("shift" in mc("admin", "group", "list", ALIAS).split(), True, "the groups")
+    assert_equal(mc.records("admin", "group", "info", ALIAS, "shift")[0]["members"], [name], "group members")
+    assert_equal("shift" in mc("admin", "group", "list", ALIAS).split(), True, "admin group list shows the group")
     mc("admin", "policy", "remove", ALIAS, writes)
-    assert_equal(writes in mc("admin", "policy", "list", ALIAS).split(), False, "a policy that was removed")
+    assert_equal(
+        writes in mc("admin", "policy", "list", ALIAS).split(), False, "admin policy list shows the removed policy"
+    )
 
 
 def revoke_sessions(server):
@@ -387,7 +431,7 @@ def alias_each_node(server):
     mc, bucket = Client(server), server.bucket()
     for node in nodes(server):
         mc("alias", "set", "one", node.endpoint, USER, PASSWORD)
-        assert_equal(f"{bucket}/" in mc("ls", "one"), True, f"the buckets through {node}")
+        assert_equal(f"{bucket}/" in mc("ls", "one"), True, f"ls through {node} shows the bucket")
         mc("alias", "remove", "one")
 
 
@@ -396,7 +440,9 @@ def restore_config(server):
 
     def change(status, verb, *args, **kwargs):
         mc("admin", "config", verb, ALIAS, *args, **kwargs)
-        assert_status_on_all_nodes(server, status, f"a signature for the usual region after {verb}", "GET", "/")
+        assert_status_on_all_nodes(
+            server, status, f"status of a request signed for the default region after config {verb}", "GET", "/"
+        )
 
     exported = mc.raw("admin", "config", "export", ALIAS)
     change(400, "set", "site", "region=eu-west-1")
@@ -434,18 +480,18 @@ def decommission_and_refill_pool(server):
     mc, first = client(server), nodes(server)[0]
     bucket = first.bucket()
     stored = fill(first.client(), bucket, 12)
-    mc("admin", "pool", "decommission", ALIAS, 1)
-    wait_until("the pool is empty", lambda: "slots, empty" in mc("admin", "pool", "status", ALIAS, 1), 180)
-    mc("admin", "pool", "cancel", ALIAS, 1)
-    mc("admin", "pool", "rebalance", ALIAS)
+    mc("admin", "decommission", "start", ALIAS, 1)
+    wait_until("the pool is empty", lambda: "slots, empty" in mc("admin", "decommission", "status", ALIAS, 1), 180)
+    mc("admin", "decommission", "cancel", ALIAS, 1)
+    mc("admin", "rebalance", "start", ALIAS)
     wait_until(
-        "objects are spread",
+        "the rebalance completes",
         lambda: (
             {pool["status"] for pool in mc.records("admin", "rebalance", "status", ALIAS)[0]["pools"]} == {"Completed"}
         ),
         180,
     )
-    assert_equal(mc("admin", "pool", "status", ALIAS).count("in use"), 2, "pools in use")
+    assert_equal(mc("admin", "decommission", "status", ALIAS).count("in use"), 2, "pools in use")
     for node in nodes(server):
         assert_bucket_contents(node.client(), bucket, stored, f"through {node}")
 
@@ -461,9 +507,17 @@ def ping_each_node(front):
             host: node["errorCount"] for host, node in json.loads(output.splitlines()[-1])["serverMap"].items()
         }
 
-    assert_equal(failures(), (0, {node.address: 0 for node in front.nodes}), "all nodes online")
+    assert_equal(
+        failures(),
+        (0, {node.address: 0 for node in front.nodes}),
+        "ping exit code and error counts with all nodes online",
+    )
     last.kill()
-    assert_equal(failures(), (1, {node.address: int(node is last) for node in front.nodes}), "one node offline")
+    assert_equal(
+        failures(),
+        (1, {node.address: int(node is last) for node in front.nodes}),
+        "ping exit code and error counts with one node offline",
+    )
     assert_equal(
         [mc.run("ping", "--node", node.address, "-c", 1, "first")[0] for node in front.nodes[-2:]],
         [0, 1],
@@ -487,7 +541,11 @@ def user_commands_read_stdin_and_are_idempotent(server):
         for _ in range(2):
             mc("admin", "policy", "detach", ALIAS, "readwrite", "--user", name)
         assert_error("AccessDenied", server.client(user=name, secret=USER_SECRET).create_bucket, Bucket="not-allowed")
-        assert_equal((silent.wait(60), b"Secret Key: " in silent.stdout.read()), (0, True), "with an idle stdin pipe")
+        assert_equal(
+            (silent.wait(60), b"Secret Key: " in silent.stdout.read()),
+            (0, True),
+            "user add generates a secret key when stdin is an idle pipe",
+        )
 
 
 def accesskey_list_shows_permitted_keys(server):
@@ -508,8 +566,12 @@ def accesskey_list_shows_permitted_keys(server):
         }
 
     assert_equal((keys(ALIAS)["keeper"], keys("own")), ([key], {"keeper": [key]}), "all keys and own keys")
-    assert_equal(mc.records("admin", "accesskey", "info", ALIAS, key)[0]["policy"], policy, "its policy")
-    assert_equal(json.loads(mc("admin", "user", "svcacct", "info", ALIAS, key, "--policy")), policy, "its policy alone")
+    assert_equal(mc.records("admin", "accesskey", "info", ALIAS, key)[0]["policy"], policy, "policy in accesskey info")
+    assert_equal(
+        json.loads(mc("admin", "user", "svcacct", "info", ALIAS, key, "--policy")),
+        policy,
+        "output of svcacct info --policy",
+    )
 
 
 def accesskey_list_shows_sts_sessions(server):
@@ -553,15 +615,15 @@ def bucket_commands_print_mc_json_fields(server):
     ]:
         assert_equal([record[field] for record in mc.records(*args)], want, args)
     mc.assert_fails("invalid value", "find", remote, "--regex", "[a-z")
-    assert_equal(mc("anonymous", "links", "-r", remote).partition(bucket)[2], "/dir/sub/a.txt", "links")
+    assert_equal(
+        mc("anonymous", "links", "-r", remote).partition(bucket)[2], "/dir/sub/a.txt", "output of anonymous links"
+    )
     parts = [
         mc("cat", f"{remote}/dir/sub/a.txt", flag) for flag in ("--offset=7", "--offset=10", "--tail=2", "--tail=99")
     ]
-    assert_equal(parts, ["789", "", "89", "0123456789"], "parts of an object")
+    assert_equal(parts, ["789", "", "89", "0123456789"], "output of cat with --offset and --tail")
     link = mc.records("share", "download", f"{remote}/b")[0]["share"]
-    assert_equal(
-        [record["share"] for record in mc.records("share", "list", "download")], [link], "links that were made"
-    )
+    assert_equal([record["share"] for record in mc.records("share", "list", "download")], [link], "URLs in share list")
 
 
 def admin_commands_print_mc_json_fields(server):
@@ -574,24 +636,46 @@ def admin_commands_print_mc_json_fields(server):
     assert_equal(
         admin_json("config", "get", ALIAS, "scanner")["config"],
         [{"subSystem": "scanner", "kv": [{"key": "speed", "value": "slow"}]}],
-        "get",
+        "JSON of config get",
     )
-    assert_equal(b"speed=slow" in base64.b64decode(admin_json("config", "export", ALIAS)["value"]), True, "export")
-    assert_equal("speed=slow" in admin_json("config", "history", ALIAS)["entries"][-1]["targets"], True, "history")
-    mc("admin", "config", "reset", ALIAS, "scanner")
-    assert_equal(mc("admin", "heal", "-v", "-a", ALIAS).count(": "), len(server.drives), "drives")
-    assert_equal(admin_json("info", "--offline", ALIAS)["info"]["servers"], [], "offline servers")
-    assert_equal(len(admin_json("rebalance", "status", ALIAS)["pools"]), 1, "pools")
-    assert_equal("bearerToken" in admin_json("prometheus", "generate", ALIAS, "--public"), False, "a token")
-    metrics = {family["name"]: family["metrics"] for family in admin_json("prometheus", "metrics", ALIAS)}
-    assert_equal(metrics["minio_cluster_health_status"][0]["value"], "1", "health")
-    assert_equal(mc.records("ready", ALIAS)[0]["writeQuorum"], len(server.drives) // 2 + 1, "the quorum")
     assert_equal(
-        [node["counter"] for node in mc.records("ping", "-c", 1, ALIAS)[-1]["serverMap"].values()], [1], "pings"
+        b"speed=slow" in base64.b64decode(admin_json("config", "export", ALIAS)["value"]),
+        True,
+        "config export contains the setting",
+    )
+    assert_equal(
+        "speed=slow" in admin_json("config", "history", ALIAS)["entries"][-1]["targets"],
+        True,
+        "config history contains the setting",
+    )
+    mc("admin", "config", "reset", ALIAS, "scanner")
+    assert_equal(
+        mc("admin", "heal", "-v", "-a", ALIAS).count(": "), len(server.drives), "number of drives in admin heal output"
+    )
+    assert_equal(admin_json("info", "--offline", ALIAS)["info"]["servers"], [], "offline servers")
+    assert_equal(len(admin_json("rebalance", "status", ALIAS)["pools"]), 1, "number of pools in rebalance status")
+    assert_equal(
+        "bearerToken" in admin_json("prometheus", "generate", ALIAS, "--public"),
+        False,
+        "prometheus generate --public includes a bearer token",
+    )
+    metrics = {family["name"]: family["metrics"] for family in admin_json("prometheus", "metrics", ALIAS)}
+    assert_equal(metrics["minio_cluster_health_status"][0]["value"], "1", "minio_cluster_health_status metric")
+    assert_equal(
+        mc.records("ready", ALIAS)[0]["writeQuorum"], len(server.drives) // 2 + 1, "write quorum reported by ready"
+    )
+    assert_equal(
+        [node["counter"] for node in mc.records("ping", "-c", 1, ALIAS)[-1]["serverMap"].values()],
+        [1],
+        "ping count per node",
     )
     mc("admin", "cluster", "iam", "export", ALIAS, "--output", "out")
     mc("support", "diag", ALIAS, "--airgap")
-    assert_equal([(mc.home / name).exists() for name in ("out", f"{ALIAS}-health.json")], [True, True], "files")
+    assert_equal(
+        [(mc.home / name).exists() for name in ("out", f"{ALIAS}-health.json")],
+        [True, True],
+        "the IAM export and diagnostics files exist",
+    )
 
 
 def copy_commands_apply_mc_flags(server):
@@ -614,10 +698,14 @@ def copy_commands_apply_mc_flags(server):
                 for result in mc.records("mirror", "-a", "--retry", "--skip-errors", "--summary", remote, "back")
             ],
             [want],
-            "bytes",
+            "bytes transferred by mirror",
         )
     back = (mc.home / "back/f").stat()
-    assert_equal((back.st_mode & 0o7777, back.st_mtime_ns), (0o751, file.stat().st_mtime_ns), "mode and time")
+    assert_equal(
+        (back.st_mode & 0o7777, back.st_mtime_ns),
+        (0o751, file.stat().st_mtime_ns),
+        "mode and modification time of the downloaded file",
+    )
     assert_equal(read_tree(mc.home / "back"), {"f": data}, "downloaded content")
     assert_equal(mc("mirror", "--exclude-bucket", "*", ALIAS, "none"), "", "excluded buckets")
 
@@ -625,4 +713,4 @@ def copy_commands_apply_mc_flags(server):
 def restart(server):
     client(server)("admin", "service", "restart", "--wait", ALIAS)
     for node in getattr(server, "nodes", [server]):
-        assert_equal(node.log.read_text().count("\nRoot user "), 2, f"starts of {node}")
+        assert_equal(node.log.read_text().count("\nRoot user "), 2, f"number of startup banners in the log of {node}")

@@ -13,14 +13,15 @@ from harness.cluster.lab import Lab
 from harness.cluster.state import run_state_command
 from harness.healing import PUBLIC_METRICS
 from harness.iam import admin, new_service_account, new_user
-from harness.mounts import logged, run, server_with_disks, status_of, store
+from harness.mounts import log_contains, run, server_with_disks, status_of, store
+from harness.pools import decommission
 from harness.sts import assume
 
 DEADLINE = 90
 
 
 def wait_for_log(server, text):
-    wait_until(f"the log contains {text!r}", lambda: logged(server, text), DEADLINE)
+    wait_until(f"the log contains {text!r}", lambda: log_contains(server, text), DEADLINE)
 
 
 def wait_for_probe(server, status, reason=""):
@@ -90,7 +91,7 @@ def test_filling_drives_warn_and_then_fail_the_cluster_probe():
             return abs(reported - (stat.f_blocks - stat.f_bfree) * stat.f_frsize) < MIB
 
         wait_until("reserved blocks do not count as used", used_space_matches_df, DEADLINE)
-        assert not logged(server, "drive is full")
+        assert not log_contains(server, "drive is full")
         fill("most", 14 * MIB)
         wait_for_log(server, "drive is nearly full")
         assert "% full" in mc("admin", "info", "mycluster1")
@@ -126,16 +127,16 @@ def test_node_replacement_is_logged_without_errors_or_early_success():
         last.kill()
         for node in lab.nodes:
             node.log.write_text("")
-        wait_for_log(first, f"node {last.address} is offline")
+        wait_for_log(first, f'node is offline peer="{last.address}"')
         wait_until(
             "no failure is tolerated",
             lambda: "Writes: 0 drives or 0 nodes" in mc("admin", "info", "mycluster1"),
             DEADLINE,
         )
-        assert first.log.read_text().count(f"node {last.address} is offline") == 1
+        assert first.log.read_text().count(f'node is offline peer="{last.address}"') == 1
         last.wipe()
         last.start()
-        wait_for_log(first, f"node {last.address} is back")
+        wait_for_log(first, f'node is back online peer="{last.address}"')
         wait_for_log(last, "healing is complete on all nodes")
         before, _ = last.log.read_text().split("rebuild complete; the drive counts toward quorum", 1)
         assert "healing is complete on all nodes" not in before and "healed:" not in before
@@ -151,10 +152,13 @@ def test_two_nodes_warn_and_point_to_recovery():
         second = lab.start().leader()
         (first,) = lab.others(second)
         wait_for_log(first, "Writes        0 drives or 0 nodes may fail")
-        assert logged(first, "Reads         1 drive or 1 node may fail")
-        assert logged(first, "two-node cluster tolerates no node failure")
+        assert log_contains(first, "Reads         1 drive or 1 node may fail")
+        assert log_contains(first, "two-node cluster tolerates no node failure")
         second.kill()
         wait_for_probe(first, 503, "quorum")
+        assert "1024 of 1024 slots" in decommission(first, "status")
+        with pytest.raises(AssertionError, match="cluster-state recover"):
+            decommission(first, "abandon", 0, "--yes")
         first.kill()
         second.wipe()
         for node in lab.nodes:
@@ -163,7 +167,7 @@ def test_two_nodes_warn_and_point_to_recovery():
             wait_for_log(node, "sarsen cluster-state recover")
         for node in lab.nodes:
             node.stop()
-            assert not logged(node, "ERROR")
+            assert not log_contains(node, "ERROR")
         run_state_command(first, "recover")
         lab.start()
         wait_for_probe(first, 200)
@@ -204,7 +208,8 @@ def test_root_access_off_rejects_root_and_its_derived_credentials():
             assert_error("InvalidAccessKeyId", root.list_buckets)
         admin_request(server, "GET", "info", code=403)
         assert mc.run("admin", "prometheus", "metrics", "mycluster1")[0] != 0
-        assert "root access is disabled" in sarsen(server.home, "pool", "rebalance", server.address).stderr
+        mc.assert_fails("Root access is disabled", "admin", "rebalance", "start", "mycluster1")
+        mc.assert_fails("Root access is disabled", "admin", "decommission", "abandon", "mycluster1", 0, "--yes")
         assert "on the drives" in sarsen(server.home, "cluster-state", "backup", server.address, "backup").stdout
         server.stop()
         server.variables = {}

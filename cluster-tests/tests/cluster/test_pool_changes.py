@@ -18,7 +18,7 @@ from harness.cluster.probes import wait_for_warning
 from harness.cluster.state import assert_state_command_fails, run_state_command
 from harness.healing import wipe_drive
 from harness.mounts import read_only
-from harness.pools import SIZES, assert_bucket_contents, fill, pool_command, surviving_objects
+from harness.pools import SIZES, assert_bucket_contents, decommission, fill, start_rebalance, surviving_objects
 from harness.scenarios.cli import decommission_and_refill_pool
 
 MOVE_SECONDS = 180
@@ -109,9 +109,9 @@ def test_multi_pool_cluster_serves_during_a_decommission(plan):
         for number, name in enumerate(sorted(stored)[:20]):
             stored[name] = body(f"again {number}", SIZES[number % len(SIZES)])
             clients[number % 2].put_object(Bucket=bucket, Key=name, Body=stored[name])
-        assert_bucket_contents(clients[0], bucket, stored, "without a node")
+        assert_bucket_contents(clients[0], bucket, stored, "with one node offline")
         nodes[2].start()
-        pool_command(nodes[2], "decommission", 0)
+        decommission(nodes[2], "start", 0)
         for number, name in enumerate(sorted(stored)[30:70]):
             s3 = clients[number % 3]
             if number % 4:
@@ -126,10 +126,10 @@ def test_multi_pool_cluster_serves_during_a_decommission(plan):
                 name,
             )
         wait_until(
-            "the pool is empty", lambda: "empty" in pool_command(nodes[0], "status").splitlines()[0], MOVE_SECONDS
+            "the pool is empty", lambda: "empty" in decommission(nodes[0], "status").splitlines()[0], MOVE_SECONDS
         )
         for node, s3 in zip(nodes, clients):
-            assert_bucket_contents(s3, bucket, stored, f"moved, through {node}")
+            assert_bucket_contents(s3, bucket, stored, f"after the migration, through {node}")
 
 
 @pytest.mark.root
@@ -140,10 +140,12 @@ def test_nodes_of_a_new_pool_fetch_the_rotated_ca():
         bucket = first.bucket()
         stored = fill(retrying_client(first), bucket, 10)
         assert_equal(
-            first.signed_request("POST", "/minio/admin/v3/node-ca/rotate")[0], 200, "the start of the rotation"
+            first.signed_request("POST", "/minio/admin/v3/node-ca/rotate")[0], 200, "status of the CA rotation request"
         )
         wait_until(
-            "it is complete", lambda: all('phase="complete"' in node.log.read_text() for node in pools.nodes), 90
+            "the CA rotation completes",
+            lambda: all('phase="complete"' in node.log.read_text() for node in pools.nodes),
+            90,
         )
         pools.kill()
         pools.add(pools.later, 1)
@@ -152,13 +154,13 @@ def test_nodes_of_a_new_pool_fetch_the_rotated_ca():
             node.arguments = list(pools.drive_args)
         pools.start()
         for node in pools.later:
-            assert_equal(node.metric("sarsen_node_ca_generation"), 1, f"the CA of {node}")
+            assert_equal(node.metric("sarsen_node_ca_generation"), 1, f"node CA generation of {node}")
             assert_bucket_contents(retrying_client(node), bucket, stored, f"through {node}")
 
 
 def pool_status(node, pool):
-    """Returns the pool's line of `sarsen pool status`."""
-    return pool_command(node, "status").splitlines()[pool]
+    """Returns the pool's line of `sarsen admin decommission status`."""
+    return decommission(node, "status").splitlines()[pool]
 
 
 def slots(node, pool):
@@ -209,25 +211,29 @@ def test_decommission_is_cancelled_through_another_node(plan):
         nodes = pools.nodes
         slot_count = slots(nodes[0], 0)
         with open_uploads(nodes[0]):
-            pool_command(nodes[1], "decommission", 0)
+            decommission(nodes[1], "start", 0)
             wait_until(
-                "some slots have left, and some not",
+                "the migration is partly complete",
                 lambda: 0 < nodes[2].metric("sarsen_slots_moving") < slot_count,
                 MOVE_SECONDS,
             )
             wait_until(
-                "keys are counted as they move",
+                "the moved keys metric increases",
                 lambda: any(node.metric("sarsen_keys_moved_total") for node in nodes),
                 MOVE_SECONDS,
             )
-            assert_equal("being emptied" in pool_status(nodes[2], 0), True, "before it is cancelled")
-            pool_command(nodes[2], "cancel", 0)
+            assert_equal(
+                "being emptied" in pool_status(nodes[2], 0),
+                True,
+                "the pool status shows the decommission before it is cancelled",
+            )
+            decommission(nodes[2], "cancel", 0)
         wait_for_rebalance_status(nodes, "Completed")
         for node in nodes:
             assert_equal(
                 (slots(node, 0), pool_status(node, 0).endswith("in use")),
                 (slot_count, True),
-                f"the pool through {node}",
+                f"slot count and in-use status of the pool through {node}",
             )
 
 
@@ -240,11 +246,11 @@ def test_rebalance_is_stopped_and_started_through_other_nodes(plan):
         with open_uploads(nodes[0]):
             pools.add(nodes, 3)
             pools.restart(nodes)
-            wait_until("slots move", lambda: not migration_finished(nodes), MOVE_SECONDS)
+            wait_until("the slot migration starts", lambda: not migration_finished(nodes), MOVE_SECONDS)
             admin_request(nodes[1], "POST", "rebalance/stop")
             pools.restart(nodes[1:2])
             wait_for_rebalance_status(nodes, "Stopped")
-        pool_command(nodes[2], "rebalance")
+        start_rebalance(nodes[2])
         wait_for_rebalance_status(nodes, "Completed")
         for node in nodes:
             assert_equal(slots(node, 1) > 300, True, pool_status(node, 1))
@@ -265,8 +271,8 @@ def test_new_pool_waits_for_a_drive_that_cannot_be_formatted_and_its_node_serves
             new.spawn()
             for node in (old, new):
                 wait_for_warning(node, "(?<!remote )drive is offline.*pool1/1.*cannot be formatted")
-            wait_for_warning(old, "pool 1 is pending until its drives on these nodes are online")
-            assert_bucket_contents(retrying_client(old), bucket, stored, "while the pool waits")
+            wait_for_warning(old, "pool is pending until its drives on these nodes are online pool=1 ")
+            assert_bucket_contents(retrying_client(old), bucket, stored, "while the new pool is pending")
             new.kill()
         new.spawn()
         pools.restart([old])
@@ -290,7 +296,9 @@ def test_more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
         pools.add(nodes, 3)
         with load:
             pools.restart(nodes[:2])
-            assert_equal("pending:" in pool_status(nodes[0], 1), True, "a pool that one node does not know")
+            assert_equal(
+                "pending:" in pool_status(nodes[0], 1), True, "the pool is pending while one node does not list it"
+            )
             # Neither a restart with the old arguments nor a kill disturbs the expansion.
             pool_args, pools.drive_args = pools.drive_args, pools.drive_args[:1]
             pools.restart(nodes[1:2])
@@ -311,13 +319,13 @@ def test_more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
             "requests that failed",
         )
         for node in nodes:
-            assert_bucket_contents(retrying_client(node), bucket, stored, f"moved, through {node}")
+            assert_bucket_contents(retrying_client(node), bucket, stored, f"after the migration, through {node}")
         # A node that omits the active pool logs an error and exits.
         nodes[2].stop()
         nodes[2].arguments = pools.drive_args[:1]
         nodes[2].spawn()
         wait_for_warning(nodes[2], "pool 1 is in use")
-        assert_equal(nodes[2].process.wait(30) != 0, True, "it ended")
+        assert_equal(nodes[2].process.wait(30) != 0, True, "the node that omits an active pool exits with an error")
         nodes[2].arguments = pools.drive_args
         nodes[2].start()
         assert_bucket_contents(retrying_client(nodes[2]), bucket, stored, "with all drives again")
@@ -402,7 +410,7 @@ def test_wiped_first_pool_with_a_different_root_does_not_bootstrap():
             lambda: 2 in starts(blank) or not any(node.is_alive() for node in blank),
             60,
         )
-        assert_equal(starts(blank), [1, 1], "deployments joined")
+        assert_equal(starts(blank), [1, 1], "number of times each empty node joined a deployment")
         for node in blank:
             wait_for_warning(node, "a different root credential or cluster secret than its peers")
 
@@ -447,7 +455,7 @@ def test_recovery_can_omit_only_an_empty_pool(plan):
         first.arguments = pools.drive_args
         pools.start()
         assert_bucket_contents(retrying_client(first), bucket, stored, "after the rejected recoveries")
-        pool_command(first, "decommission", 1)
+        decommission(first, "start", 1)
         wait_until("the pool is empty", lambda: "empty" in pool_status(first, 1), MOVE_SECONDS)
         for node in nodes:
             node.kill()
@@ -456,7 +464,7 @@ def test_recovery_can_omit_only_an_empty_pool(plan):
         assert_equal("Recovered the cluster state" in output, True, output)
         pools.start()
         for node in nodes:
-            assert_bucket_contents(retrying_client(node), bucket, stored, f"recovered, through {node}")
+            assert_bucket_contents(retrying_client(node), bucket, stored, f"after recovery, through {node}")
 
 
 @contextlib.contextmanager
@@ -473,14 +481,14 @@ def missed_migration():
         run_state_command(first, "backup", first.address, first.home / "older")
         last.client().create_bucket(Bucket="later")
         last.stop()
-        pool_command(first, "decommission", 1)
+        decommission(first, "start", 1)
         wait_until("the pool is empty", lambda: pool_status(first, 1).endswith("empty"), MOVE_SECONDS)
         run_state_command(first, "backup", first.address, first.home / "newer")
         pools.kill()
         yield pools
         pools.start()
         for node in (first, last):
-            assert_bucket_contents(retrying_client(node), bucket, stored, f"recovered, through {node}")
+            assert_bucket_contents(retrying_client(node), bucket, stored, f"after recovery, through {node}")
 
 
 @pytest.mark.root
@@ -521,25 +529,29 @@ def test_decommissioned_pool_is_reused_only_if_all_nodes_list_it():
         first, _, last = pools.nodes
         bucket = first.bucket()
         stored = fill(retrying_client(first), bucket, 20)
-        pool_command(first, "decommission", 1)
+        decommission(first, "start", 1)
         wait_until("the pool is empty", lambda: pool_status(first, 1).endswith("empty"), MOVE_SECONDS)
 
         def cancel():
             with contextlib.suppress(AssertionError):
-                return pool_command(first, "cancel", 1)
+                return decommission(first, "cancel", 1)
 
         last.stop()
         last.arguments = pools.drive_args[:1]
         last.start()
         time.sleep(2)
-        assert_equal((cancel(), pool_status(first, 1).endswith("empty")), (None, True), "while a node runs without it")
+        assert_equal(
+            (cancel(), pool_status(first, 1).endswith("empty")),
+            (None, True),
+            "cancel fails and the pool stays empty while a node omits the pool",
+        )
         last.stop()
-        assert_equal(cancel(), None, "while that node is offline")
+        assert_equal(cancel(), None, "result of cancel while the node that omits the pool is offline")
         last.arguments = pools.drive_args
         last.start()
-        wait_until("it is cancelled", cancel)
+        wait_until("the decommission is cancelled", cancel)
         wait_until("the pool has slots", lambda: slots(first, 1) > 0, MOVE_SECONDS)
-        assert_bucket_contents(retrying_client(last), bucket, stored, "through the node that was without it")
+        assert_bucket_contents(retrying_client(last), bucket, stored, "through the node that had omitted the pool")
 
 
 @pytest.mark.root
@@ -558,14 +570,14 @@ def test_new_nodes_replace_old_nodes_under_load(plan):
             new[0].spawn()
             pools.restart(old)
             for node in new[1:]:
-                assert_equal(new[0].is_ready(), False, "a node that not all others know")
+                assert_equal(new[0].is_ready(), False, "a new node is ready before the rest of its pool has started")
                 node.arguments = list(pools.drive_args)
                 node.spawn()
             for node in new:
                 node.wait()
             pools.nodes = old + new
             wait_until("the new pool owns its share of slots", lambda: migration_finished(pools.nodes), MOVE_SECONDS)
-            pool_command(new[3], "decommission", 0)
+            decommission(new[3], "start", 0)
             wait_until("the old pool is empty", lambda: "empty" in pool_status(new[1], 0), MOVE_SECONDS)
         load.clients = {str(node): retrying_client(node) for node in new}
         with load:
@@ -586,7 +598,7 @@ def test_new_nodes_replace_old_nodes_under_load(plan):
         )
         for node in new:
             assert_bucket_contents(retrying_client(node), bucket, stored, f"through {node}")
-        assert_equal(len(pool_command(new[0], "status").splitlines()), 1, "pools")
+        assert_equal(len(decommission(new[0], "status").splitlines()), 1, "number of pools")
 
 
 @pytest.mark.root
@@ -611,7 +623,7 @@ def test_enabling_versioning_fails_while_leaseholders_cannot_be_fenced():
     with pools, ThreadPoolExecutor(1) as executor:
         bucket = first.bucket()
         wait_until(
-            "all hold slots",
+            "all nodes hold slot leases",
             lambda: any(re.search("granted slot leases.* nodes=5", node.log.read_text()) for node in pools.nodes),
             60,
         )
@@ -620,13 +632,13 @@ def test_enabling_versioning_fails_while_leaseholders_cannot_be_fenced():
         wait_until("Raft accepts changes", lambda: first.signed_request("PUT", "/later")[0] in (200, 409))
         status, result = enable()
         assert_equal(
-            (status, "not all leaseholders confirmed" in result.get("error", "")),
+            (status, "not all nodes confirmed" in result.get("error", "")),
             (503, True),
-            f"without the pool: {result}",
+            f"responses while one pool is offline: {result}",
         )
         for node in offline:
             node.spawn()
-        wait_until("it is enabled", lambda: enable() == (200, {"isSet": True}), 60)
+        wait_until("versioning is enabled", lambda: enable() == (200, {"isSet": True}), 60)
 
 
 def migration_finished(nodes):
@@ -637,7 +649,7 @@ def migration_finished(nodes):
 @pytest.mark.root
 @pytest.mark.slow
 @pytest.mark.min_nodes(4)
-def test_client_empties_a_pool_through_one_node_after_another(plan):
+def test_cli_decommissions_a_pool_through_alternating_nodes(plan):
     with Pools(4, (2, 2)) as pools:
         decommission_and_refill_pool(types.SimpleNamespace(nodes=pools.nodes, home=pools.nodes[0].home))
 
@@ -672,14 +684,14 @@ def test_pool_on_one_node_is_rejected_then_forced_lost_and_abandoned():
         restart_all(pools.drive_args)
         extra.start()
         wait_until("the pool is active but empty", lambda: "slots, unused" in pool_status(first, 1), MOVE_SECONDS)
-        pool_command(first, "rebalance")
+        start_rebalance(first)
         wait_until("the objects have moved", lambda: slots(first, 1) and migration_finished(nodes), MOVE_SECONDS)
 
         extra.kill()
         restart_all(pools.drive_args)
         kept = surviving_objects(first, bucket, stored)
         assert all(node.is_ready() for node in nodes)
-        pool_command(first, "abandon", 1, "--yes")
+        decommission(first, "abandon", 1, "--yes")
         assert_bucket_contents(retrying_client(nodes[1]), bucket, kept, "after abandoning")
         assert_exits(extra, "pool was abandoned")
 
@@ -709,7 +721,7 @@ def test_nodes_restart_after_losing_the_larger_of_their_pools():
                 wipe_drive(drive)
         pools.start()
         kept = surviving_objects(first, bucket, stored)
-        pool_command(first, "abandon", 0, "--yes")
+        decommission(first, "abandon", 0, "--yes")
         del pools.drive_args[0]
         pools.restart(pools.nodes)
         assert_bucket_contents(retrying_client(first), bucket, kept, "without the pool")
@@ -735,7 +747,7 @@ def test_pool_with_half_of_the_nodes_is_abandoned(lost):
             assert "Recovered the cluster state" in run_state_command(first, "recover")
         pools.start()
         kept = surviving_objects(first, bucket, stored)
-        pool_command(first, "abandon", lost, "--yes")
+        decommission(first, "abandon", lost, "--yes")
         for node in halves[lost]:
             node.spawn()
         for node in halves[lost]:

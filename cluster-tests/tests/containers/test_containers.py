@@ -289,7 +289,7 @@ def test_slow_downloads_stay_within_the_memory_of_the_container():
 
 
 def test_entrypoint_accepts_every_subcommand():
-    for word in ("server", "cluster-state", "pool", "certs"):
+    for word in ("server", "cluster-state", "certs"):
         run("docker", "run", "--rm", "sarsen", word, "--help")
 
 
@@ -408,7 +408,7 @@ HEALTHCHECK CMD systemctl is-active basic.target
 
 
 @pytest.mark.slow
-def test_systemd_starts_it_in_minios_unit_and_again_after_a_kill():
+def test_minio_systemd_unit_starts_the_server_and_restarts_it_after_a_kill():
     run("docker", "build", "--network", "host", "--tag", "sarsen-host", "-", input=HOST)
     boot = "umount --recursive /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup && exec /lib/systemd/systemd"
     options = [
@@ -440,12 +440,12 @@ def test_systemd_starts_it_in_minios_unit_and_again_after_a_kill():
             input=recipe("deploy/systemd.md", r"^```ini\n([^`]*)"),
         )
         host.shell("timeout 20 systemctl start minio")
-        assert is_ready(), "a start of Type=notify ends when the service is ready"
+        assert is_ready(), "the server is not ready after systemctl start returned"
         host.check_round_trip("http://127.0.0.1:9000")
         assert host.secrets() == ["/var/lib/sarsen/cluster-secret"], host.secrets()
         host.shell("systemctl kill --signal KILL minio")
         wait_until(
-            "the service is back",
+            "systemd restarts the service",
             lambda: host.shell("systemctl show --value -p NRestarts minio") == "1\n" and is_ready(),
         )
         host.check_download("http://127.0.0.1:9000")
@@ -555,7 +555,7 @@ def test_cluster_secret_is_off_the_drives():
 
 
 @pytest.mark.usefixtures("compose_lab")
-def test_cut_lasts_until_it_is_healed():
+def test_lab_cut_blocks_a_link_until_lab_heal():
     def can_reach(one, other):
         return node_can_fetch(one, f"https://node{other}:9000/minio/health/live")
 
@@ -563,7 +563,7 @@ def test_cut_lasts_until_it_is_healed():
     reachable = [can_reach(3, 4), can_reach(4, 3), can_reach(3, 1), can_reach(1, 4)]
     assert reachable == [False, False, True, True], f"while 3 and 4 are cut off from each other: {reachable}"
     lab("heal")
-    assert can_reach(3, 4) and can_reach(4, 3), "healed"
+    assert can_reach(3, 4) and can_reach(4, 3), "nodes 3 and 4 cannot reach each other after the link was restored"
 
 
 @pytest.mark.usefixtures("compose_lab")

@@ -15,7 +15,7 @@ from harness.healing import PUBLIC_METRICS
 from harness.iam import admin
 from harness.mounts import (
     assert_readable,
-    logged,
+    log_contains,
     mount,
     read_only,
     run,
@@ -24,7 +24,7 @@ from harness.mounts import (
     status_of,
     store,
 )
-from harness.pools import pool_command, wait_for_migration
+from harness.pools import decommission, wait_for_migration
 
 
 def fill_drive(drive):
@@ -41,18 +41,22 @@ def test_full_drive_is_skipped_until_space_is_freed():
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before")
         fill_drive(full)
-        wait_until("the full drive is logged", lambda: store(s3, bucket, "tick", 2) and logged(server, "drive is full"))
+        wait_until(
+            "the full drive is logged", lambda: store(s3, bucket, "tick", 2) and log_contains(server, "drive is full")
+        )
         keys |= store(s3, bucket, "full")
-        assert_readable(s3, bucket, keys, "a drive is full")
-        assert_equal(server.raw_request("GET", "/minio/health/cluster")[0], 200, "the cluster can be written")
-        assert_equal(status_of(s3.delete_object, Bucket=bucket, Key="before/1"), 204, "a deletion")
+        assert_readable(s3, bucket, keys, "with one drive full")
+        assert_equal(server.raw_request("GET", "/minio/health/cluster")[0], 200, "status of the cluster write probe")
+        assert_equal(
+            status_of(s3.delete_object, Bucket=bucket, Key="before/1"), 204, "status of DELETE with one drive full"
+        )
         del keys["before/1"]
         run(f"rm {full}/fill*")
-        wait_until("the recovery is logged", lambda: logged(server, "drive accepts writes again"))
+        wait_until("the recovery is logged", lambda: log_contains(server, "drive accepts writes again"))
         before = len(shard_files(full))
         keys |= store(s3, bucket, "after")
         assert_equal(len(shard_files(full)) > before, True, "the drive accepts shards again")
-        assert_readable(s3, bucket, keys, "space again")
+        assert_readable(s3, bucket, keys, "after space was freed")
 
 
 @pytest.mark.root
@@ -63,17 +67,20 @@ def test_full_drives_accept_only_deletes():
         keys = store(s3, bucket, "before", 10)
         for drive in server.drives:
             fill_drive(drive)
-        wait_until("they are full", lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB) == 507)
+        wait_until(
+            "large writes are rejected with 507",
+            lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB) == 507,
+        )
         assert_error("XMinioStorageFull", s3.put_object, Bucket=bucket, Key="new", Body=b"x" * MIB)
         # Small objects are refused too, before the space that deletions need is used up.
         wait_until(
             "small writes are rejected",
             lambda: status_of(s3.put_object, Bucket=bucket, Key="small", Body=b"x" * 60000) == 507,
         )
-        assert_readable(s3, bucket, keys, "full")
+        assert_readable(s3, bucket, keys, "with all drives full")
         assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="new")
         for key in list(keys)[:4]:
-            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"deletion of {key}")
+            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"status of DELETE {key}")
             assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=key)
             del keys[key]
         for drive in server.drives:
@@ -135,19 +142,21 @@ def test_full_drives_survive_repeated_restarts():
             )
             # This object is inline, so deleting it frees no disk space.
             key = list(keys)[-1]
-            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"start {start}: deletion of {key}")
+            assert_equal(
+                status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"start {start}: status of DELETE {key}"
+            )
             assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=key)
             del keys[key]
-        assert_readable(s3, bucket, keys, "full")
+        assert_readable(s3, bucket, keys, "with all drives full")
         for drive in server.drives:
             run(f"rm {drive}/fill*")
         for key in list(keys)[:20]:
-            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"deletion of {key}")
+            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"status of DELETE {key}")
             del keys[key]
         wait_until(
             "writes succeed again", lambda: status_of(s3.put_object, Bucket=bucket, Key="new", Body=b"y" * MIB) == 200
         )
-        assert_readable(s3, bucket, {**keys, "new": b"y" * MIB}, "space again")
+        assert_readable(s3, bucket, {**keys, "new": b"y" * MIB}, "after space was freed")
 
 
 @pytest.mark.root
@@ -159,7 +168,9 @@ def test_drive_without_free_inodes_counts_as_full():
             f"mkdir {drive}/lost+found/junk; cd {drive}/lost+found/junk; for n in $(seq 700); do : 2>/dev/null > $n || break; done"
         )
         keys = store(s3, bucket, "few")
-        wait_until("the failure is reported", lambda: store(s3, bucket, "tick", 2) and logged(server, "drive is full"))
+        wait_until(
+            "the full drive is logged", lambda: store(s3, bucket, "tick", 2) and log_contains(server, "drive is full")
+        )
         assert_readable(s3, bucket, keys, "no inodes on one drive")
 
 
@@ -175,10 +186,10 @@ def test_drive_that_hangs_at_the_start_is_offline():
             try:
                 server.start()
                 assert_readable(server.client(), bucket, keys, "one drive hangs")
-                assert_equal(logged(server, "timed out opening the drive"), True, "the failure is reported")
+                assert_equal(log_contains(server, "timed out opening the drive"), True, "the open timeout is logged")
             finally:
                 run(f"xfs_freeze -u {server.drives[0]}")
-            wait_until("the drive is reattached", lambda: logged(server, "reattached drive"), 60)
+            wait_until("the drive is reattached", lambda: log_contains(server, "reattached drive"), 60)
 
 
 @pytest.mark.root
@@ -193,7 +204,7 @@ def test_failed_sync_takes_a_drive_offline_until_reopened():
             "the log names the drive",
             lambda: re.search(rf"ERROR drive{{path={failed}}}.*drive taken out of service", server.log.read_text()),
         )
-        assert_readable(s3, bucket, keys, "a drive fails")
+        assert_readable(s3, bucket, keys, "with one failed drive")
         listed = [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]]
         assert_equal(listed, sorted(keys), "listing")
         page = server.raw_request("GET", "/minio/v2/metrics/cluster")
@@ -201,8 +212,8 @@ def test_failed_sync_takes_a_drive_offline_until_reopened():
         run(f"umount {failed}")
         mount(failed)
         server.start()
-        assert_readable(server.client(), bucket, keys, "the drive is back")
-        assert_equal(page[0], 403, "unauthenticated metrics request")
+        assert_readable(server.client(), bucket, keys, "after the drive was remounted")
+        assert_equal(page[0], 403, "status of an unauthenticated metrics request")
 
 
 @pytest.mark.root
@@ -214,8 +225,10 @@ def test_empty_drive_that_cannot_be_formatted_is_offline():
         run(f"rm -r {server.drives[0]}/*")
         with read_only(server.drives[0]):
             server.start()
-            assert_equal(logged(server, "cannot be formatted: Read-only file system"), True, "the failure is reported")
-            assert_readable(server.client(), bucket, keys, "without it")
+            assert_equal(
+                log_contains(server, "cannot be formatted: Read-only file system"), True, "the format failure is logged"
+            )
+            assert_readable(server.client(), bucket, keys, "without the unformatted drive")
 
 
 def interrupt_formatting(server, drives):
@@ -249,12 +262,12 @@ def test_read_only_drive_serves_reads():
         server.stop()
         run(f"mount -o remount,ro {server.drives[0]}")
         server.start()
-        assert_equal(logged(server, "drive is read-only path="), True, "the failure is reported")
+        assert_equal(log_contains(server, "drive is read-only path="), True, "the read-only drive is logged")
         s3 = server.client()
         after = store(s3, bucket, "after")
         assert_readable(s3, bucket, {**keys, **after}, "one drive is read-only")
         run(f"rm -r {server.drives[1]} {server.drives[2]}")
-        assert_readable(s3, bucket, keys, "it and one other are left")
+        assert_readable(s3, bucket, keys, "with only the read-only drive and one other")
 
 
 @pytest.mark.root
@@ -267,14 +280,14 @@ def test_missing_mount_is_detected_among_plain_directories():
         server.start()
         keys |= store(server.client(), bucket, "without")
         assert_equal(
-            (logged(server, "mount is missing: the directory is empty"), os.listdir(unmounted)),
+            (log_contains(server, "mount is missing: the directory is empty"), os.listdir(unmounted)),
             (True, []),
             "log message and contents of the mount point",
         )
         server.stop()
         mount(unmounted)
         server.start()
-        assert_readable(server.client(), bucket, keys, "it is back")
+        assert_readable(server.client(), bucket, keys, "after the drive was remounted")
 
 
 @pytest.mark.root
@@ -289,9 +302,9 @@ def test_mount_that_is_missing_or_hidden_is_never_written_through():
         s3 = server.client()
         keys |= store(s3, bucket, "without")
         assert_equal(
-            (os.listdir(unmounted), logged(server, "mount is missing: the directory is empty")),
+            (os.listdir(unmounted), log_contains(server, "mount is missing: the directory is empty")),
             ([], True),
-            "the directory below it",
+            "contents of the mount point and log message",
         )
         assert_readable(s3, bucket, keys, "a mount is missing")
         server.stop()
@@ -300,7 +313,9 @@ def test_mount_that_is_missing_or_hidden_is_never_written_through():
         s3, hidden, other = server.client(), server.drives[1], server.home / "other"
         run(f"mkdir {other}; mount --bind {other} {hidden}")
         keys |= store(s3, bucket, "hidden")
-        wait_until("the failure is reported", lambda: logged(server, "the path now refers to a different directory"))
+        wait_until(
+            "the hidden mount is logged", lambda: log_contains(server, "the path now refers to a different directory")
+        )
         assert_equal(os.listdir(other), [], "contents of the covering mount")
         assert_readable(s3, bucket, keys, "a mount is hidden")
         run(f"umount {hidden}")
@@ -318,7 +333,7 @@ def test_swapped_drives_are_recognized_and_a_clone_is_rejected():
         mount(second, f"{first}.img")
         server.start()
         s3 = server.client()
-        assert_equal(logged(server, "offline"), False, "drives logged as offline")
+        assert_equal(log_contains(server, "offline"), False, "drives logged as offline")
         keys |= store(s3, bucket, "swapped")
         assert_readable(s3, bucket, keys, "two drives are swapped")
         server.stop()
@@ -327,9 +342,9 @@ def test_swapped_drives_are_recognized_and_a_clone_is_rejected():
         mount(second)
         server.start()
         assert_equal(
-            logged(server, f"{second} already occupies this drive position"),
+            log_contains(server, f"{second} already occupies this drive position"),
             True,
-            "the clone is the one that is refused",
+            "the clone is the rejected drive",
         )
         assert_readable(server.client(), bucket, keys, "a drive is cloned over another")
 
@@ -361,7 +376,7 @@ def test_keys_migrate_out_of_a_full_pool_only_if_they_fit():
     _, second = pools = [server.drives[0].parent, server.drives[2].parent]
 
     def slots():
-        return int(re.search(r"(\d+) of 1024", pool_command(server, "status"))[1])
+        return int(re.search(r"(\d+) of 1024", decommission(server, "status"))[1])
 
     def files():
         return [{path.name for path in shard_files(*pool.glob("drive*"))} for pool in pools]
@@ -373,24 +388,32 @@ def test_keys_migrate_out_of_a_full_pool_only_if_they_fit():
             keys = {f"{number}": body(number, 2 * MIB) for number in range(80)}
             for key, data in keys.items():
                 s3.put_object(Bucket=bucket, Key=key, Body=data)
-            wait_until("all is counted", lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys), 40)
+            wait_until(
+                "the usage scan counts all objects",
+                lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys),
+                40,
+            )
             assert_equal(
-                (slots(), logged(server, "migrating slots to other pools")), (512, False), "while both have room"
+                (slots(), log_contains(server, "migrating slots to other pools")),
+                (512, False),
+                "slot count and migration log while both pools have free space",
             )
             fill_nearly(second)
-            wait_until("slots leave it", lambda: slots() > 800, 60)
+            wait_until("slots migrate out of the full pool", lambda: slots() > 800, 60)
             client(server).assert_fails(
                 "the other pools have only", "admin", "decommission", "start", "mycluster1", "0"
             )
             wait_for_migration(server)
-            assert_readable(s3, bucket, keys, "moved")
+            assert_readable(s3, bucket, keys, "after the migration")
             # Compare names, because migrated shards are still being removed.
             before, keys = files(), store(s3, bucket, "after", 200)
             in_free_pool, full = (len(now - old) for now, old in zip(files(), before))
             assert_equal(
-                in_free_pool > 2 * full, True, f"{in_free_pool} new shards where there is room, {full} in the full pool"
+                in_free_pool > 2 * full,
+                True,
+                f"{in_free_pool} new shards in the pool with free space, {full} in the full pool",
             )
-            assert_readable(s3, bucket, keys, "written since")
+            assert_readable(s3, bucket, keys, "objects written after the migration")
 
 
 @pytest.mark.root
@@ -408,10 +431,12 @@ def test_migration_reverses_when_the_target_pool_fills_up():
         server.stop()
         server.drive_args.append(added)
         server.start()
-        wait_until("slots move", lambda: "512 of 1024" in pool_command(server, "status"), 60)
+        wait_until("slots are assigned to the new pool", lambda: "512 of 1024" in decommission(server, "status"), 60)
         fill_nearly(second)
-        wait_until("some turn back", lambda: logged(server, "reversing slot migrations"), 60)
+        wait_until("slot migrations are reversed", lambda: log_contains(server, "reversing slot migrations"), 60)
         wait_until(
-            "more leave it", lambda: int(re.search(r"(\d+) of 1024", pool_command(server, "status"))[1]) > 800, 90
+            "slots migrate out of the full pool",
+            lambda: int(re.search(r"(\d+) of 1024", decommission(server, "status"))[1]) > 800,
+            90,
         )
-        assert_readable(s3, bucket, keys, "back")
+        assert_readable(s3, bucket, keys, "after the migration was reversed")

@@ -8,7 +8,14 @@ from harness import Server, assert_equal, assert_error, shard_files, wait_until
 from harness.admin_api import admin_request
 from harness.cli import ALIAS, client
 from harness.healing import PUBLIC_METRICS, wait_healed, wipe_drive
-from harness.pools import assert_bucket_contents, fill, pool_command, surviving_objects, wait_for_migration
+from harness.pools import (
+    assert_bucket_contents,
+    decommission,
+    fill,
+    start_rebalance,
+    surviving_objects,
+    wait_for_migration,
+)
 
 
 def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
@@ -25,12 +32,12 @@ def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
         with pytest.raises(AssertionError, match="refusing a weaker pool.*tolerates 0 drive.*tolerates 2 drive"):
             server.start()
         server.variables = PUBLIC_METRICS
-        assert_equal(list(weak.iterdir()), [], "files on the refused drive")
+        assert_equal(list(weak.iterdir()), [], "files on the rejected drive")
         server.flags = ["--allow-weaker-pool"]
         wait_for_migration(server.start())
-        assert ": 0 of 1024 slots, unused" in pool_command(server, "status")
+        assert ": 0 of 1024 slots, unused" in decommission(server, "status")
         assert not shard_files(weak)
-        pool_command(server, "rebalance")
+        start_rebalance(server)
         wait_for_migration(server)
         moved = admin_request(server, "GET", "rebalance/status")["pools"][0]["progress"]
 
@@ -40,7 +47,7 @@ def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
         kept = surviving_objects(server.start(), bucket, stored)
         lost = [len(data) for name, data in stored.items() if name not in kept]
         assert_equal((moved["objects"], moved["bytes"]), (len(lost), sum(lost)), "reported progress")
-        pool_command(server, "abandon", 1, "--yes")
+        decommission(server, "abandon", 1, "--yes")
         assert_bucket_contents(s3, bucket, kept, "after abandoning")
         wait_healed(server)
 
@@ -49,7 +56,7 @@ def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
         del server.drive_args[1]
         wait_for_migration(server.start())
         assert_equal(
-            pool_command(server, "status").count("512 of 1024 slots, in use"), 2, "pools after the replacement"
+            decommission(server, "status").count("512 of 1024 slots, in use"), 2, "pools after the replacement"
         )
         assert "in 3 pools" not in server.log.read_text()
         assert_bucket_contents(s3, bucket, kept, "after the replacement")
@@ -62,24 +69,24 @@ def test_lost_pool_can_return_until_it_is_abandoned(pools, lost):
         stored = fill(s3, bucket, 40)
         directory, elsewhere = server.home / f"pool{lost + 1}", server.home / "elsewhere"
         with pytest.raises(AssertionError, match="is readable"):
-            pool_command(server, "abandon", lost, "--yes")
+            decommission(server, "abandon", lost, "--yes")
         server.stop()
         directory.rename(elsewhere)
         kept = surviving_objects(server.start(), bucket, stored)
         later = server.bucket()
         elsewhere.rename(directory)
-        wait_until("the pool is back", lambda: server.metric("sarsen_pools_unavailable") == 0, 60)
+        wait_until("the pool is available again", lambda: server.metric("sarsen_pools_unavailable") == 0, 60)
         assert_bucket_contents(s3, bucket, stored, "with the pool back")
 
         server.stop()
         shutil.copytree(directory, elsewhere)
         server.start()
         shutil.rmtree(directory, ignore_errors=True)
-        wait_until("the pool is reported lost", lambda: "UNAVAILABLE" in pool_command(server, "status"), 60)
+        wait_until("the pool is reported lost", lambda: "UNAVAILABLE" in decommission(server, "status"), 60)
         assert server.is_ready()
         with pytest.raises(AssertionError, match="(?s)permanently loses.*not confirmed"):
-            pool_command(server, "abandon", lost)
-        assert "slots, abandoned" in pool_command(server, "abandon", lost, stdin="yes\n")
+            decommission(server, "abandon", lost)
+        assert "slots, abandoned" in decommission(server, "abandon", lost, stdin="yes\n")
         assert_bucket_contents(s3, bucket, kept, "after abandoning")
         rewritten, gone, *_ = sorted(stored.keys() - kept.keys())
         kept[rewritten] = b"new"
@@ -90,8 +97,8 @@ def test_lost_pool_can_return_until_it_is_abandoned(pools, lost):
         elsewhere.rename(directory)
         server.start()
         with pytest.raises(AssertionError, match="was abandoned"):
-            pool_command(server, "cancel", lost)
-        pool_command(server, "rebalance")
+            decommission(server, "cancel", lost)
+        start_rebalance(server)
         wait_for_migration(server)
         assert_bucket_contents(s3, bucket, kept, "with the abandoned drives back")
         assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=gone)
@@ -106,17 +113,17 @@ def test_single_directory_grows_by_a_pool_whose_directories_do_not_exist():
         server.drive_args.append(f"{server.home}/new{{1...2}}")
         wait_for_migration(server.start())
         rebalanced = admin_request(server, "GET", "rebalance/status")["pools"][0]["progress"]["bytes"]
-        pool_command(server, "decommission", 0)
+        decommission(server, "start", 0)
         wait_for_migration(server)
         info = admin_request(server, "GET", "pools/status", query="pool=0")["decommissionInfo"]
         assert_equal(info["bytesDecommissioned"] + rebalanced, sum(map(len, stored.values())), "bytes moved")
-        assert_equal(info["currentSize"] - info["startSize"], info["bytesDecommissioned"], "the basis of mc's rate")
-        for command in ("pool", "decommission"):
-            assert_equal(
-                client(server)("admin", command, "status", ALIAS).strip(),
-                pool_command(server, "status").strip(),
-                command,
-            )
+        assert_equal(
+            info["currentSize"] - info["startSize"],
+            info["bytesDecommissioned"],
+            "change in pool size, from which mc computes its rate",
+        )
+        summaries = [pool["summary"] for pool in admin_request(server, "GET", "pools/list")]
+        assert_equal(client(server)("admin", "decommission", "status", ALIAS).splitlines(), summaries, "the status")
         server.stop()
         del server.drive_args[0]
         server.start()

@@ -20,22 +20,22 @@ from harness import (
     write_tree,
 )
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
-from harness.pools import SIZES, assert_bucket_contents, fill, pool_command, wait_for_migration
+from harness.pools import SIZES, assert_bucket_contents, decommission, fill, start_rebalance, wait_for_migration
 
 
-def test_several_pools_are_one_store():
+def test_several_pools_form_one_namespace():
     with Server(pools=(4, 3, 8), variables=PUBLIC_METRICS) as server:
         s3 = server.client()
         bucket = server.bucket(s3)
         stored = fill(s3, bucket)
-        assert_bucket_contents(s3, bucket, stored, "written")
+        assert_bucket_contents(s3, bucket, stored, "after writing")
         files = server.home / "files"
         files.mkdir()
         written = write_tree(files, 200, "pools")
         back = server.home / "back"
         server.tool("aws", "s3", "sync", files, f"s3://{bucket}/tree")
         server.tool("aws", "s3", "sync", f"s3://{bucket}/tree", back)
-        assert_same_tree(read_tree(back), written, "synced")
+        assert_same_tree(read_tree(back), written, "aws s3 sync round trip")
         server.tool("aws", "s3", "rm", "--recursive", f"s3://{bucket}/tree")
         upload = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
         parts = [body(number, 5 * MIB) for number in (1, 2)]
@@ -56,7 +56,7 @@ def test_several_pools_are_one_store():
         # Remove parity-many drives from every pool at once.
         for drive in server.drives[0:2] + server.drives[4:5] + server.drives[7:11]:
             shutil.rmtree(drive)
-        assert_bucket_contents(s3, bucket, stored, "with drives gone")
+        assert_bucket_contents(s3, bucket, stored, "with parity-many drives removed from each pool")
 
 
 def test_drives_of_every_pool_are_replaced():
@@ -73,7 +73,7 @@ def test_drives_of_every_pool_are_replaced():
         server.stop()
         run_census(server)
         server.start()
-        assert_bucket_contents(s3, bucket, stored, "rebuilt")
+        assert_bucket_contents(s3, bucket, stored, "after the rebuild")
         for name in stored:
             s3.delete_object(Bucket=bucket, Key=name)
         assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="key/000")
@@ -109,9 +109,9 @@ def test_added_pool_receives_its_share_under_load():
             for writer in writers:
                 writer.result()
         stored |= written
-        assert_bucket_contents(s3, bucket, stored, "moved")
+        assert_bucket_contents(s3, bucket, stored, "after the migration")
         if not shard_files(*new):
-            raise AssertionError("the new pool has nothing")
+            raise AssertionError("the new pool has no shard files")
         wait_healed(server)
         server.stop()
         run_census(server)
@@ -128,8 +128,10 @@ def test_rebalance_that_is_stopped_moves_nothing_until_it_is_started_again():
         server.stop()
         server.add_pool(4)
         server.start()
-        wait_until("slots move", lambda: server.metric("sarsen_slots_moving") > 1)
-        assert_equal(server.signed_request("POST", "/minio/admin/v3/rebalance/stop")[0], 200, "the stop")
+        wait_until("the slot migration starts", lambda: server.metric("sarsen_slots_moving") > 1)
+        assert_equal(
+            server.signed_request("POST", "/minio/admin/v3/rebalance/stop")[0], 200, "status of rebalance/stop"
+        )
         server.kill()
         server.start()
         left = server.metric("sarsen_slots_moving")
@@ -138,18 +140,18 @@ def test_rebalance_that_is_stopped_moves_nothing_until_it_is_started_again():
         server.stop()
         server.start()
         time.sleep(3)
-        assert_bucket_contents(s3, bucket, stored, "stopped")
+        assert_bucket_contents(s3, bucket, stored, "while the rebalance is stopped")
         assert_equal(
             (
                 server.metric("sarsen_slots_moving"),
                 b"Stopped" in server.signed_request("GET", "/minio/admin/v3/rebalance/status")[2],
             ),
             (left, True),
-            "meanwhile",
+            "migrating slots and status while the rebalance is stopped",
         )
-        pool_command(server, "rebalance")
+        start_rebalance(server)
         wait_for_migration(server)
-        assert_bucket_contents(s3, bucket, stored, "moved")
+        assert_bucket_contents(s3, bucket, stored, "after the migration")
 
 
 def test_pool_is_decommissioned_under_load():
@@ -160,12 +162,17 @@ def test_pool_is_decommissioned_under_load():
         upload = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
         part = body("part", 5 * MIB)
         tag = s3.upload_part(Bucket=bucket, Key="parts", UploadId=upload, PartNumber=1, Body=part)["ETag"]
-        pool_command(server, "decommission", 0)
+        decommission(server, "start", 0)
         server.kill()
         server.start()
         # Cancel the decommission and start it again.
-        assert_equal("in use" in pool_command(server, "cancel", 0).splitlines()[0], True, "cancelled")
-        pool_command(server, "decommission", 0)
+        decommission(server, "cancel", 0)
+        assert_equal(
+            "in use" in decommission(server, "status").splitlines()[0],
+            True,
+            "the pool is in use after the cancellation",
+        )
+        decommission(server, "start", 0)
         for number, name in enumerate(sorted(stored)[:60]):
             if number % 3:
                 stored[name] = body(f"again {number}", SIZES[number % len(SIZES)])
@@ -179,16 +186,19 @@ def test_pool_is_decommissioned_under_load():
         stored["parts"] = part
         assert_bucket_contents(s3, bucket, stored, "during the migration")
         wait_for_migration(server)
-        assert_equal("empty" in pool_command(server, "status").splitlines()[0], True, "decommissioned")
+        assert_equal(
+            "empty" in decommission(server, "status").splitlines()[0], True, "the pool is empty after the decommission"
+        )
         wait_healed(server)
         server.stop()
         run_census(server, server.drives[4:])
         for drive in server.drives[1:3]:
             shutil.rmtree(drive)
         server.start()
-        assert_bucket_contents(s3, bucket, stored, "with half of its drives gone")
-        pool_command(server, "cancel", 0)
-        assert_equal(pool_command(server, "rebalance").count("in use"), 2, "pools in use")
+        assert_bucket_contents(s3, bucket, stored, "with half of the old pool's drives removed")
+        decommission(server, "cancel", 0)
+        start_rebalance(server)
+        assert_equal(decommission(server, "status").count("in use"), 2, "pools in use")
 
 
 @pytest.mark.slow
@@ -198,12 +208,12 @@ def test_decommission_names_the_dead_drive_that_it_waits_for():
         bucket = server.bucket(s3)
         stored = fill(s3, bucket)
         shutil.rmtree(dead)
-        pool_command(server, "decommission", 0)
+        decommission(server, "start", 0)
         wait_until(
             "the status names the drive",
-            lambda: f"waiting for offline drive {dead}" in pool_command(server, "status"),
+            lambda: f"waiting for offline drive {dead}" in decommission(server, "status"),
             60,
         )
         dead.mkdir()
-        wait_until("the pool is empty", lambda: pool_command(server, "status").splitlines()[0].endswith("empty"), 120)
-        assert_bucket_contents(s3, bucket, stored, "moved")
+        wait_until("the pool is empty", lambda: decommission(server, "status").splitlines()[0].endswith("empty"), 120)
+        assert_bucket_contents(s3, bucket, stored, "after the migration")

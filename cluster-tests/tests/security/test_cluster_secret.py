@@ -12,6 +12,7 @@ from harness import BINARY, PASSWORD, USER, Server, assert_equal, wait_until
 from harness.certificates import openssl
 from harness.cluster.lab import Lab, Node, bind_mount_prefix, loopback
 from harness.cluster.probes import wait_for_warning
+from harness.pools import decommission
 
 ROOT_VARIABLES = {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
 
@@ -51,7 +52,11 @@ def test_cluster_secret_goes_only_to_a_joining_node_at_its_configured_address():
             assert_equal(stolen.exists(), False, "the impostor has the secret")
             wait_for_warning(impostor, f"denied this node's request.*{reason}")
             wait_for_warning(first, f"denied a request for the cluster secret.*{reason}")
-            assert_equal((stolen.exists(), len(records())), (False, 1), "the secret, and records despite retries")
+            assert_equal(
+                (stolen.exists(), len(records())),
+                (False, 1),
+                "whether the impostor has the secret, and the number of audit records",
+            )
 
     def releases():
         records = [it for node in (first, second) for it in audit_records(node, "ClusterSecretSent")]
@@ -68,10 +73,10 @@ def test_cluster_secret_goes_only_to_a_joining_node_at_its_configured_address():
         is_denied("127.0.0.2", last.port, pool, "connection back")
         _, unknown_port, _ = loopback(3)[0]
         is_denied("127.0.0.1", unknown_port, [*pool, pattern(unknown_port)], "not that of a peer")
-        assert_equal(releases(), [], "releases before the node joins")
+        assert_equal(releases(), [], "audit records of sending the secret before the node joins")
 
         last.start()
-        wait_until("the release is audited", releases)
+        wait_until("sending the secret is audited", releases)
         assert_equal(
             (releases()[0]["remotehost"], releases()[0]["tags"]["authentication"]), ("127.0.0.1", "root-credential")
         )
@@ -87,7 +92,9 @@ def test_operator_command_sends_no_password_proof_to_an_impostor(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(60)
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        command = subprocess.Popen([BINARY, "pool", "status", address], env=ROOT_VARIABLES)
+        command = subprocess.Popen(
+            [BINARY, "cluster-state", "backup", address, tmp_path / "backup"], env=ROOT_VARIABLES
+        )
         try:
             with context.wrap_socket(listener.accept()[0], server_side=True) as connection:
                 connection.settimeout(60)
@@ -115,7 +122,8 @@ def test_backup_is_audited_and_does_not_contain_the_cluster_secret():
         )
         for form in (secret, secret.hex().encode(), ",".join(map(str, secret)).encode()):
             assert form not in file.read_bytes() + result.stdout
-        subprocess.run([BINARY, "pool", "status", server.address], env=ROOT_VARIABLES, check=True)
-        wait_until("the commands are audited", lambda: "Pools" in str(audit_records(server, "OperatorCommand")))
+        decommission(server, "status")
+        wait_until("the commands are audited", lambda: "PoolsList" in str(audit_records(server, None)))
+        assert "SecretLocation" in str(audit_records(server, "OperatorCommand"))
         [record] = audit_records(server, "ClusterStateBackup")
         assert_equal((record["remotehost"], record["tags"]), ("127.0.0.1", {"authentication": "root-credential"}))

@@ -7,7 +7,7 @@ import tarfile
 from harness import FIXTURES, KIB, MIB, ROOT, Server, assert_equal, body, wait_until
 from harness.encryption import assert_not_on_disk, assert_start_fails
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
-from harness.pools import assert_bucket_contents, fill, pool_command, wait_for_migration
+from harness.pools import assert_bucket_contents, decommission, fill, wait_for_migration
 
 SHARE = "sarsen.share"
 
@@ -43,7 +43,9 @@ def test_drives_reveal_no_names_or_metadata():
         s3.create_bucket(Bucket="telltale")
         write_canaries(s3, "telltale", "in runs")
         wait_until(
-            "runs are written", lambda: all(any((drive / "index/runs").iterdir()) for drive in server.drives), 120
+            "index files are written",
+            lambda: all(any((drive / "index/runs").iterdir()) for drive in server.drives),
+            120,
         )
         write_canaries(s3, "telltale", "in the log")
         wait_healed(server)
@@ -52,10 +54,14 @@ def test_drives_reveal_no_names_or_metadata():
         assert_equal(
             census_output(server.drives[0]).splitlines()[0].endswith("the cluster secret is unavailable"),
             True,
-            "with one drive",
+            "census cannot recover the secret from one drive",
         )
         for key in ("in runs/kept 1024", "in the log/open"):
-            assert_equal(f"telltale/{key}" in census_output(*server.drives[:2]), True, "with half of them")
+            assert_equal(
+                f"telltale/{key}" in census_output(*server.drives[:2]),
+                True,
+                f"census lists {key} from half of the drives",
+            )
 
 
 def test_secret_moves_off_the_drives():
@@ -66,30 +72,34 @@ def test_secret_moves_off_the_drives():
         assert_equal(
             "any 2 of which reveal it; set SARSEN_STATE_DIR" in server.log.read_text(),
             True,
-            "the warning of the first start",
+            "the first start warns about secret shares on the drives",
         )
         state = server.home / "state"
         server.variables["SARSEN_STATE_DIR"] = str(state)
         server.start().stop()
-        assert_equal("remove sarsen.share" in server.log.read_text(), True, "the advice")
+        assert_equal("remove sarsen.share" in server.log.read_text(), True, "the log advises removing the shares")
         for drive in server.drives:
             (drive / SHARE).unlink()
         wipe_drive(server.drives[0])
         server.start()
         wait_healed(server)
-        assert_bucket_contents(s3, bucket, stored, "by the state directory")
+        assert_bucket_contents(s3, bucket, stored, "with the secret in the state directory")
         server.stop()
         run_census(server)
         secret = (state / "cluster-secret").read_text()
         assert_not_on_disk(server, bytes.fromhex(secret), secret.encode(), roots=server.drives)
-        assert_equal(census_output(*server.drives).count("the cluster secret is unavailable"), 4, "with the whole rack")
+        assert_equal(
+            census_output(*server.drives).count("the cluster secret is unavailable"),
+            4,
+            "drives that census cannot decrypt when given all of them",
+        )
         del server.variables["SARSEN_STATE_DIR"]
         assert_start_fails(server, "the cluster secret of this deployment is not in the shares on the drives")
         server.variables["SARSEN_CLUSTER_SECRET"] = "5a" * 32
         assert_start_fails(server, "the cluster secret in SARSEN_CLUSTER_SECRET does not decrypt the drives")
         server.variables["SARSEN_CLUSTER_SECRET"] = secret
         server.start()
-        assert_bucket_contents(s3, bucket, stored, "by the variable")
+        assert_bucket_contents(s3, bucket, stored, "with the secret in SARSEN_CLUSTER_SECRET")
 
 
 def test_damaged_or_foreign_shares_are_rewritten():
@@ -106,11 +116,11 @@ def test_damaged_or_foreign_shares_are_rewritten():
         assert_start_fails(server, "too few shares on the drives are readable")
         share_files[2].write_bytes(original[2])
         server.start()
-        assert_bucket_contents(s3, bucket, stored, "by two shares")
-        assert_equal([file.read_bytes() for file in share_files], original, "the shares")
+        assert_bucket_contents(s3, bucket, stored, "with two intact shares")
+        assert_equal([file.read_bytes() for file in share_files], original, "rewritten share files")
 
 
-def test_smaller_pool_alone_has_the_secret():
+def test_secret_shares_move_to_the_remaining_pool_after_a_decommission():
     with Server(pools=(8,), flags=["--allow-weaker-pool"], variables=PUBLIC_METRICS) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 20)
@@ -119,19 +129,21 @@ def test_smaller_pool_alone_has_the_secret():
         server.start()
         stolen = [*server.drives[:3], server.drives[8]]
         assert_equal(
-            census_output(*stolen).count("the cluster secret is unavailable"), 4, "with fewer than half of each pool"
+            census_output(*stolen).count("the cluster secret is unavailable"),
+            4,
+            "drives that census cannot decrypt when given fewer than half of each pool",
         )
-        pool_command(server, "decommission", 0)
-        wait_until("it is empty", lambda: "empty" in pool_command(server, "status").splitlines()[0], 120)
+        decommission(server, "start", 0)
+        wait_until("the pool is empty", lambda: "empty" in decommission(server, "status").splitlines()[0], 120)
         wait_for_migration(server)
         server.stop()
         del server.drive_args[0]
         assert_equal(
-            [(drive / SHARE).exists() for drive in server.drives], [False] * 8 + [True] * 3, "where shares are"
+            [(drive / SHARE).exists() for drive in server.drives], [False] * 8 + [True] * 3, "drives that store a share"
         )
         wipe_drive(server.drives[-1])
         server.start()
-        assert_bucket_contents(s3, bucket, stored, "without the larger one, and with one drive less")
+        assert_bucket_contents(s3, bucket, stored, "without the larger pool and with one drive replaced")
 
 
 def test_format_1_drives_still_serve_and_replacements_are_encrypted():
@@ -148,8 +160,12 @@ def test_format_1_drives_still_serve_and_replacements_are_encrypted():
     server.variables = PUBLIC_METRICS
     with server:
         s3 = server.client()
-        assert_bucket_contents(s3, "old", stored, "as they were")
-        assert_equal(server.log.read_text().count("drive uses the unencrypted format"), 3, "warnings")
+        assert_bucket_contents(s3, "old", stored, "on the format 1 drives")
+        assert_equal(
+            server.log.read_text().count("drive uses the unencrypted format"),
+            3,
+            "number of unencrypted format warnings",
+        )
         for drive in server.drives[1:]:
             stored |= fill(s3, "old", 5)
             wait_healed(server)
@@ -158,6 +174,6 @@ def test_format_1_drives_still_serve_and_replacements_are_encrypted():
             wipe_drive(drive)
             server.start()
         wait_healed(server)
-        assert_bucket_contents(s3, "old", stored, "on new drives")
+        assert_bucket_contents(s3, "old", stored, "on the replacement drives")
         server.stop()
         assert_not_on_disk(server, b"telltale", roots=server.drives)

@@ -1,8 +1,8 @@
 //! Lists, reverts and deletes lost and undecidable object versions.
 
+use admin_types::damage::{DamageEntry, DamageList, VersionSummary};
 use http::Method;
 use s3_types::{ErrorCode, Query, S3Error};
-use serde_json::{Value, json};
 use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
 
 use crate::context::AdminContext;
@@ -89,11 +89,11 @@ async fn list(request: ListRequest, ctx: &AdminContext) -> Result<AdminResponse,
     let (bucket, after) = request.marker.unwrap_or(start);
     let mut keys = ctx
         .deployment
-        .suspect_keys(bucket, after)
+        .unhealed_keys(bucket, after)
         .await
         .map_err(unavailable)?;
     keys.retain(|(bucket, _)| only.is_none_or(|only| only == *bucket));
-    let marker = keys
+    let next_marker = keys
         .last()
         .map(|(bucket, key)| format!("{}/{}", bucket.as_u64(), key.as_str()));
     keys.retain(|(_, key)| key.as_str().starts_with(&request.prefix));
@@ -104,12 +104,19 @@ async fn list(request: ListRequest, ctx: &AdminContext) -> Result<AdminResponse,
         };
         match ctx.deployment.damaged_versions(id, key.clone()).await {
             Ok(found) => versions.extend(found.iter().map(|it| describe(bucket, &key, it))),
-            Err(error) => versions.push(
-                json!({ "bucket": bucket, "key": key.as_str(), "state": "unknown", "error": error }),
-            ),
+            Err(error) => versions.push(DamageEntry {
+                bucket: bucket.to_string(),
+                key: key.as_str().to_owned(),
+                state: "unknown".to_owned(),
+                error: Some(error),
+                ..DamageEntry::default()
+            }),
         }
     }
-    json_response(&json!({ "versions": versions, "nextMarker": marker }))
+    json_response(&DamageList {
+        versions,
+        next_marker,
+    })
 }
 
 async fn resolve(
@@ -163,26 +170,25 @@ async fn resolve(
     json_response(&describe(&target.bucket, key, &damaged))
 }
 
-fn describe(bucket: &str, key: &ObjectKey, version: &DamagedVersion) -> Value {
-    let summarize = |header: RecordHeader| {
-        json!({
-            "versionId": header.version.to_string(),
-            "size": header.size,
-            "lastModified": format_time(header.modified.as_millis()),
-            "isDeleteMarker": header.kind == RecordKind::DeleteMarker,
-        })
+fn describe(bucket: &str, key: &ObjectKey, version: &DamagedVersion) -> DamageEntry {
+    let summarize = |header: RecordHeader| VersionSummary {
+        version_id: header.version.to_string(),
+        size: header.size,
+        last_modified: format_time(header.modified.as_millis()),
+        is_delete_marker: header.kind == RecordKind::DeleteMarker,
     };
-    let mut entry = summarize(version.header);
-    entry["bucket"] = bucket.into();
-    entry["key"] = key.as_str().into();
-    entry["state"] = if version.is_undecidable {
-        "undecidable"
-    } else {
-        "lost"
+    let state = match version.is_undecidable {
+        true => "undecidable",
+        false => "lost",
+    };
+    DamageEntry {
+        bucket: bucket.to_owned(),
+        key: key.as_str().to_owned(),
+        state: state.to_owned(),
+        error: None,
+        version: Some(summarize(version.header)),
+        previous: Some(version.previous.map(summarize)),
     }
-    .into();
-    entry["previous"] = version.previous.map(summarize).into();
-    entry
 }
 
 fn bucket_id(name: &str, ctx: &AdminContext) -> Result<BucketId, S3Error> {

@@ -2,31 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use admin_types::heal::{
+    BackgroundHealStatus, DEEP_SCAN, DriveStates, HealItem, HealJob, HealOptions, HealStatus,
+    ItemState, SetHealStatus,
+};
+use admin_types::info::{DriveInfo, RebuildProgress};
 use s3_types::{ErrorCode, S3Error};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use crate::cluster::info::{drive_json, parity};
+use crate::cluster::info::{drive_info, parity};
 use crate::context::AdminContext;
 use crate::deployment::heal::{HealJobError, HealRequest, HealScope, HealState, HealedKey};
 use crate::deployment::{Drive, DriveState, Node, NodeState};
 use crate::request::from_json;
 use crate::response::{AdminResponse, format_time, json_response};
-
-/// Heal options sent by clients.
-///
-/// `remove` and `recreate` are ignored, because heal always removes uncommitted records and
-/// restores everything that a drive is missing.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Options {
-    recursive: bool,
-    dry_run: bool,
-    scan_mode: u8,
-}
-
-/// The `scanMode` value that requests reading every shard.
-const DEEP_SCAN_MODE: u8 = 2;
 
 /// A heal operation as parsed from the path and query.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,8 +25,8 @@ pub(crate) enum HealOp {
 }
 
 pub(crate) async fn heal(op: HealOp, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let options: Options = match ctx.body.is_empty() {
-        true => Options::default(),
+    let options = match ctx.body.is_empty() {
+        true => HealOptions::default(),
         false => from_json(&ctx.body)?,
     };
     let is_status = matches!(op, HealOp::Status(_));
@@ -47,7 +35,7 @@ pub(crate) async fn heal(op: HealOp, ctx: &AdminContext) -> Result<AdminResponse
         HealOp::Stop(scope) => HealRequest::Stop(scope),
         HealOp::Start { scope, force } => HealRequest::Start {
             include_objects: options.recursive || !scope.prefix.is_empty(),
-            deep: options.scan_mode == DEEP_SCAN_MODE,
+            deep: options.scan_mode == DEEP_SCAN,
             dry_run: options.dry_run,
             scope,
             force,
@@ -59,62 +47,61 @@ pub(crate) async fn heal(op: HealOp, ctx: &AdminContext) -> Result<AdminResponse
         HealJobError::NoSuchJob => ErrorCode::XMinioHealNoSuchProcess,
         HealJobError::NoSuchBucket => ErrorCode::NoSuchBucket,
     })?;
-    let started = format_time(report.started_ms);
+    let start_time = format_time(report.started_ms);
     if !is_status {
-        return json_response(
-            &json!({ "clientToken": report.token, "clientAddress": "", "startTime": started }),
-        );
+        return json_response(&HealJob {
+            client_token: report.token,
+            client_address: String::new(),
+            start_time,
+        });
     }
     let (summary, detail) = match &report.state {
         HealState::Running => ("running", ""),
         HealState::Finished => ("finished", ""),
         HealState::Stopped(reason) => ("stopped", reason.as_str()),
     };
-    json_response(&json!({
-        "summary": summary,
-        "detail": detail,
-        "startTime": started,
-        "settings": { "recursive": options.recursive, "dryRun": options.dry_run, "scanMode": options.scan_mode },
-        "items": report.keys.iter().map(result_item).collect::<Vec<_>>(),
-    }))
+    json_response(&HealStatus {
+        summary: summary.to_owned(),
+        detail: detail.to_owned(),
+        start_time,
+        settings: options,
+        items: report.keys.into_iter().map(result_item).collect(),
+    })
 }
 
 /// Formats a heal result. Clients only count the drive states, so their order is arbitrary.
-fn result_item(key: &HealedKey) -> Value {
+fn result_item(key: HealedKey) -> HealItem {
     let (data, parity) = key.shards;
-    let drives = |healthy: usize| {
-        let drive = |index| json!({ "state": if index < healthy { "ok" } else { "missing" } });
-        json!({ "drives": (0..data + parity).map(drive).collect::<Vec<_>>() })
+    let states = |healthy: usize| {
+        let drive = |index| ItemState {
+            state: if index < healthy { "ok" } else { "missing" }.to_owned(),
+            ..ItemState::default()
+        };
+        let drives = Some((0..data + parity).map(drive).collect());
+        DriveStates { drives }
     };
-    let mut item = json!({
-        "type": "object",
-        "bucket": key.bucket,
-        "object": key.key,
-        "objectSize": key.size,
-        "dataBlocks": data,
-        "parityBlocks": parity,
-        "diskCount": data + parity,
-    });
-    match &key.healthy_drives {
-        Ok((before, after)) => {
-            item["before"] = drives(*before);
-            item["after"] = drives(*after);
-        }
-        Err(reason) => {
-            item["detail"] = reason.as_str().into();
-            (item["before"], item["after"]) = (drives(0), drives(0));
-        }
+    let (before, after) = *key.healthy_drives.as_ref().unwrap_or(&(0, 0));
+    HealItem {
+        kind: "object".to_owned(),
+        bucket: key.bucket,
+        object: key.key,
+        object_size: key.size,
+        data_blocks: data,
+        parity_blocks: parity,
+        disk_count: Some(data + parity),
+        detail: key.healthy_drives.err(),
+        before: states(before),
+        after: states(after),
     }
-    item
 }
 
 /// Returns the status of background healing.
 pub(crate) async fn background_status(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let (nodes, pools) = (ctx.deployment.nodes(), ctx.deployment.pools());
     let offline = nodes.iter().filter(|node| node.state == NodeState::Offline);
-    let offline: Vec<&String> = offline.map(|node| &node.address).collect();
+    let offline_nodes = offline.map(|node| node.address.clone()).collect();
     let host_metrics = ctx.deployment.host_metrics().await;
-    let mut sets: BTreeMap<(usize, usize), Vec<Value>> = BTreeMap::new();
+    let mut sets: BTreeMap<(usize, usize), Vec<DriveInfo>> = BTreeMap::new();
     let counts = host_metrics
         .values()
         .flatten()
@@ -123,20 +110,20 @@ pub(crate) async fn background_status(ctx: &AdminContext) -> Result<AdminRespons
     let damaged = ctx.deployment.damaged_count();
     for node in &nodes {
         for drive in &node.drives {
-            let mut entry = drive_json(drive);
+            let mut entry = drive_info(drive);
             let drive_metrics = host_metrics
                 .get(&node.address)
                 .and_then(|it| it.as_ref().ok()?.drives.get(&drive.path));
             if let Some(drive_metrics) =
                 drive_metrics.filter(|_| drive.state == DriveState::Healing)
             {
-                entry["usedspace"] = rebuilt_bytes(drive, &nodes, (scanned, total)).into();
-                entry["heal_info"] = json!({
-                    "started": format_time(drive_metrics.since_ms),
-                    "last_update": format_time(ctx.now.as_millis()),
-                    "objects_total_count": total.max(scanned),
-                    "items_healed": scanned,
-                    "items_failed": damaged,
+                entry.usedspace = Some(rebuilt_bytes(drive, &nodes, (scanned, total)));
+                entry.heal_info = Some(RebuildProgress {
+                    started: format_time(drive_metrics.since_ms),
+                    last_update: format_time(ctx.now.as_millis()),
+                    objects_total_count: total.max(scanned),
+                    items_healed: scanned,
+                    items_failed: damaged,
                 });
             }
             sets.entry((drive.position.0, drive.position.1))
@@ -144,14 +131,22 @@ pub(crate) async fn background_status(ctx: &AdminContext) -> Result<AdminRespons
                 .push(entry);
         }
     }
-    let set = |((pool, set), disks): ((usize, usize), Vec<Value>)| json!({ "id": format!("{pool}-{set}"), "pool_index": pool, "set_index": set, "disks": disks });
+    let sets = sets.into_iter().map(|((pool, set), disks)| SetHealStatus {
+        id: format!("{pool}-{set}"),
+        pool_index: pool,
+        set_index: set,
+        disks,
+    });
     let (standard, reduced) = parity(&pools);
-    json_response(&json!({
-        "offline_nodes": offline,
-        "damaged_versions": damaged,
-        "sets": sets.into_iter().map(set).collect::<Vec<_>>(),
-        "sc_parity": { "STANDARD": standard, "REDUCED_REDUNDANCY": reduced },
-    }))
+    let parities = [("STANDARD", standard), ("REDUCED_REDUNDANCY", reduced)];
+    json_response(&BackgroundHealStatus {
+        offline_nodes,
+        damaged_versions: damaged,
+        sets: sets.collect(),
+        sc_parity: parities
+            .map(|(class, parity)| (class.to_owned(), parity))
+            .into(),
+    })
 }
 
 /// Estimates how many bytes of a drive are rebuilt, from the progress of the heal scan.

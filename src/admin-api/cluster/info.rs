@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use admin_types::info::{
+    BucketUsageInfo, Count, CountedUsage, DataUsage, DriveInfo, ErasureLayout, ErasureSummary,
+    NodeInfo, NodeReport, ObjectCounts, ServerInfo, ServiceStatus, Services, SetCapacity, Size,
+    StorageInfo,
+};
 use cluster_state::{State, weak_password_warning};
-use s3_types::{ErrorCode, S3Error};
-use serde::Serialize;
-use serde_json::{Value, json};
+use s3_types::S3Error;
 use tokio::time::timeout;
 use types::BucketUsage;
 
@@ -21,137 +24,110 @@ const LDAP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the server info for `mc admin info`.
 pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let mut info = server_info_json(ctx).await?;
-    let mut availability = ctx.deployment.availability();
-    info["faultTolerance"] = json!(availability.tolerance);
+    let mut info = server_info(ctx).await;
+    let availability = ctx.deployment.availability();
+    info.fault_tolerance = Some(availability.tolerance);
+    info.warnings = availability.warnings;
     // Only root sees this warning, because it would help other users to guess the secret key.
     let root = ctx
         .state
         .root
         .as_ref()
         .filter(|root| root.access_key == ctx.access_key());
-    if let Some(warning) = root.and_then(|root| weak_password_warning(&root.secret_key)) {
-        availability.warnings.push(warning);
-    }
-    if !availability.warnings.is_empty() {
-        info["warnings"] = json!(availability.warnings);
-    }
+    let warning = root.and_then(|root| weak_password_warning(&root.secret_key));
+    info.warnings.extend(warning);
     json_response(&info)
 }
 
 /// Builds the part of the server info that the health report also includes.
-pub(crate) async fn server_info_json(ctx: &AdminContext) -> Result<Value, S3Error> {
-    #[derive(Serialize)]
-    struct Info<'a> {
-        mode: &'static str,
-        #[serde(rename = "deploymentID")]
-        deployment: &'a str,
-        buckets: Value,
-        #[serde(flatten)]
-        totals: Option<Value>,
-        services: Value,
-        backend: Value,
-        servers: Vec<Server<'a>>,
-        pools: BTreeMap<usize, BTreeMap<usize, Value>>,
-    }
+pub(crate) async fn server_info(ctx: &AdminContext) -> ServerInfo {
     let (pools, nodes) = (ctx.deployment.pools(), ctx.deployment.nodes());
     let snapshot = ctx.deployment.usage().await;
-    let totals = snapshot.map(|snapshot| {
-        let all = total_usage(&snapshot, &ctx.state);
-        json!({
-            "objects": { "count": all.objects },
-            "versions": { "count": all.versions },
-            "deletemarkers": { "count": all.delete_markers },
-            "usage": { "size": all.bytes },
-        })
-    });
+    let total = snapshot.map(|snapshot| total_usage(&snapshot, &ctx.state));
+    let count = |count| Count { count };
     let drives = || nodes.iter().flat_map(|node| &node.drives);
-    let online = drives().filter(|drive| is_online(drive)).count();
-    let info = Info {
-        mode: "online",
-        deployment: &ctx.state.deployment,
-        buckets: json!({ "count": ctx.state.buckets.len() }),
-        totals,
+    let online_disks = drives().filter(|drive| is_online(drive)).count();
+    let (standard_parity, reduced_parity) = parity(&pools);
+    ServerInfo {
+        mode: "online".to_owned(),
+        deployment_id: ctx.state.deployment.clone(),
+        buckets: count(ctx.state.buckets.len() as u64),
+        objects: total.map(|total| count(total.objects)),
+        versions: total.map(|total| count(total.versions)),
+        delete_markers: total.map(|total| count(total.delete_markers)),
+        usage: total.map(|total| Size { size: total.bytes }),
         services: services(ctx).await,
-        backend: json!({
-            "backendType": "Erasure",
-            "onlineDisks": online,
-            "offlineDisks": drives().count() - online,
-            "standardSCParity": parity(&pools).0,
-            "rrSCParity": parity(&pools).1,
-            "totalSets": sets(&pools),
-            "totalDrivesPerSet": drives_per_set(&pools),
-        }),
-        servers: nodes.iter().map(Server::new).collect(),
+        backend: ErasureSummary {
+            backend_type: "Erasure".to_owned(),
+            online_disks,
+            offline_disks: drives().count() - online_disks,
+            standard_parity,
+            reduced_parity,
+            total_sets: pools.iter().map(|pool| pool.sets).collect(),
+            total_drives_per_set: pools.iter().map(|pool| pool.drives).collect(),
+        },
+        servers: nodes.iter().map(node_info).collect(),
         pools: capacity_by_set(drives()),
-    };
-    serde_json::to_value(&info).map_err(|_| ErrorCode::InternalError.into())
+        ..ServerInfo::default()
+    }
+}
+
+fn state_label(is_online: bool) -> String {
+    if is_online { "online" } else { "offline" }.to_owned()
 }
 
 /// Returns the status of this node's KMS, LDAP server and webhooks.
-async fn services(ctx: &AdminContext) -> Value {
-    let status = |is_up: bool| json!({ "status": if is_up { "online" } else { "offline" } });
-    let mut services =
-        json!({ "kmsStatus": [master_keys::cached_status(&ctx.keyring)], "ldap": {} });
-    if let Some(ldap) = &ctx.ldap {
-        let probed = timeout(LDAP_PROBE_TIMEOUT, ldap.probe()).await;
-        services["ldap"] = status(matches!(probed, Ok(Ok(()))));
+async fn services(ctx: &AdminContext) -> Services {
+    let status = |is_up| ServiceStatus {
+        status: Some(state_label(is_up)),
+    };
+    let mut ldap = ServiceStatus::default();
+    if let Some(provider) = &ctx.ldap {
+        let probed = timeout(LDAP_PROBE_TIMEOUT, provider.probe()).await;
+        ldap = status(matches!(probed, Ok(Ok(()))));
     }
     let webhooks = ctx.deployment.webhooks();
-    for kind in ["audit", "logger"] {
-        let of_kind = webhooks.iter().filter(|(name, _)| name.starts_with(kind));
-        let entries = of_kind.map(|(name, is_up)| json!({ name: status(*is_up) }));
-        services[kind] = entries.collect();
+    let of_kind = |kind: &str| {
+        let webhooks = webhooks.iter().filter(|(name, _)| name.starts_with(kind));
+        webhooks
+            .map(|(name, is_up)| BTreeMap::from([(name.clone(), status(*is_up))]))
+            .collect()
+    };
+    Services {
+        kms_status: vec![master_keys::cached_status(&ctx.keyring)],
+        ldap,
+        audit: of_kind("audit"),
+        logger: of_kind("logger"),
     }
-    services
 }
 
-/// A node in MinIO's response format.
-#[derive(Serialize)]
-struct Server<'a> {
-    state: &'static str,
-    endpoint: &'a str,
-    #[serde(flatten)]
-    report: Option<Value>,
-    drives: Vec<Value>,
-    #[serde(rename = "poolNumber")]
-    pool: usize,
-    #[serde(rename = "poolNumbers")]
-    pools: BTreeSet<usize>,
-}
-
-impl<'a> Server<'a> {
-    fn new(node: &'a Node) -> Self {
-        let report = node.report.as_ref().map(|report| {
-            let reachable = report.reachable.iter();
-            let reachable =
-                reachable.map(|(node, reachable)| (node, if *reachable { "online" } else { "offline" }));
-            let network: BTreeMap<&String, &str> = reachable.collect();
-            json!({
-                "version": report.version,
-                "uptime": report.uptime.as_secs(),
-                "stateAge": report.staleness.as_secs(),
-                "network": network,
-                "certificateExpiry": report.certificate_expiry.map(|at| format_time(at.as_millis())),
-            })
-        });
-        let pools: BTreeSet<usize> = node
-            .drives
-            .iter()
-            .map(|drive| drive.position.0 + 1)
-            .collect();
-        Self {
-            state: match node.state {
-                NodeState::Online => "online",
-                NodeState::Starting => "initializing",
-                NodeState::Offline => "offline",
-            },
-            endpoint: &node.address,
-            report,
-            drives: node.drives.iter().map(drive_json).collect(),
-            pool: pools.first().copied().unwrap_or(0),
-            pools,
+fn node_info(node: &Node) -> NodeInfo {
+    let report = node.report.as_ref().map(|report| {
+        let reachable = report.reachable.iter();
+        let network = reachable.map(|(node, is_up)| (node.clone(), state_label(*is_up)));
+        let expiry = report.certificate_expiry;
+        NodeReport {
+            version: report.version.clone(),
+            uptime: Some(report.uptime.as_secs()),
+            state_age: report.staleness.as_secs(),
+            network: network.collect(),
+            certificate_expiry: expiry.map(|at| format_time(at.as_millis())),
         }
+    });
+    let pools = node.drives.iter().map(|drive| drive.position.0 + 1);
+    let pool_numbers: BTreeSet<usize> = pools.collect();
+    let state = match node.state {
+        NodeState::Online => "online",
+        NodeState::Starting => "initializing",
+        NodeState::Offline => "offline",
+    };
+    NodeInfo {
+        state: state.to_owned(),
+        endpoint: node.address.clone(),
+        report,
+        drives: node.drives.iter().map(drive_info).collect(),
+        pool_number: pool_numbers.first().copied().unwrap_or(0),
+        pool_numbers,
     }
 }
 
@@ -159,102 +135,80 @@ fn is_online(drive: &Drive) -> bool {
     matches!(drive.state, DriveState::Healthy | DriveState::Healing)
 }
 
-/// Formats a drive in MinIO's response format.
-pub(crate) fn drive_json(drive: &Drive) -> Value {
-    let mut disk = json!({
-        "endpoint": drive.endpoint,
-        "path": drive.path,
-        "uuid": drive.id,
-        "state": match drive.state {
-            DriveState::Healthy | DriveState::Healing => "ok",
-            DriveState::ReadOnly => "faulty",
-            DriveState::Offline => "offline",
-        },
-        "pool_index": drive.position.0,
-        "set_index": drive.position.1,
-        "disk_index": drive.position.2,
-    });
-    if let Some((total, free)) = drive.space {
-        disk["totalspace"] = total.into();
-        disk["usedspace"] = total.saturating_sub(free).into();
-        disk["availspace"] = free.into();
+pub(crate) fn drive_info(drive: &Drive) -> DriveInfo {
+    let state = match drive.state {
+        DriveState::Healthy | DriveState::Healing => "ok",
+        DriveState::ReadOnly => "faulty",
+        DriveState::Offline => "offline",
+    };
+    DriveInfo {
+        endpoint: drive.endpoint.clone(),
+        path: drive.path.clone(),
+        uuid: drive.id.clone(),
+        state: state.to_owned(),
+        pool_index: drive.position.0,
+        set_index: drive.position.1,
+        disk_index: drive.position.2,
+        totalspace: drive.space.map(|(total, _)| total),
+        usedspace: drive.space.map(|(total, free)| total.saturating_sub(free)),
+        availspace: drive.space.map(|(_, free)| free),
+        healing: drive.state == DriveState::Healing,
+        heal_info: None,
     }
-    if drive.state == DriveState::Healing {
-        disk["healing"] = true.into();
-    }
-    disk
 }
 
 /// Returns the raw capacity and usage of each erasure set, by pool.
 fn capacity_by_set<'a>(
     drives: impl Iterator<Item = &'a Drive>,
-) -> BTreeMap<usize, BTreeMap<usize, Value>> {
-    let mut capacities: BTreeMap<usize, BTreeMap<usize, [u64; 3]>> = BTreeMap::new();
+) -> BTreeMap<usize, BTreeMap<usize, SetCapacity>> {
+    let mut pools: BTreeMap<usize, BTreeMap<usize, SetCapacity>> = BTreeMap::new();
     for drive in drives {
-        let (pool, set, _) = drive.position;
-        let capacity = capacities.entry(pool).or_default().entry(set).or_default();
+        let (pool, id, _) = drive.position;
+        let set = pools.entry(pool).or_default().entry(id).or_default();
         let (total, free) = drive.space.unwrap_or_default();
-        capacity[0] += total;
-        capacity[1] += total.saturating_sub(free);
-        capacity[2] += u64::from(drive.state == DriveState::Healing);
+        set.id = id;
+        set.raw_capacity += total;
+        set.raw_usage += total.saturating_sub(free);
+        set.heal_disks += u64::from(drive.state == DriveState::Healing);
     }
-    let to_entry = |(set, [total, used, healing]): (usize, [u64; 3])| {
-        let set_info =
-            json!({ "id": set, "rawCapacity": total, "rawUsage": used, "healDisks": healing });
-        (set, set_info)
-    };
-    let pool = |(pool, sets): (usize, BTreeMap<usize, [u64; 3]>)| {
-        (pool, sets.into_iter().map(to_entry).collect())
-    };
-    capacities.into_iter().map(pool).collect()
+    pools
 }
 
 /// Returns the status of every drive.
 pub(crate) fn storage_info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let nodes = ctx.deployment.nodes();
     let drives = nodes.iter().flat_map(|node| &node.drives);
-    json_response(
-        &json!({ "Disks": drives.map(drive_json).collect::<Vec<_>>(), "Backend": backend(&nodes, &ctx.deployment.pools()) }),
-    )
-}
-
-/// Describes the erasure coding layout, for storage info and account info.
-pub(crate) fn backend(nodes: &[Node], pools: &[Pool]) -> Value {
-    let count = |online: bool| -> BTreeMap<&String, usize> {
-        let drives = |node: &Node| {
-            node.drives
-                .iter()
-                .filter(|drive| is_online(drive) == online)
-                .count()
-        };
-        nodes
-            .iter()
-            .map(|node| (&node.address, drives(node)))
-            .collect()
-    };
-    let all = |number: fn(&Pool) -> usize| pools.iter().map(number).collect::<Vec<_>>();
-    json!({
-        // 2 is MinIO's erasure backend. The other types are file system and gateway.
-        "Type": 2,
-        "OnlineDisks": count(true),
-        "OfflineDisks": count(false),
-        "StandardSCData": all(|pool| pool.standard.data()),
-        "StandardSCParities": all(|pool| pool.standard.parity()),
-        "RRSCData": all(|pool| pool.reduced.data()),
-        "RRSCParities": all(|pool| pool.reduced.parity()),
-        "TotalSets": sets(pools),
-        "DrivesPerSet": drives_per_set(pools),
-        "StandardSCParity": parity(pools).0,
-        "RRSCParity": parity(pools).1,
+    json_response(&StorageInfo {
+        disks: drives.map(drive_info).collect(),
+        backend: backend(&nodes, &ctx.deployment.pools()),
     })
 }
 
-fn sets(pools: &[Pool]) -> Vec<usize> {
-    pools.iter().map(|pool| pool.sets).collect()
-}
-
-fn drives_per_set(pools: &[Pool]) -> Vec<usize> {
-    pools.iter().map(|pool| pool.drives).collect()
+/// Describes the erasure coding layout, for storage info and account info.
+pub(crate) fn backend(nodes: &[Node], pools: &[Pool]) -> ErasureLayout {
+    let count = |online: bool| {
+        let is_counted = |drive: &&Drive| is_online(drive) == online;
+        let drives = |node: &Node| node.drives.iter().filter(is_counted).count();
+        nodes
+            .iter()
+            .map(|node| (node.address.clone(), drives(node)))
+            .collect()
+    };
+    let all = |number: fn(&Pool) -> usize| pools.iter().map(number).collect();
+    let (standard_parity, reduced_parity) = parity(pools);
+    ErasureLayout {
+        kind: 2,
+        online_disks: count(true),
+        offline_disks: count(false),
+        standard_data: all(|pool| pool.standard.data()),
+        standard_parities: all(|pool| pool.standard.parity()),
+        standard_parity,
+        reduced_data: all(|pool| pool.reduced.data()),
+        reduced_parities: all(|pool| pool.reduced.parity()),
+        reduced_parity,
+        total_sets: all(|pool| pool.sets),
+        drives_per_set: all(|pool| pool.drives),
+    }
 }
 
 /// Returns the lowest `STANDARD` and `REDUCED_REDUNDANCY` parity of all pools.
@@ -281,44 +235,41 @@ fn total_usage(snapshot: &UsageSnapshot, state: &State) -> BucketUsage {
 
 /// Returns the usage of each bucket and the total capacity.
 pub(crate) async fn data_usage(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let mut usage = json!({ "bucketsCount": ctx.state.buckets.len() });
-    if let Some(snapshot) = ctx.deployment.usage().await {
-        let all = total_usage(&snapshot, &ctx.state);
-        let counted = ctx.state.buckets.iter();
-        let counted =
-            counted.filter_map(|(name, bucket)| Some((name, snapshot.buckets.get(&bucket.id())?)));
-        let (mut buckets, mut sizes) = (BTreeMap::new(), BTreeMap::new());
-        for (name, totals) in counted {
-            sizes.insert(name, totals.bytes);
-            buckets.insert(
-                name,
-                json!({
-                    "size": totals.bytes,
-                    "objectsCount": totals.objects,
-                    "versionsCount": totals.versions,
-                    "deleteMarkersCount": totals.delete_markers,
-                }),
-            );
+    let snapshot = ctx.deployment.usage().await;
+    let nodes = ctx.deployment.nodes();
+    let drives = nodes.iter().flat_map(|node| &node.drives);
+    let spaces = drives.filter_map(|drive| drive.space);
+    let (total, free) = spaces.fold((0, 0), |sum, space| (sum.0 + space.0, sum.1 + space.1));
+    json_response(&DataUsage {
+        buckets_count: ctx.state.buckets.len(),
+        counted: snapshot.map(|snapshot| counted_usage(&snapshot, &ctx.state)),
+        capacity: total,
+        free_capacity: free,
+        used_capacity: total - free,
+    })
+}
+
+fn counted_usage(snapshot: &UsageSnapshot, state: &State) -> CountedUsage {
+    let counts = |usage: &BucketUsage| ObjectCounts {
+        objects_count: usage.objects,
+        versions_count: usage.versions,
+        delete_markers_count: usage.delete_markers,
+    };
+    let total = total_usage(snapshot, state);
+    let mut counted = CountedUsage {
+        last_update: format_time(snapshot.counted_at.as_millis()),
+        counts: counts(&total),
+        objects_total_size: total.bytes,
+        ..CountedUsage::default()
+    };
+    for (name, bucket) in &state.buckets {
+        if let Some(usage) = snapshot.buckets.get(&bucket.id()) {
+            let (size, counts) = (usage.bytes, counts(usage));
+            counted.buckets_sizes.insert(name.to_string(), size);
+            counted
+                .buckets_usage_info
+                .insert(name.to_string(), BucketUsageInfo { size, counts });
         }
-        usage["lastUpdate"] = format_time(snapshot.counted_at.as_millis()).into();
-        usage["objectsCount"] = all.objects.into();
-        usage["versionsCount"] = all.versions.into();
-        usage["deleteMarkersCount"] = all.delete_markers.into();
-        usage["objectsTotalSize"] = all.bytes.into();
-        usage["bucketsUsageInfo"] = json!(buckets);
-        // Older clients read this field.
-        usage["bucketsSizes"] = json!(sizes);
     }
-    let (nodes, mut capacity) = (ctx.deployment.nodes(), (0, 0));
-    for (total, free) in nodes
-        .iter()
-        .flat_map(|node| &node.drives)
-        .filter_map(|drive| drive.space)
-    {
-        capacity = (capacity.0 + total, capacity.1 + free);
-    }
-    usage["capacity"] = capacity.0.into();
-    usage["freeCapacity"] = capacity.1.into();
-    usage["usedCapacity"] = (capacity.0 - capacity.1).into();
-    json_response(&usage)
+    counted
 }

@@ -1,8 +1,8 @@
 //! Rotation of the CA that signs the node certificates.
 
+use admin_types::node_ca::{CaState, NodeCaState, NodeCaStatus};
 use cluster_state::{CaVersion, Command, KeyMaterial};
 use s3_types::{ErrorCode, S3Error};
-use serde_json::{Value, json};
 
 use crate::context::AdminContext;
 use crate::response::{AdminResponse, json_response};
@@ -29,20 +29,20 @@ pub(crate) async fn rotate(
 
 /// Reports the CA in the cluster state, and the one that each online node has applied.
 pub(crate) fn status(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let nodes = ctx.deployment.nodes().into_iter().map(|node| {
-        let mut entry = node
-            .report
-            .as_ref()
-            .map_or(json!({}), |it| describe(it.node_ca));
-        entry["address"] = node.address.into();
-        entry["online"] = node.report.is_some().into();
-        entry
+    let nodes = ctx.deployment.nodes().into_iter().map(|node| NodeCaState {
+        address: node.address,
+        online: node.report.is_some(),
+        ca: node.report.map(|report| describe(report.node_ca)),
     });
-    let mut status = describe(ctx.cluster_state.view().node_ca.version());
-    status["nodes"] = nodes.collect();
-    json_response(&status)
+    json_response(&NodeCaStatus {
+        ca: describe(ctx.cluster_state.view().node_ca.version()),
+        nodes: nodes.collect(),
+    })
 }
 
-fn describe(version: CaVersion) -> Value {
-    json!({ "generation": version.generation(), "phase": version.phase().as_str() })
+fn describe(version: CaVersion) -> CaState {
+    CaState {
+        generation: version.generation(),
+        phase: version.phase().as_str().to_owned(),
+    }
 }

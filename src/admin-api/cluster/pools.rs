@@ -1,11 +1,14 @@
-//! Handlers for pool decommissioning and rebalancing.
+//! Handlers for decommissioning, abandoning and rebalancing pools.
 
+use admin_types::pools::{
+    AbandonPreview, DecommissionInfo, DecommissionProgress, PoolRebalance, PoolStatus,
+    RebalanceProgress, RebalanceStarted, RebalanceStatus,
+};
 use cluster_state::{Command, MigrationStats, PoolChange};
 use s3_types::{ErrorCode, S3Error};
-use serde_json::{Value, json};
 
 use crate::context::AdminContext;
-use crate::deployment::Pool;
+use crate::deployment::{AbandonPlan, Pool};
 use crate::response::{AdminResponse, empty_response, format_time, json_response};
 
 pub(crate) fn list(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -17,8 +20,8 @@ pub(crate) fn list(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
 
 pub(crate) fn status(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let pools = ctx.deployment.pools();
-    let index = find(name, &pools)?;
-    json_response(&pools.get(index).map(|pool| describe(index, pool, ctx)))
+    let (index, pool) = find(name, &pools)?;
+    json_response(&describe(index, pool, ctx))
 }
 
 /// Starts or cancels the decommissioning of a comma-separated list of pools.
@@ -29,12 +32,10 @@ pub(crate) async fn decommission(
 ) -> Result<AdminResponse, S3Error> {
     let pools = ctx.deployment.pools();
     let name = name.split(',').map(|name| find(name, &pools));
-    for index in name.collect::<Result<Vec<_>, _>>()? {
-        let Some(pool) = pools.get(index).map(|pool| pool.number) else {
-            continue;
-        };
+    for (_, pool) in name.collect::<Result<Vec<_>, _>>()? {
+        let pool = pool.number;
         let checked = ctx.deployment.check_decommission(pool, drain).await;
-        checked.map_err(|reason| S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason))?;
+        checked.map_err(invalid)?;
         let now_ms = ctx.now.as_millis();
         let change = PoolChange::Drain {
             pool,
@@ -46,10 +47,36 @@ pub(crate) async fn decommission(
     Ok(empty_response())
 }
 
+/// States what [`abandon`] would lose.
+pub(crate) async fn preview_abandon(
+    name: &str,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let AbandonPlan { loss, .. } = plan_abandon(name, ctx).await?;
+    json_response(&AbandonPreview { loss })
+}
+
+/// Gives the slots of a lost pool to other pools. Its objects are lost permanently.
+pub(crate) async fn abandon(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let AbandonPlan {
+        pool, successors, ..
+    } = plan_abandon(name, ctx).await?;
+    ctx.propose(Command::Pools(PoolChange::Abandon { pool, successors }))
+        .await?;
+    tracing::warn!(pool, "pool abandoned by an operator; its objects are lost");
+    Ok(empty_response())
+}
+
+async fn plan_abandon(name: &str, ctx: &AdminContext) -> Result<AbandonPlan, S3Error> {
+    let pool = find(name, &ctx.deployment.pools())?.1.number;
+    ctx.deployment.plan_abandon(pool).await.map_err(invalid)
+}
+
 /// Starts redistributing objects over the pools according to their space.
 pub(crate) async fn start_rebalance(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     ctx.propose(Command::Pools(PoolChange::Rebalance)).await?;
-    json_response(&json!({ "id": ctx.state.deployment }))
+    let id = ctx.state.deployment.clone();
+    json_response(&RebalanceStarted { id })
 }
 
 /// Pauses rebalancing. Until it resumes, keys in partly migrated slots are looked up in both pools.
@@ -72,14 +99,24 @@ pub(crate) fn rebalance_status(ctx: &AdminContext) -> Result<AdminResponse, S3Er
         let used = total.saturating_sub(free) as f64 / total.max(1) as f64;
         let moved = moved_from(pool, ctx);
         let left_ns = pool.time_left.unwrap_or_default().as_nanos();
-        let progress = json!({
-            "objects": moved.objects, "versions": moved.versions, "bytes": moved.bytes,
-            "elapsed": moved.elapsed_ms().saturating_mul(1_000_000),
-            "eta": i64::try_from(left_ns).unwrap_or(i64::MAX),
-        });
-        json!({ "id": pool.number, "status": status, "used": used, "progress": progress })
+        let progress = RebalanceProgress {
+            objects: moved.objects,
+            versions: moved.versions,
+            bytes: moved.bytes,
+            elapsed: moved.elapsed_ms().saturating_mul(1_000_000),
+            eta: i64::try_from(left_ns).unwrap_or(i64::MAX).unsigned_abs(),
+        };
+        PoolRebalance {
+            id: pool.number,
+            status: status.to_owned(),
+            used,
+            progress,
+        }
     });
-    json_response(&json!({ "ID": ctx.state.deployment, "pools": pools.collect::<Vec<_>>() }))
+    json_response(&RebalanceStatus {
+        id: ctx.state.deployment.clone(),
+        pools: pools.collect(),
+    })
 }
 
 fn moved_from(pool: &Pool, ctx: &AdminContext) -> MigrationStats {
@@ -87,42 +124,42 @@ fn moved_from(pool: &Pool, ctx: &AdminContext) -> MigrationStats {
     transfer.map(|transfer| transfer.moved).unwrap_or_default()
 }
 
-/// Returns the index of the pool with the given command-line arguments or number.
-fn find(name: &str, pools: &[Pool]) -> Result<usize, S3Error> {
+/// Returns the pool with the given command-line arguments or number, and its index.
+fn find<'a>(name: &str, pools: &'a [Pool]) -> Result<(usize, &'a Pool), S3Error> {
     let is_match = |pool: &Pool| pool.args == name || pool.number.to_string() == name;
-    let index = pools.iter().position(is_match);
-    index.ok_or_else(|| {
-        S3Error::new(
-            ErrorCode::XMinioAdminInvalidArgument,
-            "There is no such pool.",
-        )
-    })
+    let found = pools.iter().enumerate().find(|(_, pool)| is_match(pool));
+    found.ok_or_else(|| invalid("There is no such pool.".to_owned()))
 }
 
-fn describe(index: usize, pool: &Pool, ctx: &AdminContext) -> Value {
-    let state = &ctx.state.pools;
+fn invalid(reason: String) -> S3Error {
+    S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason)
+}
+
+fn describe(index: usize, pool: &Pool, ctx: &AdminContext) -> PoolStatus {
+    let (state, moved) = (&ctx.state.pools, moved_from(pool, ctx));
     let (total, free) = pool_capacity(index, ctx);
-    let mut entry = json!({
-        "id": pool.number,
-        "cmdline": pool.args,
-        "summary": pool.summary,
-        "lastUpdate": format_time(ctx.now.as_millis()),
-    });
-    let mut info = json!({ "totalSize": total, "currentSize": free });
-    if state.drained.contains(&pool.number) {
-        let moved = moved_from(pool, ctx);
+    let since_ms = state.drained_since_ms.get(&pool.number).copied();
+    let progress = DecommissionProgress {
+        start_time: since_ms.map(format_time),
         // mc computes the rate from the growth of free space since `startSize`. Real free space
         // returns late and also depends on other files, so this is derived from the bytes moved.
-        info["startSize"] = free.saturating_sub(moved.bytes).into();
-        info["objectsDecommissioned"] = moved.objects.into();
-        info["bytesDecommissioned"] = moved.bytes.into();
-        info["complete"] = state.is_decommissioned(pool.number).into();
-        if let Some(since_ms) = state.drained_since_ms.get(&pool.number) {
-            info["startTime"] = format_time(*since_ms).into();
-        }
+        start_size: free.saturating_sub(moved.bytes),
+        objects_decommissioned: moved.objects,
+        bytes_decommissioned: moved.bytes,
+        complete: state.is_decommissioned(pool.number),
+        ..DecommissionProgress::default()
+    };
+    PoolStatus {
+        id: pool.number,
+        cmdline: pool.args.clone(),
+        summary: Some(pool.summary.clone()),
+        last_update: format_time(ctx.now.as_millis()),
+        decommission_info: DecommissionInfo {
+            total_size: total,
+            current_size: free,
+            progress: state.drained.contains(&pool.number).then_some(progress),
+        },
     }
-    entry["decommissionInfo"] = info;
-    entry
 }
 
 /// Returns the total and free bytes of the pool's drives that report them.

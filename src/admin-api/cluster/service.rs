@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use admin_types::diagnostics::LockEntry;
+use admin_types::service::{NodeResult, ServiceResponse};
 use s3_types::{ErrorCode, S3Error};
-use serde_json::{Value, json};
 
 use crate::context::AdminContext;
 use crate::deployment::{LockedKey, ServiceAction};
@@ -25,10 +26,11 @@ pub(crate) async fn control(
     reply: ServiceReply,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let results: Vec<Value> = match reply {
+    let node_result = |host, err| NodeResult { host, err };
+    let results = match reply {
         ServiceReply::DryRun => {
             let nodes = ctx.deployment.nodes().into_iter();
-            nodes.map(|node| json!({ "host": node.address })).collect()
+            nodes.map(|node| node_result(node.address, None)).collect()
         }
         ServiceReply::Empty | ServiceReply::PerNode => {
             let by_node = ctx.deployment.service(action).await;
@@ -38,10 +40,7 @@ pub(crate) async fn control(
             }
             let by_node = by_node.into_iter();
             by_node
-                .map(|(node, result)| match result {
-                    Ok(()) => json!({ "host": node }),
-                    Err(reason) => json!({ "host": node, "err": reason }),
-                })
+                .map(|(node, result)| node_result(node, result.err()))
                 .collect()
         }
     };
@@ -54,9 +53,11 @@ pub(crate) async fn control(
         ServiceAction::Freeze => "freeze",
         ServiceAction::Unfreeze => "unfreeze",
     };
-    json_response(
-        &json!({ "action": action, "dryRun": reply == ServiceReply::DryRun, "results": results }),
-    )
+    json_response(&ServiceResponse {
+        action: action.to_owned(),
+        dry_run: reply == ServiceReply::DryRun,
+        results,
+    })
 }
 
 /// Returns a locked key as `bucket/key`.
@@ -95,14 +96,14 @@ pub(crate) async fn top_locks(
     locked.sort_by_key(|locked| std::cmp::Reverse(locked.held_for));
     let lock = |locked: &LockedKey| {
         let held_ms = u64::try_from(locked.held_for.as_millis()).ok()?;
-        Some(json!({
-            "time": format_time(ctx.now.as_millis().saturating_sub(held_ms)),
-            "elapsed": held_ms * 1_000_000,
-            "resource": object_path(locked, ctx)?,
-            "type": "WRITE",
-            "owner": locked.node,
-            "serverlist": [locked.node],
-        }))
+        Some(LockEntry {
+            time: format_time(ctx.now.as_millis().saturating_sub(held_ms)),
+            elapsed: held_ms * 1_000_000,
+            resource: object_path(locked, ctx)?,
+            kind: "WRITE".to_owned(),
+            owner: locked.node.clone(),
+            serverlist: vec![locked.node.clone()],
+        })
     };
     let locks = locked.iter().filter_map(lock).take(count_max);
     json_response(&locks.collect::<Vec<_>>())

@@ -27,7 +27,7 @@ pub(crate) enum NodeNames {
 pub(crate) async fn report(names: NodeNames, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let host_metrics = ctx.deployment.host_metrics().await;
     let version = json!({ "version": VERSION }).to_string();
-    let mut document = report_json(&host_metrics, ctx).await?.to_string();
+    let mut document = report_json(&host_metrics, ctx).await.to_string();
     if names == NodeNames::Anonymized {
         document = anonymize(document, host_metrics.keys());
     }
@@ -47,7 +47,7 @@ fn anonymize<'a>(document: String, names: impl Iterator<Item = &'a String>) -> S
     })
 }
 
-async fn report_json(host: &HostMetricsByNode, ctx: &AdminContext) -> Result<Value, S3Error> {
+async fn report_json(host: &HostMetricsByNode, ctx: &AdminContext) -> Value {
     let per_node = |render: fn(&HostMetrics) -> Value| -> Vec<Value> {
         let entry = host.iter().map(|(node, result)| {
             let mut entry = result
@@ -58,7 +58,7 @@ async fn report_json(host: &HostMetricsByNode, ctx: &AdminContext) -> Result<Val
         });
         entry.collect()
     };
-    Ok(json!({
+    json!({
         "version": VERSION,
         "timestamp": format_time(ctx.now.as_millis()),
         "sys": {
@@ -69,8 +69,8 @@ async fn report_json(host: &HostMetricsByNode, ctx: &AdminContext) -> Result<Val
                 json!({ "info": { "os": system, "kernelVersion": release, "kernelArch": processor, "uptime": host.uptime_secs } })
             }),
         },
-        "minio": { "info": info::server_info_json(ctx).await? },
-    }))
+        "minio": { "info": info::server_info(ctx).await },
+    })
 }
 
 #[cfg(test)]

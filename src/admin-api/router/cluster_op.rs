@@ -89,6 +89,8 @@ pub(crate) enum ClusterOp {
     PoolStatus(String),
     /// Starts (`true`) or cancels (`false`) decommissioning.
     Decommission(String, bool),
+    PreviewAbandon(String),
+    AbandonPool(String),
     StartRebalance,
     RebalanceStatus,
     StopRebalance,
@@ -153,6 +155,8 @@ impl ClusterOp {
             ("GET", "pools/status") => Self::PoolStatus(pool()?),
             ("POST", "pools/decommission") => Self::Decommission(pool()?, true),
             ("POST", "pools/cancel") => Self::Decommission(pool()?, false),
+            ("GET", "pools/abandon") => Self::PreviewAbandon(pool()?),
+            ("POST", "pools/abandon") => Self::AbandonPool(pool()?),
             ("POST", "rebalance/start") => Self::StartRebalance,
             ("GET", "rebalance/status") => Self::RebalanceStatus,
             ("POST", "rebalance/stop") => Self::StopRebalance,
@@ -188,7 +192,9 @@ impl ClusterOp {
             Self::TopLocks(_) => &[Action::TopLocksInfo],
             Self::ForceUnlock(_) => &[Action::ForceUnlock],
             Self::ListPools | Self::PoolStatus(_) => &[Action::ServerInfo, Action::Decommission],
-            Self::Decommission(..) => &[Action::Decommission],
+            Self::Decommission(..) | Self::PreviewAbandon(_) | Self::AbandonPool(_) => {
+                &[Action::Decommission]
+            }
             Self::StartRebalance | Self::RebalanceStatus | Self::StopRebalance => {
                 &[Action::Rebalance]
             }
@@ -239,6 +245,8 @@ impl ClusterOp {
             Self::ListPools => pools::list(ctx),
             Self::PoolStatus(pool) => pools::status(&pool, ctx),
             Self::Decommission(pool, drain) => pools::decommission(&pool, drain, ctx).await,
+            Self::PreviewAbandon(pool) => pools::preview_abandon(&pool, ctx).await,
+            Self::AbandonPool(pool) => pools::abandon(&pool, ctx).await,
             Self::StartRebalance => pools::start_rebalance(ctx).await,
             Self::RebalanceStatus => pools::rebalance_status(ctx),
             Self::StopRebalance => pools::stop_rebalance(ctx).await,

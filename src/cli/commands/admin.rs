@@ -11,6 +11,7 @@ mod kms;
 mod node_ca;
 mod operations;
 pub(crate) mod policies;
+mod pools;
 mod prometheus;
 mod root;
 mod trace;
@@ -65,13 +66,11 @@ pub(crate) enum AdminCommand {
     /// List, revert or delete object versions that heal cannot repair.
     #[command(subcommand)]
     Damage(damage::DamageCommand),
-    /// Decommission pools and show the progress.
+    /// Show the status of pools, decommission a pool, or abandon a lost one.
     #[command(alias = "decom")]
-    Decommission(operations::DecommissionArgs),
+    Decommission(pools::DecommissionArgs),
     /// Rebalance objects across pools and show the progress.
-    Rebalance(operations::RebalanceArgs),
-    /// List, decommission and rebalance pools.
-    Pool(operations::PoolArgs),
+    Rebalance(pools::RebalanceArgs),
     /// Export and import bucket settings or IAM data.
     Cluster(operations::ClusterArgs),
     /// Stream a live trace of requests.
@@ -106,7 +105,6 @@ impl AdminCommand {
             Self::Damage(command) => command.run(session).await,
             Self::Decommission(decommission) => decommission.run(session).await,
             Self::Rebalance(rebalance) => rebalance.run(session).await,
-            Self::Pool(pool) => pool.run(session).await,
             Self::Cluster(cluster) => cluster.run(session).await,
             Self::Trace(trace) => trace.run(session).await,
             Self::Logs(logs) => logs.run(session).await,

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin_types::info::ServerInfo;
 use clap::Args;
 use futures_util::future::join_all;
 use http::Method;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
-use crate::admin::{AdminRequest, array_items, str_field};
+use crate::admin::{AdminRequest, str_field};
 use crate::config::Alias;
 use crate::error::Error;
 use crate::request::ApiRequest;
@@ -140,29 +141,22 @@ impl PingArgs {
         if !self.distributed && self.node.is_none() {
             return Ok(vec![anonymous_client(session, &name, &client.url())?]);
         }
-        let info: Value = AdminRequest::new(&client, Method::GET, "info")
-            .read_json()
-            .await?;
-        let is_selected = |node: &&Value| {
-            self.node
-                .as_ref()
-                .is_none_or(|name| node["endpoint"] == name.as_str())
-        };
-        let selected: Vec<&Value> = array_items(&info["servers"]).filter(is_selected).collect();
+        let request = AdminRequest::new(&client, Method::GET, "info");
+        let (info, _): (ServerInfo, _) = request.read_document().await?;
+        let is_selected = |node: &&String| self.node.as_ref().is_none_or(|name| name == *node);
+        let nodes = info.servers.iter().map(|node| &node.endpoint);
+        let selected: Vec<&String> = nodes.filter(is_selected).collect();
         if let (Some(node), true) = (&self.node, selected.is_empty()) {
             return Err(Error::Usage(format!(
                 "unknown node `{node}`: use `admin info {name}` to list nodes"
             )));
         }
         // A single node reports its listen address, which the client may be unable to reach.
-        if array_items(&info["servers"]).count() <= 1 {
+        if info.servers.len() <= 1 {
             return Ok(vec![anonymous_client(session, &name, &client.url())?]);
         }
         let scheme = if client.is_secure() { "https" } else { "http" };
-        let node = |node| {
-            let url = format!("{scheme}://{}", str_field(node, "endpoint"));
-            anonymous_client(session, &name, &url)
-        };
+        let node = |node| anonymous_client(session, &name, &format!("{scheme}://{node}"));
         selected.into_iter().map(node).collect()
     }
 }

@@ -14,7 +14,6 @@ use drive::{NEARLY_FULL_PERCENT, used_percent};
 use futures_util::future::join_all;
 use membership::NodeDriveStatus;
 use proto::{Convert, admin as pb};
-use serde_json::json;
 use server_node::fault_tolerance;
 use server_node::local_node::{LocalNode, all_drives};
 use server_node::streaming::stream_events;
@@ -25,7 +24,7 @@ use types::{BucketId, NodeId, ObjectKey};
 
 use crate::admin_backend::ClusterAdmin;
 use crate::node_admin::from_document;
-use crate::speedtest::SpeedTestRunner;
+use crate::speedtest::{SpeedTestRunner, error_line};
 
 /// Time allowed for a response beyond the profiling duration.
 const PROFILE_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
@@ -70,9 +69,9 @@ impl Diagnostics for ClusterAdmin {
     fn speed_test(&self, kind: SpeedTestRequest) -> mpsc::Receiver<Bytes> {
         let (sender, receiver) = mpsc::channel(1);
         let Ok(guard) = Arc::clone(&self.speed_test_lock).try_lock_owned() else {
-            let busy = json!({ "error": "another speed test is running" });
+            let busy = error_line("another speed test is running".to_owned());
             // The new channel has capacity for this line.
-            let _ = sender.try_send((busy.to_string() + "\n").into());
+            let _ = sender.try_send(busy);
             return receiver;
         };
         let test = SpeedTestRunner {

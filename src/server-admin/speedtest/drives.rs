@@ -4,16 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::DriveTestParams;
+use admin_types::speed_test::{self, NodeDriveSpeed};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use proto::Convert;
 use proto::admin::{DriveSpeed, DriveTestRequest, DriveTestResponse};
-use serde_json::{Value, json};
 use server_drives::discovery::Topology;
+use server_node::streaming::json_line;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
-use super::{SpeedTestRunner, error_json, per_second, send_line};
+use super::{SpeedTestRunner, per_second};
 
 /// The lowest drive throughput that the timeout allows for.
 const BYTES_PER_SEC_MIN: u64 = 10 << 20;
@@ -66,24 +67,24 @@ pub(super) async fn measure(
     let local = async { Ok(run(&test.node.topology, &params).await) };
     let results = test.run_on_all::<DriveTestRequest>(time, |_| params.to_proto(), local);
     for (node, response) in results.await {
-        let mut line = match response.map(|response| response.drives) {
-            Ok(drives) => json!({ "drivePerf": drives.iter().map(to_json).collect::<Vec<_>>() }),
-            Err(reason) => error_json(&reason),
+        let drives = response.as_ref().ok().map(|response| &response.drives);
+        let speed = NodeDriveSpeed {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            endpoint: test.address(&node),
+            drive_perf: drives.map(|drives| drives.iter().map(describe).collect()),
+            error: response.err(),
         };
-        line["version"] = env!("CARGO_PKG_VERSION").into();
-        line["endpoint"] = test.nodes.get(&node).cloned().into();
-        if !send_line(sender, line).await {
+        if sender.send(json_line(&speed)).await.is_err() {
             return;
         }
     }
 }
 
-fn to_json(drive: &DriveSpeed) -> Value {
-    let (write, read) = (drive.write, drive.read);
-    match &drive.error {
-        None => {
-            json!({ "path": drive.path, "writeThroughput": write, "readThroughput": read })
-        }
-        Some(reason) => json!({ "path": drive.path, "error": reason }),
+fn describe(drive: &DriveSpeed) -> speed_test::DriveSpeed {
+    speed_test::DriveSpeed {
+        path: drive.path.clone(),
+        write_throughput: drive.error.is_none().then_some(drive.write),
+        read_throughput: drive.error.is_none().then_some(drive.read),
+        error: drive.error.clone(),
     }
 }

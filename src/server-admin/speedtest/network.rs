@@ -3,18 +3,19 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use admin_types::speed_test::{NetworkSpeed, NodeNetworkSpeed};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use proto::Convert;
 use proto::admin::{DownloadRequest, NetworkTestRequest, NetworkTestResponse};
-use serde_json::{Value, json};
 use server_node::local_node::LocalNode;
 use server_node::node_admin_client::NodeAdminClient;
+use server_node::streaming::json_line;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::NodeId;
 
-use super::{SpeedTestRunner, error_json, per_second, send_line};
+use super::{SpeedTestRunner, per_second};
 
 /// The size of each response, in bytes.
 const PAYLOAD_LEN: usize = 1 << 20;
@@ -75,14 +76,13 @@ pub(super) async fn measure(test: &SpeedTestRunner, time: Duration, sender: &mps
         let from = received.values().flatten();
         from.filter_map(|from| from.rates.get(&node.as_u64())).sum()
     };
-    let results = received.iter().map(|(node, from)| {
-        let mut result = match from {
-            Ok(from) => json!({ "rx": from.rates.values().sum::<u64>(), "tx": sent(node) }),
-            Err(reason) => error_json(reason),
-        };
-        result["endpoint"] = test.nodes.get(node).cloned().into();
-        result
+    let results = received.iter().map(|(node, from)| NodeNetworkSpeed {
+        endpoint: test.address(node),
+        rx: from.as_ref().ok().map(|from| from.rates.values().sum()),
+        tx: from.is_ok().then(|| sent(node)),
+        error: from.as_ref().err().cloned(),
     });
-    let results: Vec<Value> = results.collect();
-    send_line(sender, json!({ "nodeResults": results })).await;
+    let node_results = results.collect();
+    // The client may have disconnected.
+    let _ = sender.send(json_line(&NetworkSpeed { node_results })).await;
 }

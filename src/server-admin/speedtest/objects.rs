@@ -6,15 +6,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use admin_api::ObjectTestParams;
+use admin_types::speed_test::{NodeObjectRates, ObjectRates, ObjectSpeed};
 use bytes::Bytes;
 use cluster_state::Command;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::Convert;
 use proto::admin::{ObjectTestRequest, ObjectTestResponse};
-use serde_json::{Value, json};
 use server_host::clock_ms;
 use server_node::local_node::LocalNode;
+use server_node::streaming::json_line;
 use store::{
     Body, DeleteParams, ListItem, ListRequest, ObjectMetadata, Preconditions, PutParams, Store,
     Versioning, WriteError,
@@ -23,7 +24,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::{BucketId, ByteRange, NodeId, ObjectKey, StorageClass, Timestamp};
 
-use super::{SpeedTestRunner, error_json, per_second, send_line};
+use super::{SpeedTestRunner, error_line, per_second};
 
 /// Autotuning stops at this many concurrent operations per node.
 const CONCURRENCY_MAX: usize = 256;
@@ -137,12 +138,11 @@ pub(super) async fn measure(
     let mut best = 0;
     loop {
         let speed = measure_once(test, &params).await;
-        let speed = speed.unwrap_or_else(|reason| error_json(&reason));
-        let rate = |name: &str| speed[name]["throughputPerSec"].as_u64().unwrap_or(0);
-        let sum = rate("PUTStats") + rate("GETStats");
+        let sum = speed.as_ref().map_or(0, ObjectSpeed::total_throughput);
+        let line = speed.map_or_else(error_line, |speed| json_line(&speed));
         let keep_tuning =
             params.autotune && sum > best + best / 10 && params.concurrency < CONCURRENCY_MAX;
-        if !send_line(sender, speed).await || !keep_tuning {
+        if sender.send(line).await.is_err() || !keep_tuning {
             return;
         }
         (best, params.concurrency) = (sum, params.concurrency * 2);
@@ -150,7 +150,10 @@ pub(super) async fn measure(
 }
 
 /// Writes, reads and deletes the test objects, and returns the write and read throughput.
-async fn measure_once(test: &SpeedTestRunner, params: &ObjectTestParams) -> Result<Value, String> {
+async fn measure_once(
+    test: &SpeedTestRunner,
+    params: &ObjectTestParams,
+) -> Result<ObjectSpeed, String> {
     let cluster_state = &test.node.cluster_state;
     let name = format!("speedtest-{:016x}", getrandom::u64().unwrap_or_default());
     let create = Command::CreateBucket {
@@ -191,36 +194,34 @@ async fn measure_once(test: &SpeedTestRunner, params: &ObjectTestParams) -> Resu
     {
         return Err(reason.clone());
     }
-    Ok(json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "servers": test.nodes.len(),
-        "disks": test.node.topology.handles().count(),
-        "size": params.size,
-        "concurrent": params.concurrency,
-        "PUTStats": stats(test, &writes, params.size),
-        "GETStats": stats(test, &reads, params.size),
-    }))
+    Ok(ObjectSpeed {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        servers: test.nodes.len(),
+        disks: test.node.topology.handles().count(),
+        size: params.size,
+        concurrent: params.concurrency,
+        put: rates(test, &writes, params.size),
+        get: rates(test, &reads, params.size),
+    })
 }
 
-fn stats(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> Value {
-    let (mut bytes, mut objects) = (0, 0);
+fn rates(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> ObjectRates {
     let servers = results.iter().map(|(node, result)| {
         let response = result.clone().unwrap_or_default();
         let (count, duration) = (response.objects, Duration::from_nanos(response.elapsed_ns));
-        let (speed, rate) = (
-            per_second(count * size, duration),
-            per_second(count, duration),
-        );
-        (bytes, objects) = (bytes + speed, objects + rate);
-        json!({
-            "endpoint": test.nodes.get(node),
-            "throughputPerSec": speed,
-            "objectsPerSec": rate,
-            "err": result.as_ref().err().map_or("", String::as_str),
-        })
+        NodeObjectRates {
+            endpoint: test.address(node),
+            throughput_per_sec: per_second(count * size, duration),
+            objects_per_sec: per_second(count, duration),
+            err: result.clone().err().unwrap_or_default(),
+        }
     });
-    let servers: Vec<Value> = servers.collect();
-    json!({ "throughputPerSec": bytes, "objectsPerSec": objects, "servers": servers })
+    let servers: Vec<NodeObjectRates> = servers.collect();
+    ObjectRates {
+        throughput_per_sec: servers.iter().map(|node| node.throughput_per_sec).sum(),
+        objects_per_sec: servers.iter().map(|node| node.objects_per_sec).sum(),
+        servers,
+    }
 }
 
 /// Deletes a bucket and all that is in it.

@@ -14,7 +14,7 @@ use server_delivery::{DiskQueue, Outbox, OutboxStats, Outboxes};
 use server_host::clock_ms;
 use types::Timestamp;
 
-use crate::broadcast::{Received, Subscription};
+use crate::broadcast::{BroadcastItem, Subscription};
 use crate::log_buffer::{LogBuffer, LogLine};
 use crate::node_context::NodeContext;
 use crate::request_log::RequestRecord;
@@ -212,8 +212,8 @@ async fn forward_logs(
         let received = subscription.next().await;
         for target in targets.active() {
             match &received {
-                Received::Event(line) => target.push(&line.to_json(&node_info)),
-                Received::Missed(count) => target.record_lost(*count),
+                BroadcastItem::Event(line) => target.push(&json!(line.to_log_entry(&node_info))),
+                BroadcastItem::Missed(count) => target.record_lost(*count),
             }
         }
     }

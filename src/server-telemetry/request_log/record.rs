@@ -4,9 +4,10 @@ use std::thread::panicking;
 use std::time::{Duration, Instant};
 
 use admin_api::TraceKind;
+use admin_types::diagnostics::{HttpTrace, TraceEntry, TracedRequest, TracedResponse, TracedStats};
 use http::header::{CONTENT_LENGTH, HOST, HeaderName, USER_AGENT};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
-use iam::{RequestInfo, RequestInfoSlot, claimed_key};
+use iam::{RequestInfo, RequestInfoCell, claimed_key};
 use s3_types::{Domains, decode_path, iso8601};
 use serde_json::{Value, json};
 use server_host::clock_ms;
@@ -34,7 +35,7 @@ pub struct RequestRecord {
     status: StatusCode,
     response_headers: HeaderMap,
     outcome: RequestInfo,
-    partial_outcome: RequestInfoSlot,
+    partial_outcome: RequestInfoCell,
     pub(super) bytes_sent: u64,
 }
 
@@ -49,7 +50,7 @@ impl RequestRecord {
     }
 
     pub(super) fn begin<B>(request: &mut Request<B>, caller: Caller) -> Self {
-        let partial_outcome = RequestInfoSlot::default();
+        let partial_outcome = RequestInfoCell::default();
         request.extensions_mut().insert(partial_outcome.clone());
         let closed = StatusCode::from_u16(CLIENT_CLOSED_REQUEST);
         Self {
@@ -177,43 +178,46 @@ impl RequestRecord {
     }
 
     /// Formats the record as a trace event.
-    pub fn to_trace(&self, node: &NodeContext) -> Value {
+    pub fn to_trace(&self, node: &NodeContext) -> TraceEntry {
         let (at, path) = (iso8601(self.received_at), self.uri.path());
         let duration = nanos(self.duration);
         let ended = Timestamp::from_millis(self.received_at.as_millis() + duration / 1_000_000);
-        json!({
-            "type": self.kind() as u64,
-            "nodename": node.node,
-            "funcname": self.function_name(),
-            "time": at,
-            "path": path,
-            "dur": duration,
-            "bytes": self.bytes_received().saturating_add(self.bytes_sent),
-            "error": self.outcome.error_code.unwrap_or_default(),
-            "custom": { "accessKey": self.access_key_and_parent().0 },
-            "http": {
-                "request": {
-                    "time": at,
-                    "proto": format!("{:?}", self.version),
-                    "method": self.method.as_str(),
-                    "path": path,
-                    "rawquery": redact::query(&self.uri),
-                    "headers": redact::headers(&self.headers),
-                    "client": self.caller.address.ip().to_canonical().to_string(),
-                },
-                "response": {
-                    "time": iso8601(ended),
-                    "headers": redact::headers(&self.response_headers),
-                    "statuscode": self.status.as_u16(),
-                },
-                "stats": {
-                    "inputbytes": self.bytes_received(),
-                    "outputbytes": self.bytes_sent,
-                    "latency": duration,
-                    "timetofirstbyte": nanos(self.first_byte),
-                },
+        let http = HttpTrace {
+            request: TracedRequest {
+                time: at.clone(),
+                proto: format!("{:?}", self.version),
+                method: self.method.to_string(),
+                path: path.to_owned(),
+                rawquery: redact::query(&self.uri),
+                headers: redact::headers(&self.headers),
+                client: self.caller.address.ip().to_canonical().to_string(),
             },
-        })
+            response: TracedResponse {
+                time: iso8601(ended),
+                headers: redact::headers(&self.response_headers),
+                statuscode: Some(self.status.as_u16()),
+            },
+            stats: TracedStats {
+                inputbytes: self.bytes_received(),
+                outputbytes: self.bytes_sent,
+                latency: duration,
+                timetofirstbyte: nanos(self.first_byte),
+            },
+        };
+        let access_key = self.access_key_and_parent().0.to_owned();
+        TraceEntry {
+            kind: self.kind() as u64,
+            nodename: node.node.clone(),
+            funcname: self.function_name(),
+            time: at,
+            path: path.to_owned(),
+            dur: duration,
+            bytes: Some(self.bytes_received().saturating_add(self.bytes_sent)),
+            msg: None,
+            error: Some(self.outcome.error_code.unwrap_or_default().to_owned()),
+            custom: Some([("accessKey".to_owned(), access_key)].into()),
+            http: Some(http),
+        }
     }
 
     /// Formats the record as an audit entry.

@@ -1,5 +1,6 @@
 //! Redacts secrets and signatures from headers and query parameters.
 
+use admin_types::diagnostics::Headers;
 use http::header::REFERER;
 use http::{HeaderMap, Uri};
 use s3_types::Query;
@@ -32,7 +33,7 @@ pub(super) fn capitalize(word: &str) -> String {
 
 /// Returns the redacted values of each header. Names are capitalized like `Content-Type`, as trace
 /// clients expect.
-pub(super) fn headers(source: &HeaderMap) -> Map<String, Value> {
+pub(super) fn headers(source: &HeaderMap) -> Headers {
     let entries = source.keys().map(|name| {
         let values = source.get_all(name).iter();
         let values = values.map(|value| match is_secret(name.as_str()) {
@@ -45,23 +46,16 @@ pub(super) fn headers(source: &HeaderMap) -> Map<String, Value> {
             }
         });
         let words: Vec<String> = name.as_str().split('-').map(capitalize).collect();
-        (words.join("-"), values.collect::<Vec<_>>().into())
+        (words.join("-"), values.collect())
     });
     entries.collect()
 }
 
 /// Returns the redacted headers, with multiple values joined by commas.
 pub(super) fn joined_headers(source: &HeaderMap) -> Map<String, Value> {
-    let joined = |values: Value| match values {
-        Value::Array(values) => {
-            let values: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
-            values.join(",").into()
-        }
-        value => value,
-    };
     let entries = headers(source).into_iter();
     entries
-        .map(|(name, values)| (name, joined(values)))
+        .map(|(name, values)| (name, values.join(",").into()))
         .collect()
 }
 
@@ -113,7 +107,7 @@ mod tests {
             .parse()
             .unwrap();
         let outputs = [
-            Value::from(headers(&all)).to_string(),
+            serde_json::json!(headers(&all)).to_string(),
             Value::from(joined_headers(&all)).to_string(),
             Value::from(parameters(&uri)).to_string(),
             query(&uri),

@@ -1,10 +1,11 @@
 //! `admin damage`: lists, reverts and deletes object versions that heal cannot repair.
 
+use admin_types::damage::{DamageEntry, DamageList, VersionSummary};
 use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::Value;
 
-use crate::admin::{AdminRequest, array_items, str_field};
+use crate::admin::{AdminRequest, array_items};
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
@@ -43,25 +44,21 @@ impl DamageCommand {
         match self {
             Self::List { path } => list(&path, session).await,
             Self::Revert(target) => {
-                let entry = target.send("damage/revert", session).await?;
-                let line = format!(
-                    "Reverted {} to {}.",
-                    name(&entry),
-                    summarize(&entry["previous"])
-                );
-                session.output.print(entry, line)
+                let (entry, json) = target.send("damage/revert", session).await?;
+                let line = format!("Reverted {} to {}.", name(&entry), previous(&entry));
+                session.output.print(json, line)
             }
             Self::Delete(target) => {
-                let entry = target.send("damage/delete", session).await?;
-                let line = format!("Deleted {}, {}.", name(&entry), summarize(&entry));
-                session.output.print(entry, line)
+                let (entry, json) = target.send("damage/delete", session).await?;
+                let line = format!("Deleted {}, {}.", name(&entry), summarize(&entry.version));
+                session.output.print(json, line)
             }
         }
     }
 }
 
 impl Target {
-    async fn send(&self, route: &str, session: &Session) -> Result<Value, Error> {
+    async fn send(&self, route: &str, session: &Session) -> Result<(DamageEntry, Value), Error> {
         let remote = session.parse_remote(&self.path)?;
         let client = session.client(&remote.alias)?;
         AdminRequest::new(&client, Method::POST, route)
@@ -69,7 +66,7 @@ impl Target {
             .query("key", &remote.key)
             .query("versionId", self.version_id.as_deref().unwrap_or_default())
             .query("force", &self.force.to_string())
-            .read_json()
+            .read_document()
             .await
     }
 }
@@ -79,44 +76,43 @@ async fn list(path: &str, session: &Session) -> Result<(), Error> {
     let client = session.client(&remote.alias)?;
     let mut marker = String::new();
     loop {
-        let page: Value = AdminRequest::new(&client, Method::GET, "damage/list")
+        let (page, json): (DamageList, _) = AdminRequest::new(&client, Method::GET, "damage/list")
             .query("bucket", &remote.bucket)
             .query("prefix", &remote.key)
             .query("marker", &marker)
-            .read_json()
+            .read_document()
             .await?;
-        for entry in array_items(&page["versions"]) {
-            let detail = match str_field(entry, "error") {
-                "" => format!(
-                    "{}; previous: {}",
-                    summarize(entry),
-                    summarize(&entry["previous"])
-                ),
-                error => error.to_owned(),
-            };
-            let line = format!("{}: {}, {detail}", name(entry), str_field(entry, "state"));
-            session.output.print(entry.clone(), line)?;
+        for (entry, json) in page.versions.iter().zip(array_items(&json["versions"])) {
+            let detail = entry.error.clone().unwrap_or_else(|| {
+                let version = summarize(&entry.version);
+                format!("{version}; previous: {}", previous(entry))
+            });
+            let line = format!("{}: {}, {detail}", name(entry), entry.state);
+            session.output.print(json.clone(), line)?;
         }
-        marker = str_field(&page, "nextMarker").to_owned();
+        marker = page.next_marker.unwrap_or_default();
         if marker.is_empty() {
             return Ok(());
         }
     }
 }
 
-fn name(entry: &Value) -> String {
-    format!("{}/{}", str_field(entry, "bucket"), str_field(entry, "key"))
+fn name(entry: &DamageEntry) -> String {
+    format!("{}/{}", entry.bucket, entry.key)
 }
 
-fn summarize(version: &Value) -> String {
-    let content = match version["size"].as_u64() {
-        None => return "none".to_owned(),
-        Some(_) if version["isDeleteMarker"] == true => "delete marker".to_owned(),
-        Some(bytes) => format_size(bytes),
+fn previous(entry: &DamageEntry) -> String {
+    summarize(entry.previous.as_ref().unwrap_or(&None))
+}
+
+fn summarize(version: &Option<VersionSummary>) -> String {
+    let Some(version) = version else {
+        return "none".to_owned();
     };
-    let (id, modified) = (
-        str_field(version, "versionId"),
-        str_field(version, "lastModified"),
-    );
+    let content = match version.is_delete_marker {
+        true => "delete marker".to_owned(),
+        false => format_size(version.size),
+    };
+    let (id, modified) = (&version.version_id, &version.last_modified);
     format!("version {id} ({content}, {modified})")
 }

@@ -2,12 +2,16 @@
 
 use std::time::Instant;
 
+use admin_types::heal::{
+    BackgroundHealStatus, DEEP_SCAN, DriveStates, HealItem, HealJob, HealOptions, HealStatus,
+    NORMAL_SCAN,
+};
 use clap::Args;
 use http::Method;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::admin::{AdminRequest, array_items, str_field};
+use crate::admin::AdminRequest;
 use crate::commands::admin::operations::POLL_INTERVAL;
 use crate::error::Error;
 use crate::s3_client::S3Client;
@@ -60,8 +64,14 @@ impl HealArgs {
             (bucket, "") => format!("heal/{bucket}"),
             (bucket, key) => format!("heal/{bucket}/{key}"),
         };
-        let mode = if self.scan == "deep" { 2 } else { 1 };
-        let options = json!({ "recursive": true, "dryRun": self.dry_run, "remove": self.remove, "recreate": false, "scanMode": mode });
+        let is_deep = self.scan == "deep";
+        let options = HealOptions {
+            recursive: true,
+            dry_run: self.dry_run,
+            scan_mode: if is_deep { DEEP_SCAN } else { NORMAL_SCAN },
+            remove: Some(self.remove),
+            recreate: Some(false),
+        };
         let mut request = AdminRequest::new(&client, Method::POST, &path).json(&options);
         if self.force_stop {
             request.query("forceStop", "true").send().await?;
@@ -72,44 +82,40 @@ impl HealArgs {
         if self.force_start {
             request = request.query("forceStart", "true");
         }
-        let job: Value = request.read_json().await?;
-        let token = job["clientToken"].as_str().unwrap_or_default().to_owned();
+        let token = request.read_document::<HealJob>().await?.0.client_token;
         let (mut scanned, mut objects, mut failed) = (0_usize, 0_usize, 0_usize);
         let (mut healed, mut size, started) = (0_usize, 0_u64, Instant::now());
         loop {
             let poll = AdminRequest::new(&client, Method::POST, &path).query("clientToken", &token);
-            let status = lowercase_keys(poll.json(&options).read_json().await?);
-            for item in array_items(&status["items"]) {
+            let (status, _): (HealStatus, _) = poll.json(&options).read_document().await?;
+            for item in &status.items {
                 scanned += 1;
-                objects += usize::from(item["type"] == "object");
-                healed +=
-                    usize::from(healthy_drives(item, "after") > healthy_drives(item, "before"));
-                size += item["objectSize"]
-                    .as_u64()
-                    .filter(|_| item["type"] == "object")
-                    .unwrap_or(0);
+                if item.kind == "object" {
+                    (objects, size) = (objects + 1, size + item.object_size);
+                }
+                healed += usize::from(healthy_drives(&item.after) > healthy_drives(&item.before));
                 failed += usize::from(!is_healthy(item));
                 print_item(session, item)?;
             }
-            match str_field(&status, "summary") {
+            match status.summary.as_str() {
                 "finished" => {
                     let record = json!({
                         "type": "summary", "objects_scanned": objects, "objects_healed": healed, "items_scanned": scanned,
                         "objects_failed": failed, "items_healed": healed, "size": size, "duration": started.elapsed().as_secs(),
                     });
-                    session
-                        .output
-                        .print(record, format!("{} objects are healthy.", objects - failed))?;
+                    let summary = match objects - failed {
+                        1 => "1 object is healthy.".to_owned(),
+                        healthy => format!("{healthy} objects are healthy."),
+                    };
+                    session.output.print(record, summary)?;
                     return match failed == 0 || self.dry_run {
                         true => Ok(()),
                         false => Err(Error::PartialFailure(failed)),
                     };
                 }
                 "stopped" => {
-                    return Err(Error::Usage(format!(
-                        "the heal ended early: {}",
-                        str_field(&status, "detail")
-                    )));
+                    let message = format!("the heal ended early: {}", status.detail);
+                    return Err(Error::Usage(message));
                 }
                 "" => return Err(Error::InvalidResponse(self.path)),
                 _ => sleep(POLL_INTERVAL).await,
@@ -122,116 +128,89 @@ impl HealArgs {
         session: &Session,
         client: &S3Client,
     ) -> Result<(), Error> {
-        let status: Value = AdminRequest::new(client, Method::POST, "background-heal/status")
-            .read_json()
-            .await?;
-        let offline = array_items(&status["offline_nodes"]).filter_map(Value::as_str);
+        let request = AdminRequest::new(client, Method::POST, "background-heal/status");
+        let (status, json): (BackgroundHealStatus, _) = request.read_document().await?;
+        let offline = status.offline_nodes.iter();
         let mut lines: Vec<String> = offline.map(|node| format!("{node}: offline")).collect();
         let mut healing = 0;
-        for drive in array_items(&status["sets"]).flat_map(|set| array_items(&set["disks"])) {
-            let state = if drive["healing"] == true {
-                "healing"
-            } else {
-                str_field(drive, "state")
+        for drive in status.sets.iter().flat_map(|set| &set.disks) {
+            let state = match drive.healing {
+                true => "healing",
+                false => drive.state.as_str(),
             };
             healing += usize::from(state == "healing");
             if state != "ok" || self.verbose || self.all_drives {
-                lines.push(format!("{}: {state}", str_field(drive, "endpoint")));
+                lines.push(format!("{}: {state}", drive.endpoint));
             }
         }
         lines.push(format!("{healing} drives are being healed."));
-        if let Some(count @ 1..) = status["damaged_versions"].as_u64() {
+        if let count @ 1.. = status.damaged_versions {
             lines.push(format!(
                 "{count} versions cannot be healed: see `admin damage list`."
             ));
         }
         session
             .output
-            .print(json!({ "HealInfo": status }), lines.join("\n"))
+            .print(json!({ "HealInfo": json }), lines.join("\n"))
     }
 }
 
-/// Lowercases the top-level field names, which MinIO capitalizes.
-fn lowercase_keys(fields: Map<String, Value>) -> Value {
-    fields
-        .into_iter()
-        .map(|(name, value)| (name.to_lowercase(), value))
-        .collect()
+fn count_drives(states: &DriveStates, state: &str) -> usize {
+    let drives = states.drives.iter().flatten();
+    drives.filter(|drive| drive.state == state).count()
 }
 
-fn count_drives(snapshot: &Value, state: &str) -> usize {
-    array_items(&snapshot["drives"])
-        .filter(|drive| drive["state"] == state)
-        .count()
-}
-
-/// Returns the number of drives on which the item is intact. `phase` is `before` or `after`.
-fn healthy_drives(item: &Value, phase: &str) -> usize {
-    count_drives(&item[phase], "ok")
+/// Returns the number of drives on which an item is intact.
+fn healthy_drives(states: &DriveStates) -> usize {
+    count_drives(states, "ok")
 }
 
 /// Prints the result for one bucket or object.
-fn print_item(session: &Session, item: &Value) -> Result<(), Error> {
-    let name = format!(
-        "{}/{}",
-        str_field(item, "bucket"),
-        str_field(item, "object")
-    );
-    session.output.print(
-        item_record(item, &name),
-        format!("{name}: {}", describe(item)),
-    )
+fn print_item(session: &Session, item: &HealItem) -> Result<(), Error> {
+    let name = format!("{}/{}", item.bucket, item.object);
+    let line = format!("{name}: {}", describe(item));
+    session.output.print(item_record(item, &name), line)
 }
 
 /// Converts a heal result to `mc`'s JSON format.
-fn item_record(item: &Value, name: &str) -> Value {
-    let (kind, name, size) = match str_field(item, "type") {
-        kind @ ("object" | "bucket") => (kind, name.to_owned(), item["objectSize"].as_u64()),
-        kind => ("system", format!("{kind}:{name}"), None),
+fn item_record(item: &HealItem, name: &str) -> Value {
+    let (kind, name, size) = match item.kind.as_str() {
+        kind @ ("object" | "bucket") => (kind, name.to_owned(), item.object_size),
+        kind => ("system", format!("{kind}:{name}"), 0),
     };
     json!({
-        "type": kind, "name": name, "size": size.unwrap_or(0), "detail": item["detail"],
-        "before": health_record(item, "before"), "after": health_record(item, "after"),
+        "type": kind, "name": name, "size": size, "detail": item.detail,
+        "before": health_record(item, &item.before), "after": health_record(item, &item.after),
     })
 }
 
 /// Summarizes the item's drive states before or after healing, in `mc`'s JSON format.
-fn health_record(item: &Value, phase: &str) -> Value {
-    let (snapshot, online) = (&item[phase], healthy_drives(item, phase) as u64);
-    let needed = item["dataBlocks"].as_u64().unwrap_or(0);
-    let color = match online.checked_sub(needed) {
-        _ if item["diskCount"] == online => "green",
+fn health_record(item: &HealItem, states: &DriveStates) -> Value {
+    let online = healthy_drives(states);
+    let is_on_all_drives = online == states.drives.iter().flatten().count();
+    let color = match online.checked_sub(item.data_blocks) {
+        _ if item.disk_count == Some(online) => "green",
         // MinIO does not report the expected drive count for buckets.
-        Some(1..)
-            if item["type"] != "object"
-                && array_items(&snapshot["drives"]).all(|drive| drive["state"] == "ok") =>
-        {
-            "green"
-        }
+        Some(1..) if item.kind != "object" && is_on_all_drives => "green",
         Some(0) => "red",
         Some(_) => "yellow",
         None => "grey",
     };
+    let count = |state| count_drives(states, state);
     json!({
-        "color": color, "online": online, "offline": count_drives(snapshot, "offline"), "missing": count_drives(snapshot, "missing"),
-        "corrupted": count_drives(snapshot, "corrupt"), "drives": snapshot["drives"],
+        "color": color, "online": online, "offline": count("offline"), "missing": count("missing"),
+        "corrupted": count("corrupt"), "drives": states.drives,
     })
 }
 
-fn is_healthy(item: &Value) -> bool {
-    let expected = item["diskCount"]
-        .as_u64()
-        .and_then(|count| usize::try_from(count).ok());
-    item["type"] != "object"
-        || expected.is_some_and(|expected| healthy_drives(item, "after") >= expected)
+fn is_healthy(item: &HealItem) -> bool {
+    let is_complete = |expected| healthy_drives(&item.after) >= expected;
+    item.kind != "object" || item.disk_count.is_some_and(is_complete)
 }
 
-fn describe(item: &Value) -> String {
-    match (
-        str_field(item, "detail"),
-        healthy_drives(item, "before"),
-        healthy_drives(item, "after"),
-    ) {
+fn describe(item: &HealItem) -> String {
+    let (before, after) = (healthy_drives(&item.before), healthy_drives(&item.after));
+    match (item.detail.as_deref().unwrap_or_default(), before, after) {
         ("", before, after) if before == after => format!("on {after} drives"),
         ("", before, after) => format!("on {after} drives, previously {before}"),
         (reason, ..) => reason.to_owned(),
@@ -244,15 +223,20 @@ mod tests {
 
     #[test]
     fn object_with_missing_shard_is_unhealthy() {
+        let parse = |json| admin_types::from_response::<HealItem>(&json).unwrap();
         let drives = |states: &[&str]| json!({ "drives": states.iter().map(|state| json!({ "state": state })).collect::<Vec<_>>() });
-        let item = |before: &[&str], after: &[&str]| json!({ "type": "object", "diskCount": 2, "before": drives(before), "after": drives(after) });
+        let item = |before: &[&str], after: &[&str]| {
+            parse(
+                json!({ "type": "object", "diskCount": 2, "before": drives(before), "after": drives(after) }),
+            )
+        };
         let healed = item(&["ok", "missing"], &["ok", "ok"]);
         assert_eq!(
             (is_healthy(&healed), describe(&healed).as_str()),
             (true, "on 2 drives, previously 1")
         );
         assert!(!is_healthy(&item(&["ok", "missing"], &["ok", "missing"])));
-        let failed = json!({ "type": "object", "diskCount": 2, "detail": "too few drives" });
+        let failed = parse(json!({ "type": "object", "diskCount": 2, "detail": "too few drives" }));
         assert_eq!(
             (is_healthy(&failed), describe(&failed).as_str()),
             (false, "too few drives")

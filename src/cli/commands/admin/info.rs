@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use admin_types::info::{
+    FaultTolerance, KeySourceStatus, NodeInfo, NodeReport, ServerInfo, ServiceStatus, Services,
+};
 use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::admin::{AdminRequest, array_items};
+use crate::admin::{AdminRequest, parse_document};
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
@@ -33,139 +36,122 @@ impl InfoArgs {
         if self.offline
             && let Some(Value::Array(nodes)) = info.get_mut("servers")
         {
-            nodes.retain(|node| {
-                node["state"] != "online"
-                    || array_items(&node["drives"]).any(|drive| drive["state"] != "ok")
-            });
+            let is_healthy = |node: NodeInfo| {
+                node.state == "online" && node.drives.iter().all(|drive| drive.state == "ok")
+            };
+            nodes.retain(|node| !parse_document("info", node).is_ok_and(is_healthy));
         }
-        let lines = format_info(&info).join("\n");
+        let lines = format_info(&parse_document("info", &info)?).join("\n");
         session.output.print(json!({ "info": info }), lines)
     }
 }
 
 /// Formats the status of each node, followed by deployment totals.
-fn format_info(info: &Value) -> Vec<String> {
+fn format_info(info: &ServerInfo) -> Vec<String> {
     let mut lines = Vec::new();
-    for node in info["servers"].as_array().into_iter().flatten() {
-        let text = |name: &str| node[name].as_str().unwrap_or_default();
-        let drives = node["drives"].as_array().map_or(&[][..], Vec::as_slice);
-        let healthy = drives.iter().filter(|drive| drive["state"] == "ok").count();
-        lines.push(format!("●  {}: {}", text("endpoint"), text("state")));
-        if let Some(uptime) = node["uptime"].as_u64() {
-            lines.push(format!(
-                "   Uptime: {}",
-                format_duration(Duration::from_secs(uptime))
-            ));
-            lines.push(format!("   Version: {}", text("version")));
-        }
-        if let Some(expiry) = node["certificateExpiry"].as_str() {
-            lines.push(format!("   Certificate: valid until {expiry}"));
-        }
-        if let Some(network) = node["network"]
-            .as_object()
-            .filter(|network| !network.is_empty())
-        {
-            let online = network.values().filter(|state| *state == "online").count();
-            lines.push(format!("   Network: {online}/{} OK", network.len()));
-        }
-        if let Some(age) = node["stateAge"]
-            .as_u64()
-            .filter(|age| *age > MAX_CLUSTER_STATE_AGE_SECS)
-        {
-            let age = format_duration(Duration::from_secs(age));
-            lines.push(format!("   Users and policies: as of {age} ago"));
-        }
-        lines.push(format!("   Drives: {healthy}/{} OK", drives.len()));
-        for drive in drives.iter().filter(|drive| drive["state"] != "ok") {
-            let text = |name: &str| drive[name].as_str().unwrap_or_default();
-            lines.push(format!("     {}: {}", text("endpoint"), text("state")));
-        }
+    for node in &info.servers {
+        lines.push(format!("●  {}: {}", node.endpoint, node.state));
+        lines.extend(node.report.iter().flat_map(format_report));
+        let unhealthy = || node.drives.iter().filter(|drive| drive.state != "ok");
+        let (total, healthy) = (node.drives.len(), node.drives.len() - unhealthy().count());
+        lines.push(format!("   Drives: {healthy}/{total} OK"));
+        lines.extend(unhealthy().map(|drive| format!("     {}: {}", drive.endpoint, drive.state)));
         lines.push(String::new());
     }
-    lines.extend(format_kms_status(&info["services"]["kmsStatus"][0]));
-    lines.extend(format_services(&info["services"]));
-    let count = |name: &str| info[name]["count"].as_u64().unwrap_or(0);
-    let backend = |name: &str| info["backend"][name].as_u64().unwrap_or(0);
-    if let Some(used) = info["usage"]["size"].as_u64() {
-        lines.push(format!(
-            "{} used, {} buckets, {} objects",
-            format_size(used),
-            count("buckets"),
-            count("objects")
-        ));
+    lines.extend(info.services.kms_status.first().and_then(format_kms_status));
+    lines.extend(format_services(&info.services));
+    if let Some(usage) = &info.usage {
+        let (used, buckets) = (format_size(usage.size), info.buckets.count);
+        let objects = info.objects.as_ref().map_or(0, |objects| objects.count);
+        let (buckets, objects) = (
+            format_count(buckets, "bucket"),
+            format_count(objects, "object"),
+        );
+        lines.push(format!("{used} used, {buckets}, {objects}"));
     }
-    lines.extend(fault_tolerance(&info["faultTolerance"]));
+    lines.extend(info.fault_tolerance.iter().flat_map(format_tolerance));
     lines.push(format!(
-        "{} drives online, {} drives offline, EC:{}",
-        backend("onlineDisks"),
-        backend("offlineDisks"),
-        backend("standardSCParity"),
+        "{} online, {} offline, EC:{}",
+        format_count(info.backend.online_disks as u64, "drive"),
+        format_count(info.backend.offline_disks as u64, "drive"),
+        info.backend.standard_parity,
     ));
-    let warnings = info["warnings"].as_array().into_iter().flatten();
-    let warnings = warnings.filter_map(Value::as_str);
+    let warnings = info.warnings.iter();
     lines.extend(warnings.map(|warning| format!("Warning: {warning}")));
     lines
 }
 
-/// Describes how many more drives or nodes may fail. Empty for servers that do not report it.
-fn fault_tolerance(tolerance: &Value) -> Vec<String> {
-    let line = |(field, title): (&str, &str)| {
-        let tolerance = tolerance.get(field)?;
-        let count = |noun: &str| {
-            let count = tolerance[format!("{noun}s")].as_u64()?;
-            Some(format!(
-                "{count} {noun}{}",
-                if count == 1 { "" } else { "s" }
-            ))
-        };
-        Some(match count("drive").zip(count("node")) {
-            Some((drives, nodes)) => format!("{title}: {drives} or {nodes} may fail"),
-            None => format!("{title}: unavailable"),
-        })
-    };
+fn format_report(report: &NodeReport) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(uptime) = report.uptime {
+        let uptime = format_duration(Duration::from_secs(uptime));
+        lines.push(format!("   Uptime: {uptime}"));
+        lines.push(format!("   Version: {}", report.version));
+    }
+    if let Some(expiry) = &report.certificate_expiry {
+        lines.push(format!("   Certificate: valid until {expiry}"));
+    }
+    let network = &report.network;
+    if !network.is_empty() {
+        let online = network.values().filter(|state| *state == "online").count();
+        lines.push(format!("   Network: {online}/{} OK", network.len()));
+    }
+    if report.state_age > MAX_CLUSTER_STATE_AGE_SECS {
+        let age = format_duration(Duration::from_secs(report.state_age));
+        lines.push(format!(
+            "   Users and policies: out of date, last synchronized {age} ago"
+        ));
+    }
+    lines
+}
+
+/// Describes how many more drives or nodes may fail.
+fn format_tolerance(tolerance: &FaultTolerance) -> [String; 3] {
     let kinds = [
-        ("read", "Reads"),
-        ("write", "Writes"),
-        ("clusterState", "Admin changes"),
+        ("Reads", tolerance.read),
+        ("Writes", tolerance.write),
+        ("Admin changes", tolerance.cluster_state),
     ];
-    kinds.into_iter().filter_map(line).collect()
+    kinds.map(|(title, tolerance)| match tolerance {
+        Some(tolerance) => format!("{title}: {tolerance} may fail"),
+        None => format!("{title}: unavailable"),
+    })
 }
 
 /// Formats the master key source, its status, and any error or advice.
-fn format_kms_status(status: &Value) -> Option<String> {
-    let text = |name: &str| status[name].as_str();
-    let line = format!(
-        "Keys: {}/{}, {}.",
-        text("source")?,
-        text("defaultKey")?,
-        text("status")?
-    );
-    Some(match text("error").or(text("advice")) {
+fn format_kms_status(keys: &KeySourceStatus) -> Option<String> {
+    let source = keys.source.as_ref()?;
+    let line = format!("Keys: {source}/{}, {}.", keys.default_key, keys.status);
+    Some(match keys.error.as_ref().or(keys.advice.as_ref()) {
         Some(detail) => format!("{line} {detail}"),
         None => line,
     })
 }
 
 /// Formats the status of the LDAP server and the webhook targets.
-fn format_services(services: &Value) -> Vec<String> {
-    let kinds = ["audit", "logger"].into_iter();
-    let webhooks = kinds.filter_map(|kind| services[kind].as_array()).flatten();
-    let webhooks = webhooks.filter_map(Value::as_object).flatten();
+fn format_services(services: &Services) -> Vec<String> {
+    let webhooks = services.audit.iter().chain(&services.logger).flatten();
     let webhooks = webhooks.map(|(name, service)| (name.as_str(), service));
-    let all = [("LDAP", &services["ldap"])].into_iter().chain(webhooks);
-    let line =
-        |(name, service): (&str, &Value)| Some(format!("{name}: {}.", service["status"].as_str()?));
+    let all = [("LDAP", &services.ldap)].into_iter().chain(webhooks);
+    let line = |(name, service): (&str, &ServiceStatus)| {
+        Some(format!("{name}: {}.", service.status.as_ref()?))
+    };
     all.filter_map(line).collect()
+}
+
+/// Formats a number with a noun, which is plural unless the number is 1.
+fn format_count(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Formats a duration with its two most significant units.
 fn format_duration(time: Duration) -> String {
     let seconds = time.as_secs();
     let units = [
-        (seconds / 86_400, "days"),
-        (seconds / 3600 % 24, "hours"),
-        (seconds / 60 % 60, "minutes"),
-        (seconds % 60, "seconds"),
+        (seconds / 86_400, "day"),
+        (seconds / 3600 % 24, "hour"),
+        (seconds / 60 % 60, "minute"),
+        (seconds % 60, "second"),
     ];
     let first = units
         .iter()
@@ -175,7 +161,7 @@ fn format_duration(time: Duration) -> String {
         .iter()
         .skip(first)
         .take(2)
-        .map(|(count, unit)| format!("{count} {unit}"));
+        .map(|(count, unit)| format_count(*count, unit));
     parts.collect::<Vec<_>>().join(" ")
 }
 
@@ -194,9 +180,10 @@ mod tests {
                 { "state": "offline", "endpoint": "b:9000" },
             ],
         });
-        let expected = "●  a:9000: online\n   Uptime: 1 days 1 hours\n   Version: v1\n   Network: 1/2 OK\n   Drives: 1/2 OK\n     /d2: offline\n\n\
-                        ●  b:9000: offline\n   Drives: 0/0 OK\n\n2KiB used, 2 buckets, 3 objects\n1 drives online, 1 drives offline, EC:1";
-        assert_eq!(format_info(&info).join("\n"), expected);
-        assert_eq!(format_info(&json!({})).len(), 1);
+        let expected = "●  a:9000: online\n   Uptime: 1 day 1 hour\n   Version: v1\n   Network: 1/2 OK\n   Drives: 1/2 OK\n     /d2: offline\n\n\
+                        ●  b:9000: offline\n   Drives: 0/0 OK\n\n2KiB used, 2 buckets, 3 objects\n1 drive online, 1 drive offline, EC:1";
+        let parse = |json| parse_document("info", &json).unwrap();
+        assert_eq!(format_info(&parse(info)).join("\n"), expected);
+        assert_eq!(format_info(&parse(json!({}))).len(), 1);
     }
 }

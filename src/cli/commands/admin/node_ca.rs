@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use admin_types::node_ca::{CaState, NodeCaState, NodeCaStatus};
 use clap::Subcommand;
 use http::Method;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{AdminRequest, array_items, str_field};
+use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::output::Output;
 use crate::session::Session;
@@ -41,70 +42,70 @@ pub(crate) enum NodeCaCommand {
 
 impl NodeCaCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let status = match self {
+        let (status, json) = match self {
             Self::Rotate {
                 alias,
                 revoke_sessions,
             } => rotate(&alias, revoke_sessions, session).await?,
             Self::Status { alias } => read_status(&alias, session).await?,
         };
-        let describe_node = |node: &Value| match node["online"] == true {
-            true => format!("\n  {}: {}", str_field(node, "address"), describe(node)),
-            false => format!("\n  {}: offline", str_field(node, "address")),
+        let describe_node = |node: &NodeCaState| {
+            let state = node.ca.as_ref().map_or("offline".to_owned(), describe);
+            format!("\n  {}: {state}", node.address)
         };
-        let nodes: String = array_items(&status["nodes"]).map(describe_node).collect();
-        let text = format!("Node CA: {}{nodes}", describe(&status));
-        session.output.print(status, text)
+        let nodes: String = status.nodes.iter().map(describe_node).collect();
+        let text = format!("Node CA: {}{nodes}", describe(&status.ca));
+        session.output.print(json, text)
     }
 }
 
 /// Starts a rotation, and returns the status once every online node has completed it.
-async fn rotate(alias: &str, revoke_sessions: bool, session: &Session) -> Result<Value, Error> {
+async fn rotate(
+    alias: &str,
+    revoke_sessions: bool,
+    session: &Session,
+) -> Result<(NodeCaStatus, Value), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let mut status: Value = AdminRequest::new(&client, Method::POST, "node-ca/rotate")
-        .query("revokeSessions", &revoke_sessions.to_string())
-        .read_json()
-        .await?;
+    let (mut status, mut json): (NodeCaStatus, _) =
+        AdminRequest::new(&client, Method::POST, "node-ca/rotate")
+            .query("revokeSessions", &revoke_sessions.to_string())
+            .read_document()
+            .await?;
     Output::print_warning(&session.program, ROOT_FIRST_WARNING);
-    let (generation, started) = (status["generation"].as_u64(), Instant::now());
-    let is_complete =
-        |state: &Value| state["generation"].as_u64() >= generation && state["phase"] == "complete";
+    let (generation, started) = (status.ca.generation, Instant::now());
+    let is_complete = |ca: &CaState| ca.generation >= generation && ca.phase == "complete";
     let mut reported = String::new();
     loop {
-        let is_pending = |node: &Value| node["online"] == true && !is_complete(node);
-        if is_complete(&status) && !array_items(&status["nodes"]).any(is_pending) {
-            return Ok(status);
+        let mut applied = status.nodes.iter().flat_map(|node| &node.ca);
+        if is_complete(&status.ca) && applied.all(is_complete) {
+            return Ok((status, json));
         }
         if started.elapsed() > ROTATION_TIMEOUT {
             return Err(Error::Usage(format!(
                 "the rotation is still running, or a node has not applied it: check `admin node-ca status {alias}`"
             )));
         }
-        let progress = describe(&status);
+        let progress = describe(&status.ca);
         if progress != reported && !session.output.json && !session.output.quiet {
             session.output.print_line(format!("Rotating: {progress}"))?;
         }
         reported = progress;
         sleep(POLL_INTERVAL).await;
         match read_status(alias, session).await {
-            Ok(latest) => status = latest,
+            Ok(latest) => (status, json) = latest,
             Err(error) if error.is_retryable() => {}
             Err(error) => return Err(error),
         }
     }
 }
 
-async fn read_status(alias: &str, session: &Session) -> Result<Value, Error> {
+async fn read_status(alias: &str, session: &Session) -> Result<(NodeCaStatus, Value), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
     AdminRequest::new(&client, Method::GET, "node-ca/status")
-        .read_json()
+        .read_document()
         .await
 }
 
-fn describe(status: &Value) -> String {
-    format!(
-        "generation {}, {}",
-        status["generation"],
-        str_field(status, "phase")
-    )
+fn describe(ca: &CaState) -> String {
+    format!("generation {}, {}", ca.generation, ca.phase)
 }

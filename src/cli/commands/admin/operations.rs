@@ -1,18 +1,21 @@
-//! Deployment operations: `admin service`, `decommission`, `rebalance`, `pool` and `cluster`.
+//! Deployment operations: `admin service` and `admin cluster`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use admin_types::buckets::{BucketImportReport, BucketImportResult};
+use admin_types::iam_archive::IamImportReport;
+use admin_types::info::{NodeInfo, ServerInfo};
+use admin_types::service::ServiceResponse;
 use auth::{SecretKey, decrypt_payload};
 use clap::{Args, ValueEnum};
 use http::Method;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::admin::{AdminRequest, array_items, encrypt_request, str_field};
+use crate::admin::{AdminRequest, encrypt_request, parse_document};
 use crate::error::Error;
-use crate::output::format_size;
 use crate::s3_client::S3Client;
 use crate::session::Session;
 
@@ -89,19 +92,14 @@ impl ServiceArgs {
         let started = Instant::now();
         let response = request.read_optional_json().await?;
         let request_time = started.elapsed();
-        let nodes = response["results"].as_array().into_iter().flatten();
-        let mut failed = 0;
-        let lines: Vec<String> = nodes
-            .map(|node| {
-                let host = node["host"].as_str().unwrap_or_default();
-                let reason = node["err"].as_str().filter(|reason| !reason.is_empty());
-                failed += usize::from(reason.is_some());
-                format!(
-                    "{host}: {}",
-                    reason.unwrap_or(if self.dry_run { "online" } else { &action })
-                )
-            })
-            .collect();
+        let nodes = parse_document::<ServiceResponse>("service", &response)?.results;
+        let outcome = if self.dry_run { "online" } else { &action };
+        let (mut failed, mut lines) = (0, Vec::new());
+        for node in nodes {
+            let reason = node.err.as_deref().filter(|reason| !reason.is_empty());
+            failed += usize::from(reason.is_some());
+            lines.push(format!("{}: {}", node.host, reason.unwrap_or(outcome)));
+        }
         if self.wait && failed == 0 {
             wait_for_restart(&client, started).await?;
         }
@@ -125,15 +123,10 @@ impl ServiceArgs {
 
 /// Returns each node's uptime in seconds, or `None` for nodes that are not online.
 async fn uptimes(client: &S3Client) -> Result<Vec<Option<u64>>, Error> {
-    let info: Value = AdminRequest::new(client, Method::GET, "info")
-        .read_json()
-        .await?;
-    let uptime = |node: &Value| {
-        node["uptime"]
-            .as_u64()
-            .filter(|_| node["state"] == "online")
-    };
-    Ok(array_items(&info["servers"]).map(uptime).collect())
+    let request = AdminRequest::new(client, Method::GET, "info");
+    let (info, _): (ServerInfo, _) = request.read_document().await?;
+    let uptime = |node: NodeInfo| node.report?.uptime.filter(|_| node.state == "online");
+    Ok(info.servers.into_iter().map(uptime).collect())
 }
 
 /// Waits until every node's uptime shows a restart. A health check would not do, because the
@@ -152,186 +145,6 @@ async fn wait_for_restart(client: &S3Client, started: Instant) -> Result<(), Err
     Err(Error::Usage(
         "timed out waiting for all nodes to restart: check `admin info`".to_owned(),
     ))
-}
-
-/// Arguments of `admin decommission`.
-#[derive(Args)]
-pub(crate) struct DecommissionArgs {
-    /// Action to perform.
-    action: JobAction,
-    /// Server alias.
-    alias: String,
-    /// Pool, as listed by `status`.
-    #[arg(required_if_eq_any = [("action", "start"), ("action", "cancel")])]
-    pool: Option<String>,
-}
-
-/// Actions on a long-running operation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum JobAction {
-    /// Start the operation.
-    Start,
-    /// Show the progress.
-    Status,
-    /// Cancel the operation.
-    #[value(alias = "stop")]
-    Cancel,
-}
-
-impl DecommissionArgs {
-    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let pool = self.pool.unwrap_or_default();
-        let path = match self.action {
-            JobAction::Start => "pools/decommission",
-            JobAction::Cancel => "pools/cancel",
-            JobAction::Status => {
-                let pools: Vec<Value> = AdminRequest::new(&client, Method::GET, "pools/list")
-                    .read_json()
-                    .await?;
-                let is_number = |id: &Value| pool.parse().is_ok_and(|number: u64| *id == number);
-                let is_selected = |status: &&Value| {
-                    pool.is_empty()
-                        || status["cmdline"] == pool.as_str()
-                        || is_number(&status["id"])
-                };
-                return pools.iter().filter(is_selected).try_for_each(|status| {
-                    let (id, pattern) = (&status["id"], str_field(status, "cmdline"));
-                    let line = match status["summary"].as_str() {
-                        Some(summary) => summary.to_owned(),
-                        // MinIO sends no summary.
-                        None => format!(
-                            "pool {id} ({pattern}): {}",
-                            describe_decommission(&status["decommissionInfo"])
-                        ),
-                    };
-                    session.output.print(status.clone(), line)
-                });
-            }
-        };
-        AdminRequest::new(&client, Method::POST, path)
-            .query("pool", &pool)
-            .send()
-            .await?;
-        let record = json!({ "pool": pool, "action": value_name(&self.action) });
-        session.output.print(
-            record,
-            format!(
-                "`{pool}`: {} requested. Run `admin decommission status` to see the progress.",
-                value_name(&self.action)
-            ),
-        )
-    }
-}
-
-fn describe_decommission(info: &Value) -> String {
-    let number = |name: &str| info[name].as_u64().unwrap_or(0);
-    let space = format!(
-        "{} of {} free",
-        format_size(number("currentSize")),
-        format_size(number("totalSize"))
-    );
-    // MinIO reports year 1 as the start time if decommissioning never started.
-    let has_started = info["startTime"]
-        .as_str()
-        .is_some_and(|time| !time.starts_with("0001"));
-    let has_ended = info["canceled"] == true || info["failed"] == true;
-    match (info["complete"] == true, has_started && !has_ended) {
-        (true, _) => format!("decommissioned, {space}"),
-        (false, true) => format!("decommissioning, {space}"),
-        (false, false) => format!("active, {space}"),
-    }
-}
-
-/// Arguments of `admin rebalance`.
-#[derive(Args)]
-pub(crate) struct RebalanceArgs {
-    /// Action to perform.
-    action: JobAction,
-    /// Server alias.
-    alias: String,
-}
-
-impl RebalanceArgs {
-    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let (path, outcome) = match self.action {
-            JobAction::Start => ("rebalance/start", "started"),
-            JobAction::Cancel => ("rebalance/stop", "stopped"),
-            JobAction::Status => {
-                let status: Value = AdminRequest::new(&client, Method::GET, "rebalance/status")
-                    .read_json()
-                    .await?;
-                let pools = status["pools"].as_array().into_iter().flatten();
-                let line = |pool: &Value| {
-                    let used = pool["used"].as_f64().unwrap_or(0.0) * 100.0;
-                    let moved = |name: &str| pool["progress"][name].as_u64().unwrap_or(0);
-                    format!(
-                        "pool {}: {}, {used:.1}% used, moved {} objects ({})",
-                        pool["id"],
-                        str_field(pool, "status"),
-                        moved("objects"),
-                        format_size(moved("bytes"))
-                    )
-                };
-                let lines: Vec<String> = pools.map(line).collect();
-                return session.output.print(status, lines.join("\n"));
-            }
-        };
-        AdminRequest::new(&client, Method::POST, path)
-            .send()
-            .await?;
-        let record = json!({ "action": value_name(&self.action) });
-        session
-            .output
-            .print(record, format!("Rebalancing has {outcome}."))
-    }
-}
-
-/// Arguments of `admin pool`, which has the same actions as `sarsen pool`.
-#[derive(Args)]
-pub(crate) struct PoolArgs {
-    /// Action to perform.
-    action: PoolAction,
-    /// Server alias.
-    alias: String,
-    /// Pool number or pattern, as listed by `status`.
-    #[arg(required_if_eq_any = [("action", "decommission"), ("action", "cancel")])]
-    pool: Option<String>,
-}
-
-/// Actions of `admin pool`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum PoolAction {
-    /// Show the status of the pools.
-    #[value(aliases = ["list", "ls"])]
-    Status,
-    /// Move all objects from a pool to the other pools.
-    Decommission,
-    /// Cancel decommissioning and return the pool to service.
-    Cancel,
-    /// Rebalance objects across all pools.
-    Rebalance,
-}
-
-impl PoolArgs {
-    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (alias, pool) = (self.alias, self.pool);
-        let action = match self.action {
-            PoolAction::Status => JobAction::Status,
-            PoolAction::Decommission | PoolAction::Rebalance => JobAction::Start,
-            PoolAction::Cancel => JobAction::Cancel,
-        };
-        if self.action == PoolAction::Rebalance {
-            return RebalanceArgs { action, alias }.run(session).await;
-        }
-        let decommission = DecommissionArgs {
-            action,
-            alias,
-            pool,
-        };
-        decommission.run(session).await
-    }
 }
 
 /// Arguments of `admin cluster`.
@@ -417,8 +230,8 @@ impl ClusterArgs {
                 .raw_body(archive.clone())
                 .read_optional_json()
         };
-        let report = match self.kind {
-            ArchiveKind::Bucket => import("import-bucket-metadata").await?["buckets"].clone(),
+        let response = match self.kind {
+            ArchiveKind::Bucket => import("import-bucket-metadata").await?,
             ArchiveKind::Iam => match import("import-iam-v2").await {
                 Err(error) if error.code() == "XMinioAdminVersionMismatch" => {
                     import("import-iam").await
@@ -426,12 +239,16 @@ impl ClusterArgs {
                 report => report,
             }?,
         };
-        match (session.output.json, &report) {
+        let report = match self.kind {
+            ArchiveKind::Bucket => &response["buckets"],
+            ArchiveKind::Iam => &response,
+        };
+        match (session.output.json, report) {
             (_, Value::Null) => session.output.print(json!({}), "Import completed.")?,
             (true, report) => session.output.print_line(report)?,
             (false, report) => session.output.print_line(format!("{report:#}"))?,
         }
-        match count_failures(self.kind, &report) {
+        match count_failures(self.kind, &response)? {
             0 => Ok(()),
             failed => Err(Error::PartialFailure(failed)),
         }
@@ -439,20 +256,20 @@ impl ClusterArgs {
 }
 
 /// Counts the entries of an import report that the server rejected.
-fn count_failures(kind: ArchiveKind, report: &Value) -> usize {
-    match kind {
-        ArchiveKind::Iam => values(&report["failed"]).flat_map(array_items).count(),
-        ArchiveKind::Bucket => {
-            let has_error = |entry: &Value| !str_field(entry, "error").is_empty();
-            values(report)
-                .filter(|bucket| has_error(bucket) || values(bucket).any(has_error))
-                .count()
+fn count_failures(kind: ArchiveKind, response: &Value) -> Result<usize, Error> {
+    Ok(match kind {
+        ArchiveKind::Iam => {
+            let report: IamImportReport = parse_document("import-iam-v2", response)?;
+            report.failed.values().map(Vec::len).sum()
         }
-    }
-}
-
-fn values(object: &Value) -> impl Iterator<Item = &Value> {
-    object.as_object().into_iter().flat_map(Map::values)
+        ArchiveKind::Bucket => {
+            let report: BucketImportReport = parse_document("import-bucket-metadata", response)?;
+            let has_error = |bucket: &&BucketImportResult| {
+                !bucket.error.is_empty() || bucket.settings.values().any(|it| !it.error.is_empty())
+            };
+            report.buckets.values().filter(has_error).count()
+        }
+    })
 }
 
 /// Reads a ZIP archive, decrypting it if a passphrase is given.

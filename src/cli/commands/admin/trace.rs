@@ -3,11 +3,12 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use admin_types::diagnostics::{HttpTrace, LogEntry, TraceEntry};
 use clap::{Args, Subcommand};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::admin::{AdminRequest, array_items, str_field};
+use crate::admin::{AdminRequest, parse_document};
 use crate::commands::find;
 use crate::compare::glob_matches;
 use crate::error::Error;
@@ -110,32 +111,33 @@ fn parse_threshold(text: &str) -> Result<Duration, String> {
 }
 
 impl TraceFilter {
-    fn matches(&self, event: &Value) -> bool {
+    fn matches(&self, event: &TraceEntry) -> bool {
         let matches_any = |patterns: &[String], text: &str| {
             patterns.is_empty() || patterns.iter().any(|pattern| glob_matches(pattern, text))
         };
-        let request = &event["http"]["request"];
-        let status = event["http"]["response"]["statuscode"].as_u64();
-        let is_method = |method: &String| method.eq_ignore_ascii_case(str_field(request, "method"));
+        let no_http = HttpTrace::default();
+        let http = event.http.as_ref().unwrap_or(&no_http);
+        let (request, status) = (&http.request, http.response.statuscode.map(u64::from));
+        let is_method = |method: &String| method.eq_ignore_ascii_case(&request.method);
         let has_header = |pattern: &String| {
-            let mut headers = request["headers"].as_object().into_iter().flatten();
-            headers.any(|(name, values)| {
+            request.headers.iter().any(|(name, values)| {
                 let line = |value| format!("{name}: {value}").to_lowercase();
-                array_items(values)
-                    .filter_map(Value::as_str)
+                values
+                    .iter()
                     .any(|value| glob_matches(&pattern.to_lowercase(), &line(value)))
             })
         };
-        let is_large = |name: &str| event["http"]["stats"][name].as_u64() > self.filter_size;
+        let is_large = |bytes: u64| Some(bytes) > self.filter_size;
         (self.request_header.is_empty() || self.request_header.iter().any(has_header))
-            && str_field(request, "rawquery")
+            && request
+                .rawquery
                 .split('&')
                 .any(|pair| matches_any(&self.request_query, pair))
-            && (!self.filter_request || is_large("inputbytes"))
-            && (!self.filter_response || is_large("outputbytes"))
-            && matches_any(&self.path, str_field(event, "path").trim_start_matches('/'))
-            && matches_any(&self.funcname, str_field(event, "funcname"))
-            && matches_any(&self.node, str_field(event, "nodename"))
+            && (!self.filter_request || is_large(http.stats.inputbytes))
+            && (!self.filter_response || is_large(http.stats.outputbytes))
+            && matches_any(&self.path, event.path.trim_start_matches('/'))
+            && matches_any(&self.funcname, &event.funcname)
+            && matches_any(&self.node, &event.nodename)
             && (self.method.is_empty() || self.method.iter().any(is_method))
             && (self.status_code.is_empty()
                 || status.is_some_and(|status| self.status_code.contains(&status)))
@@ -161,14 +163,13 @@ impl TraceArgs {
             request = request.query("threshold", &format!("{}ns", threshold.as_nanos()));
         }
         let mut events = request.stream_json().await?;
-        while let Some(event) = events.next().await? {
+        while let Some(json) = events.next().await? {
+            let event = parse_document("trace", &json)?;
             if !self.filter.matches(&event) {
                 continue;
             }
             match self.verbose {
-                true => session
-                    .output
-                    .print(event.clone(), format_verbose(&event))?,
+                true => session.output.print(json, format_verbose(&event))?,
                 false => session
                     .output
                     .print(event_record(&event), format_short(&event))?,
@@ -179,37 +180,37 @@ impl TraceArgs {
 }
 
 /// Converts an event to `mc`'s JSON format.
-fn event_record(event: &Value) -> Value {
-    let (request, response) = (&event["http"]["request"], &event["http"]["response"]);
-    let stats = &event["http"]["stats"];
+fn event_record(event: &TraceEntry) -> Value {
+    let http = event.http.as_ref();
+    let first_byte = http.map(|http| http.stats.timetofirstbyte);
     json!({
-        "host": event["nodename"],
-        "time": event["time"],
-        "client": request["client"],
+        "host": event.nodename,
+        "time": event.time,
+        "client": http.map(|http| &http.request.client),
         "callStats": {
-            "rx": stats["inputbytes"],
-            "tx": stats["outputbytes"],
-            "duration": event["dur"],
-            "timeToFirstByte": stats["timetofirstbyte"],
+            "rx": http.map(|http| http.stats.inputbytes),
+            "tx": http.map(|http| http.stats.outputbytes),
+            "duration": event.dur,
+            "timeToFirstByte": first_byte,
         },
-        "api": event["funcname"],
-        "path": event["path"],
-        "query": str_field(request, "rawquery"),
-        "statusCode": response["statuscode"],
-        "statusMsg": if response.is_null() { "" } else { status_text(response) },
-        "duration": event["dur"],
-        "message": event["msg"],
-        "error": str_field(event, "error"),
+        "api": event.funcname,
+        "path": event.path,
+        "query": http.map_or("", |http| &http.request.rawquery),
+        "statusCode": http.and_then(|http| http.response.statuscode),
+        "statusMsg": http.map_or("", status_text),
+        "duration": event.dur,
+        "message": event.msg,
+        "error": event.error.as_deref().unwrap_or_default(),
         "type": event_type(event),
-        "size": event["bytes"].as_u64().unwrap_or(0),
-        "timeToFirstByte": stats["timetofirstbyte"],
-        "extra": event["custom"],
+        "size": event.bytes.unwrap_or(0),
+        "timeToFirstByte": first_byte,
+        "extra": event.custom,
     })
 }
 
 /// Returns `mc`'s name for the event type, such as `S3` for `s3.PutObject`.
-fn event_type(event: &Value) -> &'static str {
-    match str_field(event, "funcname").split('.').next() {
+fn event_type(event: &TraceEntry) -> &'static str {
+    match event.funcname.split('.').next() {
         Some("s3") => "S3",
         Some("os") => "OS",
         Some("storage") => "Storage",
@@ -219,62 +220,49 @@ fn event_type(event: &Value) -> &'static str {
     }
 }
 
-fn status_text(response: &Value) -> &'static str {
-    let status = response["statuscode"].as_u64();
-    let status = status.and_then(|status| u16::try_from(status).ok());
+fn status_text(http: &HttpTrace) -> &'static str {
+    let status = http.response.statuscode;
     let status = status.and_then(|status| StatusCode::from_u16(status).ok());
     let text = status.and_then(|status| status.canonical_reason());
     text.unwrap_or("Client Closed Request")
 }
 
-fn duration_field(value: &Value, name: &str) -> Duration {
-    Duration::from_nanos(value[name].as_u64().unwrap_or(0))
-}
-
 /// Formats an event as one line.
-fn format_short(event: &Value) -> String {
-    let (request, response) = (&event["http"]["request"], &event["http"]["response"]);
-    let stats = &event["http"]["stats"];
-    if request.is_null() {
-        let text = |name| str_field(event, name);
-        let elapsed = Some(duration_field(event, "dur")).filter(|elapsed| !elapsed.is_zero());
-        let elapsed = elapsed
-            .map(|elapsed| format!("{elapsed:.3?}"))
-            .unwrap_or_default();
-        let mut parts = ["time", "funcname", "nodename", "path"].map(text).to_vec();
-        parts.extend([&elapsed, text("msg"), text("error")]);
+fn format_short(event: &TraceEntry) -> String {
+    let (time, function, node, path) = (&event.time, &event.funcname, &event.nodename, &event.path);
+    let elapsed = Duration::from_nanos(event.dur);
+    let Some(http) = &event.http else {
+        let elapsed = (!elapsed.is_zero()).then(|| format!("{elapsed:.3?}"));
+        let mut parts = [time, function, node, path].map(String::as_str).to_vec();
+        let details = elapsed.iter().chain(event.msg.iter().flatten());
+        parts.extend(details.chain(&event.error).map(String::as_str));
         parts.retain(|part| !part.is_empty());
         return parts.join(" ");
-    }
-    let bytes = |name: &str| format_size(stats[name].as_u64().unwrap_or(0));
-    let query = match str_field(request, "rawquery") {
+    };
+    let query = match http.request.rawquery.as_str() {
         "" => String::new(),
         query => format!("?{query}"),
     };
     format!(
-        "{} [{} {}] {} {}{}{query} {}  {:.3?} ⇣ {:.3?} ↑ {} ↓ {}",
-        str_field(event, "time"),
-        response["statuscode"],
-        status_text(response),
-        str_field(event, "funcname"),
-        str_field(event, "nodename"),
-        str_field(event, "path"),
-        str_field(request, "client"),
-        duration_field(event, "dur"),
-        duration_field(stats, "timetofirstbyte"),
-        bytes("inputbytes"),
-        bytes("outputbytes"),
+        "{time} [{} {}] {function} {node}{path}{query} {}  {elapsed:.3?} ⇣ {:.3?} ↑ {} ↓ {}",
+        http.response.statuscode.unwrap_or(0),
+        status_text(http),
+        http.request.client,
+        Duration::from_nanos(http.stats.timetofirstbyte),
+        format_size(http.stats.inputbytes),
+        format_size(http.stats.outputbytes),
     )
 }
 
 /// Formats an event with its request and response headers.
-fn format_verbose(event: &Value) -> String {
+fn format_verbose(event: &TraceEntry) -> String {
     let mut lines = format_short(event);
-    for (side, mark) in [("request", '>'), ("response", '<')] {
-        let headers = event["http"][side]["headers"].as_object();
-        for (name, values) in headers.into_iter().flatten() {
-            for value in values.as_array().into_iter().flatten() {
-                let value = value.as_str().unwrap_or_default();
+    let Some(http) = &event.http else {
+        return lines + "\n";
+    };
+    for (headers, mark) in [(&http.request.headers, '>'), (&http.response.headers, '<')] {
+        for (name, values) in headers {
+            for value in values {
                 // Writing to a `String` cannot fail.
                 let _ = write!(lines, "\n{mark} {name}: {value}");
             }
@@ -309,11 +297,12 @@ impl LogsArgs {
         }
         let mut lines = request.stream_json().await?;
         while let Some(line) = lines.next().await? {
-            let message = match str_field(&line, "ConsoleMsg") {
-                "" => str_field(&line, "message"),
+            let entry: LogEntry = parse_document("log", &line)?;
+            let message = match entry.console_msg.as_str() {
+                "" => &entry.message,
                 message => message,
             };
-            let message = format!("{} {}", str_field(&line, "node"), message.trim_end());
+            let message = format!("{} {}", entry.node, message.trim_end());
             session.output.print(line, message)?;
         }
         Ok(())
@@ -324,15 +313,19 @@ impl LogsArgs {
 mod tests {
     use super::*;
 
-    fn event() -> Value {
-        json!({
+    fn parse(json: Value) -> TraceEntry {
+        parse_document("trace", &json).unwrap()
+    }
+
+    fn event() -> TraceEntry {
+        parse(json!({
             "nodename": "node1:9000", "funcname": "s3.PutObject", "time": "T", "path": "/photos/a", "dur": 1_500_000, "error": "",
             "http": {
                 "request": { "method": "PUT", "rawquery": "partNumber=1", "client": "::1", "headers": { "Host": ["h"] } },
                 "response": { "statuscode": 200, "headers": { "Etag": ["e"] } },
                 "stats": { "inputbytes": 2048, "outputbytes": 0, "timetofirstbyte": 1_000_000 },
             },
-        })
+        }))
     }
 
     #[test]
@@ -345,9 +338,9 @@ mod tests {
         );
         let notice =
             json!({ "time": "T", "funcname": "trace.Notice", "nodename": "n", "msg": "m" });
-        assert_eq!(format_short(&notice), "T trace.Notice n m");
+        assert_eq!(format_short(&parse(notice)), "T trace.Notice n m");
         let heal = json!({ "time": "T", "path": "b/k", "dur": 2000, "error": "e" });
-        assert_eq!(format_short(&heal), "T b/k 2.000µs e");
+        assert_eq!(format_short(&parse(heal)), "T b/k 2.000µs e");
         assert_eq!(event_record(&event())["statusMsg"], "OK");
     }
 

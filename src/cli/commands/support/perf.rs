@@ -2,11 +2,16 @@
 
 use std::time::Duration;
 
+use admin_types::speed_test::{
+    DriveSpeed, NetworkSpeed, NodeDriveSpeed, NodeNetworkSpeed, ObjectRates, ObjectSpeed,
+    SpeedTestError,
+};
 use clap::{Args, Subcommand};
 use http::Method;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::admin::AdminRequest;
+use crate::admin::{AdminRequest, parse_document};
 use crate::commands::find::parse_size;
 use crate::error::Error;
 use crate::output::format_size;
@@ -83,13 +88,13 @@ impl PerfCommand {
     }
 }
 
-/// Runs a speed test and collects its results.
-async fn measure(
+/// Runs a speed test and collects its results, each with its original JSON.
+async fn measure<T: DeserializeOwned + Default>(
     alias: &str,
     kind: &str,
     query: &[(&str, String)],
     session: &Session,
-) -> Result<Vec<Value>, Error> {
+) -> Result<Vec<(T, Value)>, Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
     let request = AdminRequest::new(&client, Method::POST, &format!("speedtest/{kind}"));
     let request = query
@@ -98,13 +103,11 @@ async fn measure(
     let (mut stream, mut results) = (request.stream_json().await?, Vec::new());
     while let Some(result) = stream.next().await? {
         // An error from a single node is not fatal; it is printed with the other results.
-        let reason = result["error"]
-            .as_str()
-            .filter(|_| result["endpoint"].is_null());
-        if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
-            return Err(Error::Usage(format!("the measurement failed: {reason}")));
+        let SpeedTestError { error, endpoint } = parse_document("speedtest", &result)?;
+        if endpoint.is_none() && !error.is_empty() {
+            return Err(Error::Usage(format!("the measurement failed: {error}")));
         }
-        results.push(result);
+        results.push((parse_document("speedtest", &result)?, result));
     }
     match results.is_empty() {
         true => Err(Error::InvalidResponse("speedtest".to_owned())),
@@ -112,15 +115,15 @@ async fn measure(
     }
 }
 
-fn print_results(
+fn print_results<T>(
     kind: &str,
-    results: Vec<Value>,
-    line: fn(&Value) -> String,
+    results: Vec<(T, Value)>,
+    line: fn(&T) -> String,
     session: &Session,
 ) -> Result<(), Error> {
-    results.into_iter().try_for_each(|result| {
+    results.into_iter().try_for_each(|(result, json)| {
         let line = line(&result);
-        let record = json!({ "type": kind, "result": result, "final": true });
+        let record = json!({ "type": kind, "result": json, "final": true });
         session.output.print(record, line)
     })
 }
@@ -138,7 +141,7 @@ impl ObjectPerfArgs {
             parameters,
         ];
         let results = measure(&self.alias, "object", &query, session).await?;
-        let sum = |result: &Value| throughput(result, "PUTStats") + throughput(result, "GETStats");
+        let sum = |(result, _): &(ObjectSpeed, Value)| result.total_throughput();
         let best = results.into_iter().max_by_key(sum);
         print_results(
             "object",
@@ -161,69 +164,58 @@ impl DrivePerfArgs {
     }
 }
 
-fn throughput(result: &Value, field: &str) -> u64 {
-    result[field]["throughputPerSec"].as_u64().unwrap_or(0)
-}
-
-fn str_field<'a>(value: &'a Value, name: &str) -> &'a str {
-    value[name].as_str().unwrap_or_default()
-}
-
-fn format_objects(result: &Value) -> String {
-    let line = |name: &str, field: &str| {
-        let objects = &result[field]["objectsPerSec"];
-        format!(
-            "{name}  {}/s  {objects} objects/s",
-            format_size(throughput(result, field))
-        )
+fn format_objects(result: &ObjectSpeed) -> String {
+    let line = |name: &str, rates: &ObjectRates| {
+        let bytes = format_size(rates.throughput_per_sec);
+        format!("{name}  {bytes}/s  {} objects/s", rates.objects_per_sec)
     };
     let parameters = format!(
         "{} nodes, {} drives, {} objects, {} concurrent requests per node",
-        result["servers"],
-        result["disks"],
-        format_size(result["size"].as_u64().unwrap_or(0)),
-        result["concurrent"],
+        result.servers,
+        result.disks,
+        format_size(result.size),
+        result.concurrent,
     );
-    [line("PUT", "PUTStats"), line("GET", "GETStats"), parameters].join("\n")
+    let (put, get) = (line("PUT", &result.put), line("GET", &result.get));
+    [put, get, parameters].join("\n")
 }
 
 /// Formats one node's results, one line per drive.
-fn format_drives(result: &Value) -> String {
-    let node = str_field(result, "endpoint");
-    let Some(drives) = result["drivePerf"].as_array() else {
-        return format!("{node}: {}", str_field(result, "error"));
+fn format_drives(result: &NodeDriveSpeed) -> String {
+    let node = &result.endpoint;
+    let Some(drives) = &result.drive_perf else {
+        return format!("{node}: {}", result.error.as_deref().unwrap_or_default());
     };
-    let drive = |drive: &Value| {
-        let rate = |field: &str| drive[field].as_u64().map(format_size);
-        let path = str_field(drive, "path");
-        match (rate("writeThroughput"), rate("readThroughput")) {
-            (Some(write), Some(read)) => format!("{node}{path}  write {write}/s  read {read}/s"),
-            _ => format!("{node}{path}: {}", str_field(drive, "error")),
+    let drive = |drive: &DriveSpeed| {
+        let (path, error) = (&drive.path, drive.error.as_deref().unwrap_or_default());
+        match [drive.write_throughput, drive.read_throughput].map(|rate| rate.map(format_size)) {
+            [Some(write), Some(read)] => format!("{node}{path}  write {write}/s  read {read}/s"),
+            _ => format!("{node}{path}: {error}"),
         }
     };
     drives.iter().map(drive).collect::<Vec<_>>().join("\n")
 }
 
 /// Formats network results, one line per node.
-fn format_network(result: &Value) -> String {
-    let node = |result: &Value| {
-        let node = str_field(result, "endpoint");
-        match (result["rx"].as_u64(), result["tx"].as_u64()) {
-            (Some(received), Some(sent)) => format!(
-                "{node}  ↓ {}/s  ↑ {}/s",
-                format_size(received),
-                format_size(sent)
-            ),
-            _ => format!("{node}: {}", str_field(result, "error")),
+fn format_network(result: &NetworkSpeed) -> String {
+    let node = |result: &NodeNetworkSpeed| {
+        let node = &result.endpoint;
+        match (result.rx.map(format_size), result.tx.map(format_size)) {
+            (Some(received), Some(sent)) => format!("{node}  ↓ {received}/s  ↑ {sent}/s"),
+            _ => format!("{node}: {}", result.error.as_deref().unwrap_or_default()),
         }
     };
-    let nodes = result["nodeResults"].as_array().into_iter().flatten();
-    nodes.map(node).collect::<Vec<_>>().join("\n")
+    let lines: Vec<String> = result.node_results.iter().map(node).collect();
+    lines.join("\n")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse<T: DeserializeOwned + Default>(json: &Value) -> T {
+        parse_document("speedtest", json).unwrap()
+    }
 
     #[test]
     fn formats_speed_test_results() {
@@ -234,16 +226,19 @@ mod tests {
         });
         let lines = "PUT  3MiB/s  7 objects/s\nGET  9GiB/s  11 objects/s\n4 nodes, 16 drives, 64MiB \
              objects, 32 concurrent requests per node";
-        assert_eq!(format_objects(&result), lines);
+        assert_eq!(format_objects(&parse(&result)), lines);
         let result = json!({ "endpoint": "a:1", "drivePerf": [
             { "path": "/d1", "writeThroughput": 1 << 20, "readThroughput": 2 << 20 },
             { "path": "/d2", "error": "gone" },
         ] });
         assert_eq!(
-            format_drives(&result),
+            format_drives(&parse(&result)),
             "a:1/d1  write 1MiB/s  read 2MiB/s\na:1/d2: gone"
         );
         let result = json!({ "nodeResults": [{ "endpoint": "a:1", "rx": 1024, "tx": 0 }, { "endpoint": "b:1", "error": "gone" }] });
-        assert_eq!(format_network(&result), "a:1  ↓ 1KiB/s  ↑ 0B/s\nb:1: gone");
+        assert_eq!(
+            format_network(&parse(&result)),
+            "a:1  ↓ 1KiB/s  ↑ 0B/s\nb:1: gone"
+        );
     }
 }

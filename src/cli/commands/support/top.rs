@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_types::diagnostics::LockEntry;
 use clap::Subcommand;
 use http::Method;
 use serde_json::Value;
 
-use crate::admin::AdminRequest;
+use crate::admin::{AdminRequest, parse_document};
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
@@ -49,11 +50,11 @@ async fn locks(alias: &str, count: usize, session: &Session) -> Result<(), Error
         .query("count", &count.to_string())
         .read_json()
         .await?;
-    locks.into_iter().try_for_each(|lock| {
-        let text = |name: &str| lock[name].as_str().unwrap_or_default();
-        let elapsed = Duration::from_nanos(lock["elapsed"].as_u64().unwrap_or(0));
-        let line = format!("{elapsed:.1?} {} {}", text("owner"), text("resource"));
-        session.output.print(lock.clone(), line)
+    locks.into_iter().try_for_each(|json| {
+        let lock: LockEntry = parse_document("top/locks", &json)?;
+        let elapsed = Duration::from_nanos(lock.elapsed);
+        let line = format!("{elapsed:.1?} {} {}", lock.owner, lock.resource);
+        session.output.print(json, line)
     })
 }
 
