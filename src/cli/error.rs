@@ -38,7 +38,7 @@ pub(crate) enum Error {
     #[error("`{0}`: invalid response from the server")]
     InvalidResponse(String),
     /// This many operations failed. Each error has already been printed.
-    #[error("{0} failed")]
+    #[error("{0} operations failed")]
     PartialFailure(usize),
     /// Reading standard input failed.
     #[error("failed to read standard input: {0}")]

@@ -27,7 +27,7 @@ pub enum CommandError {
     )]
     BucketsFull,
     /// The root credential in the environment was revoked by an earlier rotation.
-    #[error("the credential was superseded")]
+    #[error("the root credential was revoked by an earlier rotation")]
     Superseded,
     /// The pool already exists.
     #[error("the pool exists")]

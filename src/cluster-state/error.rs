@@ -43,7 +43,7 @@ pub enum Error {
     #[error("raft: {0}")]
     Raft(String),
     /// A snapshot could not be encoded, decoded or stored.
-    #[error("snapshot: {0}")]
+    #[error("cluster state snapshot: {0}")]
     Snapshot(String),
     /// The operation was abandoned because of a shutdown.
     #[error("the node is shutting down")]

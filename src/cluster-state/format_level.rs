@@ -20,7 +20,8 @@ use crate::settings::SettingsChange;
 use crate::state::State;
 
 /// The highest level that this node reads. Unit tests get one more, so that they can raise it.
-pub(crate) const SUPPORTED: FormatLevel = FormatLevel(FormatLevel::NEWEST.0 + cfg!(test) as u8);
+pub(crate) const SUPPORTED_LEVEL: FormatLevel =
+    FormatLevel(FormatLevel::NEWEST.0 + cfg!(test) as u8);
 
 /// A command with its format level. Every release can decode this, whatever the command is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -41,14 +42,14 @@ impl LeveledCommand {
 impl<'de> Deserialize<'de> for LeveledCommand {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Undecoded {
+        struct RawLeveledCommand {
             level: FormatLevel,
             command: serde_json::Value,
         }
-        let Undecoded { level, command } = Undecoded::deserialize(deserializer)?;
+        let RawLeveledCommand { level, command } = RawLeveledCommand::deserialize(deserializer)?;
         // Decoding from the `Value` would compile a second decoder for every command.
         let decode = || serde_json::from_slice(command.to_string().as_bytes());
-        let command = (level <= SUPPORTED).then(decode).transpose();
+        let command = (level <= SUPPORTED_LEVEL).then(decode).transpose();
         let command = command.map_err(de::Error::custom)?;
         Ok(Self { level, command })
     }
@@ -128,9 +129,9 @@ impl Command {
     /// Fails if the command needs, or raises the cluster to, a level that this release lacks.
     pub(crate) fn check_supported(&self) -> Result<(), TooNew> {
         if let Self::RaiseFormatLevel { level } = self.innermost() {
-            TooNew::check(*level, SUPPORTED)?;
+            TooNew::check(*level, SUPPORTED_LEVEL)?;
         }
-        TooNew::check(self.required_level(), SUPPORTED)
+        TooNew::check(self.required_level(), SUPPORTED_LEVEL)
     }
 }
 
@@ -214,19 +215,14 @@ impl ClusterState {
             let mut lacking: BTreeSet<u64> = members.nodes().map(|(node, _)| *node).collect();
             lacking.extend(self.nodes.keys());
             let supports = |node: &u64| match *node == self.node {
-                true => level <= SUPPORTED,
+                true => level <= SUPPORTED_LEVEL,
                 false => peer_levels
                     .get(node)
                     .is_some_and(|it| it.contains(&level.0)),
             };
             lacking.retain(|node| !supports(node) && !self.removed_nodes.contains(node));
             if !lacking.is_empty() {
-                let name = |node: u64| match self.nodes.get(&node) {
-                    Some(config) if !config.address.is_empty() => config.address.clone(),
-                    _ => format!("node {node}"),
-                };
-                let names = lacking.into_iter().map(name).collect();
-                return Err(RaiseLevelError::Unsupported(names));
+                return Err(RaiseLevelError::Unsupported(self.node_addresses(&lacking)));
             }
             self.propose(Command::RaiseFormatLevel { level }).await?;
             tracing::info!(%level, "raised the cluster's format level");

@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 use crate::command::Command;
 use crate::command_error::CommandError;
 use crate::dedup::{ApplyResult, Outcome};
-use crate::degraded::{Detached, follow_peers};
+use crate::degraded::{DetachedState, follow_peers};
 use crate::error::{Error, ProposeError};
 use crate::limits::{Limits, Principal};
 use crate::mirror::{Mirror, MirrorScan, PeerFallback, Records};
@@ -144,7 +144,7 @@ pub struct ClusterState {
     /// The same connection, without the generation appended to each request.
     pub(crate) raw_transport: Arc<dyn RaftTransport>,
     /// Set if this node takes no part in Raft, which then stays empty and idle.
-    pub(crate) detached: Option<Detached>,
+    pub(crate) detached: Option<DetachedState>,
     /// The last entry of the state that a read-only node serves.
     pub(crate) read_only_at: OnceLock<LogId<u64>>,
     /// The last image of the whole log that a peer requested in order to become read-only.
@@ -203,7 +203,7 @@ impl ClusterState {
         config: ClusterStateConfig,
         mirror: Mirror,
         records: Records,
-        detached: Option<Detached>,
+        detached: Option<DetachedState>,
     ) -> Result<Arc<Self>, Error> {
         let cipher = StateCipher::new(&config.secret);
         let (single_node, attached) = (config.nodes.len() <= 1, detached.is_none());
@@ -525,11 +525,9 @@ impl ClusterState {
         });
         let lagging = join_all(waits).await.into_iter().filter_map(Result::err);
         for node in lagging {
-            let address = self.nodes.get(&node).map(|node| &node.address);
             tracing::warn!(
-                node,
-                ?address,
-                index,
+                peer = self.node_address(node),
+                log_index = index,
                 "timed out waiting for a node to apply a Raft entry"
             );
         }

@@ -364,7 +364,7 @@ impl MirrorScan {
         if !must_discard {
             match ChunkSet::load(&drives, &cipher, &copies.newest).await {
                 Err(error @ Error::MissingRecord(_)) if fallback == PeerFallback::Available => {
-                    tracing::error!(%error, "snapshot is damaged; fetching it from other nodes");
+                    tracing::error!(%error, "cluster state snapshot is damaged; fetching it from other nodes");
                     (is_intact, must_discard) = (false, true);
                 }
                 loaded => chunks = loaded?,
@@ -612,7 +612,7 @@ mod tests {
         let open = async |fallback| {
             let drives = memory_drives
                 .iter()
-                .map(|memory_drive| Arc::clone(memory_drive) as _)
+                .map(|drive| Arc::clone(drive) as _)
                 .collect();
             let (none, cipher) = (BTreeSet::new(), cipher.clone());
             let scan = MirrorScan::read(drives, &none, cipher, fallback)

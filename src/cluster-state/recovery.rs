@@ -41,12 +41,11 @@ pub enum RecoveryCheckError {
     QuorumAvailable,
     /// The given node is already in a newer generation.
     #[error(
-        "node {0} has a newer generation of the cluster state; start this node normally to fetch \
-         it"
+        "the peer has a newer generation of the cluster state; start this node normally to fetch it"
     )]
     NewerGeneration(u64),
     /// The given node has a more recent log, so recovering there loses less.
-    #[error("node {0} has a more recent Raft log; stop that node and run the recovery there")]
+    #[error("the peer has a more recent Raft log; stop that node and run the recovery there")]
     PeerAhead(u64),
     /// This node has no state to recover from.
     #[error(

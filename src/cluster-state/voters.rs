@@ -61,7 +61,10 @@ pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
         &query_raft_status(Arc::clone(&config.transport), &peers, STATUS_TIMEOUT).await,
     ) {
         if warned.elapsed() >= WARN_INTERVAL {
-            tracing::warn!("waiting for other nodes to supply the cluster state: {reason}");
+            tracing::warn!(
+                reason,
+                "waiting for other nodes to supply the cluster state"
+            );
             warned = Instant::now();
         }
         sleep(JOIN_RETRY_DELAY).await;
@@ -213,7 +216,7 @@ impl ClusterState {
     pub(crate) async fn rejoin_after_recovery(&self) -> Result<(), Error> {
         if !self.is_joining.load(Ordering::SeqCst) {
             tracing::warn!(
-                "cluster state was recovered or restored on another node; resynchronising"
+                "cluster state was recovered or restored on another node; resynchronizing"
             );
             self.raft.runtime_config().elect(false);
             self.machine.save_joining(true).await?;
@@ -311,12 +314,25 @@ impl ClusterState {
         }
         self.unconfirmed_leader_warning.call_once(|| {
             tracing::warn!(
-                leader,
-                ?confirmed_by,
+                leader = self.node_address(leader),
+                confirmed_by = ?self.node_addresses(&confirmed_by),
                 "node has no cluster state; waiting for more nodes to confirm the Raft leader"
             );
         });
         Err(Error::Rejected("too few nodes confirm this leader"))
+    }
+
+    /// Returns a node's address for messages, or its number if it is not configured.
+    pub(crate) fn node_address(&self, node: u64) -> String {
+        match self.nodes.get(&node) {
+            Some(config) if !config.address.is_empty() => config.address.clone(),
+            _ => format!("node {node}"),
+        }
+    }
+
+    /// Returns the [`Self::node_address`] of each node.
+    pub(crate) fn node_addresses(&self, nodes: &BTreeSet<u64>) -> Vec<String> {
+        nodes.iter().map(|node| self.node_address(*node)).collect()
     }
 
     /// Makes at most one membership change as the leader: adds a learner, removes departed nodes,
@@ -368,7 +384,7 @@ impl ClusterState {
             next = swap_voter(&voters, &self.voter_candidates(is_eligible), is_healthy);
         }
         if next != voters {
-            tracing::info!(voters = ?next, "changing Raft voters");
+            tracing::info!(voters = ?self.node_addresses(&next), "changing Raft voters");
             let changed = self.raft.change_membership(next, true);
             changed.await.map_err(|error| failed(&error))?;
         }

@@ -14,29 +14,31 @@ use crate::record_key::RecordKey;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request's fence is below the stored one: the sender has lost its lease.
-    #[error("request fenced: the slot's stored fence is {stored:?}")]
+    #[error("request fenced: the drive has seen a newer lease on the key ({stored:?})")]
     Fenced {
         /// The stored fence.
         stored: Epoch,
     },
     /// A different record already has this sequence number. This is a protocol violation: two
-    /// leaseholders used the same epoch (commit rule 6).
+    /// leaseholders used the same epoch (commit rule 6, retention of older records).
     #[error("sequence number {0:?} is already used by a different record")]
     SequenceConflict(SequenceNumber),
     /// The commit refers to a shard file that is not fully staged on this drive.
     #[error("shard {0} is not staged on this drive")]
     NotStaged(DataId),
-    /// The stored data is damaged, misplaced or unreadable. The caller must use other drives.
-    #[error("corrupt: {0}")]
+    /// The stored data is damaged, misplaced or unreadable, or the request cannot be applied to it.
+    /// The caller must use other drives. The text stands alone, and names damage only if there is
+    /// any.
+    #[error("{0}")]
     Corrupt(&'static str),
     /// A shard file or record that was requested by its exact ID does not exist.
-    #[error("missing")]
+    #[error("shard file or record not found")]
     Missing,
     /// The drive did not respond in time. The request may still take effect.
     #[error("timed out")]
     Timeout,
     /// No space or inodes left for a write.
-    #[error("full")]
+    #[error("no space or inodes left on the drive")]
     Full,
     /// The file system is mounted read-only.
     #[error("read-only")]
@@ -46,7 +48,7 @@ pub enum Error {
     #[error("offline: {0}")]
     Offline(Arc<str>),
     /// A system call failed for a reason that implies nothing about the stored data.
-    #[error("i/o: {0}")]
+    #[error("I/O error: {0}")]
     Io(std::io::ErrorKind),
 }
 
@@ -74,7 +76,7 @@ pub enum Status {
     /// Serves reads and writes, and counts toward both quorums.
     Online,
     /// Counts toward the write quorum, but not toward the read quorum until its rebuild completes
-    /// (commit rule 10).
+    /// (commit rule 10, drive admission).
     Rebuilding,
     /// Serves reads only.
     ReadOnly,
@@ -84,7 +86,8 @@ pub enum Status {
     Offline(Arc<str>),
 }
 
-/// The fencing token that a leaseholder, heal or rebuild sends with a request (commit rule 2).
+/// The fencing token that a leaseholder, heal or rebuild sends with a request (commit rule 2,
+/// fencing).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fence {
     /// The slot of the record key.
@@ -135,7 +138,7 @@ pub const NO_SHARD: Bytes = Bytes::from_static(&[0]);
 
 /// The acknowledgement of a durable commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommitAck {
     /// The log position (batch number) of the commit. Positions never decrease.
     pub position: u64,
 }
@@ -177,8 +180,8 @@ pub(crate) const INLINE_BYTES_BUDGET: usize = 256 << 10;
 /// A request for the records of one key. With a fence, this is a fenced read.
 #[derive(Debug, Clone)]
 pub struct RecordsRequest {
-    /// A fence to store durably before reading (commit rule 3). The request fails if the stored
-    /// fence is higher.
+    /// A fence to store durably before reading (commit rule 3, recovery read). The request fails if
+    /// the stored fence is higher.
     pub raise_fence: Option<Fence>,
     /// The key's slot, used to look up commit watermarks.
     pub slot: Slot,
@@ -212,7 +215,8 @@ pub struct DriveRecord {
 /// the drive counts toward the read quorum.
 pub type DriveRecords = Vec<DriveRecord>;
 
-/// The sequences up to which the writes of one slot and epoch are committed (commit rule 6).
+/// The sequences up to which the writes of one slot and epoch are committed (commit rule 6,
+/// retention of older records).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommitWatermark {
     /// The slot.
@@ -351,6 +355,11 @@ pub struct MetaWrite {
 pub trait Drive: Send + Sync {
     /// Returns the drive's current identity.
     fn identity(&self) -> Identity;
+    /// Returns the drive's location for messages: its path, preceded by `HOST:PORT` if it is on
+    /// another node. An implementation omits the parts that it does not know.
+    fn endpoint(&self) -> String {
+        String::new()
+    }
     /// Returns the drive's status without performing I/O.
     fn status(&self) -> Status;
     /// Makes a record durable, then visible. Committing the same record again succeeds.
@@ -361,7 +370,7 @@ pub trait Drive: Send + Sync {
     /// - [`Error::SequenceConflict`] if a different record has the same sequence number.
     /// - [`Error::NotStaged`] if the record's shard file is missing.
     /// - Other variants if the drive cannot write.
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed>;
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck>;
     /// Reads the records of a key. If the request has a fence, the response includes everything
     /// that was accepted under lower fences.
     ///

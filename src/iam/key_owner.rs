@@ -65,21 +65,21 @@ impl AccessKeyOwner {
 
     /// Resolves the access key of root, a user or a service account.
     fn for_access_key(name: &str, state: &State) -> Option<Self> {
-        let key_owner = |owner, credential: &Credential| {
+        let new = |owner, credential: &Credential| {
             Self::new(owner, SecretKey::new(credential.secret_key.clone()), state)
         };
         let root = state.root.as_ref()?;
         if name == root.access_key {
-            return Some(key_owner(Owner::Root, root));
+            return Some(new(Owner::Root, root));
         }
         // An LDAP user has no secret key of their own.
         let user = state.identities.users.get(name);
         if let Some(user) = user.filter(|user| user.login.is_none()) {
-            return Some(key_owner(Owner::User(name.to_owned()), &user.credential));
+            return Some(new(Owner::User(name.to_owned()), &user.credential));
         }
         let key = state.identities.service_accounts.get(name)?;
         let owner = key.owner.clone().map_or(Owner::Root, Owner::User);
-        let key_owner = key_owner(owner, &key.credential);
+        let key_owner = new(owner, &key.credential);
         Some(Self {
             enabled: key_owner.enabled && key.enabled,
             expires_ms: key.expires_ms,

@@ -161,7 +161,7 @@ pub fn cancel_stale_deletions(cluster_state: Arc<ClusterState>) -> BoxFuture<'st
                     tracing::warn!(
                         bucket = name,
                         reopened = result.is_ok(),
-                        "cancelling abandoned bucket deletion"
+                        "cancelling a bucket deletion that was interrupted"
                     );
                 }
             }

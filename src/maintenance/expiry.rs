@@ -26,7 +26,7 @@ pub(crate) async fn run(
         let cutoff = expiry_cutoff(now, config_rx.current().upload_max_age);
         match store.multipart().expire(cutoff, now).await {
             Ok(0) => {}
-            Ok(aborted) => tracing::info!(aborted, "aborted expired multipart uploads"),
+            Ok(aborted) => tracing::info!(uploads = aborted, "aborted expired multipart uploads"),
             Err(error) => tracing::warn!(%error, "failed to abort expired multipart uploads"),
         }
         config_rx.sleep_for(|config| config.expiry_interval).await;

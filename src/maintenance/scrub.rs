@@ -102,7 +102,15 @@ async fn scrub(
         throttle(started, config_rx.current().scrub_duty_percent).await;
     }
     stats.record_scrub_end(&before);
-    tracing::info!(stats = ?before, "scrub finished");
+    tracing::info!(
+        record_keys = before.keys,
+        repaired = before.repaired,
+        lost_versions = before.lost,
+        undecidable = before.undecidable,
+        unhealed = before.unhealed,
+        complete = before.complete,
+        "scrub finished"
+    );
     *progress = Progress {
         finished_secs: now(),
         position: Vec::new(),

@@ -91,10 +91,10 @@ impl StoreSync {
     /// no longer holds, for example because drives rejected the fence. A released lease is never
     /// reused.
     async fn renew_lost_leases(&self, cluster_state: &ClusterState, store: &Store) {
-        let lost = |(slot, lease): &(u16, &Lease)| {
+        let is_lost = |(slot, lease): &(u16, &Lease)| {
             self.is_local(lease) && !store.holds_lease(Slot::new(*slot))
         };
-        let lost = (0..).zip(&self.leases).filter(lost);
+        let lost = (0..).zip(&self.leases).filter(is_lost);
         let slots: Vec<u16> = lost.map(|(slot, _)| slot).collect();
         if slots.is_empty() {
             return;
@@ -107,7 +107,10 @@ impl StoreSync {
         };
         let grants = vec![grant];
         match cluster_state.propose(Command::GrantLeases { grants }).await {
-            Ok(_) => tracing::info!(count, "renewed leases that drives had rejected"),
+            Ok(_) => tracing::info!(
+                slots = count,
+                "resumed writes to key partitions whose leases were outdated"
+            ),
             Err(error) => tracing::warn!(%error, "failed to renew leases; will retry"),
         }
     }

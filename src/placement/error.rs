@@ -35,7 +35,8 @@ pub enum Error {
     },
     /// A plain path follows a pattern.
     #[error(
-        "plain drive paths form the first pool: list them before all patterns, and add a pool as a pattern"
+        "a plain drive path follows a {{1...n}} pattern: put plain paths first, and write each \
+         added pool as a pattern such as /data{{1...4}}"
     )]
     MixedArguments,
     /// A drive appears more than once.
@@ -46,7 +47,8 @@ pub enum Error {
     },
     /// No set size from 2 to 16 fits.
     #[error(
-        "{drives} drives of {argument:?} form no equal sets of 2 to 16 drives: change their number"
+        "{drives} drives of {argument:?} cannot be divided into equal erasure sets of 2 to \
+         16 drives: change the number of drives"
     )]
     NoSetSize {
         /// The argument, or the list of arguments.

@@ -153,19 +153,19 @@ mod tests {
             (
                 "/b{1...4} /a",
                 None,
-                "plain drive paths form the first pool: list them before all patterns, and add a pool as a pattern",
+                "a plain drive path follows a {1...n} pattern: put plain paths first, and write each added pool as a pattern such as /data{1...4}",
             ),
             ("/a /b /a", None, "drive \"/a\" is named twice"),
             ("/a{1...4} /a{4...7}", None, "drive \"/a4\" is named twice"),
             (
                 "/d{1...17}",
                 None,
-                "17 drives of \"/d{1...17}\" form no equal sets of 2 to 16 drives: change their number",
+                "17 drives of \"/d{1...17}\" cannot be divided into equal erasure sets of 2 to 16 drives: change the number of drives",
             ),
             (
                 "h{1...17}/d{1...52}",
                 None,
-                "884 drives of \"h{1...17}/d{1...52}\" form no equal sets of 2 to 16 drives: change their number",
+                "884 drives of \"h{1...17}/d{1...52}\" cannot be divided into equal erasure sets of 2 to 16 drives: change the number of drives",
             ),
             (
                 "/d{1...8}",
@@ -190,7 +190,7 @@ mod tests {
             (
                 "/d{1... /d1",
                 None,
-                "plain drive paths form the first pool: list them before all patterns, and add a pool as a pattern",
+                "a plain drive path follows a {1...n} pattern: put plain paths first, and write each added pool as a pattern such as /data{1...4}",
             ),
             (
                 "/d{1...",

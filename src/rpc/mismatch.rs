@@ -1,6 +1,5 @@
 //! Logs handshake failures that are caused by misconfiguration, which retries cannot fix.
 
-use std::fmt::Arguments;
 use std::io;
 use std::time::Duration;
 
@@ -23,8 +22,10 @@ pub struct MismatchLogger {
 impl MismatchLogger {
     /// Logs a failed incoming or outgoing TLS handshake, if it indicates a misconfiguration.
     pub fn log_tls_failure(&self, address: &str, error: &io::Error) {
-        if let Some(reason) = describe_mismatch(error) {
-            self.warn_throttled(format_args!("the node at {address} {reason}"));
+        if let Some(reason) = describe_mismatch(error)
+            && self.is_due()
+        {
+            tracing::warn!(peer = address, "peer {reason}");
         }
     }
 
@@ -32,19 +33,21 @@ impl MismatchLogger {
     /// any unauthenticated client can cause the other errors at will.
     pub fn log_join_failure(&self, address: &str, credential_name: &str, error: &JoinError) {
         match error {
-            JoinError::WrongKey => self.warn_throttled(format_args!(
-                "rejected caller at {address}: wrong {credential_name}"
-            )),
+            JoinError::WrongKey if self.is_due() => {
+                tracing::warn!(from = address, "rejected caller: wrong {credential_name}");
+            }
             _ => tracing::debug!(address, %error, "failed to serve join protocol request"),
         }
     }
 
-    fn warn_throttled(&self, message: Arguments<'_>) {
+    /// Returns whether a warning may be logged now, and if so restarts the interval.
+    fn is_due(&self) -> bool {
         let mut last_logged = self.last_logged.lock();
-        if last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL) {
+        let is_due = last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL);
+        if is_due {
             *last_logged = Some(Instant::now());
-            tracing::warn!("{message}");
         }
+        is_due
     }
 }
 
@@ -61,7 +64,7 @@ pub(crate) fn is_other_ca(error: &io::Error) -> bool {
     )
 }
 
-/// Returns a description that continues "the node at ADDRESS".
+/// Returns a description that continues a sentence whose subject is the peer.
 ///
 /// The CAs of all clusters have the same name, so another cluster shows up as a bad signature. An
 /// unknown issuer is ignored, because a starting node presents its public S3 certificate.

@@ -249,7 +249,7 @@ async fn forward(session: &NodeService, call: Box<ForwardCall>) -> OpResult {
 
 async fn commit(server: &RpcServer, request: Box<proto::CommitRequest>) -> OpResult {
     let target = TargetDrive::find(server, request.target)?;
-    let read = |record: proto::Record| {
+    let decode_record = |record: proto::Record| {
         codec::decode_record(codec::decode_header(record.header.as_ref()?)?, record)
     };
     let commit = Commit {
@@ -260,13 +260,13 @@ async fn commit(server: &RpcServer, request: Box<proto::CommitRequest>) -> OpRes
         record_key: parse_record_key(&request.record_key)?,
         record: request
             .record
-            .and_then(read)
+            .and_then(decode_record)
             .ok_or_else(malformed_request)?,
         inline: request.inline,
     };
     let watermarks = request.watermarks.as_ref().map(codec::decode_watermarks);
     let watermarks = watermarks
-        .map(|read| read.ok_or_else(malformed_request))
+        .map(|decoded| decoded.ok_or_else(malformed_request))
         .transpose()?;
     let has_watermarks = watermarks.is_some();
     if let Some(watermarks) = watermarks {
@@ -304,7 +304,7 @@ async fn read_records(server: &RpcServer, request: proto::RecordsRequest) -> OpR
     };
     let records = target.drive.read_records(RecordsRequest {
         raise_fence: raise
-            .map(|read| read.ok_or_else(malformed_request))
+            .map(|decoded| decoded.ok_or_else(malformed_request))
             .transpose()?,
         slot: codec::decode_fence(slot)
             .ok_or_else(malformed_request)?
@@ -344,7 +344,7 @@ async fn discard(server: &RpcServer, request: proto::DiscardRequest) -> OpResult
         records: records
             .collect::<Option<_>>()
             .ok_or_else(malformed_request)?,
-        keep: codec::decode_files(&request.keep).ok_or_else(malformed_request)?,
+        keep: codec::decode_files(&request.files_to_keep).ok_or_else(malformed_request)?,
     });
     discarded.await.map_err(|error| error_to_status(&error))?;
     target.check()?;

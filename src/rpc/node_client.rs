@@ -30,7 +30,6 @@ const GOSSIP_QUEUE_LEN: usize = 16;
 
 /// The client for one peer.
 pub(crate) struct PeerClient {
-    pub(crate) id: NodeId,
     pub(crate) address: String,
     /// The duration of the last status poll, or `None` if it failed.
     pub(crate) round_trip: Mutex<Option<Duration>>,
@@ -65,7 +64,6 @@ impl PeerClient {
             Channel::new(target, class)
         };
         let node = Arc::new(Self {
-            id,
             address: address.to_owned(),
             round_trip: Mutex::default(),
             protocol_error: Mutex::default(),
@@ -126,8 +124,11 @@ impl PeerClient {
 
     fn mark_drives_offline(&self) {
         let reason = match &*self.protocol_error.lock() {
-            Some(error) => format!("node {} rejects requests from this node: {error}", self.id),
-            None => format!("node {} is unreachable", self.id),
+            Some(error) => format!(
+                "node {} rejects requests from this node: {error}",
+                self.address
+            ),
+            None => format!("node {} is unreachable", self.address),
         };
         self.monitored_drives()
             .iter()
@@ -142,10 +143,14 @@ impl PeerClient {
         let before = std::mem::replace(&mut *self.protocol_error.lock(), reason.clone());
         if let Some(reason) = reason {
             if before.is_none() {
-                tracing::error!(node = %self.id, reason, "peer rejects requests from this node");
+                tracing::error!(
+                    peer = self.address,
+                    reason,
+                    "peer rejects requests from this node"
+                );
             }
         } else if let Some(error) = error {
-            tracing::debug!(node = %self.id, %error, "failed to poll drive status");
+            tracing::debug!(peer = self.address, %error, "failed to poll drive status");
         }
     }
 
@@ -234,7 +239,7 @@ mod tests {
     use super::*;
     use crate::credentials::CertificateAuthority;
     use crate::drive_tests::identity;
-    use crate::tests::{ONE, SEED, TWO, TestNode, stallable_proxy, start_node};
+    use crate::tests::{NODE_1, NODE_2, SEED, TestNode, stallable_proxy, start_node};
 
     type ChannelSelector = fn(&mut PeerClient) -> &mut Channel;
     const SHARD_CHANNELS: [ChannelSelector; 2] = [|node| &mut node.reads, |node| &mut node.writes];
@@ -267,10 +272,10 @@ mod tests {
             stalled.send_replace(true);
             let tls = CertificateAuthority::new(&SEED)
                 .unwrap()
-                .credentials(ONE)
+                .credentials(NODE_1)
                 .unwrap();
-            let mut node = Arc::into_inner(PeerClient::new(TWO, &server.address, &tls)).unwrap();
-            let name = server_name(TWO);
+            let mut node = Arc::into_inner(PeerClient::new(NODE_2, &server.address, &tls)).unwrap();
+            let name = server_name(NODE_2);
             *pick(&mut node) = Channel::new(Endpoint { address, name, tls }, TrafficClass::Shards);
             let node = Arc::new(node);
             tokio::spawn(poll_loop(Arc::downgrade(&node)));

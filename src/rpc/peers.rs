@@ -147,7 +147,7 @@ impl Peers {
     ) -> Result<ForwardResponse, CallError> {
         let node = self.check_call(to, call.encoded_len())?;
         let parts = timeout(time_limit, node.call(Op::Forward(call))).await;
-        let parts = parts.map_err(|_| CallError::NoResponse(timeout_reason(to, time_limit)))?;
+        let parts = parts.map_err(|_| CallError::NoResponse(timeout_reason(node, time_limit)))?;
         match parts.map_err(|status| CallError::new(&status))?.pop() {
             Some(Outcome::Forward(response)) => Ok(*response),
             _ => Err(CallError::invalid_response()),
@@ -174,12 +174,12 @@ impl Peers {
             let (node, started) = (self.check_call(to, request.len())?, Instant::now());
             let connection = timeout(time_limit, channel(node).connection())
                 .await
-                .map_err(|_| CallError::Unreachable(timeout_reason(to, time_limit)))?
+                .map_err(|_| CallError::Unreachable(timeout_reason(node, time_limit)))?
                 .map_err(|unsent| CallError::Unreachable(unsent.to_string()))?;
             let remaining = time_limit.saturating_sub(started.elapsed());
             timeout(remaining, unary::call(connection, path, request))
                 .await
-                .map_err(|_| CallError::NoResponse(timeout_reason(to, time_limit)))?
+                .map_err(|_| CallError::NoResponse(timeout_reason(node, time_limit)))?
                 .map_err(|status| CallError::new(&status))
         })
     }
@@ -228,7 +228,7 @@ impl Peers {
     }
 }
 
-fn timeout_reason(to: NodeId, time_limit: Duration) -> String {
-    let millis = time_limit.as_millis();
-    format!("call to node {to} timed out after {millis} ms")
+fn timeout_reason(node: &PeerClient, time_limit: Duration) -> String {
+    let (address, millis) = (&node.address, time_limit.as_millis());
+    format!("call to node {address} timed out after {millis} ms")
 }

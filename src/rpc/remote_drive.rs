@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
     RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ impl DriveClient {
         interner: Arc<Interner>,
         admissions: Arc<AdmittedDrives>,
     ) -> Arc<Self> {
-        let reason = format!("node {} has not responded yet", node.id);
+        let reason = format!("node {} has not responded yet", node.address);
         Arc::new(Self {
             node,
             position: (expected.pool, expected.set, expected.drive_index),
@@ -181,7 +181,7 @@ impl DriveClient {
         client.map_err(|unsent| Error::Offline(unsent.to_string().into()))
     }
 
-    async fn commit(&self, commit: Commit) -> Result<Committed, Error> {
+    async fn commit(&self, commit: Commit) -> Result<CommitAck, Error> {
         let target = self.target()?;
         let in_flight = self.watermarks.take();
         let watermarks = in_flight
@@ -208,7 +208,7 @@ impl DriveClient {
             in_flight.acknowledge();
         }
         let position = response.log_position;
-        Ok(Committed { position })
+        Ok(CommitAck { position })
     }
 
     async fn read_records(&self, request: RecordsRequest) -> Result<DriveRecords, Error> {
@@ -268,7 +268,7 @@ impl DriveClient {
             fence: Some(discard.fence.into()),
             record_key: codec::encode_record_key(&discard.record_key),
             records: records.collect(),
-            keep: codec::encode_files(&discard.keep),
+            files_to_keep: codec::encode_files(&discard.keep),
         }));
         done.await.map(|_| ())
     }
@@ -313,6 +313,10 @@ impl RemoteDrive {
 }
 
 impl Drive for RemoteDrive {
+    fn endpoint(&self) -> String {
+        self.inner.node.address.clone()
+    }
+
     fn identity(&self) -> Identity {
         self.inner.cached.lock().identity.clone()
     }
@@ -322,7 +326,7 @@ impl Drive for RemoteDrive {
         self.inner.cached.lock().status(admission)
     }
 
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         self.with_timeout(
             DISK_TIMEOUT,
             |inner| async move { inner.commit(commit).await },

@@ -58,7 +58,11 @@ async fn restart_peers(admin_client: Option<NodeAdminClient>, node: &LocalNode) 
         let before = cluster_health(&admin_client, node).await;
         for member in admin_client.live_peers() {
             if let Err(reason) = restart_peer(&admin_client, node, &member, before).await {
-                tracing::error!(node = %member.node, reason, "failed to restart node; aborting the rolling restart");
+                tracing::error!(
+                    peer = member.status.address,
+                    reason,
+                    "failed to restart node; aborting the rolling restart"
+                );
                 return false;
             }
         }
@@ -108,7 +112,7 @@ async fn cluster_health(admin_client: &NodeAdminClient, node: &LocalNode) -> Hea
     let responses = admin_client.broadcast(HealthRequest {}).await.into_iter();
     let responses = responses.map(|(_, response)| {
         let health = response.ok()?;
-        Some((health.online_drives.try_into().ok()?, health.healed))
+        Some((health.online_drives.try_into().ok()?, health.is_healed))
     });
     let responses = responses.map(Option::unwrap_or_default);
     responses.fold(

@@ -274,7 +274,7 @@ impl Bootstrapper {
             local.drives.clone_from(&other.drives);
         }
         let reason = local.difference(other)?;
- tracing::error!(peer, %reason, "peer cannot join: its drive list or clock does not match this node's");
+        tracing::error!(peer, %reason, "peer cannot join: its drive list or clock does not match this node's");
         Some(local)
     }
 
@@ -368,24 +368,30 @@ impl Bootstrapper {
                 for node in &outcome.inconclusive {
                     tracing::warn!(
                         peer = self.nodes.get(node),
- "peer responds too slowly or rejects this node's credential, and may \
+                        "peer responds too slowly or rejects this node's credential, and may \
                          belong to a deployment; no new deployment is created while that peer runs"
                     );
                 }
-                let has_responded = |node: &NodeId| *node == self.node_id || outcome.responded.contains(node);
-                let unreachable =
-                    format_addresses(&self.nodes, |node| voters.contains(node) && !has_responded(node));
+                let has_responded =
+                    |node: &NodeId| *node == self.node_id || outcome.responded.contains(node);
+                let unreachable = format_addresses(&self.nodes, |node| {
+                    voters.contains(node) && !has_responded(node)
+                });
                 let responding = voters.iter().filter(|node| has_responded(node)).count();
-                tracing::info!(
-                    responding,
-                    needed,
-                    unreachable,
-                    "waiting for more nodes"
-                );
+                tracing::info!(responding, needed, unreachable, "waiting for more nodes");
             }
             let jitter = u64::from_be_bytes(random()?) % BACKOFF_JITTER_MS;
             sleep(Duration::from_millis(BACKOFF_MIN_MS + jitter)).await;
         }
+    }
+
+    fn log_wrong_key(&self, node: NodeId) {
+        tracing::error!(
+            peer = self.nodes.get(&node),
+            "peer has a different root credential or cluster secret; configure the current root \
+             credential, or copy cluster-secret into SARSEN_STATE_DIR if the node CA was never \
+             rotated"
+        );
     }
 
     /// Logs why this node cannot join an existing deployment yet.
@@ -406,8 +412,9 @@ impl Bootstrapper {
         }
         for (node, deployment) in peer_deployments {
             tracing::warn!(
-                peer = self.nodes.get(node), %deployment,
- "waiting to join an existing deployment: the peer cannot admit this node yet"
+                peer = self.nodes.get(node),
+                %deployment,
+                "waiting to join an existing deployment: the peer cannot admit this node yet"
             );
         }
     }
@@ -494,11 +501,7 @@ impl Bootstrapper {
                         "has a different root credential or cluster secret than its peers"
                             .to_owned(),
                     );
-                    tracing::error!(
-                        peer = self.nodes.get(&node), "peer has a different root credential or cluster secret; \
-                         configure the current root credential, or copy cluster-secret into \
-                         SARSEN_STATE_DIR if the node CA was never rotated"
-                    );
+                    self.log_wrong_key(node);
                     continue;
                 }
                 Err(error) => {
@@ -513,7 +516,7 @@ impl Bootstrapper {
                     let local = self.hello();
                     let reason = local.difference(&other).unwrap_or_default();
                     let peer = self.nodes.get(&node);
- tracing::error!(peer, %reason, "peer's drive list or clock does not match this node's");
+                    tracing::error!(peer, %reason, "peer's drive list or clock does not match this node's");
                     differences.extend(other.difference(&local));
                     other
                         .deployment

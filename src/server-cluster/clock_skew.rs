@@ -25,6 +25,16 @@ struct PeerClock {
     is_skewed: bool,
 }
 
+/// A peer's clock crossed [`CLOCK_SKEW_MAX`].
+#[derive(Debug, PartialEq, Eq)]
+enum SkewChange {
+    /// `ahead_s` is negative if the peer's clock is behind the local one.
+    Exceeded {
+        ahead_s: i128,
+    },
+    Resolved,
+}
+
 impl SkewMonitor {
     /// Compares the clocks of live peers with the local one and logs changes.
     pub(crate) fn check(&mut self, node_id: NodeId, members: &Membership) {
@@ -32,15 +42,23 @@ impl SkewMonitor {
         let has_reported = |member: &Member| member.node != node_id && member.status.clock_ms > 0;
         for member in members.live_members().filter(has_reported) {
             let change = self.observe(member.node, member.status.clock_ms, clock_ms());
-            if let Some(change) = change {
-                tracing::error!("node {}'s clock is {change}", member.node);
+            let peer = &member.status.address;
+            match change {
+                Some(SkewChange::Exceeded { ahead_s }) => tracing::error!(
+                    peer,
+                    ahead_s,
+                    "peer's clock skew exceeds the limit; signed requests may be rejected until \
+                     the clocks are synchronized"
+                ),
+                Some(SkewChange::Resolved) => tracing::info!(peer, "peer's clock is back in sync"),
+                None => {}
             }
         }
     }
 
-    /// Records a peer's clock. Returns a description if the skew crossed the limit in either
+    /// Records a peer's clock. Returns the change if the skew crossed the limit in either
     /// direction. A repeated value is stale and is ignored.
-    fn observe(&mut self, node: NodeId, reported_ms: u64, local_ms: u64) -> Option<String> {
+    fn observe(&mut self, node: NodeId, reported_ms: u64, local_ms: u64) -> Option<SkewChange> {
         let clock = self.peers.entry(node).or_default();
         if clock.reported_ms == reported_ms {
             return None;
@@ -52,14 +70,10 @@ impl SkewMonitor {
             return None;
         }
         if !is_skewed {
-            return Some("back in sync".to_owned());
+            return Some(SkewChange::Resolved);
         }
-        let (seconds, direction) = (skew.as_secs(), reported_ms > local_ms);
-        let direction = if direction { "ahead of" } else { "behind" };
-        Some(format!(
-            "{seconds} s {direction} this node's; signed requests may be rejected until the \
-             clocks are synchronized"
-        ))
+        let ahead_s = (i128::from(reported_ms) - i128::from(local_ms)) / 1000;
+        Some(SkewChange::Exceeded { ahead_s })
     }
 }
 
@@ -84,18 +98,18 @@ mod tests {
     fn reports_skew_once_until_resolved() {
         const HOUR: u64 = 3_600_000;
         let (mut clocks, node) = (SkewMonitor::default(), NodeId::new(2));
-        let mut observe =
-            |reported, local| clocks.observe(node, reported, local).unwrap_or_default();
-        assert_eq!(observe(9 * HOUR, 9 * HOUR + 3000), "");
-        assert!(observe(12 * HOUR, 9 * HOUR).starts_with("10800 s ahead of this node's"));
+        let mut observe = |reported, local| clocks.observe(node, reported, local);
+        let exceeded = |ahead_s| Some(SkewChange::Exceeded { ahead_s });
+        assert_eq!(observe(9 * HOUR, 9 * HOUR + 3000), None);
+        assert_eq!(observe(12 * HOUR, 9 * HOUR), exceeded(10_800));
         assert_eq!(
             observe(12 * HOUR + 1000, 9 * HOUR + 1000),
-            "",
+            None,
             "already reported"
         );
-        assert_eq!(observe(12 * HOUR + 1000, 12 * HOUR), "", "stale value");
-        assert_eq!(observe(13 * HOUR, 13 * HOUR), "back in sync");
-        assert!(observe(14 * HOUR, 16 * HOUR).starts_with("7200 s behind this node's"));
+        assert_eq!(observe(12 * HOUR + 1000, 12 * HOUR), None, "stale value");
+        assert_eq!(observe(13 * HOUR, 13 * HOUR), Some(SkewChange::Resolved));
+        assert_eq!(observe(14 * HOUR, 16 * HOUR), exceeded(-7200));
     }
 
     #[test]

@@ -167,9 +167,16 @@ fn report_mismatches(
                     .is_some_and(|local| local != fingerprint)
             {
                 differing.insert((member.node, *pool));
- if !known.contains(&(member.node, *pool)) {
- tracing::warn!(peer = %member.status.address, pool, "peer was started with different addresses or paths for a pool than this node");
- } } } }
+                if !known.contains(&(member.node, *pool)) {
+                    tracing::warn!(
+                        peer = member.status.address,
+                        pool,
+                        "peer was started with different addresses or paths for a pool than this node"
+                    );
+                }
+            }
+        }
+    }
     differing
 }
 
@@ -208,7 +215,7 @@ async fn commit_layout(publisher: &StatusPublisher, state: &State, live: &[Membe
     } else {
         &known
     };
-    let mut next = newest.updated(&publisher.node_config.config, |pool| state.has_pool(pool));
+    let mut next = newest.with_config(&publisher.node_config.config, |pool| state.has_pool(pool));
     next.deployment.clone_from(&state.deployment);
     if next == known {
         return;
@@ -250,13 +257,19 @@ impl Blocker {
             |nodes: &BTreeSet<NodeId>| format_addresses(all, |node| nodes.contains(node));
         match self {
             Self::ConfigMismatch(nodes) => tracing::error!(
-                pool, nodes = addresses_of(nodes), "cannot activate pool: its drives are configured differently on these nodes"
+                pool,
+                nodes = addresses_of(nodes),
+                "cannot activate pool: its drives are configured differently on these nodes"
             ),
             Self::NotConfigured(nodes) => tracing::info!(
-                pool, nodes = addresses_of(nodes), "pool is pending until these nodes are restarted with it"
+                pool,
+                nodes = addresses_of(nodes),
+                "pool is pending until these nodes are restarted with it"
             ),
             Self::MissingDrives(nodes) => tracing::warn!(
-                pool, nodes = addresses_of(nodes), "pool is pending until its drives on these nodes are online"
+                pool,
+                nodes = addresses_of(nodes),
+                "pool is pending until its drives on these nodes are online"
             ),
         }
     }
@@ -307,7 +320,12 @@ async fn activate_pool(cluster_state: &ClusterState, pool: u16, live: &[Member])
     // The pool may already hold data if the cluster state was restored from an older backup.
     let used = reports.iter().any(|drive| drive.used);
     let drives = quorum_drives(reports.into_iter());
-    tracing::warn!(pool, drives = drives.len(), may_hold_data = used, "activating pool");
+    tracing::warn!(
+        pool,
+        drives = drives.len(),
+        may_hold_data = used,
+        "activating pool"
+    );
     let change = PoolChange::Expand { drives, used };
     if let Err(error) = cluster_state.propose(Command::Pools(change)).await {
         tracing::warn!(pool, %error, "failed to activate pool; will retry");

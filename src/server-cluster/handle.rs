@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_state::{ClusterState, FormatLevel};
+use drive::Drive;
 use futures_util::future::BoxFuture;
 use membership::{Membership, NodeHealStatus, NodeStatus};
 use placement::LeaseholderId;
@@ -16,7 +17,6 @@ use server_host::clock_ms;
 use server_http::client_load::ClientLoad;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
-use types::NodeId;
 
 use crate::ResolvedConfig;
 use crate::clock_skew::SkewMonitor;
@@ -128,25 +128,31 @@ impl StatusPublisher {
             self.publish();
             clocks.check(self.topology.node_id, &self.members);
             let current = self.offline_remote_drives();
-            for (node, (pool, set, index), reason) in current.difference(&offline) {
-                tracing::warn!(%node, pool, set, index, reason, "remote drive is offline");
+            for (peer, position, reason) in current.difference(&offline) {
+                let handle = self.topology.handles().find(|handle| {
+                    let identity = handle.identity();
+                    (identity.pool, identity.set, identity.drive_index) == *position
+                });
+                let path = handle.and_then(|handle| handle.path().to_str());
+                tracing::warn!(peer, path, reason, "remote drive is offline");
             }
             offline = current;
         }
     }
 
-    /// Returns the node, position and reason of each drive that a serving peer reports as offline.
-    fn offline_remote_drives(&self) -> BTreeSet<(NodeId, (u16, u16, u8), String)> {
+    /// Returns the peer's address, position and reason of each drive that a serving peer reports as
+    /// offline.
+    fn offline_remote_drives(&self) -> BTreeSet<(String, (u16, u16, u8), String)> {
         let mut offline = BTreeSet::new();
         let peers = self
             .members
             .live_members()
             .filter(|it| it.node != self.topology.node_id);
         for member in peers.filter(|it| it.status.ready) {
-            let drives = member.status.drives.into_iter();
+            let (peer, drives) = (member.status.address, member.status.drives.into_iter());
             let drives = drives.filter(|drive| !drive.offline_reason.is_empty());
             offline.extend(
-                drives.map(|it| (member.node, (it.pool, it.set, it.index), it.offline_reason)),
+                drives.map(|it| (peer.clone(), (it.pool, it.set, it.index), it.offline_reason)),
             );
         }
         offline

@@ -24,7 +24,7 @@ const ADDRESS_LEN_MAX: usize = 300;
 pub(crate) enum Denial {
     #[error("the caller's address is not that of a peer in the drive arguments")]
     NotConfigured,
-    #[error("the caller's drive arguments or clock differ")]
+    #[error("the joining node's drive list or clock does not match that of the node it contacted")]
     ConfigurationDiffers,
     #[error("the connection back to the caller's configured address failed")]
     Unreachable,

@@ -52,7 +52,7 @@ fn authorities(
     let build = |seed: Option<&KeyMaterial>| {
         CertificateAuthority::new(seed.map_or(&*initial, KeyMaterial::expose))
     };
-    let trusted = ca.trusted().map(build).collect::<Result<_, _>>()?;
+    let trusted = ca.trusted_seeds().map(build).collect::<Result<_, _>>()?;
     Ok((build(ca.issuer())?, trusted))
 }
 
@@ -219,14 +219,15 @@ impl CaManager {
                     key: Bytes::from_static(RECORD_NAME),
                     value: Some(record.into()),
                 }]);
-                writes.push(async move { (drive, timeout(DRIVE_TIMEOUT, write).await) });
+                let path = handle.endpoint();
+                writes.push(async move { (drive, path, timeout(DRIVE_TIMEOUT, write).await) });
             }
         }
         let mut last_failure = None;
-        for (drive, result) in join_all(writes).await {
+        for (drive, path, result) in join_all(writes).await {
             match result {
                 Ok(Ok(())) => drop(copies.insert(drive, ca.clone())),
-                failure => last_failure = Some(format!("drive {drive}: {failure:?}")),
+                failure => last_failure = Some(format!("drive {path}: {failure:?}")),
             }
         }
         let is_stored = copies.values().any(|copy| *copy == ca);
@@ -237,7 +238,11 @@ impl CaManager {
         if (!is_stored || last_failure.is_some()) && state.warned < ca.version() {
             state.warned = ca.version();
             let error = last_failure.as_deref().unwrap_or("no drive is online");
-            tracing::warn!(error, is_stored, "failed to store the node CA; retrying");
+            tracing::warn!(
+                error,
+                stored_on_another_drive = is_stored,
+                "failed to store the node CA; retrying"
+            );
         }
     }
 }

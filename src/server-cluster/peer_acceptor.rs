@@ -164,7 +164,7 @@ fn serve_node(
     Box::pin(async move {
         tokio::select! {
             biased;
-            () = revoked => tracing::warn!(address, "closed a connection of a retired node CA"),
+            () = revoked => tracing::warn!(address, "closed a peer connection whose certificate is from a retired node CA"),
             () = serving => {}
         }
     })
@@ -237,11 +237,11 @@ impl AlpnHandler for PeerAcceptor {
             auth_failures.delay_handshake(from, JOIN_DELAY_MAX).await;
             let keys = match (root, unpresented) {
                 (Some(root), Some(own)) => root.accepted_at_startup(&own, bootstrapper.key()).await,
-                (Some(root), None) => root.accepted().await,
+                (Some(root), None) => root.accepted_keys().await,
                 (None, _) => vec![bootstrapper.key().clone()],
             };
             let (responder, ip) = (Arc::clone(&bootstrapper), caller.clone());
-            let response = async |message: Vec<u8>, key| {
+            let respond = async |message: Vec<u8>, key| {
                 connection.mark_authenticated();
                 let caller = JoinCaller { ip, key };
                 let message = match BootstrapRequest::decode(&message) {
@@ -255,7 +255,8 @@ impl AlpnHandler for PeerAcceptor {
                         return Vec::new();
                     }
                 };
-                // A node that joined with the cluster secret may have a revoked password configured.
+                // A node that joined with the cluster secret may have a revoked password
+                // configured.
                 let may_release = move |decision: &BootstrapDecision| {
                     let layout = Layout::parse(&decision.layout).unwrap_or_default();
                     may_release && (knows_root || layout.revision == 0)
@@ -265,7 +266,7 @@ impl AlpnHandler for PeerAcceptor {
                 attach_ca(&mut response, ca.as_deref(), &caller, &join_log);
                 response.encode()
             };
-            if let Err(error) = rpc::join::serve_request(&mut stream, &keys, response).await {
+            if let Err(error) = rpc::join::serve_request(&mut stream, &keys, respond).await {
                 auth_failures.record_handshake(from, "JoinHandshake", &error);
                 rejected_joins.log_join_failure(
                     &caller,

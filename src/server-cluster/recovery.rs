@@ -87,7 +87,10 @@ pub enum RecoverError {
     StaleDrives,
     /// A peer is running, so the cluster state that would be replaced is still in use.
     #[error("node {0} is running: stop all nodes first")]
-    NodeRunning(u64),
+    NodeRunning(String),
+    /// The peer at this address has newer cluster state.
+    #[error("{0}: {1}")]
+    PeerIsNewer(String, RecoveryCheckError),
     /// A running node cannot be asked, so it would be mistaken for a lost one.
     #[error(
         "{0} is running with another node CA, so one of the two nodes missed a rotation: start this node to synchronize them, or stop that one"
@@ -220,7 +223,8 @@ struct StoppedNode {
     topology: Arc<Topology>,
     /// The newest node CA on the drives.
     node_ca: NodeCa,
-    peers: Vec<u64>,
+    /// The address of each other node.
+    peers: BTreeMap<u64, String>,
     transport: Arc<dyn RaftTransport>,
     consent: LossConsent,
 }
@@ -246,25 +250,41 @@ impl StoppedNode {
             return Err(error);
         }
         let peers = Peers::new(node_id, ca.credentials().clone(), node_config.nodes.clone());
-        let others = node_config.nodes.keys().filter(|node| **node != node_id);
+        let others = node_config
+            .nodes
+            .iter()
+            .filter(|(node, _)| **node != node_id);
         Ok(Self {
             node_id: node_id.as_u64(),
             topology,
             node_ca: ca.current(),
-            peers: others.map(|node| node.as_u64()).collect(),
+            peers: others
+                .map(|(node, address)| (node.as_u64(), address.clone()))
+                .collect(),
             transport: Arc::new(RaftRpcClient(peers)),
             consent,
         })
     }
 
     async fn query_peers(&self) -> BTreeMap<u64, PeerRaftStatus> {
-        query_raft_status(Arc::clone(&self.transport), &self.peers, PEER_TIMEOUT).await
+        let peers: Vec<u64> = self.peers.keys().copied().collect();
+        query_raft_status(Arc::clone(&self.transport), &peers, PEER_TIMEOUT).await
+    }
+
+    fn peer_address(&self, node: u64) -> String {
+        self.peers.get(&node).cloned().unwrap_or_default()
     }
 
     async fn recover(&self, recovery: RecoveryMode) -> Result<String, RecoverError> {
         let local_state =
             LocalRaftState::read(self.topology.drives(), &self.topology.secret).await?;
-        local_state.check_recovery(self.node_id, &self.query_peers().await)?;
+        let check = local_state.check_recovery(self.node_id, &self.query_peers().await);
+        check.map_err(|error| match error {
+            RecoveryCheckError::NewerGeneration(node) | RecoveryCheckError::PeerAhead(node) => {
+                RecoverError::PeerIsNewer(self.peer_address(node), error)
+            }
+            _ => error.into(),
+        })?;
         let mut state = State::clone(&local_state.state());
         let pools: BTreeSet<u16> = self.topology.sets.iter().map(|set| set.id.0).collect();
         let pool_notice = match recovery {
@@ -284,7 +304,7 @@ impl StoppedNode {
 
     async fn check_peers_stopped(&self) -> Result<(), RecoverError> {
         match self.query_peers().await.first_key_value() {
-            Some((node, _)) => Err(RecoverError::NodeRunning(*node)),
+            Some((node, _)) => Err(RecoverError::NodeRunning(self.peer_address(*node))),
             None => Ok(()),
         }
     }

@@ -1,4 +1,5 @@
-//! Readmits drives that lost data, and makes rebuilt drives count toward quorum (commit rule 10).
+//! Readmits drives that lost data, and makes rebuilt drives count toward quorum (commit rule 10,
+//! drive admission).
 
 use cluster_state::{ClusterState, Command};
 use drive::{Drive, LocalDrive, RebuildState};
@@ -28,7 +29,7 @@ pub fn rebuild_target(
         .then(|| VerifiedDrive {
             set,
             drive_index: index,
-            membership: view.membership_epoch(identity.pool, identity.set),
+            membership_epoch: view.membership_epoch(identity.pool, identity.set),
         })
 }
 
@@ -48,9 +49,9 @@ pub fn readmit<'a>(
             if !assigned.is_some_and(|assigned| assigned.in_quorum || drive.has_lost_records()) {
                 continue;
             }
-            let entry = drive_entry(&identity);
+            let (entry, path) = (drive_entry(&identity), drive.endpoint());
             tracing::warn!(
-                drive = entry.drive,
+                %path,
                 "drive has lost data; it counts toward quorum again after a rebuild"
             );
             match cluster_state
@@ -62,7 +63,7 @@ pub fn readmit<'a>(
                     propagate_admission(topology, cluster_state, store, (pool, set)).await;
                 }
                 Err(error) => {
-                    tracing::error!(drive = %identity.drive, %error, "failed to readmit drive; will retry");
+                    tracing::error!(%path, %error, "failed to readmit drive; will retry");
                 }
             }
         }
@@ -94,29 +95,29 @@ pub(crate) async fn propagate_admission(
 pub fn activate<'a>(cluster_state: &'a ClusterState, drive: &'a LocalDrive) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let entry = drive_entry(&drive.identity());
-        let id = drive.identity().drive;
+        let (id, path) = (drive.identity().drive, drive.endpoint());
         match cluster_state.repair_copies().await {
             Ok(complete) if complete.contains(&id) => {}
             Ok(_) => {
-                return tracing::error!(drive = %id, "rebuilt drive has an incomplete copy of the cluster state");
+                return tracing::error!(%path, "rebuilt drive has an incomplete copy of the cluster state");
             }
             Err(error) => {
-                return tracing::error!(drive = %id, %error, "failed to activate rebuilt drive; will retry");
+                return tracing::error!(%path, %error, "failed to activate rebuilt drive; will retry");
             }
         }
         if let Err(error) = cluster_state
             .propose(Command::ActivateDrive { drive: entry })
             .await
         {
-            tracing::error!(drive = %id, %error, "failed to activate rebuilt drive; will retry");
+            tracing::error!(%path, %error, "failed to activate rebuilt drive; will retry");
             return;
         }
         match drive.set_rebuild_state(RebuildState::InSync).await {
             Ok(()) => {
-                tracing::warn!(drive = %id, "rebuild complete; the drive counts toward quorum")
+                tracing::warn!(%path, "rebuild complete; the drive counts toward quorum")
             }
             Err(error) => {
-                tracing::error!(drive = %id, %error, "failed to activate rebuilt drive; will retry")
+                tracing::error!(%path, %error, "failed to activate rebuilt drive; will retry")
             }
         }
     })

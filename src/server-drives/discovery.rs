@@ -34,7 +34,7 @@ use types::{DeploymentId, DriveId, NodeId};
 use crate::discovery::deployment_record::DeploymentRecord;
 use crate::discovery::inspect::{
     DriveDir, assign_positions, check_any_usable, check_file_systems, check_read_quorum,
-    check_set_sizes, check_unambiguous, count_deployments, formatted, has_mounts, inspect_dirs,
+    check_set_sizes, check_unambiguous, count_deployments, drive_format, has_mounts, inspect_dirs,
     is_blank, most_common_deployment, reject_unusable, reset_interrupted_formats,
     write_mount_markers,
 };
@@ -289,7 +289,7 @@ impl DriveDiscovery {
     pub fn deployment_drives(&self) -> Vec<(&Path, &DriveFormat)> {
         let deployment = self.deployment();
         let drives = self.dirs.iter();
-        let drives = drives.filter_map(|dir| Some((&*dir.path, formatted(&dir.found)?)));
+        let drives = drives.filter_map(|dir| Some((&*dir.path, drive_format(&dir.found)?)));
         let drives = drives.filter(|(_, drive)| Some(drive.identity.deployment) == deployment);
         drives.collect()
     }
@@ -443,7 +443,8 @@ impl DriveDiscovery {
     /// Whether a drive can be rebuilt depends on remote drives, which are not reachable yet.
     fn defer_replacements(&mut self, pools: &BTreeSet<u16>) {
         let dirs = |pool: u16| self.dirs.iter().filter(move |dir| dir.pool == pool);
-        let usable = |dir: &&DriveDir| dir.rejection.is_none() && formatted(&dir.found).is_some();
+        let usable =
+            |dir: &&DriveDir| dir.rejection.is_none() && drive_format(&dir.found).is_some();
         let is_intact = |pool: &u16| 2 * dirs(*pool).filter(usable).count() > dirs(*pool).count();
         let has_intact_pool = (pools - &self.pending_pools).iter().any(is_intact);
         // Formatting would hide that a pool is lost, and take the place of its missing mounts.
@@ -475,8 +476,7 @@ impl DriveDiscovery {
         };
         let (count, deployment) = (paths.len(), topology.deployment);
         if count > 0 {
-            let drives = if count == 1 { "drive" } else { "drives" };
-            tracing::warn!(%deployment, ?paths, "formatting {count} {drives} for {purpose}");
+            tracing::warn!(count, %deployment, ?paths, "formatting drives for {purpose}");
         }
     }
 
@@ -535,7 +535,7 @@ impl DriveDiscovery {
         let is_selected = |dir: &DriveDir| pools.contains(&dir.pool);
         let work = |dir: &DriveDir| {
             let (path, options) = (dir.path.clone(), options.clone());
-            let identity = formatted(&dir.found).map(|drive| drive.identity.clone());
+            let identity = drive_format(&dir.found).map(|drive| drive.identity.clone());
             let identity = identity.filter(|_| dir.rejection.is_none() && is_selected(dir));
             move || identity.map(|identity| (open_drive(&path, &identity, &options), identity))
         };
@@ -550,7 +550,7 @@ impl DriveDiscovery {
         }
         self.check_can_serve(pools)?;
         for dir in self.dirs.iter().filter(|dir| is_selected(dir)) {
-            if formatted(&dir.found).is_some_and(|drive| drive.key_check.is_none()) {
+            if drive_format(&dir.found).is_some_and(|drive| drive.key_check.is_none()) {
                 tracing::warn!(
                     path = %dir.path.display(),
                     "drive uses the unencrypted format; until it is replaced, it exposes object \
@@ -561,8 +561,8 @@ impl DriveDiscovery {
                 continue;
             };
             tracing::error!(path = %dir.path.display(), reason, "drive is offline");
-            let member = |drive: &&DriveFormat| drive.identity.deployment == topology.deployment;
-            let member = formatted(&dir.found).filter(member);
+            let is_member = |drive: &&DriveFormat| drive.identity.deployment == topology.deployment;
+            let member = drive_format(&dir.found).filter(is_member);
             let member = member.and_then(|drive| find_position(&topology.sets, &drive.identity));
             let local_handle = |(set, index): (usize, usize)| {
                 let handle = topology.handle(set, index);

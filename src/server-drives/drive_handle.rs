@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Identity, LocalDrive, MetaWrite,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Identity, LocalDrive, MetaWrite,
     RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use parking_lot::RwLock;
@@ -182,6 +182,14 @@ impl DriveHandle {
 }
 
 impl Drive for DriveHandle {
+    fn endpoint(&self) -> String {
+        let address = match &*self.backend.read() {
+            Backend::Remote(drive) => drive.endpoint(),
+            Backend::Local(_) | Backend::Offline(_) => String::new(),
+        };
+        format!("{address}{}", self.path().display())
+    }
+
     fn identity(&self) -> Identity {
         self.backend.read().drive().identity()
     }
@@ -190,7 +198,7 @@ impl Drive for DriveHandle {
         self.backend.read().drive().status()
     }
 
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         self.call("storage.Commit", |drive| drive.commit(commit))
     }
 

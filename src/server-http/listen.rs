@@ -60,8 +60,9 @@ const IDLE_TIMEOUT_UNDER_LOAD: Duration = Duration::from_secs(5);
 const HEADER_LEN_MAX: usize = 64 * 1024;
 /// Maximum buffer size per connection. It bounds memory and the size of one body read.
 const BUFFER_LEN_MAX: usize = 256 * 1024;
-/// Delay after a failed `accept`, which usually means that file descriptors have run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Delay after a failed `accept`, which usually means that file descriptors have run out. Also
+/// limits each wait for an evicted connection to close.
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a client may go without reading any of a large response.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -136,12 +137,12 @@ pub async fn bind(address: &Address) -> Result<Vec<TcpListener>, BindError> {
             .map(|listener| vec![listener])
             .map_err(bind_error);
     }
-    let found = lookup_host((address.host.as_str(), address.port))
+    let resolved_addresses = lookup_host((address.host.as_str(), address.port))
         .await
         .map_err(bind_error)?;
     let mut listeners = Vec::new();
     let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for target in found {
+    for target in resolved_addresses {
         match listen_on(target) {
             Ok(listener) => listeners.push(listener),
             Err(error) => last_error = error,
@@ -239,11 +240,11 @@ impl<S: Service> HttpServer<S> {
     /// It stops accepting, closes idle connections, and waits for requests in flight until the
     /// shutdown timeout. Returns the number of connections that were still open.
     pub async fn serve(self, listeners: Vec<TcpListener>, stop: watch::Receiver<bool>) -> usize {
-        let mut accepting = JoinSet::new();
+        let mut accept_loops = JoinSet::new();
         for listener in listeners {
-            accepting.spawn(self.clone().accept(listener, stop.clone()));
+            accept_loops.spawn(self.clone().accept(listener, stop.clone()));
         }
-        accepting.join_all().await;
+        accept_loops.join_all().await;
         // Each connection holds a permit: all of them are back when the last one is closed.
         let drained = timeout(
             self.shutdown_timeout,
@@ -264,37 +265,38 @@ impl<S: Service> HttpServer<S> {
                     // At the limit, this waits until an evicted connection has closed. It times
                     // out if another listener has taken that connection's place.
                     let permit = Arc::clone(&self.connections).acquire_owned();
-                    if let Ok(Ok(permit)) = timeout(ACCEPT_PAUSE, permit).await {
+                    if let Ok(Ok(permit)) = timeout(ACCEPT_RETRY_INTERVAL, permit).await {
                         return io::Result::Ok((accepted, permit));
                     }
                 }
             };
             let accepted = tokio::select! {
                 biased;
-                () = stopped(&mut stop) => return,
+                () = wait_for_stop(&mut stop) => return,
                 next = next => next,
             };
             match accepted {
                 Ok(((stream, address), permit)) => {
                     let server = self.clone();
                     let stop = stop.clone();
-                    let tracked = Connection::open(admission, address.ip());
+                    let admission_entry = Connection::open(admission, address.ip());
                     tokio::spawn(async move {
                         let metrics = Arc::clone(&server.metrics);
-                        let connection = server.serve_connection(stream, address, &tracked, stop);
+                        let connection =
+                            server.serve_connection(stream, address, &admission_entry, stop);
                         tokio::select! {
                             biased;
                             result = AssertUnwindSafe(connection).catch_unwind() => {
                                 if result.is_err() {
-                                    metrics.record_panic();
+                                    metrics.panics.inc();
                                     tracing::error!(%address, "connection task panicked");
                                 }
                             }
-                            () = tracked.evicted() => {
+                            () = admission_entry.wait_for_eviction() => {
                                 tracing::debug!(%address, "connection evicted");
                             }
                         }
-                        tracked.close();
+                        admission_entry.close();
                         drop(permit);
                     });
                 }
@@ -305,7 +307,7 @@ impl<S: Service> HttpServer<S> {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_RETRY_INTERVAL).await;
                 }
             }
         }
@@ -315,27 +317,37 @@ impl<S: Service> HttpServer<S> {
         self,
         stream: TcpStream,
         address: SocketAddr,
-        tracked: &Arc<Connection>,
+        admission_entry: &Arc<Connection>,
         mut stop: watch::Receiver<bool>,
     ) {
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%address, %error, "connection closed before its first byte");
+            tracing::debug!(%address, %error, "failed to set TCP_NODELAY; closing the connection");
             return;
         }
-        let negotiated =
-            handshake::negotiate(stream, self.tls.as_ref(), &self.alpn_handlers, tracked);
+        let negotiated = handshake::negotiate(
+            stream,
+            self.tls.as_ref(),
+            &self.alpn_handlers,
+            admission_entry,
+        );
         let caller = |scheme| Caller { address, scheme };
         match timeout(self.timeouts.header, negotiated).await {
             Ok(Ok(ConnectionKind::Http(stream))) => {
-                self.serve_http(stream, caller(Scheme::Http), None, tracked, stop)
+                self.serve_http(stream, caller(Scheme::Http), None, admission_entry, stop)
                     .await;
             }
             Ok(Ok(ConnectionKind::Https(stream))) => {
                 let client_cert = stream.get_ref().1.peer_certificates();
                 let client_cert = client_cert.and_then(|chain| chain.first()).cloned();
                 let client_cert = client_cert.map(|leaf| ClientCertificate(Arc::new(leaf)));
-                self.serve_http(stream, caller(Scheme::Https), client_cert, tracked, stop)
-                    .await;
+                self.serve_http(
+                    stream,
+                    caller(Scheme::Https),
+                    client_cert,
+                    admission_entry,
+                    stop,
+                )
+                .await;
             }
             // Node connections do not count toward the limit, so shutdown does not wait for them
             // and unauthenticated clients cannot evict them.
@@ -344,7 +356,7 @@ impl<S: Service> HttpServer<S> {
                 tokio::select! {
                     () = &mut future => {}
                     // It may finish while the server drains, but does not delay the shutdown.
-                    () = stopped(&mut stop) => drop(tokio::spawn(future)),
+                    () = wait_for_stop(&mut stop) => drop(tokio::spawn(future)),
                 }
             }
             Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
@@ -369,12 +381,12 @@ impl<S: Service> HttpServer<S> {
         stream: T,
         caller: Caller,
         client_cert: Option<ClientCertificate>,
-        tracked: &Arc<Connection>,
+        admission_entry: &Arc<Connection>,
         mut stop: watch::Receiver<bool>,
     ) where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let activity = Arc::new(Activity::new(Arc::clone(tracked)));
+        let activity = Arc::new(Activity::new(Arc::clone(admission_entry)));
         let metrics = Arc::clone(&self.metrics);
         let stream = TimeoutStream::new(
             stream,
@@ -388,7 +400,7 @@ impl<S: Service> HttpServer<S> {
             if let Some(client_cert) = &client_cert {
                 request.extensions_mut().insert(client_cert.clone());
             }
-            let admission = Arc::clone(tracked) as Arc<dyn Admission>;
+            let admission = Arc::clone(admission_entry) as Arc<dyn Admission>;
             request.extensions_mut().insert(admission);
             let guard = InFlightGuard::new(Arc::clone(&activity), Arc::clone(&self.metrics));
             respond(&*self.service, request, caller, guard)
@@ -402,7 +414,7 @@ impl<S: Service> HttpServer<S> {
         let mut connection = pin!(connection);
         let result = tokio::select! {
             result = connection.as_mut() => result,
-            () = stopped(&mut stop) => {
+            () = wait_for_stop(&mut stop) => {
                 activity.begin_shutdown();
                 connection.as_mut().graceful_shutdown();
                 connection.await
@@ -422,7 +434,7 @@ fn is_out_of_descriptors(error: &io::Error) -> bool {
 }
 
 /// Completes when `stop` is true or its sender is dropped.
-async fn stopped(stop: &mut watch::Receiver<bool>) {
+async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     // A dropped sender means that the server's owner is gone, which is also a shutdown.
     let _ = stop.wait_for(|stop| *stop).await;
 }
@@ -430,12 +442,13 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 /// The client whose signature a connection last carried, unless authentication has failed on it
 /// since.
 ///
-/// That client is not delayed on this connection. A proxy's connection carries several clients.
+/// The authentication failure throttle does not delay that client on this connection. The address
+/// is needed because a proxy's connection carries several clients.
 #[derive(Clone, Default)]
 pub struct VerifiedClient(pub Arc<Mutex<Option<IpAddr>>>);
 
 /// Converts connection details to the form used for authorization.
-pub fn iam_caller(caller: Caller) -> iam::ClientConnection {
+pub fn to_client_connection(caller: Caller) -> iam::ClientConnection {
     iam::ClientConnection {
         address: caller.address.ip(),
         secure: caller.scheme == Scheme::Https,

@@ -55,7 +55,7 @@ fn is_phase_over(node: &LocalNode, version: CaVersion, elapsed: Duration) -> boo
     let lagging = admin_client
         .live_peers()
         .filter(|it| it.status.node_ca < version.0);
-    let lagging: Vec<u64> = lagging.map(|it| it.node.as_u64()).collect();
+    let lagging: Vec<String> = lagging.map(|it| it.status.address).collect();
     if is_applied && lagging.is_empty() {
         return true;
     }
@@ -63,7 +63,7 @@ fn is_phase_over(node: &LocalNode, version: CaVersion, elapsed: Duration) -> boo
     if is_late {
         let phase = version.phase().as_str();
         tracing::warn!(
-            ?lagging,
+            lagging_nodes = ?lagging,
             phase,
             "node CA rotation continues without waiting for all nodes"
         );

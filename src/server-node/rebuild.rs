@@ -193,7 +193,7 @@ fn log_progress(
 ) {
     let drives: Vec<String> = rebuilding_drives(topology)
         .iter()
-        .map(|drive| drive.identity().drive.to_string())
+        .map(|drive| drive.endpoint())
         .collect();
     let is_long = stats.is_scanning() && stats.scan_elapsed() >= CHECK_INTERVAL;
     if drives.is_empty() && !is_long || stats.scan_progress() == 0 {
@@ -212,7 +212,7 @@ fn log_progress(
         seconds_left = progress
             .remaining_secs
             .filter(|_| progress.scanned < progress.expected),
-        written = stats.repaired(),
+        written = stats.repaired_copies(),
         "{message}"
     );
 }

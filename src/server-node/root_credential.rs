@@ -28,7 +28,7 @@ pub fn watch(node: Arc<LocalNode>, mut previous: Option<Credential>) -> BoxFutur
             }
             if let Some(reason) = mismatch_reason(&node, &state) {
                 tracing::warn!(
-                    "the root credential configured on this node is not in effect: {reason}"
+                    %reason, "the root credential configured on this node is not in effect"
                 );
             }
             previous.clone_from(&state.root);

@@ -71,12 +71,12 @@ impl StatusLog {
             let member = live.iter().find(|member| member.node.as_u64() == node);
             match (member, self.offline_since.get(&node)) {
                 (None, None) => {
-                    tracing::warn!("node {address} is offline");
+                    tracing::warn!(peer = address, "node is offline");
                     self.offline_since.insert(node, Instant::now());
                 }
                 (Some(member), Some(since)) if member.status.ready => {
                     let offline_seconds = since.elapsed().as_secs();
-                    tracing::info!(offline_seconds, "node {address} is back online");
+                    tracing::info!(peer = address, offline_seconds, "node is back online");
                     self.offline_since.remove(&node);
                 }
                 _ => {}

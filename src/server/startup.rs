@@ -44,7 +44,7 @@ use server_node::local_node::LocalNode;
 use server_node::maintenance_context::ClusterConditions;
 use server_node::node_admin_client::NodeAdminClient;
 use server_node::reloadable::{Reloadable, effective_config};
-use server_node::s3_service::{S3Service, default_slots};
+use server_node::s3_service::{S3Service, default_request_slots};
 use server_node::streaming::EventSources;
 use server_node::{ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log};
 use server_telemetry::broadcast::Broadcaster;
@@ -396,7 +396,7 @@ fn build_service(
     let backend: Arc<dyn Deployment> = Arc::new(backend);
     let usage = node.usage.clone();
     let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
-    let (slots, quotas) = (default_slots(memory_max()), Arc::new(quotas));
+    let (slots, quotas) = (default_request_slots(memory_max()), Arc::new(quotas));
     let sinks = Arc::clone(&node.sources.sinks);
     let node = Arc::clone(node);
     let reloadable = Reloadable::new(config.clone(), &started.cluster_state, move |config| {

@@ -1,5 +1,5 @@
 //! Commits a record: sends it to every drive of the set and acknowledges it once W drives have it.
-//! A commit is never abandoned while its lease lasts (commit rule 4).
+//! A commit is never abandoned while its lease lasts (commit rule 4, one commit at a time).
 
 pub(crate) mod recovery;
 pub(crate) mod reencode;
@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Commit, Committed, Record, RecordKey, WatermarkUpdate};
+use drive::{Commit, CommitAck, Record, RecordKey, WatermarkUpdate};
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -122,7 +122,8 @@ impl ErasureSet {
         self.check_committable(header, ready)
     }
 
-    /// Rule 4: returns the record's write set, or fails if the commit could not finish.
+    /// Returns the record's write set, or fails if the commit could not finish (commit rule 4, one
+    /// commit at a time).
     ///
     /// A commit with too few shards may begin if it can create the others or re-encode the object.
     pub(crate) fn check_committable(
@@ -160,7 +161,7 @@ struct PendingCommit {
     lease: Lease,
     payload: CommitPayload,
     tally: CommitTally,
-    responses: PendingResponses<Committed>,
+    responses: PendingResponses<CommitAck>,
     failed: Vec<usize>,
     /// The drives that failed the previous attempt; `None` during the first.
     failed_before: Option<DriveMask>,
@@ -309,7 +310,7 @@ impl PendingCommit {
 
     /// Waits for responses. Returns `None` if required drives stall and the others can commit the
     /// version with another write set.
-    async fn next_responses(&mut self) -> Option<Vec<IndexedResponse<Committed>>> {
+    async fn next_responses(&mut self) -> Option<Vec<IndexedResponse<CommitAck>>> {
         let (header, missing) = (&self.payload.record.header, self.tally.missing_acks());
         if header.write_quorum() == header.geometry.write_quorum_min() {
             return Some(self.responses.next(missing).await);
@@ -349,19 +350,21 @@ impl PendingCommit {
         }
     }
 
-    fn on_ack(&mut self, drive_index: usize, ack: Committed) {
+    fn on_ack(&mut self, drive_index: usize, ack: CommitAck) {
         self.tally.add_ack(drive_index);
         self.set.record_log_position(drive_index, ack.position);
     }
 
     fn on_error(&mut self, drive_index: usize, error: &drive::Error) {
         if matches!(error, drive::Error::SequenceConflict(_)) {
-            tracing::error!(drive_index, %error, "protocol violation: two leaseholders used the same epoch");
+            let drive = self.set.endpoint(drive_index);
+            tracing::error!(drive, %error, "protocol violation: two leaseholders used the same epoch");
         } else if matches!(error, drive::Error::Offline(_)) {
             // Offline drives are logged once, where the failure is detected.
             tracing::debug!(drive_index, %error, "failed to commit record on drive");
         } else {
-            tracing::warn!(drive_index, %error, "failed to commit record on drive");
+            let drive = self.set.endpoint(drive_index);
+            tracing::warn!(drive, %error, "failed to commit record on drive");
         }
         if matches!(error, drive::Error::NotStaged(_)) {
             self.payload.ready.remove(drive_index);
@@ -450,9 +453,9 @@ impl PendingCommit {
         }
         if header.adds_shards() {
             // A drive without a shard file has already failed once, during the upload.
-            let suspects = failed_before.unwrap_or(failed.without(ready));
+            let failing_drives = failed_before.unwrap_or(failed.without(ready));
             self.set
-                .exclude(failed.intersection(suspects), header.class);
+                .exclude(failed.intersection(failing_drives), header.class);
         }
         if !self.can_reach_quorum() && self.reencode().await {
             return;
@@ -463,7 +466,8 @@ impl PendingCommit {
             // before the lock (counterexample 11), so that the next lease's recovery read decides.
             Err(Error::Damaged) => {
                 tracing::warn!(
-                    "staged shard files of a pending commit are lost; releasing the lease"
+                    object = self.set.object_name(&self.payload.record_key),
+                    "shard files of an unacknowledged write are lost; releasing the lease"
                 );
                 self.set.leaseholder.release_lease(self.lease);
                 self.fenced = true;

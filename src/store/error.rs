@@ -39,12 +39,12 @@ pub enum Error {
     #[error("not enough free space on the drives")]
     Full,
     /// The body is shorter or longer than its declared length.
-    #[error("body length mismatch: received {got} bytes, expected {want}")]
+    #[error("body length mismatch: received {received} bytes, expected {expected}")]
     BodyLength {
         /// Bytes received.
-        got: u64,
+        received: u64,
         /// Bytes declared.
-        want: u64,
+        expected: u64,
     },
     /// A stored name fails validation, which indicates corruption.
     #[error("corrupt object name in bucket {0:?}")]
@@ -58,21 +58,22 @@ pub enum Error {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
     /// The request reached a process without the lease. It was not sequenced.
-    #[error("this node does not hold the lease on the key's slot")]
+    #[error("this node does not coordinate writes to this key; retry the request")]
     NotLeaseholder,
     /// The lease was replaced before the request was sequenced.
-    #[error("the lease on the key's slot ended before the write started")]
+    #[error("this node stopped coordinating writes to this key before the write started")]
     LeaseLost,
     /// A drive rejected the lease's epoch before the request was sequenced.
-    #[error("another node holds a newer lease on the key's slot")]
+    #[error("another node now coordinates writes to this key; retry the request")]
     Fenced,
     /// The lease moved after the write was sequenced. The write may still take effect.
-    #[error("the lease on the key's slot moved to another node during the write")]
+    #[error("another node took over this key during the write")]
     FencedDuringCommit,
     /// An earlier commit still holds the key lock.
     #[error("timed out waiting for an earlier write to the key")]
     KeyLockTimeout,
-    /// Only offline drives can show whether an interrupted write was committed (commit rule 3).
+    /// Only offline drives can show whether an interrupted write was committed (commit rule 3,
+    /// recovery read).
     #[error(
         "an interrupted write is undecidable: bring drives back, or see `sarsen admin damage list`"
     )]
@@ -114,10 +115,10 @@ pub enum Cause {
     #[error("a node did not report its damaged objects")]
     DamageReportMissing,
     /// A forwarded request got no response. It may still take effect.
-    #[error("the key's leaseholder did not respond")]
+    #[error("the node that coordinates this key did not respond")]
     LeaseholderUnreachable,
     /// The response to a forwarded request could not be decoded, or had the wrong type.
-    #[error("the key's leaseholder sent an invalid response")]
+    #[error("the node that coordinates this key sent an invalid response")]
     InvalidResponse,
     /// The bucket could not be drained.
     #[error("writes to the bucket are still in progress")]
@@ -129,7 +130,7 @@ pub enum Cause {
     #[error("this node's copy of the cluster state is out of date")]
     StaleClusterState,
     /// A leaseholder may still use the bucket's previous configuration.
-    #[error("not all leaseholders confirmed the change of the bucket")]
+    #[error("not all nodes confirmed the change to the bucket")]
     ChangeNotConfirmed,
     /// The request names an erasure set that this node does not have.
     #[error("no such erasure set on this node")]
@@ -141,7 +142,7 @@ pub enum Cause {
     #[error("keys are being migrated between pools")]
     MigrationInProgress,
     /// Migrating now would drop some of the remaining shards of a lost version.
-    #[error("a lost version moves only while all drives of its new set accept writes")]
+    #[error("cannot move an unrecoverable version until all drives of its new set accept writes")]
     MigrationNeedsAllDrives,
     /// The node's command line lacks a pool that owns slots.
     #[error("this node was started without a pool that is in use")]
@@ -159,7 +160,7 @@ pub enum Cause {
     #[error("failed to compute the MD5 of the body")]
     HashFailed,
     /// The leaseholder could not decode the request. It was not sequenced.
-    #[error("the key's leaseholder does not support the operation; upgrade all nodes")]
+    #[error("the node that coordinates this key does not support the operation; upgrade all nodes")]
     UnsupportedOperation,
     /// The version is intact, but this release must neither serve nor change it.
     #[error("the version was written by a newer release of Sarsen: upgrade this node")]

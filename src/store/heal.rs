@@ -1,5 +1,6 @@
 //! Heals one record key: rewrites missing records and shards under their existing sequence numbers
-//! (commit rule 11), and discards obsolete records (commit rules 6 and 8).
+//! (commit rule 11, heal), and discards obsolete records (commit rules 6, retention, and 8,
+//! tombstone collection).
 //!
 //! Heal decides the key's state under its lock. Reading and writing shards can take minutes, so
 //! heal releases the lock when a client waits, and continues without it. That is safe, because its
@@ -64,7 +65,7 @@ pub(crate) enum HealMode {
 impl KeyHealReport {
     pub(crate) fn add(&mut self, repair: &VersionRepair) {
         self.repaired += repair.repaired;
-        self.stale = self.stale.union(repair.stale);
+        self.stale_after = self.stale_after.union(repair.stale);
     }
 }
 
@@ -147,7 +148,7 @@ pub(crate) async fn heal_and_report(
         let (object, version) = (set.object_name(record_key), damage.header.version);
         match damage.kind {
             DamageKind::Lost => {
-                tracing::error!(object, %version, "version is lost: not enough valid shards");
+                tracing::error!(object, %version, "object version is unrecoverable: too few valid shards remain");
             }
             DamageKind::Undecidable => {
                 tracing::warn!(object, %version, "interrupted write is undecidable: only offline drives can show whether it committed");
@@ -249,7 +250,7 @@ impl HealTarget<'_> {
             let round = self.run_round(guard, &mut unreadable, &mut report).await?;
             // A round that completes an interrupted commit counts no versions.
             if report.versions > 0 {
-                report.stale_before = *stale_before.get_or_insert(report.stale);
+                report.stale_before = *stale_before.get_or_insert(report.stale_after);
             }
             match round {
                 RoundOutcome::Done => return Ok(report),
@@ -298,13 +299,13 @@ impl HealTarget<'_> {
         let mut report = KeyHealReport::unknown(self.set.len());
         match clean_up_orphan_part(self.set, record_key, *slot).await {
             Ok(cleanup) if cleanup.done => {
-                (report.stale, report.clean) = (DriveMask::NONE, !cleanup.retained)
+                (report.stale_after, report.clean) = (DriveMask::NONE, !cleanup.retained)
             }
             Ok(_) => {}
             // The part stays until every drive can report the records of its object. That must not
             // delay a rebuild: no drive needs a leftover part to join the read quorum.
-            Err(Error::Damaged) => report.stale = DriveMask::NONE,
-            Err(error) if error == NOT_ALL_RESPOND => report.stale = DriveMask::NONE,
+            Err(Error::Damaged) => report.stale_after = DriveMask::NONE,
+            Err(error) if error == NOT_ALL_RESPOND => report.stale_after = DriveMask::NONE,
             Err(error) => return Err(error),
         }
         Ok(Some(report))
@@ -356,7 +357,7 @@ impl HealTarget<'_> {
         // Another round cannot help offline drives.
         let online_drives_healthy = !report.is_damaged()
             && report
-                .stale
+                .stale_after
                 .intersection(responses.votes.responded())
                 .is_empty();
         let guard = match repaired {
@@ -386,7 +387,7 @@ impl HealTarget<'_> {
                 continue;
             };
             tracing::warn!(
-                drive_index,
+                drive = self.set.endpoint(drive_index),
                 object = self.object_name(),
                 "record is corrupt"
             );
@@ -435,7 +436,7 @@ impl HealTarget<'_> {
                 // The drive does not count toward quorum, but it receives a new copy.
                 Err(drive::Error::Corrupt(reason)) => {
                     tracing::warn!(
-                        drive_index,
+                        drive = set.endpoint(drive_index),
                         reason,
                         object = self.object_name(),
                         "record is corrupt"
@@ -465,14 +466,14 @@ impl HealTarget<'_> {
             report.lost,
             report.undecidable,
         ) = (0, 0, 0, 0);
-        report.stale = DriveMask::all(self.set.len()).without(responses.readable());
+        report.stale_after = DriveMask::all(self.set.len()).without(responses.readable());
         let before = report.repaired;
         *history = self.repair_versions(round, history, report).await?;
         // A rebuilding drive must not count toward quorum while it has records that were removed
         // during its absence.
         let leftovers = quorum::discardable_records(&responses.votes, history);
         let leftovers = leftovers.iter().map(|it| it.drive_index);
-        report.stale = report.stale.union(leftovers.collect());
+        report.stale_after = report.stale_after.union(leftovers.collect());
         (before..report.repaired).for_each(|_| self.set.counters.count_repair());
         report.clean = all_responses_intact(responses)
             && report.healthy == report.versions
@@ -561,7 +562,7 @@ impl HealTarget<'_> {
                     report.clean = false;
                     return false;
                 }
-                report.collected += u64::try_from(batch.len()).unwrap_or(0);
+                report.collected_tombstones += u64::try_from(batch.len()).unwrap_or(0);
             }
             if !collectable.is_empty() {
                 return true;
@@ -574,7 +575,7 @@ impl HealTarget<'_> {
                 .await;
             discarded += succeeded * it.records.len();
         }
-        report.discarded += u64::try_from(discarded).unwrap_or(0);
+        report.discarded_records += u64::try_from(discarded).unwrap_or(0);
         discarded > 0
     }
 

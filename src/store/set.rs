@@ -70,7 +70,8 @@ pub struct SetConfig {
     pub standard: Geometry,
     /// The geometry of `REDUCED_REDUNDANCY` objects.
     pub reduced: Geometry,
-    /// The set's membership index: the epoch of the latest drive admission (commit rule 10).
+    /// The set's membership index: the epoch of the latest drive admission (commit rule 10, drive
+    /// admission).
     pub membership: Epoch,
 }
 
@@ -208,7 +209,7 @@ impl ErasureSet {
             unhealed: UnhealedKeys::default(),
             unmovable_since: parking_lot::Mutex::default(),
             full_file_check: FullFileCheck::default(),
-            stragglers: Stragglers::new(config.drives.len()),
+            stragglers: Stragglers::new(config.drives.clone()),
             repair_budget: BufferBudget::new(),
             verify_budget: BufferBudget::new(),
             background_commits,
@@ -243,6 +244,11 @@ impl ErasureSet {
     /// Returns the number of drives.
     pub(crate) fn len(&self) -> usize {
         self.drives.len()
+    }
+
+    /// Returns a drive's endpoint, for log messages.
+    pub(crate) fn endpoint(&self, drive_index: usize) -> Option<String> {
+        self.drives.get(drive_index).map(|drive| drive.endpoint())
     }
 
     /// Returns the number of drives that accept new objects.
@@ -521,7 +527,7 @@ impl ErasureSet {
     }
 
     /// Returns whether the result of a local attempt is final. It is not if the lease moved before
-    /// anything was sequenced: the request must then be forwarded (commit rule 9).
+    /// anything was sequenced: the request must then be forwarded (commit rule 9, forwarding).
     pub(crate) fn is_final_result<T>(&self, slot: Slot, result: &Result<T, Error>) -> bool {
         let not_sequenced = result.as_ref().err().is_some_and(is_lease_error);
         !not_sequenced || self.leaseholder.holds(slot)

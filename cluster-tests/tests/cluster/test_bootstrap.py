@@ -37,11 +37,13 @@ def test_bootstrap_succeeds_with_staggered_starts_in_any_order(plan):
                 time.sleep(rng.uniform(0, plan.seconds / 15))
                 if number < plan.nodes // 2:
                     assert_equal(
-                        [item.is_ready() for item in lab.alive()], [False] * (number + 1), "ready without a majority"
+                        [item.is_ready() for item in lab.alive()],
+                        [False] * (number + 1),
+                        "readiness of the started nodes without a majority",
                     )
             for node in order:
                 node.wait()
-            assert_serving(lab, [], f"started as {', '.join(map(str, order))}")
+            assert_serving(lab, [], f"nodes started in the order {', '.join(map(str, order))}")
 
 
 @pytest.mark.min_nodes(3)
@@ -51,13 +53,13 @@ def test_bootstrap_does_not_wait_for_a_missing_node(plan):
         missing = plan.rng("missing").choice(lab.nodes)
         present, stored = lab.others(missing), []
         lab.start(*present)
-        assert_serving(lab, stored, f"{missing} never came")
+        assert_serving(lab, stored, f"{missing} was never started")
         lab.kill()
         lab.start(*present)
-        assert_serving(lab, stored, f"{missing} never came, after a restart")
+        assert_serving(lab, stored, f"{missing} was never started, after a restart")
         missing.start()
         lab.wait_healed()
-        verify_without_node(lab, present[0], stored, f"{missing} came late")
+        verify_without_node(lab, present[0], stored, f"{missing} joined late")
 
 
 def check_join_rejected(plan, pattern, peer_message, common_env=None, **overrides):
@@ -66,6 +68,7 @@ def check_join_rejected(plan, pattern, peer_message, common_env=None, **override
         for node in lab.nodes:
             node.root = {**node.root, **(common_env or {})}
         outlier, stored = lab.nodes[1], []
+        peer_message = peer_message.format(address=outlier.address)
         original = {name: getattr(outlier, name) for name in overrides}
         vars(outlier).update({name: change(original[name]) for name, change in overrides.items()})
         outlier.spawn()
@@ -110,7 +113,10 @@ def test_node_without_the_configured_cluster_secret_cannot_join(plan):
 @pytest.mark.slow
 def test_node_with_different_arguments_cannot_join(plan):
     check_join_rejected(
-        plan, "was started with", "node 2 was started with", arguments=lambda urls: [*urls[:-1], f"{urls[-1]}-other"]
+        plan,
+        "was started with",
+        'peer="{address}" reason=was started with',
+        arguments=lambda urls: [*urls[:-1], f"{urls[-1]}-other"],
     )
 
 
@@ -124,29 +130,26 @@ def test_clock_skew_is_logged_on_both_sides(plan):
         outlier.spawn()
         lab.start(*lab.others(outlier))
         wait_for_warning(outlier, r"this node has a clock skew of 10[78]\d\d s")
-        wait_until(
-            "a peer logs the skew", lambda: peer_that_logged(lab, outlier, "node 2 has a clock"), LOG_WAIT_SECONDS
-        )
-        wait_for_warning(
-            peer_that_logged(lab, outlier, "node 2 has a clock"),
-            r"node 2 has a clock skew of 10[78]\d\d s: it cannot join",
-        )
+        skew = f'peer="{outlier.address}" reason=has a clock skew'
+        wait_until("a peer logs the skew", lambda: peer_that_logged(lab, outlier, skew), LOG_WAIT_SECONDS)
+        wait_for_warning(peer_that_logged(lab, outlier, skew), rf"peer cannot join: .* {skew} of 10[78]\d\d s")
         outlier.kill()
         outlier.clock.set(0)
         outlier.start()
-        assert_serving(lab, stored, "its clock is right")
+        assert_serving(lab, stored, "after the clock was corrected")
         outlier.clock.set(-5 * HOUR)
         for moment in ("while it runs", "as it starts"):
-            wait_for_warning(outlier, r"node 1's clock is 1[78]\d\d\d s ahead of this node's")
-            wait_for_warning(other, r"node 2's clock is 1[78]\d\d\d s behind this node's")
+            wait_for_warning(outlier, rf'clock skew exceeds .* peer="{other.address}" ahead_s=1[78]\d\d\d\b')
+            wait_for_warning(other, rf'clock skew exceeds .* peer="{outlier.address}" ahead_s=-1[78]\d\d\d\b')
             for bucket, want in stored:
-                verify(other, bucket, want, f"a clock is wrong {moment}")
+                verify(other, bucket, want, f"a node has clock skew {moment}")
             outlier.kill()
             outlier.log.write_text("")
             outlier.start()
         outlier.clock.set(0)
-        wait_for_warning(other, "node 2's clock is back in sync")
-        assert_serving(lab, stored, "its clock is right again")
+        in_sync = f'clock is back in sync peer="{outlier.address}"'
+        wait_until("the peer logs the corrected clock", lambda: in_sync in other.log.read_text(), LOG_WAIT_SECONDS)
+        assert_serving(lab, stored, "after the clock was corrected again")
 
 
 @pytest.mark.slow
@@ -163,7 +166,7 @@ def test_clock_days_ahead_does_not_expire_uploads(plan):
         outlier.start()
         # A node sweeps stale uploads at startup. There is no event to wait for if it skips them.
         time.sleep(3)
-        assert_equal(len(other.s3.list_parts(**params)["Parts"]), 1, "the parts")
+        assert_equal(len(other.s3.list_parts(**params)["Parts"]), 1, "number of parts in the open upload")
 
 
 @pytest.mark.slow
@@ -181,10 +184,14 @@ def test_node_of_another_cluster_is_logged_on_both_sides(plan):
             wait_for_warning(one, f"{two.address} has a certificate of another cluster")
             wait_for_warning(one, "rejected this node's certificate as a certificate of another cluster")
         time.sleep(3)
-        assert_equal(other.log.read_text().count("has a certificate of another cluster"), 1, "number of log lines")
+        assert_equal(
+            other.log.read_text().count("has a certificate of another cluster"),
+            1,
+            "number of log lines about the foreign certificate",
+        )
         assert_equal(outlier.is_ready(), False, f"{outlier} is ready")
         outlier.kill()
-        assert_serving(lab, [], f"{outlier} was of another cluster")
+        assert_serving(lab, [], f"{outlier} belongs to another cluster")
 
 
 @pytest.mark.slow
@@ -207,7 +214,7 @@ def test_restart_with_a_different_secret_is_logged_on_both_sides(plan):
         outlier.kill()
         outlier.root = other.root
         outlier.start()
-        assert_serving(lab, stored, f"{outlier} has the secret again")
+        assert_serving(lab, stored, f"{outlier} has the correct secret again")
 
 
 @pytest.mark.slow
@@ -223,7 +230,9 @@ def test_bootstrap_uses_the_state_directory_secret_and_keeps_it_off_drives(plan)
         lab.start()
         assert_serving(lab, stored, "after a restart")
         assert_equal(
-            [drive for drive in lab.front.drives if (drive / "sarsen.share").exists()], [], "drives with shares"
+            [drive for drive in lab.front.drives if (drive / "sarsen.share").exists()],
+            [],
+            "drives that store a share of the cluster secret",
         )
 
 
@@ -237,8 +246,8 @@ def test_restart_with_different_arguments_is_logged_on_both_sides(plan):
         outlier.arguments = [url.replace(last.address, f"localhost:{last.port}") for url in outlier.arguments]
         outlier.start()
         for one, two in [(outlier, other), (other, outlier)]:
-            wait_for_warning(one, f"{two} was started with different addresses or paths for pool 0")
-        assert_serving(lab, [], f"{outlier} has another name for {last}")
+            wait_for_warning(one, f'started with different addresses or paths .* peer="{two.address}" pool=0')
+        assert_serving(lab, [], f"{outlier} uses a different host name for {last}")
 
 
 @pytest.mark.slow
@@ -256,8 +265,8 @@ def test_empty_nodes_do_not_bootstrap_beside_a_member_without_the_secret(plan):
             node.wipe()
             node.spawn()
         for node in blank:
-            wait_for_warning(node, f"{old} belongs to deployment .* no new deployment is created while it runs")
-        assert_equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
+            wait_for_warning(node, f'waiting to join an existing deployment.* peer="{old.address}" deployment=')
+        assert_equal(any(node.is_ready() for node in blank), False, "an empty node is ready")
         old.kill()
         for node in blank:
             node.wait()
@@ -274,8 +283,8 @@ def test_empty_nodes_do_not_bootstrap_beside_a_member_with_different_arguments(p
         for node in blank:
             node.spawn()
         for node in blank:
-            wait_for_warning(node, f"{old} belongs to deployment .* no new deployment is created while it runs")
-        assert_equal(any(node.is_ready() for node in blank), False, "a blank node is ready")
+            wait_for_warning(node, f'waiting to join an existing deployment.* peer="{old.address}" deployment=')
+        assert_equal(any(node.is_ready() for node in blank), False, "an empty node is ready")
 
 
 @pytest.mark.slow
@@ -291,7 +300,7 @@ def test_deployments_with_the_same_secret_stay_separate(plan):
         lab.start(*blank)
         old.spawn()
         wait_for_warning(old, "certificate of another cluster")
-        assert_equal(old.is_ready(), False, "ready in a foreign cluster")
+        assert_equal(old.is_ready(), False, "the node of the old deployment is ready")
 
 
 def files(drive):
@@ -316,7 +325,7 @@ def test_drive_of_another_deployment_is_rejected_and_unmodified(plan):
         wait_for_warning(lab.nodes[0], "remote drive is offline.*another deployment")
         assert_serving(lab, stored, f"{node} has a foreign drive")
         node.stop()
-        assert_equal(files(drive) == before, True, "the foreign drive is as it was")
+        assert_equal(files(drive) == before, True, "the foreign drive is unmodified")
         shutil.rmtree(drive)
         own.rename(drive)
         node.start()
@@ -336,13 +345,13 @@ def test_cluster_survives_an_address_change(plan):
         for node in lab.nodes:
             node.arguments = arguments
         lab.start()
-        assert_serving(lab, stored, "moved")
+        assert_serving(lab, stored, "after the address change")
 
 
 @pytest.mark.root
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_pattern_forms_a_cluster_of_containers(plan):
+def test_host_pattern_forms_a_cluster_with_identical_drive_paths(plan):
     """All nodes use the same paths, each for its own drives."""
     with plan.lab() as lab:
         ports, paths = (lab.nodes[0].port, lab.nodes[-1].port), lab.front.home

@@ -74,7 +74,7 @@ def change(node, path, query, payload=b""):
         assert_equal(status in (200, 503), True, f"{path} through {node}: {text}")
         return status == 200
 
-    wait_until(f"{path}?{query}", is_applied, 60)
+    wait_until(f"{path}?{query} is acknowledged", is_applied, 60)
 
 
 def add_user(node, name, document):
@@ -103,7 +103,11 @@ def test_no_user_is_lost_while_leaders_are_killed(plan):
             waits.append(time.monotonic() - killed)
             adding.result()
             for node in lab.others(leader):
-                assert_equal(list_status(node, name), 200, f"{name} at once on {node}")
+                assert_equal(
+                    list_status(node, name),
+                    200,
+                    f"status of ListBuckets as {name} on {node} right after the user was created",
+                )
             names.append(name)
             leader.start()
         for node in lab.nodes:
@@ -114,7 +118,9 @@ def test_no_user_is_lost_while_leaders_are_killed(plan):
     )
     # With few kills, p99 is the maximum, which mostly reflects machine load.
     if len(waits) > 100:
-        assert_equal(p99 <= UNAVAILABLE_SECONDS, True, f"{p99:.2f} s are at most {UNAVAILABLE_SECONDS}")
+        assert_equal(
+            p99 <= UNAVAILABLE_SECONDS, True, f"p99 unavailability of {p99:.2f} s is at most {UNAVAILABLE_SECONDS} s"
+        )
 
 
 @pytest.mark.slow
@@ -164,7 +170,9 @@ def follow_logs_and_rotate_root(front):
     mc("admin", "root", "rotate", "mycluster1")
     mc("mb", "mycluster1/made-by-the-new-root")
     assert_equal(
-        [node for node in others if node.signed_request("GET", "/")[0] != 403], [], "nodes that know the old root"
+        [node for node in others if node.signed_request("GET", "/")[0] != 403],
+        [],
+        "nodes that still accept the old root credential",
     )
 
 
@@ -215,21 +223,23 @@ def test_stale_iam_state_is_not_used(plan):
         isolated.variables["SARSEN_IDENTITY_MAX_STALENESS"] = "10s"
         lab.start()
         name, _ = new_user(first, "readwrite")
-        wait_until("the user is served", lambda: list_status(isolated, name) == 200)
+        wait_until("the node accepts the new user", lambda: list_status(isolated, name) == 200)
         lab.network.partition([isolated], lab.others(isolated))
         wait_until(
             "the node reports stale state", lambda: isolated.metric("sarsen_cluster_state_staleness_seconds") > 10, 60
         )
-        assert_equal(list_status(isolated, name), 503, "on a node that has been cut off for too long")
+        assert_equal(list_status(isolated, name), 503, "status on a node whose IAM state exceeds the staleness limit")
         admin(first).user_disable(name)
         lab.network.heal()
 
         def is_refused():
             status = list_status(isolated, name)
-            assert_equal(status in (403, 503), True, f"{status} for a user who was disabled meanwhile")
+            assert_equal(
+                status in (403, 503), True, f"status {status} for a user disabled during the partition is 403 or 503"
+            )
             return status == 403
 
-        wait_until("the node serves again", is_refused, 60)
+        wait_until("the node rejects the disabled user with 403", is_refused, 60)
 
 
 @pytest.mark.min_nodes(3)
@@ -239,13 +249,15 @@ def test_iam_change_during_a_pause_applies_on_resume(plan):
         for paused in lab.nodes[:3]:
             other = lab.others(paused)[0]
             name, _ = new_user(other, "readwrite")
-            assert_equal(list_status(paused, name), 200, "before")
+            assert_equal(list_status(paused, name), 200, "status before the user is disabled")
             paused.pause()
             admin(other).user_disable(name)
             waiting = [pool.submit(list_status, paused, name) for _ in range(8)]
             time.sleep(0.2)
             paused.resume()
-            assert_equal([one.result() for one in waiting], [403] * 8, "requests that waited for it")
+            assert_equal(
+                [one.result() for one in waiting], [403] * 8, "statuses of requests sent while the node was paused"
+            )
 
 
 @pytest.mark.root
@@ -255,11 +267,11 @@ def test_isolated_node_uses_cached_iam_state_and_reports_it(plan):
     with Lab(plan.nodes, drives=1, network=True) as lab:
         first, *_, isolated = lab.start().nodes
         (name, _), mc = new_user(first, "readwrite"), client(isolated)
-        wait_until("the user is served", lambda: list_status(isolated, name) == 200)
+        wait_until("the node accepts the new user", lambda: list_status(isolated, name) == 200)
         lab.network.partition([isolated], lab.others(isolated))
         wait_until(
             "admin info reports stale state",
-            lambda: b"Users and policies: as of" in mc.run("admin", "info", "mycluster1")[1],
+            lambda: b"Users and policies: out of date" in mc.run("admin", "info", "mycluster1")[1],
             90,
         )
-        assert_equal(list_status(isolated, name), 200, "cached user")
+        assert_equal(list_status(isolated, name), 200, "status for a cached user on the isolated node")

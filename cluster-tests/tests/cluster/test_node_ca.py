@@ -18,7 +18,7 @@ from harness.root_credentials import ROOT, is_valid_root, rotate
 from harness.sts import assume
 
 NEW = (ROOT[0], "another-root-secret")
-CLOSED = "closed a connection of a retired node CA"
+CONNECTION_CLOSED_LOG = "closed a peer connection whose certificate is from a retired node CA"
 
 
 def variables(root):
@@ -65,7 +65,11 @@ def test_cluster_secret_is_rejected_after_rotation_and_absent_nodes_rejoin():
         first.client(**session).list_buckets()
         wait_until("root is rotated", lambda: rotate(first, ROOT, NEW)[0] == 204)
         # The nodes, and the commands that run on them, still have the revoked password.
-        assert_equal([impostor.is_admitted(node) for node in lab.nodes], [True] * 3, "admitted before the rotation")
+        assert_equal(
+            [impostor.is_admitted(node) for node in lab.nodes],
+            [True] * 3,
+            "nodes admit a holder of the cluster secret before the CA rotation",
+        )
         assert "bytes" in run_state_command(first, "backup", first.address, first.home / "before")
         absent.stop()
         connection = impostor.stay_connected(first)
@@ -78,13 +82,16 @@ def test_cluster_secret_is_rejected_after_rotation_and_absent_nodes_rejoin():
         assert_state_command_fails("a different root credential", first, "backup", first.address, first.home / "after")
         assert_error("InvalidTokenId", first.client(**session).list_buckets)
         first.client(**assume(first, user, SECRET)).list_buckets()
-        wait_until("it is audited", lambda: '"phase":"complete"' in (first.home / "audit").read_text())
+        wait_until(
+            "the completed rotation is audited", lambda: '"phase":"complete"' in (first.home / "audit").read_text()
+        )
 
         # This node finds the current root credential in its own cluster state.
         absent.start()
         assert_retired(impostor, [absent])
         wait_until(
-            "it is audited", lambda: any("NodeCaSent" in (it.home / "audit").read_text() for it in (first, wiped))
+            "the CA transfer is audited",
+            lambda: any("NodeCaSent" in (it.home / "audit").read_text() for it in (first, wiped)),
         )
 
         wiped.kill()
@@ -99,7 +106,7 @@ def test_cluster_secret_is_rejected_after_rotation_and_absent_nodes_rejoin():
         assert_retired(impostor, [wiped])
         for node in lab.nodes:
             content = node.client(user=NEW[0], secret=NEW[1]).get_object(Bucket=bucket, Key="key")["Body"].read()
-            assert_equal(content, b"content", f"the object through {node}")
+            assert_equal(content, b"content", f"object content through {node}")
 
 
 def test_empty_majority_with_a_revoked_password_creates_no_deployment_beside_an_intact_node():
@@ -114,7 +121,11 @@ def test_empty_majority_with_a_revoked_password_creates_no_deployment_beside_an_
             node.spawn()
         for node in empty:
             wait_for_warning(node, "rejects this node's credential.*no new deployment is created")
-        assert_equal(["joined deployment" in node.log.read_text() for node in empty], [False] * 2, "new deployments")
+        assert_equal(
+            ["joined deployment" in node.log.read_text() for node in empty],
+            [False] * 2,
+            "the empty nodes joined a deployment",
+        )
 
 
 def test_restore_of_an_older_backup_and_root_reset_keep_the_rotated_ca():
@@ -131,11 +142,11 @@ def test_restore_of_an_older_backup_and_root_reset_keep_the_rotated_ca():
         for node in lab.nodes:
             node.root = variables(NEW)
         first.spawn()
-        wait_until("it has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
+        wait_until("the restored node has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
         assert_retired(impostor, [first])
         lab.clear_faults()
         assert_retired(impostor, others)
-        assert_equal([is_valid_root(node, NEW) for node in lab.nodes], [True] * 3, "the new root password")
+        assert_equal([is_valid_root(node, NEW) for node in lab.nodes], [True] * 3, "nodes accept the new root password")
 
 
 @pytest.mark.slow
@@ -160,7 +171,11 @@ def test_rotations_under_load_fail_no_request_and_close_no_node_connection():
         finally:
             done.set()
         assert all(client.result() > 0 for client in clients)
-        assert_equal([CLOSED in node.log.read_text() for node in lab.nodes], [False] * 4, "closed connections")
+        assert_equal(
+            [CONNECTION_CLOSED_LOG in node.log.read_text() for node in lab.nodes],
+            [False] * 4,
+            "nodes closed a peer connection of the retired CA",
+        )
 
 
 @pytest.mark.slow
@@ -171,7 +186,9 @@ def test_rotation_completes_after_a_crash_in_each_phase():
         for generation, (phase, everyone) in enumerate(cases, 1):
             leader = leader_of(lab)
             assert_equal(
-                leader.signed_request("POST", "/minio/admin/v3/node-ca/rotate")[0], 200, "the start of the rotation"
+                leader.signed_request("POST", "/minio/admin/v3/node-ca/rotate")[0],
+                200,
+                "status of the CA rotation request",
             )
             wait_until(phase, lambda: leader.log.read_text().count(f'generation={generation} phase="{phase}"'), 60)
             if everyone:

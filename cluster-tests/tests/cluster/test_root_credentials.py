@@ -33,7 +33,9 @@ def test_root_rotation_applies_immediately_on_all_nodes(plan):
                 crowd.start_on(node)
             for number in range(5 * len(lab.nodes)):
                 new = (f"root-{number % 2}", f"secret-number-{number}")
-                assert_equal(rotate(lab.nodes[number % len(lab.nodes)], old, new), (204, ""), "the change")
+                assert_equal(
+                    rotate(lab.nodes[number % len(lab.nodes)], old, new), (204, ""), "result of the root rotation"
+                )
                 assert_root_credential(lab, new, old)
                 old = new
         # A wiped node receives the cluster secret only with the current root credential.
@@ -74,7 +76,11 @@ def test_starting_node_does_not_send_the_secret_for_a_revoked_root():
             time.sleep(4)
             second.resume()
             first.wait()
-            assert_equal("joined deployment" in intruder.log.read_text()[offset:], False, "it got the secret")
+            assert_equal(
+                "joined deployment" in intruder.log.read_text()[offset:],
+                False,
+                "the node with the revoked credential joined",
+            )
             intruder.kill()
             old = new
 
@@ -100,7 +106,7 @@ def test_environment_changes_root_only_with_a_majority_and_can_be_rolled_back():
         first, second, _ = lab.start().nodes
         crowd = BackgroundClients(first)
 
-        def audited(node):
+        def audited_root_changes(node):
             lines = (node.home / "audit").read_text().split("\n")[:-1]
             return [json.loads(line)["accessKey"] for line in lines if "RootCredentialChanged" in line]
 
@@ -112,14 +118,20 @@ def test_environment_changes_root_only_with_a_majority_and_can_be_rolled_back():
             node.stop()
             node.root = variables(configured)
             node.start()
-            wait_until("every node audits the change", lambda: all(audited(it) == changes for it in lab.nodes), 60)
+            wait_until(
+                "every node audits the change", lambda: all(audited_root_changes(it) == changes for it in lab.nodes), 60
+            )
             assert_root_credential(lab, effective, NEW if effective == ROOT else ROOT)
-            assert_equal(node.metric("sarsen_root_credential_mismatch"), int(configured != effective), "the metric")
+            assert_equal(
+                node.metric("sarsen_root_credential_mismatch"),
+                int(configured != effective),
+                "sarsen_root_credential_mismatch metric",
+            )
             for identity in crowd.credentials:
                 node.client(**identity).list_buckets()
         for node in lab.nodes:
             wait_for_warning(node, "root credential changed")
-            wait_for_warning(node, "not in effect: a majority")
+            wait_for_warning(node, "not in effect reason=a majority")
 
 
 def start_with_state_directories(lab):
@@ -172,7 +184,7 @@ def test_root_is_rotated_through_a_node_that_is_killed_meanwhile(plan):
         *others, victim = lab.start().nodes
         with BackgroundClients(others[0]).start_on(others[0]):
             started = time.monotonic()
-            assert_equal(rotate(victim, ROOT, NEW), (204, ""), "the first change")
+            assert_equal(rotate(victim, ROOT, NEW), (204, ""), "result of the first root rotation")
             typical_seconds = time.monotonic() - started
             for number in range(20 * plan.rounds):
                 new, killer = (
@@ -181,11 +193,11 @@ def test_root_is_rotated_through_a_node_that_is_killed_meanwhile(plan):
                 )
                 killer.start()
                 with contextlib.suppress(OSError, http.client.HTTPException):
-                    assert_equal(rotate(victim, old, new), (204, ""), "the change")
+                    assert_equal(rotate(victim, old, new), (204, ""), "result of the root rotation")
                     assert_equal(
                         [is_valid_root(node, old) for node in others],
                         [False] * len(others),
-                        "the old one, once that is acknowledged",
+                        "nodes accept the old credential after an acknowledged rotation",
                     )
                 killer.join()
                 victim.start()
@@ -194,4 +206,4 @@ def test_root_is_rotated_through_a_node_that_is_killed_meanwhile(plan):
                 # Adapt the delay so that kills cluster around the commit.
                 typical_seconds *= 1 / 1.15 if old == new else 1.15
     print(f"       {changed} of {20 * plan.rounds} were made before the kill", flush=True)
-    assert_equal(0 < changed < 20 * plan.rounds, True, "kills on both sides of the change")
+    assert_equal(0 < changed < 20 * plan.rounds, True, "kills occurred both before and after the commit")

@@ -20,7 +20,7 @@ from harness.cluster.probes import write_until_success
 from harness.cluster.state import assert_state_command_fails, run_state_command
 from harness.dataset import fill, verify
 from harness.healing import wait_healed
-from harness.mounts import logged
+from harness.mounts import log_contains
 
 
 def read(node, bucket, key):
@@ -61,12 +61,18 @@ def test_replaced_node_that_resumes_serves_no_stale_data():
         for _ in rounds_for(12):
             for node, key in itertools.product((second, old), ("key", "fresh")):
                 got = read(node, bucket, key)
-                assert_equal(got in (key.encode(), 503, None), True, f"{key} through {node}: {got}")
-        assert_equal(logged(old, "another drive was admitted to this position"), True, "the old node logs the reason")
+                assert_equal(
+                    got in (key.encode(), 503, None),
+                    True,
+                    f"GET {key} through {node} returns current data or fails: {got}",
+                )
+        assert_equal(
+            log_contains(old, "another drive was admitted to this position"), True, "the old node logs the reason"
+        )
         old.kill()
         first.start()
         for key in ("key", "fresh"):
-            wait_until(f"{key} is read", lambda: read(second, bucket, key) == key.encode(), 60)
+            wait_until(f"{key} is readable", lambda: read(second, bucket, key) == key.encode(), 60)
 
 
 @pytest.mark.min_nodes(4)
@@ -96,7 +102,7 @@ def test_upload_fails_if_its_bucket_was_deleted_while_the_node_was_paused():
             for upload in uploads:
                 upload.send(b"x")
             sent += 1
-        assert_equal(grants() > before, True, "it got slots")
+        assert_equal(grants() > before, True, "the resumed node was granted leases")
         for upload in uploads:
             upload.send(data[sent:])
         # 404 once the node has applied the deletion, because it authorizes again after the body.
@@ -132,8 +138,16 @@ def test_delete_after_a_partition_uses_current_bucket_state():
         time.sleep(1)
         lab.network.heal()
         deleted = [position for position, response in responses.items() if response.result() == 204]
-        assert_equal({read(writer, *position) for position in deleted} - {404}, set(), "acknowledged deletions")
-        assert_equal(len(writer.s3.list_object_versions(Bucket=versioned).get("Versions", [])), len(keys), "versions")
+        assert_equal(
+            {read(writer, *position) for position in deleted} - {404},
+            set(),
+            "GET results other than 404 after acknowledged deletions",
+        )
+        assert_equal(
+            len(writer.s3.list_object_versions(Bucket=versioned).get("Versions", [])),
+            len(keys),
+            "number of versions in the versioned bucket",
+        )
 
 
 @pytest.mark.root
@@ -160,9 +174,13 @@ def test_stale_bucket_state_does_not_cause_a_false_404():
         wait_until("a missing key returns 404", lambda: read(cut, same, "never") == 404, 60)
         for path in ("key", ""):
             got = read(cut, recreated, path)
-            assert_equal(got in (503, None) or got != 404 and b"key" in got, True, f"/{path} of the new bucket: {got}")
+            assert_equal(
+                got in (503, None) or got != 404 and b"key" in got,
+                True,
+                f"GET /{path} in the recreated bucket is not a false 404: {got}",
+            )
         lab.clear_faults()
-        wait_until("the new bucket is read", lambda: read(cut, recreated, "key") == b"key", 60)
+        wait_until("the recreated bucket is readable", lambda: read(cut, recreated, "key") == b"key", 60)
 
 
 @pytest.mark.min_nodes(4)
@@ -200,7 +218,7 @@ def test_rolled_back_drive_is_detected_on_a_full_restart(plan):
                 assert_equal(
                     set().union(*pool.map(watch, (rolled_back, offline))) - {b"acknowledged", 503, None},
                     set(),
-                    "wrong responses",
+                    "stale or incorrect responses",
                 )
             lab.clear_faults()
             assert_equal(
@@ -214,7 +232,7 @@ def test_rolled_back_drive_is_detected_on_a_full_restart(plan):
                 for node in lab.others(rolled_back)
             ],
             [False] * 3,
-            "false detections",
+            "other nodes falsely report a rollback",
         )
 
 
@@ -251,7 +269,7 @@ def check_stale_drive_recovery(lab, parts, fail_to_start):
     assert_equal(
         "accepted all drives as they are" in run_state_command(last, "recover", "--accept-stale-drives"),
         True,
-        "command output",
+        "recover reports that it accepted the drives",
     )
     for when in ("trusted", "started again"):
         lab.start()
@@ -275,8 +293,8 @@ def test_staggered_drive_copies_serve_once_accepted():
 
     def fail_to_start(*_):
         node.spawn()
-        assert_equal(node.process.wait(30), 1, "the exit code")
-        assert_equal(logged(node, "recover --accept-stale-drives"), True, "the error names the remedy")
+        assert_equal(node.process.wait(30), 1, "exit code with stale drives")
+        assert_equal(log_contains(node, "recover --accept-stale-drives"), True, "the error names the remedy")
 
     def restore(*_):
         fail_to_start()
@@ -304,17 +322,17 @@ def test_staggered_node_copies_serve_once_accepted_and_later_rollbacks_are_detec
                 node.spawn()
             for node in lab.others(last):
                 wait_until(
-                    f"{node} detects the rollback", lambda: logged(node, "drive has lost acknowledged writes"), 30
+                    f"{node} detects the rollback", lambda: log_contains(node, "drive has lost acknowledged writes"), 30
                 )
-            assert_equal(read(last, bucket, key) in (503, None), True, "nothing is read")
+            assert_equal(read(last, bucket, key) in (503, None), True, "GET fails while the drives are stale")
             lab.kill()
             # Recovering only the cluster state is not enough.
             run_state_command(last, "recover")
             for node in lab.nodes:
                 node.spawn()
-            wait_until("the log names the remedy", lambda: logged(last, "recover --accept-stale-drives"), 60)
+            wait_until("the log names the remedy", lambda: log_contains(last, "recover --accept-stale-drives"), 60)
             wait_until("the node responds", lambda: read(last, bucket, key) is not None, 60)
-            assert_equal(read(last, bucket, key), 503, "still nothing is read")
+            assert_equal(read(last, bucket, key), 503, "status of GET after recovering only the cluster state")
             lab.kill()
 
         bucket = check_stale_drive_recovery(lab, [(node, node.drives) for node in lab.nodes], fail_to_start)
@@ -325,11 +343,15 @@ def test_staggered_node_copies_serve_once_accepted_and_later_rollbacks_are_detec
             write_until_success(last.s3, bucket, f"later{number}", time.monotonic())
             time.sleep(0.5)
         first.kill()
-        assert_state_command_fails(r"node \d is running: stop all nodes", first, "recover", "--accept-stale-drives")
+        assert_state_command_fails(
+            r"node \S+:\d+ is running: stop all nodes", first, "recover", "--accept-stale-drives"
+        )
         shutil.rmtree(drive)
         copy.rename(drive)
         position = len(first.log.read_text())
         first.start()
         assert_equal(
-            "drive; it counts toward quorum after a rebuild" in first.log.read_text()[position:], True, "it is rebuilt"
+            "drive; it counts toward quorum after a rebuild" in first.log.read_text()[position:],
+            True,
+            "the rolled-back drive is scheduled for a rebuild",
         )

@@ -26,11 +26,11 @@ def test_backup_of_serving_nodes_is_restored(plan):
         lab.start()
         last = lab.leader()
         first = next(iter(lab.others(last)), last)
-        stored, backup = [fill(first, 20)], first.home / "ledger.backup"
+        stored, backup = [fill(first, 20)], first.home / "state.backup"
         assert_state_command_fails(
             "a different root credential", first, "backup", first.address, backup, SARSEN_ROOT_PASSWORD=PASSWORD + "x"
         )
-        assert_equal(backup.exists(), False, "a file without a backup")
+        assert_equal(backup.exists(), False, "a failed backup left a file")
         params, tags = {"Bucket": stored[0][0]}, [{"Key": "in", "Value": "the backup"}]
         last.s3.put_bucket_tagging(Tagging={"TagSet": tags}, **params)
         run_state_command(first, "backup", f"http://{last.address}", backup)
@@ -42,7 +42,7 @@ def test_backup_of_serving_nodes_is_restored(plan):
         assert_state_command_fails("in use by another process", first, "restore", backup)
         first.stop()
         if len(lab.nodes) > 1:
-            assert_state_command_fails(r"node \d is running: stop all nodes", first, "restore", backup)
+            assert_state_command_fails(r"node \S+:\d+ is running: stop all nodes", first, "restore", backup)
         lab.kill()
         before = files(first)
         for wrong, reason in [
@@ -52,22 +52,24 @@ def test_backup_of_serving_nodes_is_restored(plan):
         ]:
             backup.write_bytes(wrong)
             assert_state_command_fails(reason, first, "restore", backup)
-        assert_equal(files(first) == before, True, "a refused backup changed nothing")
+        assert_equal(files(first) == before, True, "the drives are unchanged after a rejected restore")
         backup.write_bytes(intact)
         print(run_state_command(first, "restore", backup).strip(), flush=True)
         first.spawn()
-        wait_until("it has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
+        wait_until("the restored node has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 60)
         # The other nodes form a majority of the old Raft group and include its leader.
         lab.clear_faults()
         for node in lab.others(first):
             assert_equal(
-                re.findall("restored on another node; resynchronising|S3 API: ready", node.log.read_text())[1],
-                "restored on another node; resynchronising",
-                f"first event on {node}",
+                re.findall("restored on another node; resynchronizing|S3 API: ready", node.log.read_text())[1],
+                "restored on another node; resynchronizing",
+                f"first logged event after restarting {node}",
             )
-        assert_serving(lab, stored, "restored")
+        assert_serving(lab, stored, "after the restore")
         assert_equal(
-            last.s3.get_bucket_tagging(**params)["TagSet"], tags, "a setting that was deleted after the backup"
+            last.s3.get_bucket_tagging(**params)["TagSet"],
+            tags,
+            "restored bucket tags that were deleted after the backup",
         )
         lab.wait_healed()
 
@@ -110,7 +112,7 @@ def test_forced_recovery_after_losing_half_of_the_nodes(plan):
             for node in (first, second):
                 node.wait()
                 for bucket, want in stored:
-                    verify(node, bucket, want, f"half is lost, through {node}")
+                    verify(node, bucket, want, f"with half of the nodes lost, through {node}")
             for node in (first, second):
                 node.kill()
             for node in lost:
@@ -118,7 +120,7 @@ def test_forced_recovery_after_losing_half_of_the_nodes(plan):
                 node.spawn()
             # The returning nodes must neither resume the old Raft group nor create a new one.
             time.sleep(STARTUP_SECONDS)
-            assert_equal([node.is_ready() for node in lost], [False, False], "two of four nodes serve")
+            assert_equal([node.is_ready() for node in lost], [False, False], "readiness of the two returning nodes")
             for node in (first, second):
                 node.spawn()
             for node in lab.nodes:

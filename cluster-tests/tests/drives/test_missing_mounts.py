@@ -10,11 +10,11 @@ from harness.cluster.probes import wait_for_warning
 from harness.dataset import fill, verify
 from harness.encryption import assert_start_fails
 from harness.healing import wipe_drive
-from harness.mounts import logged, run
+from harness.mounts import log_contains, run
 
 
 @contextlib.contextmanager
-def hidden(drives):
+def hide_drives(drives):
     """Puts empty directories in place of the drives, and fails if anything is written to them."""
     for drive in drives:
         drive.rename(drive.with_suffix(".real"))
@@ -35,13 +35,13 @@ def test_single_node_with_a_recorded_deployment_does_not_format(variables):
     server = Server(2, variables=dict(variables))
     record = use_state_directory(server)
     with server:
-        assert logged(server, "formatting 2 drives for a new deployment")
+        assert log_contains(server, "formatting drives for a new deployment count=2 ")
         stored = fill(server, 3)
         server.stop()
         # A deployment from before the record existed gains it at its next start.
         record.unlink()
         server.start().stop()
-        with hidden(server.drives):
+        with hide_drives(server.drives):
             assert_start_fails(server, "all drives are empty, but this node belongs to deployment")
             record.write_text("damaged")
             assert_start_fails(server, "is unreadable")
@@ -51,7 +51,9 @@ def test_single_node_with_a_recorded_deployment_does_not_format(variables):
             wipe_drive(drive)
         assert_start_fails(server, f"remove {record}")
         record.unlink()
-        assert_equal(server.start().client().list_buckets()["Buckets"], [], "a deliberate new deployment")
+        assert_equal(
+            server.start().client().list_buckets()["Buckets"], [], "buckets after the deployment record was removed"
+        )
 
 
 @pytest.mark.slow
@@ -62,7 +64,7 @@ def test_empty_majority_with_a_recorded_deployment_does_not_bootstrap():
         first, second, _ = lab.start().nodes
         stored = fill(first, 3)
         lab.kill()
-        with hidden(first.drives + second.drives):
+        with hide_drives(first.drives + second.drives):
             for node in (first, second):
                 node.spawn()
             for node in (first, second):
@@ -72,7 +74,7 @@ def test_empty_majority_with_a_recorded_deployment_does_not_bootstrap():
         first.kill()
         first.wipe()
         verify(first.start(), *stored, "after its drive was replaced")
-        assert logged(first, "formatting 1 drive for an existing deployment")
+        assert log_contains(first, "formatting drives for an existing deployment count=1 ")
 
 
 @pytest.mark.root

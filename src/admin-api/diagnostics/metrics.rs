@@ -30,7 +30,7 @@ const NETWORK: u32 = 1 << 5;
 const MEMORY: u32 = 1 << 6;
 const CPU: u32 = 1 << 7;
 const RPC: u32 = 1 << 8;
-const SUPPORTED: u32 = RPC | SCANS | DRIVES | JOBS | NETWORK | MEMORY | CPU;
+const SUPPORTED_KINDS: u32 = RPC | SCANS | DRIVES | JOBS | NETWORK | MEMORY | CPU;
 /// The shortest interval between samples.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
@@ -60,9 +60,9 @@ impl MetricsRequest {
         let number = |name: &str| value(name).map_or(Ok(0), str::parse::<u32>);
         let invalid = |_| ErrorCode::XMinioAdminInvalidArgument;
         let kinds = match number("types").map_err(invalid)? {
-            0 => SUPPORTED,
-            REPLICATION => return Err(unsupported::feature_error(unsupported::EVENTS)),
-            kinds => kinds & SUPPORTED,
+            0 => SUPPORTED_KINDS,
+            REPLICATION => return Err(unsupported::feature_error(unsupported::TRACE_TYPE_MESSAGE)),
+            kinds => kinds & SUPPORTED_KINDS,
         };
         if kinds == 0 {
             let reason = "Unsupported metric type. Metrics are available for drives, memory, CPU, \
@@ -147,8 +147,8 @@ impl MetricsRequest {
             "aggregated": self.aggregate(collected_at, &reported, &all),
         });
         if self.breakdown.nodes {
-            let node = |(name, hosts): &(&String, &Result<HostMetrics, String>)| {
-                let hosts: Vec<&HostMetrics> = hosts.as_ref().ok().into_iter().collect();
+            let node = |(name, reported): &(&String, &Result<HostMetrics, String>)| {
+                let hosts: Vec<&HostMetrics> = reported.as_ref().ok().into_iter().collect();
                 let node_drives = drives.iter().filter(|(node, _)| node == name);
                 let node_drives: Vec<&Drive> = node_drives.flat_map(|(_, drives)| drives).collect();
                 (
@@ -252,7 +252,7 @@ fn disk(collected_at: &str, drive: &Drive, node: Option<&HostMetrics>) -> Value 
 
 /// Summarizes the connectivity from the given nodes to their peers.
 fn rpc_metrics(collected_at: &str, hosts: &[&HostMetrics]) -> Value {
-    let all = || hosts.iter().flat_map(|hosts| &hosts.pings);
+    let all = || hosts.iter().flat_map(|host| &host.pings);
     let to = |only: Option<&String>| {
         let pings = || {
             all()
@@ -341,7 +341,7 @@ mod tests {
         let all = parse("types=511&n=0&interval=1ms&hosts=a:1,b:1").unwrap();
         assert_eq!(
             (all.kinds, all.count, all.interval),
-            (SUPPORTED, u64::MAX, INTERVAL_MIN)
+            (SUPPORTED_KINDS, u64::MAX, INTERVAL_MIN)
         );
     }
 

@@ -133,8 +133,12 @@ impl Mirror {
         };
         let updated = update_drive(drive, scan, &self.newest, &self.cipher, update).await;
         if let Ok(records @ 1..) = updated {
-            let drive = drive.identity().drive;
-            tracing::info!(%drive, records, "copied missing cluster state records to drive");
+            let drive = drive.endpoint();
+            tracing::info!(
+                drive,
+                records,
+                "copied missing cluster state records to drive"
+            );
         }
         updated.is_ok()
     }

@@ -187,14 +187,15 @@ impl ChunkSet {
 fn check_quorum(drives: &[Arc<dyn Drive>], outcomes: &Outcomes) -> Result<(), Error> {
     let mut surplus: BTreeMap<u16, i32> = BTreeMap::new();
     let mut cause = String::new();
-    for identity in drives.iter().map(|drive| drive.identity()) {
+    for drive in drives {
+        let identity = drive.identity();
         let changed = || Error::snapshot("a drive was replaced or its pool returned meanwhile");
         let outcome = outcomes.get(&identity.drive).ok_or_else(changed)?;
         *surplus.entry(identity.pool).or_default() += if outcome.is_ok() { 1 } else { -1 };
         if let Err(error) = outcome {
             cause = format!(
                 "too few drives stored it; drive {}: {error}",
-                identity.drive
+                drive.endpoint()
             );
         }
     }

@@ -208,7 +208,7 @@ impl Exclusions {
         for pool in pools_of(drives).difference(pools) {
             tracing::info!(
                 pool,
-                "pool excluded from this node's copy of the cluster state"
+                "no longer storing the cluster state on this pool's local drives"
             );
         }
         let is_kept = |drive: &Arc<dyn Drive>| pools.contains(&drive.identity().pool);
@@ -326,7 +326,10 @@ impl Mirror {
         if 2 * updated < drives.len() {
             return Ok(false);
         }
-        tracing::info!(pool, "pool holds a copy of the cluster state again");
+        tracing::info!(
+            pool,
+            "storing the cluster state on this pool's local drives again"
+        );
         self.drives.extend(drives);
         self.exclusions.drives = rest;
         Ok(true)

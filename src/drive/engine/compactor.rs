@@ -19,7 +19,7 @@ use super::queue::{Job, MovedRecord, ReplySender};
 use super::replay::SegmentReader;
 use super::salvage::Salvager;
 use super::segment::{Contents, FIRST_BATCH_OFFSET, Segment, TARGET_SPARES, WritePurpose};
-use super::shared::{ReadExtent, Shared};
+use super::shared::{EngineState, ReadExtent};
 use super::verifier::read_batches;
 use crate::api::Error;
 use crate::index::{Depth, FilterDecision, ReadMode, RunMeta, RunWriter, compact, pick_compaction};
@@ -109,7 +109,7 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool) {
 }
 
 /// Removes the shard files that are unreferenced and not pinned.
-pub(super) fn remove_obsolete_files(shared: &Shared) {
+pub(super) fn remove_obsolete_files(shared: &EngineState) {
     let obsolete_files = shared
         .tasks
         .with_state(|tasks| std::mem::take(&mut tasks.obsolete_files));
@@ -130,7 +130,7 @@ pub(super) fn remove_obsolete_files(shared: &Shared) {
     }
 }
 
-fn is_nearly_full(shared: &Shared) -> bool {
+fn is_nearly_full(shared: &EngineState) -> bool {
     let threshold = LOW_SPACE_SEGMENTS * shared.segments.segment_len();
     shared
         .measure_space()
@@ -178,16 +178,17 @@ impl Compactor {
                     .and_then(|()| checkpointer.update(|_| {}))
                 {
                     Ok(()) if run.is_degraded() => shared.root.record_repair(&file),
-                    Ok(()) => tracing::info!(file, "added a second copy of an index run"),
+                    Ok(()) => tracing::info!(file, "added a second copy of an index file"),
                     Err(Error::Offline(_)) => return,
-                    Err(error) => tracing::warn!(file, %error, "failed to rewrite an index run"),
+                    Err(error) => tracing::warn!(file, %error, "failed to rewrite an index file"),
                 }
             }
             if run.is_damaged() && self.reported.insert(id.0) {
                 tracing::error!(
                     file,
-                    "a block of the index is damaged and has no intact copy; `sarsen \
-                     cluster-state recover --accept-stale-drives` lists the affected objects"
+                    "a block of the index is damaged and has no intact copy; stop the server and \
+                     run `sarsen cluster-state recover --accept-stale-drives`, which lists the \
+                     affected objects and asks for confirmation before it drops them"
                 );
             }
         }
@@ -219,10 +220,10 @@ impl Compactor {
                 Err(Error::Offline(_)) => return,
                 // Retry later, when there may be space.
                 Err(error @ Error::Full) => {
-                    return checkpointer.handle_error("compact index runs", &error);
+                    return checkpointer.handle_error("compact index files", &error);
                 }
                 Err(error) => {
-                    checkpointer.handle_error("compact index runs", &error);
+                    checkpointer.handle_error("compact index files", &error);
                     self.unmergeable.insert(run_ids(&range));
                     return;
                 }
@@ -243,10 +244,13 @@ impl Compactor {
                 && segment.id < replay_start.segment;
             old && !self.damaged.contains(&segment.id)
         });
-        let sparse = |candidate: &&Arc<Segment>| {
+        let is_sparse = |candidate: &&Arc<Segment>| {
             live_bytes(candidate).saturating_mul(GC_LIVE_DIVISOR) < used_bytes(candidate)
         };
-        let sparse = segments.iter().filter(sparse).map(|candidate| candidate.id);
+        let sparse = segments
+            .iter()
+            .filter(is_sparse)
+            .map(|candidate| candidate.id);
         let mut candidates: Vec<u64> = sparse.collect();
         if shared.is_low_on_space() || candidates.is_empty() && is_nearly_full(shared) {
             candidates = self.pick_emptiest(shared, &segments).into_iter().collect();
@@ -275,7 +279,7 @@ impl Compactor {
 
     /// Chooses a segment to collect when space is low. Even a little garbage is then worth
     /// reclaiming, but the live records must fit in the remaining log space.
-    fn pick_emptiest(&self, shared: &Shared, segments: &[Arc<Segment>]) -> Option<u64> {
+    fn pick_emptiest(&self, shared: &EngineState, segments: &[Arc<Segment>]) -> Option<u64> {
         // Collect one at a time: a retired segment is about to free space.
         if !self.retired.is_empty() {
             return None;
@@ -335,7 +339,7 @@ fn used_bytes(segment: &Segment) -> u64 {
 
 /// Returns whether a compaction's output fits beside its inputs. One that is bound to fail would
 /// only take space from other writers.
-fn has_space(shared: &Shared, merged: &[RunMeta]) -> bool {
+fn has_space(shared: &EngineState, merged: &[RunMeta]) -> bool {
     let bytes: u64 = merged.iter().map(|run| run.bytes).sum();
     let copies = 1 + u64::from(shared.is_standalone());
     shared
@@ -418,14 +422,14 @@ pub(super) fn replace_runs(
 /// Finds keys that still have superseded records, because the committer's prune queue overflowed or
 /// was lost in a restart.
 struct SupersededFinder<'s> {
-    shared: &'s Shared,
+    shared: &'s EngineState,
     record_key: Vec<u8>,
     committed: Vec<(VersionId, SequenceNumber)>,
     found: Vec<RecordKey>,
 }
 
 impl<'s> SupersededFinder<'s> {
-    fn new(shared: &'s Shared) -> Self {
+    fn new(shared: &'s EngineState) -> Self {
         Self {
             shared,
             record_key: Vec::new(),
@@ -470,7 +474,7 @@ impl<'s> SupersededFinder<'s> {
 }
 
 /// Moves all live records of a segment to the end of the log.
-fn evacuate_segment(shared: &Shared, id: u64) -> Result<(), Error> {
+fn evacuate_segment(shared: &EngineState, id: u64) -> Result<(), Error> {
     match evacuate_sequentially(shared, id) {
         Err(Error::Corrupt(reason)) => {
             tracing::warn!(
@@ -486,7 +490,7 @@ fn evacuate_segment(shared: &Shared, id: u64) -> Result<(), Error> {
 
 /// Finds and moves the live records by scanning the index. Fails if one is damaged, so that the
 /// segment is kept until it is healed.
-fn evacuate_by_index(shared: &Shared, id: u64) -> Result<(), Error> {
+fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
     let tree = shared.tree();
     let mut iter = tree.iter_from(&keys::RECORDS_START)?;
     if let Some(segment) = shared.segments.get(id).filter(|_| shared.is_standalone()) {
@@ -534,7 +538,7 @@ fn evacuate_by_index(shared: &Shared, id: u64) -> Result<(), Error> {
 }
 
 /// Finds and moves the live records by reading the segment's batches.
-fn evacuate_sequentially(shared: &Shared, id: u64) -> Result<(), Error> {
+fn evacuate_sequentially(shared: &EngineState, id: u64) -> Result<(), Error> {
     let opened = shared
         .segments
         .open_segment(id, false, Contents::Batches)
@@ -584,12 +588,12 @@ fn evacuate_sequentially(shared: &Shared, id: u64) -> Result<(), Error> {
     move_records(shared, moves)
 }
 
-fn is_current(shared: &Shared, key: &[u8], location: LogLocation) -> Result<bool, Error> {
+fn is_current(shared: &EngineState, key: &[u8], location: LogLocation) -> Result<bool, Error> {
     let value = shared.tree().get(&shared.run_keys, key, ReadMode::Point)?;
     Ok(value.is_some_and(|value| index_value::decode_location(&value) == Some(location)))
 }
 
-fn move_records(shared: &Shared, moves: Vec<MovedRecord>) -> Result<(), Error> {
+fn move_records(shared: &EngineState, moves: Vec<MovedRecord>) -> Result<(), Error> {
     if moves.is_empty() {
         return Ok(());
     }
@@ -598,7 +602,7 @@ fn move_records(shared: &Shared, moves: Vec<MovedRecord>) -> Result<(), Error> {
 
 /// Submits a job to the committer and blocks until it completes.
 pub(super) fn run_job(
-    shared: &Shared,
+    shared: &EngineState,
     job: impl FnOnce(ReplySender<()>) -> Job,
 ) -> Result<(), Error> {
     let (reply_tx, reply_rx) = oneshot::channel();

@@ -23,12 +23,12 @@ use super::options::{Limits, Options};
 use super::pins::PinnedFiles;
 use super::queue::{Force, Job, ReplySender};
 use super::segment::{MAX_ENTRY_LEN, TARGET_SPARES};
-use super::shared::{Shared, TaskState};
+use super::shared::{EngineState, TaskState};
 use super::stats::{Counters, Stats};
 use super::watermarks::known_positions;
 use super::{compactor, flusher, salvage, verifier};
 use crate::api::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use crate::files::{StagingQueue, Workers};
@@ -45,7 +45,7 @@ const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// flush, so the next startup replays the log. [`LocalDrive::close`] avoids that.
 pub struct LocalDrive {
     identity: Identity,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<EngineState>,
     pub(super) checkpointer: Arc<Checkpointer>,
     /// The damage that was found when it was opened.
     damage: Option<&'static str>,
@@ -206,7 +206,8 @@ impl LocalDrive {
         self.shared.root.path()
     }
 
-    /// Durably sets whether the drive counts toward the read quorum (commit rule 10).
+    /// Durably sets whether the drive counts toward the read quorum (commit rule 10, drive
+    /// admission).
     ///
     /// # Errors
     ///
@@ -267,7 +268,7 @@ impl LocalDrive {
     /// [`Error::Offline`] if the drive was removed or swapped, or lost a log or index file. It then
     /// stays offline.
     pub fn check_files(&self) -> DriveFuture<()> {
-        self.submit_read(Shared::check_files)
+        self.submit_read(EngineState::check_files)
     }
 
     /// Returns and clears a flag that is set when shard files or log entries are found missing
@@ -440,7 +441,7 @@ impl LocalDrive {
     /// Runs `read` on the drive's read pool.
     fn submit_read<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&Shared) -> Result<T, Error> + Send + 'static,
+        read: impl FnOnce(&EngineState) -> Result<T, Error> + Send + 'static,
     ) -> DriveFuture<T> {
         if let Err(error) = self.shared.health.check() {
             return Box::pin(ready(Err(error)));
@@ -484,7 +485,7 @@ fn spawn(
 /// The drive is marked hung if it writes no batch for `stall_timeout`. All waiting requests time
 /// out once it is hung.
 async fn await_reply<T>(
-    shared: &Shared,
+    shared: &EngineState,
     limit: Duration,
     stall_timeout: Duration,
     mut reply_rx: oneshot::Receiver<Result<T, Error>>,
@@ -537,14 +538,14 @@ impl ReadPool {
 
 /// Owned references that let a read's future outlive the call that started it.
 pub(super) struct ReadHandle {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<EngineState>,
     pub(super) read_pool: ReadPool,
 }
 
 impl ReadHandle {
     fn submit<T: Send + 'static>(
         self,
-        read: impl FnOnce(&Shared) -> Result<T, Error> + Send + 'static,
+        read: impl FnOnce(&EngineState) -> Result<T, Error> + Send + 'static,
     ) -> DriveFuture<T> {
         let read_pool = self.read_pool;
         if read_pool.queued.fetch_add(1, Ordering::Relaxed) >= read_pool.max_queued {
@@ -601,6 +602,10 @@ fn ready_error<T: Send + 'static>(error: Error) -> DriveFuture<T> {
 }
 
 impl Drive for LocalDrive {
+    fn endpoint(&self) -> String {
+        self.path().display().to_string()
+    }
+
     fn identity(&self) -> Identity {
         self.identity.clone()
     }
@@ -609,7 +614,7 @@ impl Drive for LocalDrive {
         self.shared.health.status()
     }
 
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         if commit.record.header.kind == types::RecordKind::Object
             && let Err(error) = self.shared.health.check_data_write()
         {

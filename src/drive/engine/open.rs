@@ -25,7 +25,7 @@ use super::pins::FilePins;
 use super::replay::{ReplayOutcome, replay};
 use super::reserve::SpaceReserve;
 use super::segment::{FIRST_BATCH_OFFSET, Segment, Segments, TARGET_SPARES, WritePurpose};
-use super::shared::{BackgroundTasks, LogKeys, Shared};
+use super::shared::{BackgroundTasks, EngineState, LogKeys};
 use super::tree::Tree;
 use super::watermarks::Watermarks;
 use crate::api::{Error, Identity};
@@ -38,7 +38,7 @@ use crate::record_key::RecordKey;
 
 /// A recovered drive whose threads have not been started.
 pub(super) struct RecoveredDrive {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<EngineState>,
     pub(super) checkpointer: Checkpointer,
     /// `None` on a read-only mount.
     pub(super) committer_init: Option<CommitterInit>,
@@ -76,7 +76,7 @@ pub(super) fn open(
     options: &Options,
 ) -> Result<RecoveredDrive, Error> {
     let root = DriveRoot::open(path, expected)?;
-    let keys = root.formatted().keys(&options.secret);
+    let keys = root.drive_format().keys(&options.secret);
     let keys =
         keys.ok_or_else(|| Error::Offline("the drive is encrypted with another secret".into()))?;
     let writable = is_writable(&root, options);
@@ -91,7 +91,7 @@ pub(super) fn open(
     let segments = open_log(&root, &index, options).map_err(io)?;
     let ids = segments.list(writable).map_err(io)?;
     let mut manifests = ManifestStore::new(&index, &keys);
-    manifests.is_duplicated = root.formatted().is_standalone();
+    manifests.is_duplicated = root.drive_format().is_standalone();
     let (mut manifest, mut damage) = load_manifest(&manifests, &ids, options)?;
     check_damage_policy(&root, options, damage)?;
     let reserve = SpaceReserve::open(&index, root.space()?.total);
@@ -161,12 +161,13 @@ fn check_damage_policy(
     options: &Options,
     damage: Option<&str>,
 ) -> Result<(), Error> {
-    let refuses = root.formatted().is_standalone() && options.on_damage == DamagePolicy::Refuse;
+    let refuses = root.drive_format().is_standalone() && options.on_damage == DamagePolicy::Refuse;
     match damage.filter(|_| refuses) {
         None => Ok(()),
         Some(damage) => Err(Error::Offline(Arc::from(format!(
             "the drive is damaged beyond automatic repair ({damage}); `sarsen cluster-state \
-             recover --accept-stale-drives` lists the affected objects"
+             recover --accept-stale-drives` lists the affected objects and asks for confirmation \
+             before it drops them"
         )))),
     }
 }
@@ -196,8 +197,8 @@ fn open_log(root: &DriveRoot, index: &Path, options: &Options) -> io::Result<Seg
             sync_directory(directory)?;
         }
     }
-    let mut segments = Segments::open(&log, root.formatted().identity.drive, &options.limits)?;
-    if root.formatted().is_standalone() {
+    let mut segments = Segments::open(&log, root.drive_format().identity.drive, &options.limits)?;
+    if root.drive_format().is_standalone() {
         segments.enable_parity(writable);
     }
     Ok(segments)
@@ -250,7 +251,7 @@ fn open_runs(
                 lost.insert(meta.id);
             }
             Err(Error::Io(io::ErrorKind::NotFound)) => {
-                *damage = damage.or(Some("an index run is missing"));
+                *damage = damage.or(Some("an index file is missing"));
                 lost.insert(meta.id);
             }
             Err(error) => return Err(error),
@@ -510,7 +511,7 @@ impl RecoveryState {
     /// Excludes the drive from the read quorum until it is rebuilt, because it may have lost data.
     fn require_rebuild(&mut self, damage: &'static str, is_new: bool) {
         if is_new {
-            tracing::info!("new drive, rebuilding");
+            tracing::info!("drive is new; it counts toward the read quorum after a rebuild");
         } else {
             tracing::error!(
                 damage,
@@ -525,7 +526,7 @@ impl RecoveryState {
     /// Builds the state that the drive's threads share.
     #[expect(
         clippy::too_many_arguments,
-        reason = "each argument is a component of `Shared`"
+        reason = "each argument is a component of `EngineState`"
     )]
     fn build_shared(
         &mut self,
@@ -536,7 +537,7 @@ impl RecoveryState {
         segments: Segments,
         runs: Vec<Arc<Run>>,
         end: LogPosition,
-    ) -> Shared {
+    ) -> EngineState {
         let writable = is_writable(&root, options);
         let active = Arc::new(RwLock::new(std::mem::take(&mut self.table)));
         let tree = Tree {
@@ -544,7 +545,7 @@ impl RecoveryState {
             frozen: Vec::new(),
             runs,
         };
-        Shared {
+        EngineState {
             drive: identity.drive,
             root,
             shards,
@@ -589,7 +590,7 @@ impl RecoveryState {
     /// Builds the committer's initial state, and schedules the pruning of replayed keys.
     fn into_committer_init(
         self,
-        shared: &Arc<Shared>,
+        shared: &Arc<EngineState>,
         active: (Arc<Segment>, u32),
         end: LogPosition,
     ) -> CommitterInit {

@@ -57,10 +57,12 @@ impl Committer {
         }
     }
 
-    /// Rejects a lower fence, and adds a higher one to the batch (commit rule 2).
+    /// Rejects a lower fence, and adds a higher one to the batch (commit rule 2, fencing).
     pub(super) fn raise_fence(&mut self, fence: Fence, space: LogSpace) -> Result<(), Error> {
         let Some(stored) = self.fences.get_mut(fence.slot.index()) else {
-            return Err(Error::Corrupt("no such slot"));
+            return Err(Error::Corrupt(
+                "invalid request: slot number is out of range",
+            ));
         };
         if fence.epoch < *stored {
             return Err(Error::Fenced { stored: *stored });
@@ -596,7 +598,9 @@ impl Committer {
         }
         let damaged = self.shared.tasks.with_state(|tasks| tasks.damaged);
         if damaged && rebuild_state == RebuildState::InSync {
-            return Err(Error::Corrupt("log damage has not been checkpointed yet"));
+            return Err(Error::Corrupt(
+                "cannot finish the rebuild until the damage found in the log is checkpointed",
+            ));
         }
         if self.shared.health.has_lost_records() && rebuild_state == RebuildState::InSync {
             return Err(Error::Corrupt(

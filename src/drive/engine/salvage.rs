@@ -53,7 +53,7 @@ impl Salvager {
             match self.rewrite_run(checkpointer, run, older_runs) {
                 Ok(()) | Err(Error::Corrupt(_)) => {}
                 Err(error) => {
-                    return checkpointer.handle_error("salvage a damaged index run", &error);
+                    return checkpointer.handle_error("salvage a damaged index file", &error);
                 }
             }
         }
@@ -69,11 +69,14 @@ impl Salvager {
         let has_waited = self.retry_at.remove(&id).is_some();
         match replace_runs(checkpointer, metas, |writer| copy_run(run, writer)) {
             Ok(()) => {
-                tracing::warn!(run = id, "recovered an index block on retry");
+                tracing::warn!(index_file = id, "recovered an index block on retry");
                 Ok(())
             }
             Err(error) if !has_waited && (error == UNREADABLE || error == Error::Full) => {
-                tracing::warn!(run = id, "failed to recover an index block; will retry");
+                tracing::warn!(
+                    index_file = id,
+                    "failed to recover an index block; will retry"
+                );
                 self.retry_at.insert(id, Instant::now() + RETRY_DELAY);
                 Ok(())
             }
@@ -106,7 +109,7 @@ fn rewrite_without_damage(
 ) -> Result<(), Error> {
     let shared = &checkpointer.shared;
     tracing::error!(
-        run = run.meta().id.0,
+        index_file = run.meta().id.0,
         "index block is damaged; drive is excluded from the read quorum until it is rebuilt"
     );
     let mark_rebuilding = || {

@@ -21,7 +21,7 @@ pub(super) struct ShardHeader {
     pub(super) deployment: DeploymentId,
     pub(super) drive: DriveId,
     /// The data ID, which must match the file name.
-    pub(super) data: DataId,
+    pub(super) data_id: DataId,
     /// The encrypted key of the record that refers, or will refer, to the file.
     pub(super) record_key: Vec<u8>,
     /// Bytes of frames after the header; the file ends there.
@@ -32,14 +32,14 @@ impl ShardHeader {
     /// Creates the header for a file on the drive `identity`.
     pub(super) fn new(
         identity: &Identity,
-        data: DataId,
+        data_id: DataId,
         record_key: Vec<u8>,
         frames_len: u64,
     ) -> Self {
         Self {
             deployment: identity.deployment,
             drive: identity.drive,
-            data,
+            data_id,
             record_key,
             frames_len,
         }
@@ -58,7 +58,7 @@ impl ShardHeader {
         bytes.extend_from_slice(&u16::try_from(record_key.len()).ok()?.to_be_bytes());
         bytes.extend_from_slice(&self.deployment.to_bytes());
         bytes.extend_from_slice(&self.drive.to_bytes());
-        bytes.extend_from_slice(&self.data.to_bytes());
+        bytes.extend_from_slice(&self.data_id.to_bytes());
         bytes.extend_from_slice(&self.frames_len.to_be_bytes());
         bytes.extend_from_slice(record_key);
         bytes.resize(HASH_OFFSET, 0);
@@ -71,14 +71,14 @@ impl ShardHeader {
     pub(super) fn decode(block: &[u8]) -> Result<Self, Error> {
         const TRUNCATED: Error = Error::Corrupt("shard file is shorter than its header");
         const DAMAGED: Error = Error::Corrupt("shard file header is damaged");
-        let (body, sum) = block.split_at_checked(HASH_OFFSET).ok_or(TRUNCATED)?;
-        let sum: [u8; blake3::OUT_LEN] = sum.try_into().map_err(|_| TRUNCATED)?;
-        if hash(body) != sum {
+        let (body, stored_hash) = block.split_at_checked(HASH_OFFSET).ok_or(TRUNCATED)?;
+        let stored_hash: [u8; blake3::OUT_LEN] = stored_hash.try_into().map_err(|_| TRUNCATED)?;
+        if hash(body) != stored_hash {
             return Err(DAMAGED);
         }
         let mut fields = FieldReader(body);
         if fields.take()? != MAGIC {
-            return Err(Error::Corrupt("not a shard file"));
+            return Err(Error::Corrupt("shard file has the wrong magic number"));
         }
         if u16::from_be_bytes(fields.take()?) != FORMAT {
             return Err(Error::Corrupt(
@@ -88,13 +88,13 @@ impl ShardHeader {
         let key_len = usize::from(u16::from_be_bytes(fields.take()?));
         let deployment = DeploymentId::from_bytes(fields.take()?);
         let drive = DriveId::from_bytes(fields.take()?);
-        let data = DataId::from_bytes(fields.take()?);
+        let data_id = DataId::from_bytes(fields.take()?);
         let frames_len = u64::from_be_bytes(fields.take()?);
         let record_key = fields.0.get(..key_len).ok_or(DAMAGED)?.to_vec();
         Ok(Self {
             deployment,
             drive,
-            data,
+            data_id,
             record_key,
             frames_len,
         })
@@ -166,11 +166,14 @@ mod tests {
         let decode_modified = |pos: usize, byte: u8| {
             let mut block = header("a").encode().unwrap();
             block[pos] = byte;
-            let sum = hash(&block[..HASH_OFFSET]);
-            block[HASH_OFFSET..].copy_from_slice(sum.as_bytes());
+            let stored_hash = hash(&block[..HASH_OFFSET]);
+            block[HASH_OFFSET..].copy_from_slice(stored_hash.as_bytes());
             ShardHeader::decode(&block).unwrap_err()
         };
-        assert_eq!(decode_modified(0, b'X'), Error::Corrupt("not a shard file"));
+        assert_eq!(
+            decode_modified(0, b'X'),
+            Error::Corrupt("shard file has the wrong magic number")
+        );
         assert!(
             matches!(decode_modified(9, 2), Error::Corrupt(reason) if reason.contains("format"))
         );

@@ -15,7 +15,7 @@ use super::fs_util;
 use super::identity::{self, DriveFormat};
 use super::inspect::{self, INDEX, PathState, RootHandles};
 use crate::api::{Error, Identity};
-use crate::format_level::{FormatLevel, SUPPORTED, TooNew};
+use crate::format_level::{FormatLevel, SUPPORTED_LEVEL, TooNew};
 use crate::os_error::from_errno;
 
 /// Whether a drive is writable.
@@ -130,8 +130,8 @@ impl DriveRoot {
         if level <= self.level() {
             return Ok(());
         }
-        TooNew::check(level, SUPPORTED)
-            .map_err(|error| Error::Offline(format!("the record was {error}").into()))?;
+        TooNew::check(level, SUPPORTED_LEVEL)
+            .map_err(|error| Error::Offline(format!("cannot store a record {error}").into()))?;
         self.check_attached()?;
         self.store_identity(level).map_err(from_errno)
     }
@@ -198,7 +198,7 @@ impl DriveRoot {
     }
 
     /// Returns the contents of the identity file when the drive was opened.
-    pub(crate) fn formatted(&self) -> &DriveFormat {
+    pub(crate) fn drive_format(&self) -> &DriveFormat {
         &self.formatted
     }
 
@@ -446,12 +446,12 @@ mod tests {
 
     #[test]
     fn too_new_drive_is_not_opened_formatted_or_repaired() {
-        let level = FormatLevel(SUPPORTED.0 + 1);
+        let level = FormatLevel(SUPPORTED_LEVEL.0 + 1);
         let (old, new) = (
             sample().render(),
             DriveFormat { level, ..sample() }.render(),
         );
-        let too_new = TooNew::check(level, SUPPORTED).unwrap_err();
+        let too_new = TooNew::check(level, SUPPORTED_LEVEL).unwrap_err();
         for contents in [[&*new, &*old], ["damaged", &*new]] {
             let dir = formatted_dir();
             let files = ["sarsen.json", "index/sarsen.json"].map(|name| dir.path().join(name));

@@ -93,7 +93,7 @@ impl StagingFile {
 
     /// Returns the file's data ID.
     pub(crate) fn data(&self) -> DataId {
-        self.header.data
+        self.header.data_id
     }
 
     /// Appends frames and writes all complete blocks. Suitably aligned frames are written without
@@ -220,7 +220,7 @@ fn aligned_split(partial_len: usize, bytes: &[u8]) -> Option<usize> {
 
 fn encode(header: &ShardHeader) -> Result<[u8; HEADER_LEN], Error> {
     header.encode().ok_or(Error::Corrupt(
-        "record key is too long for a shard file header",
+        "invalid request: record key is too long for a shard file header",
     ))
 }
 

@@ -183,7 +183,7 @@ impl StagingTask {
         buffer: &mut ThreadBuffer,
     ) -> Result<StagingFile, Error> {
         let mut file = self.ensure_file(file)?;
-        file.append(&frames_of(&batch), buffer.aligned())?;
+        file.append(&frames_of(&batch), buffer.as_aligned_mut())?;
         // Release the permits and buffers before syncing.
         drop(batch);
         if self.progress.lock().end.is_some() {
@@ -202,9 +202,10 @@ impl StagingTask {
         if reply_tx.is_closed() {
             return;
         }
-        let finished = self
-            .ensure_file(file)
-            .and_then(|file| self.files.finish(file, &frames_of(batch), buffer.aligned()));
+        let finished = self.ensure_file(file).and_then(|file| {
+            self.files
+                .finish(file, &frames_of(batch), buffer.as_aligned_mut())
+        });
         if let Err(Ok(_)) = reply_tx.send(finished) {
             // The caller stopped waiting, so the file will never be committed.
             self.files.discard_staged(self.data);
@@ -322,7 +323,9 @@ impl ShardStager for LocalShardStager {
             match timeout(deadline, reply_rx).await {
                 Ok(Ok(finished)) => finished,
                 // The job panicked, or its drive was closed.
-                Ok(Err(_)) => Err(Error::Offline(Arc::from("the writer stopped"))),
+                Ok(Err(_)) => Err(Error::Offline(Arc::from(
+                    "the shard file write task exited before the upload finished",
+                ))),
                 Err(_) => Err(Error::Timeout),
             }
         })

@@ -37,7 +37,7 @@ impl BlockBuilder {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), Error> {
-        let too_long = Error::Corrupt("index entry is too long");
+        let too_long = Error::Corrupt("cannot write index file: an entry is too long");
         let len = |len: usize| u32::try_from(len).map_err(|_| too_long.clone());
         let shared = if self.entries.is_multiple_of(RESTART_INTERVAL) {
             self.restarts.push(len(self.bytes.len())?);

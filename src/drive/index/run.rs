@@ -201,7 +201,7 @@ impl Copies {
                 return Err(from_io(&error));
             }
             (Ok(Some(file)), _) | (_, Ok(Some(file))) => (vec![file], true),
-            (Ok(None), _) => return Err(Error::Corrupt("run file has the wrong length")),
+            (Ok(None), _) => return Err(Error::Corrupt("index file has the wrong length")),
             (Err(error), _) => return Err(from_io(&error)),
         };
         Ok(Self {
@@ -276,7 +276,7 @@ impl Run {
         let len = meta.bytes;
         let copies = Copies::open(path, len)?;
         let Some(footer_offset) = len.checked_sub(Footer::STORED_LEN) else {
-            return Err(Error::Corrupt("run file has the wrong length"));
+            return Err(Error::Corrupt("index file has the wrong length"));
         };
         let key = run_keys.cipher(meta.id);
         let read = |section, offset, len| {
@@ -284,20 +284,20 @@ impl Run {
         };
         let footer = Footer::from_bytes(&read(Section::Footer, footer_offset, Footer::STORED_LEN)?)
             .filter(|footer| footer.matches_file_len(len))
-            .ok_or(Error::Corrupt("malformed run footer"))?;
+            .ok_or(Error::Corrupt("index file has a malformed footer"))?;
         let filter = read(Section::Filter, footer.filter_offset, footer.filter_len)?;
-        let filter =
-            BloomFilter::from_bytes(&filter).ok_or(Error::Corrupt("malformed run filter"))?;
+        let filter = BloomFilter::from_bytes(&filter)
+            .ok_or(Error::Corrupt("index file has a malformed filter"))?;
         let index_offset = footer.filter_offset.saturating_add(footer.filter_len);
         let index = BlockIndex::from_bytes(&read(Section::Index, index_offset, footer.index_len)?)
             .filter(|index| index.blocks() as u64 == footer.blocks)
             .filter(|index| index.offsets.last() == Some(&footer.filter_offset))
-            .ok_or(Error::Corrupt("malformed run block index"))?;
+            .ok_or(Error::Corrupt("index file has a malformed block table"))?;
         let matches_meta = (footer.id, footer.entries, footer.deletions)
             == (meta.id, meta.entries, meta.deletions)
             && (&index.first, &index.last) == (&meta.first, &meta.last);
         if !matches_meta {
-            return Err(Error::Corrupt("run does not match the manifest"));
+            return Err(Error::Corrupt("index file does not match the manifest"));
         }
         Ok(Self {
             copies,
@@ -470,7 +470,7 @@ impl Run {
             self.index.offsets.get(block),
             self.index.offsets.get(block + 1),
         ) else {
-            return Err(Error::Corrupt("run has no such block"));
+            return Err(Error::Corrupt("index file has no such block"));
         };
         let read = self.copies.read(|file| {
             buffer.resize(usize::try_from(to - from).unwrap_or(usize::MAX), 0);
@@ -514,7 +514,8 @@ fn read_section(
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(usize::MAX)];
     file.read_exact_at(&mut bytes, offset)
         .map_err(|error| from_io(&error))?;
-    let mismatch = Error::Corrupt("checksum mismatch in a run's index, filter or footer");
+    let mismatch =
+        Error::Corrupt("checksum mismatch in the block table, filter or footer of an index file");
     key.decrypt(section, &mut bytes)
         .then_some(bytes)
         .ok_or(mismatch)

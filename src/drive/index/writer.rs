@@ -100,7 +100,9 @@ impl RunWriter {
         if self.entries == 0 {
             self.first = key.to_vec();
         } else if key <= self.last.as_slice() {
-            return Err(Error::Corrupt("entries of a run out of order"));
+            return Err(Error::Corrupt(
+                "cannot write index file: entries are not sorted",
+            ));
         }
         let record_key = filter_key(key);
         if self.entries == 0 || record_key != filter_key(&self.last) {
@@ -218,5 +220,5 @@ fn create_file(path: &Path) -> Result<File, Error> {
 }
 
 fn len32(len: usize) -> Result<u32, Error> {
-    u32::try_from(len).map_err(|_| Error::Corrupt("index entry is too long"))
+    u32::try_from(len).map_err(|_| Error::Corrupt("cannot write index file: an entry is too long"))
 }

@@ -8,7 +8,7 @@ use drive::{Drive, LocalDrive, PathState, RebuildState};
 use placement::PoolStrength;
 use server_config::Pool;
 
-use crate::discovery::inspect::{DriveDir, MOUNT_MISSING, check_read_quorum, formatted};
+use crate::discovery::inspect::{DriveDir, MOUNT_MISSING, check_read_quorum, drive_format};
 use crate::discovery::pools::{stored_patterns, stored_pools};
 use crate::discovery::{DiscoveryError, DriveDiscovery, Topology, block_on};
 use crate::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
@@ -27,7 +27,7 @@ pub fn check_strength(
     is_new: impl Fn(&Pool) -> bool,
 ) -> Result<(), DiscoveryError> {
     let strength = |pool: &Pool| {
-        let drives = found.iter().filter_map(|found| formatted(found));
+        let drives = found.iter().filter_map(|found| drive_format(found));
         let drives = drives.filter(|drive| drive.identity.pool == pool.number && !is_new(pool));
         let geometry = drives.fold(pool.classes.standard, |strongest, drive| {
             strongest.with_data_at_most(drive.geometry.data())
@@ -66,7 +66,11 @@ impl DriveDiscovery {
         let found: Vec<_> = self.dirs.iter().map(|dir| &dir.found).collect();
         match check_strength(&self.pools, &found, is_new) {
             Err(DiscoveryError::WeakerPool { new, existing }) if self.allow_weaker_pool => {
-                tracing::warn!(new, existing, "accepting a pool with lower fault tolerance");
+                tracing::warn!(
+                    new_pool = new,
+                    existing_pool = existing,
+                    "accepting a pool with lower fault tolerance"
+                );
                 Ok(())
             }
             result => result,
@@ -118,11 +122,11 @@ impl DriveDiscovery {
             );
         }
         // An earlier start may have formatted them and stopped.
-        let active = |drive: &Arc<LocalDrive>| {
+        let is_active = |drive: &Arc<LocalDrive>| {
             known.contains(&drive.identity().pool) || drive.rebuild_state() == RebuildState::InSync
         };
         let local = topology.open_drives();
-        let active = local.iter().filter(|drive| active(drive));
+        let active = local.iter().filter(|drive| is_active(drive));
         let active: BTreeSet<u16> = active.map(|drive| drive.identity().pool).collect();
         let drives = local.iter().map(|drive| drive.identity());
         // If that was the node's first start, there is nothing that they were added to.
@@ -166,7 +170,10 @@ impl DriveDiscovery {
         known: &BTreeSet<u16>,
     ) -> Result<(), DiscoveryError> {
         let patterns = block_on(stored_patterns(topology))?;
-        let present = self.dirs.iter().filter(|it| formatted(&it.found).is_some());
+        let present = self
+            .dirs
+            .iter()
+            .filter(|it| drive_format(&it.found).is_some());
         let present: BTreeSet<u16> = present.map(|entry| entry.pool).collect();
         let mut missing = known - &present;
         let mut unused = known.union(&present).max().map_or(0, |last| last + 1)..;

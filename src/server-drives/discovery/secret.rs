@@ -11,7 +11,7 @@ use drive::DriveFormat;
 use server_config::{Config, RemoteNode};
 
 use crate::discovery::bootstrap_files::map_drives;
-use crate::discovery::inspect::{INSPECT_TIMEOUT, formatted, run_parallel};
+use crate::discovery::inspect::{INSPECT_TIMEOUT, drive_format, run_parallel};
 use crate::discovery::{legacy_format, shares};
 
 const FILE_NAME: &str = "cluster-secret";
@@ -140,7 +140,10 @@ impl SecretLocation {
             }
             (None, Self::File(path)) => {
                 write(path, secret).map_err(|source| state_dir_error(path, source))?;
-                tracing::warn!("stored the cluster secret {}", self.backup_advice());
+                tracing::warn!(
+                    path = %path.display(),
+                    "stored the cluster secret (back this up: the drives cannot be read without it)"
+                );
                 Ok(())
             }
             _ => Ok(()),
@@ -153,7 +156,9 @@ pub fn find_local_secret(contact: &RemoteNode) -> Option<ClusterSecret> {
     let from_file = || read(&contact.state_dir.as_ref()?.join(FILE_NAME)).ok()?;
     let from_shares = || {
         let read_shares = |path: PathBuf| {
-            move || formatted(&drive::inspect(&path)).map(|it| shares::read_from_drive(&path, it))
+            move || {
+                drive_format(&drive::inspect(&path)).map(|it| shares::read_from_drive(&path, it))
+            }
         };
         let reads = contact.drives.iter().cloned().map(read_shares).collect();
         let found = run_parallel(reads, INSPECT_TIMEOUT).into_iter();

@@ -265,7 +265,7 @@ fn advance(queue: &Queue, streams: Vec<Arc<Stream>>) {
     let requeued: Vec<Arc<Stream>> = match catch_unwind(AssertUnwindSafe(|| hash(&mut jobs))) {
         Ok(()) => jobs.into_iter().filter_map(finish_job).collect(),
         Err(_) => {
-            tracing::error!("hashing panicked");
+            tracing::error!("MD5 hashing job panicked");
             jobs.iter().for_each(|job| job.stream.capacity.close());
             Vec::new()
         }

@@ -123,10 +123,10 @@ impl SetScan {
     /// Fetches the next page for every exhausted cursor that has one.
     async fn refill(&mut self) -> Result<(), Error> {
         loop {
-            let due = |(_, cursor): &(usize, &Cursor)| {
+            let is_due = |(_, cursor): &(usize, &Cursor)| {
                 cursor.is_exhausted() && cursor.page.next.is_some()
             };
-            let due = self.cursors.iter().enumerate().filter(due);
+            let due = self.cursors.iter().enumerate().filter(is_due);
             let due: Vec<usize> = due.map(|(cursor_index, _)| cursor_index).collect();
             if due.is_empty() {
                 return Ok(());
@@ -165,13 +165,14 @@ impl SetScan {
                     due.retain(|cursor_index| *cursor_index != request.0);
                     continue;
                 }
-                Ok(Some(((cursor_index, to_request), Err(error)))) => {
-                    tracing::warn!(to_request, %error, "drive failed during listing");
-                    in_flight.retain(|request| *request != (cursor_index, to_request));
+                Ok(Some(((cursor_index, drive_index), Err(error)))) => {
+                    let drive = self.set.endpoint(drive_index);
+                    tracing::warn!(drive, %error, "drive failed during listing");
+                    in_flight.retain(|request| *request != (cursor_index, drive_index));
                     if is_rule_disabled(ProtocolRule::NoPartialListing) {
                         self.accept_page(
                             &mut in_flight,
-                            (cursor_index, to_request),
+                            (cursor_index, drive_index),
                             ScanPage::default(),
                         );
                         due.retain(|other| *other != cursor_index);
@@ -277,7 +278,7 @@ impl SetScan {
         self.refill().await
     }
 
-    /// Returns the next key with its decision under commit rule 7, or `None` at the end.
+    /// Returns the next key with its quorum decision (commit rule 7, reads), or `None` at the end.
     pub(crate) async fn next<V: ListView>(&mut self) -> Result<Option<ScanEntry<V::Item>>, Error> {
         self.refill().await?;
         let Some(first) = self

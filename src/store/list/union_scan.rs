@@ -142,8 +142,8 @@ impl UnionScan {
 
     /// Returns the drives that have not failed so far.
     pub(crate) fn responsive_drives(&self) -> DriveMask {
-        let responsive = |(_, state): &&(Cursor, CursorState)| *state != CursorState::Failed;
-        let responsive = self.cursors.iter().filter(responsive);
+        let is_responsive = |(_, state): &&(Cursor, CursorState)| *state != CursorState::Failed;
+        let responsive = self.cursors.iter().filter(is_responsive);
         responsive.map(|(cursor, _)| cursor.drive_index).collect()
     }
 
@@ -208,11 +208,11 @@ impl UnionScan {
             }
         }
         loop {
-            let due = |(cursor, state): &&mut (Cursor, CursorState)| {
+            let is_due = |(cursor, state): &&mut (Cursor, CursorState)| {
                 let is_reading = matches!(state, CursorState::Reading(_));
                 is_reading && cursor.is_exhausted() && cursor.page.next.is_some()
             };
-            let due: Vec<_> = self.cursors.iter_mut().filter(due).collect();
+            let due: Vec<_> = self.cursors.iter_mut().filter(is_due).collect();
             if due.is_empty() {
                 return;
             }
@@ -248,9 +248,9 @@ impl UnionScan {
                     }
                     Err(drive::Error::Corrupt(reason)) => {
                         tracing::warn!(
-                            drive_index = cursor.drive_index,
+                            drive = self.set.endpoint(cursor.drive_index),
                             reason,
-                            "drive index is corrupt; skipping range"
+                            "heal scan skips a corrupt range of the drive's index"
                         );
                         *state = CursorState::Corrupt;
                         self.with_gaps.insert(cursor.drive_index);
@@ -258,7 +258,8 @@ impl UnionScan {
                     // The server logs offline drives and nodes once, by name.
                     Err(drive::Error::Offline(_)) => *state = CursorState::Failed,
                     Err(error) => {
-                        tracing::warn!(drive_index = cursor.drive_index, %error, "drive failed during heal scan");
+                        let drive = self.set.endpoint(cursor.drive_index);
+                        tracing::warn!(drive, %error, "drive failed during heal scan");
                         *state = CursorState::Failed;
                     }
                 }

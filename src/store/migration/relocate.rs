@@ -422,7 +422,7 @@ impl KeyMigration {
         let object = self.target.object_name(&loc.record_key);
         tracing::warn!(
             object,
-            "moved a lost version to another pool without its unreadable data"
+            "moved an unrecoverable object version to another pool without its unreadable data"
         );
         Ok(release)
     }

@@ -200,11 +200,11 @@ async fn wait_for_references(
         // If no drive has the version, it was replaced or is damaged.
         let (references, is_consistent) = match known().find(|files| !files.is_empty()) {
             Some(files) => {
-                let drive_files = |records: &Option<DriveRecords>| {
+                let files_of = |records: &Option<DriveRecords>| {
                     records.as_ref().map(referenced_files).unwrap_or_default()
                 };
                 let is_consistent = known().all(|drive_files| drive_files == files);
-                let by_drive = responses.iter().map(drive_files).collect();
+                let by_drive = responses.iter().map(files_of).collect();
                 (FileReferences { files, by_drive }, is_consistent)
             }
             None => {

@@ -58,7 +58,7 @@ impl ErasureSet {
         {
             tracing::error!(
                 object = self.object_name(&loc.record_key),
-                "encrypted version failed authentication"
+                "encrypted object version failed its integrity check"
             );
             return Err(Error::Damaged);
         }
@@ -68,8 +68,8 @@ impl ErasureSet {
         ))
     }
 
-    /// Reads the header of the selected version under rule 7, and falls back to the leaseholder if
-    /// the responses are inconclusive.
+    /// Reads the header of the selected version from a read quorum (commit rule 7, reads), and
+    /// falls back to the leaseholder if the responses are inconclusive.
     pub(crate) async fn read_version(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -142,7 +142,7 @@ impl ErasureSet {
         }
     }
 
-    /// Resolves a read with a fenced read on the leaseholder (rule 5).
+    /// Resolves a read with a fenced read on the leaseholder (commit rule 5, negative responses).
     async fn read_via_leaseholder(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -190,8 +190,8 @@ impl ErasureSet {
         fetch_record(self, &loc.record_key, loc.slot, header).await
     }
 
-    /// Returns the live versions of a key, newest first. Applies rule 7, and falls back to the
-    /// leaseholder if the responses are inconclusive.
+    /// Returns the live versions of a key, newest first. Reads from a read quorum (commit rule 7,
+    /// reads), and falls back to the leaseholder if the responses are inconclusive.
     pub(crate) async fn read_history(
         self: &Arc<Self>,
         loc: &KeyLocation,

@@ -21,7 +21,7 @@ pub(crate) const LEASE_LOST: Error = Error::Unavailable(Cause::LeaseLost);
 pub(crate) const FENCED: Error = Error::Unavailable(Cause::Fenced);
 
 /// Returns whether an error guarantees that no change was sequenced, so that the request can be
-/// routed to another leaseholder (commit rule 9).
+/// routed to another leaseholder (commit rule 9, forwarding).
 pub(crate) fn is_lease_error(error: &Error) -> bool {
     [NOT_LEASEHOLDER, LEASE_LOST, FENCED].contains(error)
 }
@@ -170,7 +170,7 @@ impl Leaseholder {
     }
 
     /// Applies a drive admission: all later requests carry a fence of at least `membership` (commit
-    /// rule 10).
+    /// rule 10, drive admission).
     ///
     /// Earlier grants must be applied first, or this would raise the fence of a superseded lease.
     pub(crate) fn admit(&self, membership: Epoch) {
@@ -188,7 +188,10 @@ impl Leaseholder {
             current.filter(|current| current.epoch == lease.epoch && current.fence != lease.fence);
         if refreshed.is_none() && self.release_lease(lease) {
             let slot = lease.fence.slot.number();
-            tracing::warn!(slot, "lost slot lease to a newer leaseholder");
+            tracing::warn!(
+                slot,
+                "another node took over writes for a key partition (normal after a failover)"
+            );
         }
         refreshed
     }

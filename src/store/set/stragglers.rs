@@ -1,9 +1,11 @@
 //! Tracks slow drives, and limits how long uploads wait for drives that they do not need.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use drive::Drive;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorum::DriveMask;
@@ -31,14 +33,16 @@ pub(crate) struct Stragglers {
     started: Instant,
     /// When each drive stops counting as slow, in milliseconds since `started`.
     slow_until: Vec<AtomicU64>,
+    drives: Vec<Arc<dyn Drive>>,
 }
 
 impl Stragglers {
-    /// Creates a tracker for this many drives, none of them slow.
-    pub(crate) fn new(drives: usize) -> Self {
+    /// Creates a tracker for these drives, none of them slow.
+    pub(crate) fn new(drives: Vec<Arc<dyn Drive>>) -> Self {
         Self {
             started: Instant::now(),
-            slow_until: (0..drives).map(|_| AtomicU64::new(0)).collect(),
+            slow_until: drives.iter().map(|_| AtomicU64::new(0)).collect(),
+            drives,
         }
     }
 
@@ -50,7 +54,8 @@ impl Stragglers {
     pub(crate) fn mark_slow(&self, drive_indices: DriveMask) {
         for drive_index in drive_indices.iter() {
             if self.mark_drive_slow(drive_index) {
-                tracing::warn!(drive_index, "drive is slow; preferring other drives");
+                let drive = self.drives.get(drive_index).map(|drive| drive.endpoint());
+                tracing::warn!(drive, "drive is slow; preferring other drives");
             }
         }
     }
@@ -161,6 +166,11 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
+    fn new_stragglers(drives: u8) -> Stragglers {
+        let new_drive = |index| Arc::new(drive::MemoryDrive::at(0, index)) as Arc<dyn Drive>;
+        Stragglers::new((0..drives).map(new_drive).collect())
+    }
+
     async fn write(
         budget: &mut WaitBudget,
         stragglers: &Stragglers,
@@ -177,7 +187,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn upload_waits_once_for_slow_drive_then_retries_it_periodically() {
-        let stragglers = Stragglers::new(4);
+        let stragglers = new_stragglers(4);
         let three = DriveMask::from_iter([0, 1, 3]);
         let mut budget = WaitBudget::new();
         let done = write(&mut budget, &stragglers, [5, 5, 400, 10]).await;
@@ -195,7 +205,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_drive_is_logged_again_after_reset_period() {
-        let stragglers = Stragglers::new(2);
+        let stragglers = new_stragglers(2);
         assert!(stragglers.mark_drive_slow(1), "the first time");
         for _ in 0..20 {
             tokio::time::sleep(AVOID_PERIOD + 500 * MS).await;
@@ -209,7 +219,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn waits_for_required_drive() {
-        let stragglers = Stragglers::new(4);
+        let stragglers = new_stragglers(4);
         stragglers.mark_slow(DriveMask::from_iter([2]));
         let ops = [1, 5, 9_000, 2].map(|ms| async move {
             tokio::time::sleep(ms * MS).await;

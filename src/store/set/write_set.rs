@@ -137,7 +137,7 @@ impl ErasureSet {
         }
         for drive_index in drives.without(self.exclusions.current()).iter() {
             tracing::warn!(
-                drive_index,
+                drive = self.endpoint(drive_index),
                 "drive is slow or failing; new objects get more parity until it recovers"
             );
         }

@@ -99,7 +99,7 @@ impl ShardReader for ReadAheadReader {
                 Ok(bytes) if bytes.len() >= pos + frame.len => {
                     Ok(bytes.slice(pos..pos + frame.len))
                 }
-                Ok(_) => Err(Error::Corrupt("drive returned a short read")),
+                Ok(_) => Err(Error::Corrupt("drive returned fewer bytes than requested")),
                 // Retry the frame alone, so that a bad sector affects only its own frame.
                 Err(Error::Corrupt(_) | Error::Io(_)) if has_other_frames => {
                     read_direct(&readers, drive_index, frame).await

@@ -157,15 +157,18 @@ impl ErasureSet {
         size: u64,
         body: &mut B,
     ) -> Result<(EncodedBlock, [u8; 16], u64), WriteError<B::Error>> {
-        let len = usize::try_from(size).map_err(|_| Error::BodyLength { got: 0, want: size })?;
+        let len = usize::try_from(size).map_err(|_| Error::BodyLength {
+            received: 0,
+            expected: size,
+        })?;
         let block_layout = BlockLayout::dense(geometry, len);
         let mut block = Block::new(Buffer::unpooled(block_layout.buffer_len()), block_layout);
         let mut remainder = Bytes::new();
         fill_block(&mut block, body, &mut remainder, size).await?;
         if !remainder.is_empty() {
             return Err(Error::BodyLength {
-                got: size + 1,
-                want: size,
+                received: size + 1,
+                expected: size,
             }
             .into());
         }
@@ -210,10 +213,10 @@ impl ErasureSet {
             writers.append(encoded).await?;
         }
         if !remainder.is_empty() {
-            let got = extent.size + 1;
+            let received = extent.size + 1;
             return Err(Error::BodyLength {
-                got,
-                want: extent.size,
+                received,
+                expected: extent.size,
             }
             .into());
         }
@@ -248,12 +251,12 @@ async fn fill_block<B: Body>(
     remainder: &mut Bytes,
     size: u64,
 ) -> Result<(), WriteError<B::Error>> {
-    let mut got = 0;
+    let mut received = 0;
     let mut deadline = Instant::now() + SLOW_BLOCK_THRESHOLD;
     loop {
         let before = remainder.len();
         block.fill(remainder);
-        got += u64::try_from(before - remainder.len()).unwrap_or(u64::MAX);
+        received += u64::try_from(before - remainder.len()).unwrap_or(u64::MAX);
         if block.is_full() {
             return Ok(());
         }
@@ -262,7 +265,13 @@ async fn fill_block<B: Body>(
             .map_err(WriteError::Body)?
         {
             Some(bytes) => *remainder = bytes,
-            None => return Err(Error::BodyLength { got, want: size }.into()),
+            None => {
+                return Err(Error::BodyLength {
+                    received,
+                    expected: size,
+                }
+                .into());
+            }
         }
     }
 }
@@ -286,12 +295,16 @@ async fn next_chunk<B: Body>(
 
 async fn expect_end<B: Body>(
     body: &mut B,
-    got: u64,
-    want: u64,
+    received: u64,
+    expected: u64,
 ) -> Result<(), WriteError<B::Error>> {
     while let Some(bytes) = body.next().await.map_err(WriteError::Body)? {
         if !bytes.is_empty() {
-            return Err(Error::BodyLength { got: got + 1, want }.into());
+            return Err(Error::BodyLength {
+                received: received + 1,
+                expected,
+            }
+            .into());
         }
     }
     Ok(())
@@ -320,9 +333,9 @@ impl ShardWriters {
         let mut opened: Vec<Option<Box<dyn ShardStager>>> =
             set.drives.iter().map(|_| None).collect();
         let mut budget = WaitBudget::new().with_quorum(set.shard_quorum(extent.geometry, class));
-        let opening =
+        let open =
             |drive: &Arc<dyn drive::Drive>| drive.stage(extent.data, Arc::clone(&record_key));
-        let opening = set.drives.iter().map(opening);
+        let opening = set.drives.iter().map(open);
         let ops = opening
             .zip(&mut opened)
             .map(|(opening, opened)| async move {
@@ -355,9 +368,9 @@ impl ShardWriters {
     /// fails if too few remain.
     async fn append(&mut self, encoded: EncodedBlock) -> Result<(), Error> {
         let frames = self.shards.iter().map(|shard| encoded.frame(*shard));
-        let ops = self.writers.iter_mut().zip(frames);
-        let full = &self.full;
-        let ops = ops.map(|(stage, frame)| append(stage, frame, full));
+        let ops = self.writers.iter_mut().zip(frames).enumerate();
+        let (set, full) = (&*self.set, &self.full);
+        let ops = ops.map(|(index, (stage, frame))| append(stage, frame, set, index, full));
         let (stragglers, needed) = (&self.set.stragglers, self.needed);
         let succeeded = self.budget.wait(stragglers, ops, needed).await;
         for (drive_index, stage) in self.writers.iter_mut().enumerate() {
@@ -377,14 +390,15 @@ impl ShardWriters {
 
     /// Syncs all files and returns the drives that succeeded.
     async fn finish(mut self) -> Result<DriveMask, Error> {
-        let full = &self.full;
-        let finish = |stage: Option<Box<dyn ShardStager>>| async move {
+        let (set, full) = (&*self.set, &self.full);
+        let finish = |(index, stage): (usize, Option<Box<dyn ShardStager>>)| async move {
             match stage {
-                Some(stage) => check_result(stage.finish().await, full),
+                Some(stage) => check_result(stage.finish().await, set, index, full),
                 None => false,
             }
         };
-        let ops = std::mem::take(&mut self.writers).into_iter().map(finish);
+        let writers = std::mem::take(&mut self.writers);
+        let ops = writers.into_iter().enumerate().map(finish);
         let (stragglers, needed) = (&self.set.stragglers, self.needed);
         let ready = self.budget.wait(stragglers, ops, needed).await;
         if ready.len() < self.needed {
@@ -395,18 +409,30 @@ impl ShardWriters {
 }
 
 /// Appends to one drive's file, unless the drive was dropped from the upload.
-async fn append(stage: &mut Option<Box<dyn ShardStager>>, frame: Bytes, full: &AtomicBool) -> bool {
+async fn append(
+    stage: &mut Option<Box<dyn ShardStager>>,
+    frame: Bytes,
+    set: &ErasureSet,
+    drive_index: usize,
+    full: &AtomicBool,
+) -> bool {
     match stage {
-        Some(writer) => check_result(writer.append(frame).await, full),
+        Some(writer) => check_result(writer.append(frame).await, set, drive_index, full),
         None => false,
     }
 }
 
 /// Returns whether a drive operation succeeded. Logs a failure, and sets `full` if that was the
 /// cause.
-fn check_result<T>(result: Result<T, drive::Error>, full: &AtomicBool) -> bool {
+fn check_result<T>(
+    result: Result<T, drive::Error>,
+    set: &ErasureSet,
+    drive_index: usize,
+    full: &AtomicBool,
+) -> bool {
     if let Err(error) = &result {
-        tracing::warn!(%error, "failed to write shard file; dropping drive from upload");
+        let drive = set.endpoint(drive_index);
+        tracing::warn!(drive, %error, "failed to write shard file; dropping drive from upload");
         full.fetch_or(*error == drive::Error::Full, Ordering::Relaxed);
     }
     result.is_ok()

@@ -248,7 +248,7 @@ impl StoredVersion {
                 }
                 // Withhold the last block on a mismatch, so that the client sees a truncated body.
                 if *seen == extent.size && crc.finalize() != extent.crc {
-                    tracing::error!(data = %extent.data, "object checksum mismatch although all frames are valid");
+                    tracing::error!(data_id = %extent.data, "object checksum mismatch although all shard checksums are valid");
                     return Err(Error::Damaged);
                 }
             }

@@ -96,7 +96,7 @@ impl ErasureSet {
                 tracing::warn!(
                     slot = slot.number(),
                     reason,
-                    "forwarded request received no response; outcome is unknown"
+                    "request forwarded to another node received no response; its outcome is unknown"
                 );
                 Err(NO_RESPONSE)
             }
@@ -139,7 +139,7 @@ impl ErasureSet {
             KeyOp::CompleteUpload(complete) => ForwardedResponse::Written(
                 SetUploads::new(self).complete(&upload()?, complete).await?,
             ),
-            KeyOp::FindCompleted(etag, now) => ForwardedResponse::Written(
+            KeyOp::FindCompletedUpload(etag, now) => ForwardedResponse::Written(
                 SetUploads::new(self)
                     .find_completed(&upload()?, *etag, *now)
                     .await?,
@@ -153,7 +153,7 @@ impl ErasureSet {
                 ForwardedResponse::Current(decided.map(|(header, _)| header))
             }
             KeyOp::ReadHistory => ForwardedResponse::History(self.read_history_fenced(&loc).await?),
-            KeyOp::HealDryRun(depth) => ForwardedResponse::Healed(
+            KeyOp::HealDryRun(depth) => ForwardedResponse::HealReport(
                 heal(self, record_key, loc.slot, *depth, HealMode::DryRun).await?,
             ),
             KeyOp::FindDamage(depth) => {
@@ -169,13 +169,14 @@ impl ErasureSet {
                 if !report.clean {
                     self.heal_queue.request_scan();
                 }
-                ForwardedResponse::Healed(report)
+                ForwardedResponse::HealReport(report)
             }
         })
     }
 }
 
-/// The deadline for resending a request that was definitely not sequenced (rule 9).
+/// The deadline for resending a request that was definitely not sequenced (commit rule 9,
+/// forwarding).
 struct RetryDeadline(Instant);
 
 impl RetryDeadline {
@@ -256,8 +257,8 @@ impl Store {
                 .drain_local(bucket)
                 .await
                 .map(ForwardedResponse::Drained),
-            Some(ForwardedRequest::ListSuspects(start)) => Ok(ForwardedResponse::Suspects(
-                self.healer().local_suspects(&start),
+            Some(ForwardedRequest::ListUnhealedKeys(start)) => Ok(ForwardedResponse::UnhealedKeys(
+                self.healer().local_unhealed_keys(&start),
             )),
             Some(ForwardedRequest::GetScanCoverage) => Ok(ForwardedResponse::ScanCoverage(
                 self.healer().coverage_for_peers(),

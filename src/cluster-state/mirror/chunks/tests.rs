@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use drive::{
-    Commit, Committed, Discard, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive, RecordKey,
+    Commit, CommitAck, Discard, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive, RecordKey,
     RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, WatermarkUpdate,
 };
 use types::DataId;
@@ -47,7 +47,7 @@ impl Drive for LimitedDrive {
     fn status(&self) -> Status {
         self.memory_drive.status()
     }
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         self.memory_drive.commit(commit)
     }
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
@@ -192,7 +192,12 @@ async fn a_drive_without_all_chunks_gets_no_manifest_and_does_not_count() {
 
     node.memory_drives[1].inject_fault(Fault::Full);
     let error = store(&mirror, snapshot(2)).await.unwrap_err();
-    assert!(error.to_string().ends_with(": full"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .ends_with(": no space or inodes left on the drive"),
+        "{error}"
+    );
     assert_eq!(
         node.chunk_keys(0).await.len(),
         2,

@@ -16,13 +16,13 @@ const SIZES: [usize; 4] = [0, 4 << 10, 200 << 10, (2 << 20) + 5];
 
 /// Returns all subsets of `0..all` with at most `max` elements.
 fn subsets(all: usize, max: usize) -> impl Iterator<Item = Vec<usize>> {
-    let drive_indices = move |mask: u32| {
+    let to_subset = move |mask: u32| {
         (0..all)
             .filter(move |drive_index| mask >> drive_index & 1 == 1)
             .collect()
     };
     (0..1u32 << all)
-        .map(drive_indices)
+        .map(to_subset)
         .filter(move |drive_indices: &Vec<usize>| drive_indices.len() <= max)
 }
 
@@ -447,8 +447,8 @@ async fn commit_rebuilds_shard_files_needed_for_quorum() {
     }
 }
 
-/// Commit rule 4 also applies to recovery: while an earlier leaseholder's record is being committed
-/// again, nothing is decided about its key.
+/// Commit rule 4 (one commit at a time) also applies to recovery: while an earlier leaseholder's
+/// record is being committed again, nothing is decided about its key.
 #[tokio::test(start_paused = true)]
 async fn record_under_recovery_is_not_reported_absent() {
     let fixture = Fixture::new(2, 2);

@@ -136,7 +136,7 @@ async fn commit_without_quorum_ends_when_lease_changes() {
     };
     let (written, ()) = tokio::join!(try_put(&store, "k", &request, b"abc"), fail_drives);
     assert!(
-        format!("{written:?}").contains("moved to another node"),
+        format!("{written:?}").contains("another node took over this key"),
         "{written:?}"
     );
 }
