@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use auth::{
     Action, ConditionValues, Endpoint, Owner, PayloadHash, RequestView, SecretKey, Session,
-    Verified,
+    VerifiedSignature,
 };
 use cluster_state::{ClusterState, Command, Credential, Principal, State};
 use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderName, SERVER};
@@ -44,7 +44,7 @@ pub const SESSION_DURATION_RANGE: RangeInclusive<Duration> =
 const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 
 /// The authenticated caller of an STS request.
-struct Authenticated {
+struct StsCaller {
     grant: GrantType,
     owner: Owner,
     /// The claims that policy conditions can use.
@@ -204,13 +204,13 @@ impl StsHandler {
         (parts, body): (&Parts, &[u8]),
         mut context: ConditionValues,
         (caller, now): (ClientConnection, Timestamp),
-    ) -> Result<Authenticated, S3Error> {
+    ) -> Result<StsCaller, S3Error> {
         self.iam.check_staleness()?;
         let mut claims = BTreeMap::new();
         let (grant, owner, max_expiry) = match method {
             AuthMethod::Signature => {
                 let (owner, state) = self.verify_signature(parts, body, context, now).await?;
-                return Ok(Authenticated {
+                return Ok(StsCaller {
                     grant: GrantType::Role,
                     owner,
                     claims: BTreeMap::new(),
@@ -259,7 +259,7 @@ impl StsHandler {
                 )
             }
         };
-        Ok(Authenticated {
+        Ok(StsCaller {
             grant,
             owner,
             claims,
@@ -334,7 +334,7 @@ impl StsHandler {
             _ => error,
         })?;
         let identified = identified.require_sigv4()?;
-        if identified.verified.as_ref().map(Verified::payload) != Some(hash) {
+        if identified.verified.as_ref().map(VerifiedSignature::payload) != Some(hash) {
             return Err(ErrorCode::XAmzContentSHA256Mismatch.into());
         }
         if !identified.uses_primary_key() {

@@ -1,15 +1,15 @@
-//! MinIO admin routes that Sarsen does not implement. Only these paths return `NotImplemented`.
+//! The MinIO admin routes and options that Sarsen rejects with `NotImplemented`.
 
 use s3_types::{ErrorCode, S3Error};
 
 /// Path prefixes and their error messages.
 const UNSUPPORTED_ROUTES: &[(&str, &str)] = &[
-    ("list-remote-targets", REPLICATION),
-    ("remove-remote-target", REPLICATION),
-    ("replication/", REPLICATION),
-    ("set-remote-target", REPLICATION),
-    ("site-replication/", REPLICATION),
-    ("speedtest/site", REPLICATION),
+    ("list-remote-targets", REPLICATION_MESSAGE),
+    ("remove-remote-target", REPLICATION_MESSAGE),
+    ("replication/", REPLICATION_MESSAGE),
+    ("set-remote-target", REPLICATION_MESSAGE),
+    ("site-replication/", REPLICATION_MESSAGE),
+    ("speedtest/site", REPLICATION_MESSAGE),
     ("tier", "Tiering is not supported yet."),
     (
         "update",
@@ -17,13 +17,13 @@ const UNSUPPORTED_ROUTES: &[(&str, &str)] = &[
          the service.",
     ),
 ];
-const REPLICATION: &str = "Replication is not supported yet.";
+const REPLICATION_MESSAGE: &str = "Replication is not supported yet.";
 
 // Messages for unsupported options of supported routes.
-pub(crate) const JOBS: &str =
+pub(crate) const BATCH_JOB_MESSAGE: &str =
     "Only keyrotate batch jobs are supported; replicate and expire are not supported yet.";
-pub(crate) const SETTING: &str = "This bucket setting is not supported yet.";
-pub(crate) const EVENTS: &str =
+pub(crate) const BUCKET_SETTING_MESSAGE: &str = "This bucket setting is not supported yet.";
+pub(crate) const TRACE_TYPE_MESSAGE: &str =
     "Replication, tiering, expiry and FTP are not supported yet and cannot be traced.";
 
 /// Returns a `NotImplemented` error with the given message.

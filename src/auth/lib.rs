@@ -1,8 +1,9 @@
 //! Request signatures (SigV4 and SigV2), session tokens and IAM policy evaluation.
 //!
-//! A request carries an unverified [`Claim`]. Checking its signature yields [`Verified`], from
-//! which an [`Identity`] is built. [`authorize`] turns an identity into a [`Permit`] for one action
-//! on one resource. Handlers require permits, so none of these steps can be skipped.
+//! A request carries an unverified [`SignatureClaim`]. Checking its signature yields
+//! [`VerifiedSignature`], from which an [`Identity`] is built. [`authorize`] turns an identity into
+//! a [`Permit`] for one action on one resource. Handlers require permits, so none of these steps
+//! can be skipped.
 //!
 //! [`encrypt_payload`] encrypts confidential admin API payloads with the caller's secret key.
 //!
@@ -55,6 +56,6 @@ pub use policy::{
 pub use session::{Session, SessionKey};
 pub use sigv2::ClaimV2;
 pub use sigv4::{
-    ChunkSigner, Claim, ClaimV4, Endpoint, FormClaim, PayloadHash, RequestView, Scope, Signer,
-    SigningKey, Verified, url_decode, url_encode,
+    ChunkSigner, ClaimV4, Endpoint, FormClaim, PayloadHash, RequestView, Scope, SignatureClaim,
+    Signer, SigningKey, VerifiedSignature, url_decode, url_encode,
 };

@@ -10,7 +10,7 @@ use crate::action::Action;
 use crate::key::AccessKey;
 use crate::policy::{AccessRequest, ConditionValues, Effect, Policy, evaluate_all};
 use crate::session::Session;
-use crate::sigv4::Verified;
+use crate::sigv4::VerifiedSignature;
 
 /// The authenticated caller of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,11 @@ pub struct VerifiedKey(AccessKey, Option<Arc<Session>>);
 
 impl Identity {
     /// Creates the identity for a verified signature and the current owner of its key.
-    pub fn from_verified(verified: &Verified, owner: Owner, session: Option<Session>) -> Self {
+    pub fn from_verified(
+        verified: &VerifiedSignature,
+        owner: Owner,
+        session: Option<Session>,
+    ) -> Self {
         let key = VerifiedKey(verified.access_key().clone(), session.map(Arc::new));
         match owner {
             Owner::Root => Self::Root(key),

@@ -16,7 +16,7 @@ use types::Timestamp;
 use crate::error::Error;
 use crate::key::{AccessKey, SecretKey};
 use crate::sigv4::{
-    RequestView, SKEW_MS_MAX, Verified, parse_date, presigned_payload, session_token,
+    RequestView, SKEW_MS_MAX, VerifiedSignature, parse_date, presigned_payload, session_token,
     single_header, url_decode,
 };
 
@@ -174,7 +174,7 @@ impl ClaimV2 {
         bucket: Option<&str>,
         secret: &SecretKey,
         now: Timestamp,
-    ) -> Result<Verified, Error> {
+    ) -> Result<VerifiedSignature, Error> {
         match &self.validity {
             Validity::Expires(expires) => {
                 let invalid =
@@ -204,7 +204,7 @@ impl ClaimV2 {
             return Err(Error::SignatureMismatch);
         }
         let payload = presigned_payload(view.headers, None)?;
-        let verified = Verified::unchunked(self.access_key.clone(), payload);
+        let verified = VerifiedSignature::without_chunk_signer(self.access_key.clone(), payload);
         Ok(match self.validity {
             Validity::Expires(_) => verified,
             Validity::SignedAt(at) => verified.into_v2_header(at),

@@ -318,17 +318,17 @@ pub(crate) struct VersionArgs {
     #[arg(long)]
     versions: bool,
     #[command(flatten)]
-    when: RewindArgs,
+    rewind_args: RewindArgs,
 }
 
 impl VersionArgs {
     pub(crate) fn list_mode(self) -> ListMode {
         match self.versions {
             true => self
-                .when
+                .rewind_args
                 .rewind
                 .map_or(ListMode::Versions, ListMode::VersionsUntil),
-            false => self.when.list_mode(),
+            false => self.rewind_args.list_mode(),
         }
     }
 }

@@ -49,6 +49,11 @@ pub(crate) struct VersionInfo {
 }
 
 impl ListEntry {
+    /// Returns the ID of an incomplete multipart upload.
+    pub(crate) fn upload_id(&self) -> &str {
+        &self.etag
+    }
+
     /// Creates an entry from a HeadObject response.
     pub(crate) fn from_head(name: &str, head: &ApiResponse) -> Self {
         let class = match head.header("x-amz-storage-class") {

@@ -343,7 +343,7 @@ impl Upload {
         let mut document = Document::new("CompleteMultipartUpload");
         for part in parts {
             document.element("Part", |document| {
-                document.unescaped("PartNumber", part.number);
+                document.unescaped_text("PartNumber", part.number);
                 document.text("ETag", &part.etag);
                 let checksum = part.checksum.map(|checksum| checksum.to_base64());
                 document.optional(self.algorithm.element(), checksum.as_deref());

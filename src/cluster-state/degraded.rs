@@ -34,7 +34,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a detached node keeps in place of Raft state.
-pub(crate) struct Detached {
+pub(crate) struct DetachedState {
     /// The result of applying the local log, unless the offline drives may hold more of it.
     pub(crate) image: Option<StateImage>,
     /// The leader, as last reported by the peers.
@@ -113,7 +113,7 @@ impl ClusterState {
                 Err(error) if config.nodes.len() <= 1 => return Err(error),
                 image => image.ok(),
             };
-            let detached = Detached {
+            let detached = DetachedState {
                 image,
                 leader: Mutex::default(),
                 voters: Mutex::default(),

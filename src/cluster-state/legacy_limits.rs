@@ -67,9 +67,9 @@ impl State {
         let Some(len) = charge.map(|len| len + IDENTITY_OVERHEAD) else {
             return Ok(());
         };
-        let recount = || IDENTITIES_LEN_MAX.checked_sub(identities_len(&before) + len);
+        let recompute_spare = || IDENTITIES_LEN_MAX.checked_sub(identities_len(&before) + len);
         let spare = before.spare.checked_sub(len);
-        let Some(spare) = spare.or_else(|| Some(recount()?.min(SPARE_MAX))) else {
+        let Some(spare) = spare.or_else(|| Some(recompute_spare()?.min(SPARE_MAX))) else {
             self.identities = before;
             return Err(CommandError::Full);
         };

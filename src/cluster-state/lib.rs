@@ -5,6 +5,8 @@
 //! encrypted and mirrored over the metadata KV stores of the node's drives. This crate does not
 //! handle object data.
 //!
+//! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
+//!
 //! # Invariants
 //!
 //! Applying a command is deterministic: timestamps and random values are part of the command. A

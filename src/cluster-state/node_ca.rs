@@ -86,7 +86,7 @@ impl NodeCa {
     }
 
     /// Returns the seeds of the trusted CAs, newest first.
-    pub fn trusted(&self) -> impl Iterator<Item = Option<&KeyMaterial>> {
+    pub fn trusted_seeds(&self) -> impl Iterator<Item = Option<&KeyMaterial>> {
         let is_rotating = self.version.phase() != CaPhase::Complete;
         (0..=usize::from(is_rotating)).map(|age| self.seeds.iter().nth_back(age))
     }
@@ -152,7 +152,8 @@ mod tests {
     #[test]
     fn adjacent_phases_trust_each_other_and_completion_retires_the_old_ca() {
         let history = history(70, 0);
-        let trusts = |one: &NodeCa, other: &NodeCa| one.trusted().any(|it| it == other.issuer());
+        let trusts =
+            |one: &NodeCa, other: &NodeCa| one.trusted_seeds().any(|it| it == other.issuer());
         for (at, pair) in history.windows(2).enumerate() {
             assert!(trusts(&pair[0], &pair[1]) && trusts(&pair[1], &pair[0]));
             assert!(pair[1].is_successor_of(&pair[0]));

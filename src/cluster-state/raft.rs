@@ -53,9 +53,9 @@ openraft::declare_raft_types!(
 
 type RaftStorageError = StorageError<u64>;
 
-const VOTE: &str = "vote";
-const COMMITTED: &str = "committed";
-const PURGED: &str = "purged";
+const VOTE_KEY: &str = "vote";
+const COMMITTED_KEY: &str = "committed";
+const PURGED_KEY: &str = "purged";
 /// Record with the index after the last entry. It invalidates truncated entries, which a drive that
 /// was offline would otherwise bring back.
 const END: &str = "end";
@@ -155,9 +155,9 @@ fn read_log(records: &Records) -> Result<Log, Error> {
     }
     let mut log = Log {
         entries: BTreeMap::new(),
-        vote: read_record(records, VOTE)?,
-        committed: read_record(records, COMMITTED)?,
-        purged: read_record(records, PURGED)?,
+        vote: read_record(records, VOTE_KEY)?,
+        committed: read_record(records, COMMITTED_KEY)?,
+        purged: read_record(records, PURGED_KEY)?,
     };
     let first = log.purged.map_or(0, |purged| purged.index + 1);
     let end = read_record(records, END)?.unwrap_or(u64::MAX);
@@ -308,7 +308,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
-        self.write(vec![put_record(VOTE, vote)?]).await?;
+        self.write(vec![put_record(VOTE_KEY, vote)?]).await?;
         self.log.write().vote = Some(*vote);
         Ok(())
     }
@@ -355,7 +355,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 batch.into_iter().map(|(_, record)| record).collect();
             changes.push(put_record(END, &end)?);
             if let Some(committed) = committed.filter(|_| batches.peek().is_none()) {
-                changes.push(put_record(COMMITTED, &committed)?);
+                changes.push(put_record(COMMITTED_KEY, &committed)?);
             }
             self.write(changes).await?;
         }
@@ -386,7 +386,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if !snapshot_end.await.is_ok_and(|end| end.is_some()) {
             return Err(write_failed(Error::MissingRecord("its snapshot")));
         }
-        self.remove(0..=through.index, put_record(PURGED, &through)?)
+        self.remove(0..=through.index, put_record(PURGED_KEY, &through)?)
             .await?;
         let mut log = self.log.write();
         log.purged = Some(through);

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
 use crate::error::Error;
-use crate::format_level::SUPPORTED;
+use crate::format_level::SUPPORTED_LEVEL;
 use crate::raft::TypeConfig;
 use crate::view::StateImage;
 
@@ -81,7 +81,9 @@ pub(crate) fn encode(value: &impl Serialize, level: FormatLevel) -> Result<Vec<u
 /// Returns the output of [`encode`] without its level, unless it is too new.
 fn strip_level(encoded: &[u8]) -> Result<&[u8], TooNew> {
     match encoded.strip_prefix(LEVEL_MAGIC) {
-        Some([level, body @ ..]) => TooNew::check(FormatLevel(*level), SUPPORTED).map(|()| body),
+        Some([level, body @ ..]) => {
+            TooNew::check(FormatLevel(*level), SUPPORTED_LEVEL).map(|()| body)
+        }
         _ => Ok(encoded),
     }
 }
@@ -269,7 +271,7 @@ mod tests {
     fn only_large_values_are_compressed_and_all_decode() {
         for len in [2, SMALL_LEN_MAX, SMALL_LEN_MAX + 1, 2 * SMALL_LEN_MAX + 9] {
             let text = "x".repeat(len - 2);
-            let leveled = encode(&text, SUPPORTED).unwrap();
+            let leveled = encode(&text, SUPPORTED_LEVEL).unwrap();
             assert_eq!(json_len(&leveled), len);
             assert!(decode::<String>(&leveled).unwrap() == text);
             let encoded = encode(&text, FormatLevel::INITIAL).unwrap();

@@ -43,7 +43,7 @@ pub struct DriveAssignment {
     /// activated.
     pub drive: String,
     /// The epoch of the drive's admission. The highest one in a set is the set's membership epoch
-    /// (commit rule 10).
+    /// (commit rule 10, drive admission).
     #[serde(rename = "admitted")]
     pub admitted_epoch: u64,
     /// Whether the drive counts toward quorum. `false` while it is being rebuilt.

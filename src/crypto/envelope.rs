@@ -254,7 +254,7 @@ impl Envelope {
     /// Derives the wrapping cipher. The salt makes it unique to this envelope, so a fixed nonce is
     /// safe and one `kek` can wrap any number of data keys.
     fn cipher(&self, kek: &KeyEncryptionKey, context: &EnvelopeContext) -> Cipher {
-        Cipher::derived(&kek.0, &self.salt, &Purpose::Wrap(context.0))
+        Cipher::derive(&kek.0, &self.salt, &Purpose::Wrap(context.0))
     }
 }
 

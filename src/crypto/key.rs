@@ -104,7 +104,7 @@ impl Cipher {
     }
 
     /// Creates a cipher with a key derived from `key`.
-    pub(crate) fn derived(key: &[u8; 32], salt: &[u8], purpose: &Purpose<'_>) -> Self {
+    pub(crate) fn derive(key: &[u8; 32], salt: &[u8], purpose: &Purpose<'_>) -> Self {
         with_stack_wipe(|| {
             let mut derived = [0; 32];
             purpose.derive(key, salt, &mut derived);
@@ -201,7 +201,7 @@ impl DataKey {
 
     /// Derives the cipher for one part.
     pub(crate) fn part_cipher(&self, part: &EncryptedPart) -> Cipher {
-        Cipher::derived(&self.0, &part.salt, &Purpose::Part(part.number, part.size))
+        Cipher::derive(&self.0, &part.salt, &Purpose::Part(part.number, part.size))
     }
 
     /// Encrypts a small value, such as a checksum. `salt` must never be reused.
@@ -229,6 +229,6 @@ impl DataKey {
 
     /// Derives the cipher for one small value. The salt makes it unique, so a fixed nonce is safe.
     fn small_value_cipher(&self, salt: &Salt) -> Cipher {
-        Cipher::derived(&self.0, salt, &Purpose::SmallValue)
+        Cipher::derive(&self.0, salt, &Purpose::SmallValue)
     }
 }

@@ -33,7 +33,8 @@ impl fmt::Display for FormatLevel {
 }
 
 /// The highest level that a drive accepts. Unit tests get one more, so that they can raise it.
-pub(crate) const SUPPORTED: FormatLevel = FormatLevel(FormatLevel::NEWEST.0 + cfg!(test) as u8);
+pub(crate) const SUPPORTED_LEVEL: FormatLevel =
+    FormatLevel(FormatLevel::NEWEST.0 + cfg!(test) as u8);
 
 /// Intact data that only a newer release can read. It must not be repaired, replaced or skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

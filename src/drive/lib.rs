@@ -4,10 +4,12 @@
 //! implements it in memory for tests. One conformance suite checks both. Quorums, leases and the
 //! meaning of object metadata belong to higher layers. `FORMAT.md` specifies the on-disk format.
 //!
+//! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
+//!
 //! # Invariants
 //!
 //! - A write is synced before it is acknowledged or visible to readers.
-//! - A request whose [`Fence`] is below the stored one is rejected (commit rule 2).
+//! - A request whose [`Fence`] is below the stored one is rejected (commit rule 2, fencing).
 //! - Data that cannot be read causes an [`Error`]. It is never reported as absent.
 //!
 //! # Example
@@ -43,7 +45,7 @@ mod record_key;
 mod suite;
 
 pub use api::{
-    Commit, CommitWatermark, Committed, Discard, Drive, DriveFuture, DriveRecord, DriveRecords,
+    Commit, CommitAck, CommitWatermark, Discard, Drive, DriveFuture, DriveRecord, DriveRecords,
     Error, Fence, Identity, MetaWrite, NO_SHARD, Record, RecordsRequest, Scan, ScanPage,
     ScanRecord, ShardRead, ShardReader, ShardStager, StagedShard, Status, VersionSelector,
     WatermarkUpdate,

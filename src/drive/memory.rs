@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use types::{DataId, DeploymentId, DriveId, RecordKind, SequenceNumber};
 
 use crate::api::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard, Status,
     WatermarkUpdate,
 };
@@ -343,7 +343,7 @@ impl Drive for MemoryDrive {
         }
     }
 
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         let is_object = commit.record.header.kind == RecordKind::Object;
         let access = if is_object {
             Access::WriteData

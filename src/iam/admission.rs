@@ -8,8 +8,8 @@ use http::request::Parts;
 use s3_types::{ErrorCode, S3Error};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// Resolves to whether the request had to wait for its slot.
-pub type SlotFuture<'a> = Pin<Box<dyn Future<Output = Result<bool, S3Error>> + Send + 'a>>;
+/// Resolves to whether the request had to wait for its request slot.
+pub type RequestSlotFuture<'a> = Pin<Box<dyn Future<Output = Result<bool, S3Error>> + Send + 'a>>;
 
 /// Resource accounting for the current request of a connection.
 ///
@@ -28,12 +28,12 @@ pub trait Admission: Send + Sync {
     ///
     /// # Errors
     ///
-    /// `SlowDown` if no slot becomes free before the deadline.
-    fn acquire_slot(&self) -> SlotFuture<'_>;
+    /// `SlowDown` if no request slot becomes free before the deadline.
+    fn acquire_request_slot(&self) -> RequestSlotFuture<'_>;
 
     /// Charges buffered bytes to the memory that unauthenticated requests share.
     ///
-    /// Does nothing for an authenticated request, whose slot covers its buffers.
+    /// Does nothing for an authenticated request, whose request slot covers its buffers.
     ///
     /// # Errors
     ///

@@ -36,7 +36,7 @@ mod request_context;
 mod request_info;
 mod session_registry;
 
-pub use admission::{Admission, SlotFuture, admission_of};
+pub use admission::{Admission, RequestSlotFuture, admission_of};
 pub use authenticator::{AuthenticatedRequest, Iam, ScrapeError};
 pub use encryption::{bucket_encryption, set_encryption_command};
 pub use error::{map_auth_error, map_kms_error};
@@ -45,6 +45,6 @@ pub use network::client_network;
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
 pub use request_context::{ClientConnection, RequestContext, base_conditions};
 pub use request_info::{
-    ExternalLogin, RequestInfo, RequestInfoSlot, RequestObjects, claimed_key, run_to_completion,
+    ExternalLogin, RequestInfo, RequestInfoCell, RequestObjects, claimed_key, run_to_completion,
 };
 pub use session_registry::SessionRegistry;

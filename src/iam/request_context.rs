@@ -129,7 +129,11 @@ impl RequestContext {
     }
 
     /// Returns the same caller and request, with the current time and group memberships.
-    pub(crate) fn refreshed(&self, key_owner: Option<Arc<AccessKeyOwner>>, now: Timestamp) -> Self {
+    pub(crate) fn with_current_state(
+        &self,
+        key_owner: Option<Arc<AccessKeyOwner>>,
+        now: Timestamp,
+    ) -> Self {
         let mut ctx = self.without_keys(&[TIME_KEYS, GROUP_KEYS].concat());
         set_time(&mut ctx.context, now);
         if let Some(key_owner) = &key_owner {

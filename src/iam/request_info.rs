@@ -76,14 +76,14 @@ impl ExternalLogin {
 /// A change can take effect after the client has disconnected. There is then no response to carry
 /// the [`RequestInfo`].
 #[derive(Clone, Default)]
-pub struct RequestInfoSlot(Arc<Mutex<RequestInfo>>);
+pub struct RequestInfoCell(Arc<Mutex<RequestInfo>>);
 
-impl RequestInfoSlot {
-    /// Stores `info` in the request's slot and returns the slot, if the request has one.
+impl RequestInfoCell {
+    /// Stores `info` in the request's cell and returns the cell, if the request has one.
     pub fn publish(head: &Parts, info: &RequestInfo) -> Option<Self> {
-        let slot: &Self = head.extensions.get()?;
-        *slot.0.lock() = info.clone();
-        Some(slot.clone())
+        let cell: &Self = head.extensions.get()?;
+        *cell.0.lock() = info.clone();
+        Some(cell.clone())
     }
 
     /// Records the objects listed in the request body.
@@ -91,7 +91,7 @@ impl RequestInfoSlot {
         self.0.lock().objects = Some(objects);
     }
 
-    /// Takes the recorded information, leaving the slot empty.
+    /// Takes the recorded information, leaving the cell empty.
     pub fn take(&self) -> RequestInfo {
         std::mem::take(&mut self.0.lock())
     }

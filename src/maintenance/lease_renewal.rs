@@ -1,8 +1,8 @@
 //! Renews leases so that tombstones can be garbage-collected.
 //!
-//! A tombstone is collected only under a later lease than its own (commit rule 8), so tombstones
-//! would accumulate on a node that never restarts. The heal scan that follows a renewal collects
-//! them.
+//! A tombstone is collected only under a later lease than its own (commit rule 8, tombstone
+//! collection), so tombstones would accumulate on a node that never restarts. The heal scan that
+//! follows a renewal collects them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

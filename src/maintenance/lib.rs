@@ -5,10 +5,12 @@
 //! - **Coordination** between the store and the cluster state: leases, pool migration, bucket
 //!   deletion and key re-wraps.
 //!
+//! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
+//!
 //! # Invariants
 //!
 //! This crate only schedules and throttles work. Every repair is a commit by the leaseholder
-//! (commit rule 11), so the crate must not deal with drives, quorums or RPC itself.
+//! (commit rule 11, heal), so the crate must not deal with drives, quorums or RPC itself.
 //!
 //! # Examples
 //!
@@ -20,7 +22,7 @@
 //! async fn maintain(store: Arc<store::Store>, shutdown: impl Future<Output = ()>) {
 //!     let tasks = Maintenance::start(store, MaintenanceConfig::default());
 //!     shutdown.await;
-//!     println!("repaired {} copies", tasks.stats().repaired());
+//!     println!("repaired {} copies", tasks.stats().repaired_copies());
 //!     tasks.stop().await;
 //! }
 //! ```

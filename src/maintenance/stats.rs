@@ -10,8 +10,8 @@ use store::ScanStats;
 pub struct MaintenanceStats {
     hints: AtomicU64,
     repaired: AtomicU64,
-    collected: AtomicU64,
-    discarded: AtomicU64,
+    collected_tombstones: AtomicU64,
+    discarded_records: AtomicU64,
     heal_scans: AtomicU64,
     scanned_keys: AtomicU64,
     scan_progress: AtomicU64,
@@ -33,18 +33,18 @@ impl MaintenanceStats {
     }
 
     /// Returns the number of record or shard copies rewritten.
-    pub fn repaired(&self) -> u64 {
+    pub fn repaired_copies(&self) -> u64 {
         self.repaired.load(Ordering::Relaxed)
     }
 
     /// Returns the number of tombstones garbage-collected.
-    pub fn collected(&self) -> u64 {
-        self.collected.load(Ordering::Relaxed)
+    pub fn collected_tombstones(&self) -> u64 {
+        self.collected_tombstones.load(Ordering::Relaxed)
     }
 
     /// Returns the number of void (provably uncommitted) and superseded records removed.
-    pub fn discarded(&self) -> u64 {
-        self.discarded.load(Ordering::Relaxed)
+    pub fn discarded_records(&self) -> u64 {
+        self.discarded_records.load(Ordering::Relaxed)
     }
 
     /// Returns the number of finished heal scans.
@@ -102,7 +102,7 @@ impl MaintenanceStats {
 
     /// Returns the number of record keys that the last finished scan or scrub could not heal,
     /// including lost ones.
-    pub fn unhealed(&self) -> u64 {
+    pub fn unhealed_keys(&self) -> u64 {
         self.unhealed.load(Ordering::Relaxed)
     }
 
@@ -126,8 +126,16 @@ impl MaintenanceStats {
             counter.fetch_add(after.saturating_sub(before), Ordering::Relaxed);
         };
         add(&self.repaired, before.repaired, after.repaired);
-        add(&self.collected, before.collected, after.collected);
-        add(&self.discarded, before.discarded, after.discarded);
+        add(
+            &self.collected_tombstones,
+            before.collected_tombstones,
+            after.collected_tombstones,
+        );
+        add(
+            &self.discarded_records,
+            before.discarded_records,
+            after.discarded_records,
+        );
     }
 
     pub(crate) fn record_scan_step(&self, before: &ScanStats, after: &ScanStats) {

@@ -102,8 +102,8 @@ async fn heal_hints(
                 stats.record_hint();
                 let delta = ScanStats {
                     repaired: healed.repaired,
-                    collected: healed.collected,
-                    discarded: healed.discarded,
+                    collected_tombstones: healed.collected_tombstones,
+                    discarded_records: healed.discarded_records,
                     ..ScanStats::default()
                 };
                 stats.record_repairs(&ScanStats::default(), &delta);
@@ -236,11 +236,11 @@ mod tests {
             !maintenance.stats().is_heal_complete(),
             "a drive is still offline"
         );
-        assert_eq!(maintenance.stats().repaired(), 0);
+        assert_eq!(maintenance.stats().repaired_copies(), 0);
         drives[2].clear_fault(Fault::Offline);
         sleep_secs(60).await;
         assert!(maintenance.stats().is_heal_complete());
-        assert_eq!(maintenance.stats().repaired(), 50);
+        assert_eq!(maintenance.stats().repaired_copies(), 50);
         assert!(
             maintenance.stats().heal_scans() >= 2,
             "a second scan confirms the repair"
@@ -263,13 +263,19 @@ mod tests {
         corrupt_shard(&store, &drives[1], "file").await;
         sleep_secs(60).await;
         assert_eq!(
-            (maintenance.stats().repaired(), maintenance.stats().scrubs()),
+            (
+                maintenance.stats().repaired_copies(),
+                maintenance.stats().scrubs()
+            ),
             (0, 0)
         );
         // The wall clock does not advance in this test, so the next scrub is a full hour away.
         sleep_secs(3_700).await;
         assert_eq!(
-            (maintenance.stats().repaired(), maintenance.stats().scrubs()),
+            (
+                maintenance.stats().repaired_copies(),
+                maintenance.stats().scrubs()
+            ),
             (2, 1)
         );
         assert_eq!(maintenance.stats().scrubbed_keys(), 3);
@@ -284,7 +290,7 @@ mod tests {
         sleep_secs(1).await;
         // The second bad shard may be reported while the first is being healed.
         assert!((1..=2).contains(&maintenance.stats().hints()));
-        assert_eq!(maintenance.stats().repaired(), 4);
+        assert_eq!(maintenance.stats().repaired_copies(), 4);
         maintenance.stop().await;
         assert!(is_healthy(&store).await);
     }
@@ -301,7 +307,10 @@ mod tests {
         drives[0].clear_fault(Fault::Offline);
         sleep_secs(10).await;
         assert_eq!(
-            (maintenance.stats().repaired(), maintenance.stats().scrubs()),
+            (
+                maintenance.stats().repaired_copies(),
+                maintenance.stats().scrubs()
+            ),
             (1, 1)
         );
         drives[0].inject_fault(Fault::Offline);
@@ -327,7 +336,7 @@ mod tests {
             store.grant(Slot::new(0), Epoch::new(0, 2));
             sleep_secs(700).await;
             assert!(stats.scrubs() == 1 && stats.heal_scans() > scans);
-            assert_eq!((stats.lost(), stats.unhealed()), (1, 1), "{size}");
+            assert_eq!((stats.lost(), stats.unhealed_keys()), (1, 1), "{size}");
             assert!(!stats.is_heal_complete() && store.counters().unrecoverable() > 0);
             put(&store, "k", size).await;
             sleep_secs(700).await;
@@ -353,7 +362,7 @@ mod tests {
         assert!(!maintenance.stats().is_heal_complete());
         drives[0].clear_fault(Fault::Full);
         sleep_secs(120).await;
-        assert_eq!(maintenance.stats().repaired(), 1);
+        assert_eq!(maintenance.stats().repaired_copies(), 1);
         assert!(maintenance.stats().is_heal_complete());
     }
 
@@ -377,7 +386,7 @@ mod tests {
         let results = job.heal_batch().await.unwrap().unwrap();
         let seen = results.into_iter().map(|(key, _, healed)| {
             let healed = healed.unwrap();
-            let drives = (healed.stale_before.len(), healed.stale.len());
+            let drives = (healed.stale_before.len(), healed.stale_after.len());
             (key.as_str().to_owned(), drives)
         });
         let seen: Vec<_> = seen.collect();
@@ -407,7 +416,7 @@ mod tests {
         let pos = VerifiedDrive {
             set: 0,
             drive_index: 1,
-            membership: Epoch::default(),
+            membership_epoch: Epoch::default(),
         };
         assert!(maintenance.up_to_date_drives().borrow().contains(&pos));
         assert!(is_healthy(&store).await);

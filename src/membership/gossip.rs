@@ -170,7 +170,7 @@ impl Membership {
 
     /// Returns the number of rejected messages.
     pub fn rejected_messages(&self) -> u64 {
-        self.inbox.rejected()
+        self.inbox.rejection_count()
     }
 
     /// Stops gossiping. The local view is frozen, and peers will consider this node dead.

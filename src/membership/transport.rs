@@ -91,7 +91,7 @@ impl Inbox {
     }
 
     /// Returns the number of messages that were rejected in whole or in part.
-    pub(crate) fn rejected(&self) -> u64 {
+    pub(crate) fn rejection_count(&self) -> u64 {
         self.rejected.load(Ordering::Relaxed)
     }
 

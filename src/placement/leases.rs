@@ -111,7 +111,10 @@ mod tests {
         live.iter().map(|owner| count(*owner)).collect()
     }
 
-    fn moved(before: &[Option<LeaseholderId>], after: &[Option<LeaseholderId>]) -> usize {
+    fn count_moved_slots(
+        before: &[Option<LeaseholderId>],
+        after: &[Option<LeaseholderId>],
+    ) -> usize {
         let pairs = before.iter().zip(after);
         pairs.filter(|(before, after)| before != after).count()
     }
@@ -137,7 +140,7 @@ mod tests {
         let before = apply_grants(&[], &processes(4));
         assert_eq!(counts(&before, &processes(4)), [256; 4]);
         let after = apply_grants(&before, &processes(3));
-        assert_eq!(moved(&before, &after), 256);
+        assert_eq!(count_moved_slots(&before, &after), 256);
         assert_eq!(counts(&after, &processes(3)), [342, 341, 341]);
     }
 
@@ -146,7 +149,7 @@ mod tests {
         let before = apply_grants(&[], &processes(2));
         let restarted = [process(1), (NodeId::new(2), StartId::new(7))];
         let after = apply_grants(&before, &restarted);
-        assert_eq!(moved(&before, &after), 512);
+        assert_eq!(count_moved_slots(&before, &after), 512);
         assert_eq!(counts(&after, &restarted), [512, 512]);
     }
 
@@ -154,7 +157,7 @@ mod tests {
     fn new_process_takes_only_its_share() {
         let before = apply_grants(&[], &processes(3));
         let after = apply_grants(&before, &processes(4));
-        assert_eq!(moved(&before, &after), 256);
+        assert_eq!(count_moved_slots(&before, &after), 256);
         assert_eq!(counts(&after, &processes(4)), [256; 4]);
     }
 

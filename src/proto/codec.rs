@@ -346,7 +346,7 @@ impl From<&WatermarkUpdate> for proto::Watermarks {
             Fence { slot, epoch }.into()
         };
         Self {
-            marks: watermarks.watermarks.iter().map(mark).collect(),
+            watermarks: watermarks.watermarks.iter().map(mark).collect(),
             floors: watermarks.floors.iter().map(floor).collect(),
             peers: encode_peers(&watermarks.peer_positions),
         }
@@ -365,7 +365,11 @@ pub fn decode_watermarks(watermarks: &proto::Watermarks) -> Option<WatermarkUpda
     };
     let floor = |floor: &proto::Fence| decode_fence(*floor).map(|floor| (floor.slot, floor.epoch));
     Some(WatermarkUpdate {
-        watermarks: watermarks.marks.iter().map(mark).collect::<Option<_>>()?,
+        watermarks: watermarks
+            .watermarks
+            .iter()
+            .map(mark)
+            .collect::<Option<_>>()?,
         floors: watermarks.floors.iter().map(floor).collect::<Option<_>>()?,
         peer_positions: decode_peers(&watermarks.peers),
     })

@@ -121,7 +121,7 @@ mod tests {
 
     use ShardHealth::{Bad, Good, Unknown};
 
-    fn decided(header: RecordHeader) -> DecidedRecord {
+    fn decided_record(header: RecordHeader) -> DecidedRecord {
         DecidedRecord {
             header,
             marked_committed: true,
@@ -141,7 +141,7 @@ mod tests {
                 }
             })
         });
-        plan_heal(&votes(&per_drive), &decided(header), shards)
+        plan_heal(&votes(&per_drive), &decided_record(header), shards)
     }
 
     fn mask(indices: &[usize]) -> DriveMask {
@@ -236,7 +236,10 @@ mod tests {
             sources: mask(&[0, 3]),
             targets: mask(&[1]),
         };
-        assert_eq!(plan_heal(&responses, &decided(tombstone), &[]), expected);
+        assert_eq!(
+            plan_heal(&responses, &decided_record(tombstone), &[]),
+            expected
+        );
     }
 
     #[test]
@@ -247,9 +250,12 @@ mod tests {
             sources: DriveMask::NONE,
             targets: mask(&[0, 1, 3]),
         };
-        assert_eq!(plan_heal(&damaged, &decided(tombstone), &[]), expected);
+        assert_eq!(
+            plan_heal(&damaged, &decided_record(tombstone), &[]),
+            expected
+        );
         let marker = null(3, 2).at(4);
-        let plan = plan_heal(&damaged, &decided(marker), &[]);
+        let plan = plan_heal(&damaged, &decided_record(marker), &[]);
         assert!(matches!(plan, HealPlan::Wait { .. }), "{plan:?}");
     }
 
@@ -258,7 +264,7 @@ mod tests {
         let header = null(1, 2).at(1);
         let mut responses = votes(&[Some(&[unmarked(header)]), Some(&[unmarked(header)]), None]);
         responses.add_rebuilding(2, Vec::new());
-        let plan = plan_heal(&responses, &decided(header), &[Good, Good, Bad]);
+        let plan = plan_heal(&responses, &decided_record(header), &[Good, Good, Bad]);
         assert_eq!(
             plan,
             HealPlan::Repair {

@@ -83,7 +83,7 @@ where
 }
 
 /// Returns the drives that responded to the scan.
-fn scanned<I>(scans: &[Option<I>]) -> DriveMask {
+fn scanned_drives<I>(scans: &[Option<I>]) -> DriveMask {
     let responses = scans.iter().enumerate();
     responses
         .filter_map(|(drive_index, records)| records.is_some().then_some(drive_index))
@@ -123,7 +123,7 @@ where
     }
     let header = header.filter(|header| header.kind != RecordKind::Tombstone)?;
     let quorum = drives - drives / 2;
-    (copies >= quorum && (committed || is_write_quorum(header, scanned(scans))))
+    (copies >= quorum && (committed || is_write_quorum(header, scanned_drives(scans))))
         .then(|| include_if_object(Some(header)))
 }
 
@@ -154,7 +154,7 @@ where
         let duplicate =
             last.replace(header.created_seq) == Some(header.created_seq) || null && is_null;
         null |= is_null;
-        if duplicate || !(committed || is_write_quorum(header, scanned(scans))) {
+        if duplicate || !(committed || is_write_quorum(header, scanned_drives(scans))) {
             return None;
         }
         if header.kind != RecordKind::Tombstone {
@@ -172,7 +172,9 @@ mod tests {
 
     type Scans = [Option<Vec<ReplicaRecord>>];
 
-    fn scanned(scans: &Scans) -> Vec<Option<impl Iterator<Item = (&RecordHeader, bool)> + Clone>> {
+    fn scan_iterators(
+        scans: &Scans,
+    ) -> Vec<Option<impl Iterator<Item = (&RecordHeader, bool)> + Clone>> {
         let records = scans.iter().map(Option::as_ref);
         records
             .map(|records| {
@@ -186,11 +188,11 @@ mod tests {
     }
 
     fn list_current(scans: &Scans) -> ListDecision<RecordHeader> {
-        decide_listing(scans.len(), &scanned(scans))
+        decide_listing(scans.len(), &scan_iterators(scans))
     }
 
     fn list_all(scans: &Scans) -> ListDecision<Vec<RecordHeader>> {
-        decide_version_listing(scans.len(), &scanned(scans))
+        decide_version_listing(scans.len(), &scan_iterators(scans))
     }
 
     #[test]

@@ -263,7 +263,7 @@ mod tests {
         decide_read(&votes(per_drive), VersionSelector::Current)
     }
 
-    fn returned(decision: ReadDecision) -> Option<RecordHeader> {
+    fn returned_header(decision: ReadDecision) -> Option<RecordHeader> {
         match decision {
             ReadDecision::Return(version) => version.map(|version| version.header),
             other => panic!("undecided: {other:?}"),
@@ -281,7 +281,10 @@ mod tests {
             decide_read(&responses, VersionSelector::Current),
             ReadDecision::Wait
         );
-        assert_eq!(returned(read_current(&[Some(&[]), Some(&[]), None])), None);
+        assert_eq!(
+            returned_header(read_current(&[Some(&[]), Some(&[]), None])),
+            None
+        );
     }
 
     #[test]
@@ -305,17 +308,17 @@ mod tests {
         let (old, new) = (null(1, 2).at(1), null(1, 2).at(2));
         let (f, s) = ([unmarked(new), marked(old)], [marked(new)]);
         assert_eq!(
-            returned(read_current(&[Some(&f), Some(&f), None])),
+            returned_header(read_current(&[Some(&f), Some(&f), None])),
             Some(new)
         );
         assert_eq!(
-            returned(read_current(&[Some(&f), Some(&f), Some(&[])])),
+            returned_header(read_current(&[Some(&f), Some(&f), Some(&[])])),
             Some(new)
         );
         let wide = null(2, 2).at(2);
         let (f, s4) = ([unmarked(wide)], [marked(wide)]);
         assert_eq!(
-            returned(read_current(&[Some(&f), Some(&s4), None, None])),
+            returned_header(read_current(&[Some(&f), Some(&s4), None, None])),
             Some(wide)
         );
         assert_eq!(
@@ -375,7 +378,7 @@ mod tests {
             ReadDecision::Reread { drive_index: 1 }
         );
         let unchanged = decide_reread(&responses, VersionSelector::Current, &[marked(version)]);
-        assert_eq!(returned(unchanged), Some(version));
+        assert_eq!(returned_header(unchanged), Some(version));
         for now in [
             [].as_slice(),
             &[unmarked(tombstone), marked(version)],
@@ -394,7 +397,7 @@ mod tests {
         let version = null(1, 2).at(1);
         let tombstone = [marked(deleted(version, 2)), marked(version)];
         assert_eq!(
-            returned(read_current(&[Some(&tombstone), Some(&tombstone), None])),
+            returned_header(read_current(&[Some(&tombstone), Some(&tombstone), None])),
             None
         );
         let hidden = [
@@ -402,12 +405,12 @@ mod tests {
             marked(versioned(1, 2).at(1)),
         ];
         assert_eq!(
-            returned(read_current(&[Some(&hidden), Some(&hidden), None])),
+            returned_header(read_current(&[Some(&hidden), Some(&hidden), None])),
             Some(hidden[0].header)
         );
         let one = votes(&[Some(&hidden[1..]), Some(&hidden[1..]), None]);
         assert_eq!(
-            returned(decide_read(&one, VersionSelector::CreatedAt(seq_at(1)))),
+            returned_header(decide_read(&one, VersionSelector::CreatedAt(seq_at(1)))),
             Some(hidden[1].header)
         );
     }
@@ -418,7 +421,7 @@ mod tests {
         let tombstone = marked(deleted(last, 8));
         let records = [tombstone, marked(first)];
         assert_eq!(
-            returned(read_current(&[Some(&records), Some(&records), None])),
+            returned_header(read_current(&[Some(&records), Some(&records), None])),
             Some(first)
         );
         let lagging = [marked(last)];
@@ -436,7 +439,7 @@ mod tests {
         );
         responses.add_vote(2, records.to_vec());
         assert_eq!(
-            returned(decide_read(&responses, VersionSelector::Current)),
+            returned_header(decide_read(&responses, VersionSelector::Current)),
             Some(first),
             "two voters have no newer version"
         );
@@ -458,7 +461,7 @@ mod tests {
             None,
         ]);
         assert_eq!(
-            returned(decide_read(&responses, VersionSelector::Current)),
+            returned_header(decide_read(&responses, VersionSelector::Current)),
             Some(first)
         );
         let stopped = versioned(1, 2).after(4, 1);
@@ -467,7 +470,7 @@ mod tests {
         responses.add_vote(1, vec![tombstone, marked(stopped)]);
         responses.add_vote(2, vec![tombstone, older_tombstone]);
         assert_eq!(
-            returned(decide_read(&responses, VersionSelector::Current)),
+            returned_header(decide_read(&responses, VersionSelector::Current)),
             None
         );
         responses.add_failure(2);
@@ -532,7 +535,7 @@ mod tests {
             responses.add_rebuilding(1, rebuilding);
             assert_eq!(decide_versions(&responses), VersionsDecision::Forward);
             assert_eq!(
-                returned(decide_read(&responses, VersionSelector::Current)),
+                returned_header(decide_read(&responses, VersionSelector::Current)),
                 Some(last)
             );
             for drive_index in [0, 2] {

@@ -14,11 +14,11 @@ use crate::responses::{QuorumResponses, ReplicaRecord, VersionSelector};
 
 /// Set in the sequence of a `prev` that refers to an undecidable version. The flagged value
 /// matches no record, so the new version does not prove that its predecessor committed.
-const UNCONFIRMED: u64 = 1 << 63;
+const UNCONFIRMED_BIT: u64 = 1 << 63;
 
 /// Returns the creation sequence number of a version's predecessor, confirmed or not.
 pub(crate) fn predecessor(header: &RecordHeader) -> SequenceNumber {
-    SequenceNumber::new(header.prev.epoch, header.prev.sequence & !UNCONFIRMED)
+    SequenceNumber::new(header.prev.epoch, header.prev.sequence & !UNCONFIRMED_BIT)
 }
 
 /// Applies rule 3, and presumes the records for which it would wait.
@@ -107,7 +107,7 @@ fn annotate(mut history: History, presumed: Vec<RecordHeader>) -> History {
     if let Some(prev) = &mut history.prev
         && presumed.iter().any(|header| header.created_seq == *prev)
     {
-        prev.sequence |= UNCONFIRMED;
+        prev.sequence |= UNCONFIRMED_BIT;
     }
     history.presumed = presumed;
     history

@@ -3,7 +3,7 @@
 //! A replaced drive may still be running, on a node that was paused or partitioned. It reports
 //! itself online, but lacks everything that its replacement acknowledged. Clients therefore accept
 //! only the admitted drive. Servers reject quorum requests with an outdated membership epoch, whose
-//! caller might count such a drive (`docs/internals/commit-protocol.md`, rule 10).
+//! caller might count such a drive (commit rule 10, drive admission).
 
 use std::collections::BTreeMap;
 

@@ -305,18 +305,18 @@ mod tests {
 
     use super::*;
     use crate::credentials::{CertificateAuthority, server_name};
-    use crate::tests::{ONE, SEED, TWO};
+    use crate::tests::{NODE_1, NODE_2, SEED};
 
     #[tokio::test]
     async fn reconnect_backs_off_when_peer_closes_immediately() {
         const RECONNECTS: u32 = 10;
         let authority = CertificateAuthority::new(&SEED).unwrap();
-        let acceptor = TlsAcceptor::from(authority.credentials(TWO).unwrap().server());
+        let acceptor = TlsAcceptor::from(authority.credentials(NODE_2).unwrap().server());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = Endpoint {
             address: listener.local_addr().unwrap().to_string(),
-            name: server_name(TWO),
-            tls: authority.credentials(ONE).unwrap(),
+            name: server_name(NODE_2),
+            tls: authority.credentials(NODE_1).unwrap(),
         };
         let started = Instant::now();
         let _channel = Channel::new(endpoint, TrafficClass::Calls);

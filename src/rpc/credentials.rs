@@ -186,9 +186,9 @@ pub enum Probe {
 /// A process keeps one random key across CA rotations. An open connection therefore survives the
 /// retirement of its CA if the peer has meanwhile shown the same key under the new CA.
 #[derive(Clone)]
-pub struct Credentials(Arc<Shared>);
+pub struct Credentials(Arc<CredentialState>);
 
-struct Shared {
+struct CredentialState {
     local_node: NodeId,
     key: KeyPair,
     tls: watch::Sender<Tls>,
@@ -196,7 +196,7 @@ struct Shared {
     reissued: Mutex<BTreeMap<NodeId, CertificateDer<'static>>>,
 }
 
-impl Shared {
+impl CredentialState {
     /// Whether a trusted CA has signed `certificate`, or another one for the same node and key.
     fn is_key_trusted(&self, tls: &Tls, certificate: &CertificateDer<'_>) -> bool {
         let is_reissue = |other: &CertificateDer<'_>| {
@@ -217,7 +217,7 @@ impl Credentials {
     ) -> Result<Self, Error> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
         let tls = watch::Sender::new(Tls::new(local_node, &key, issuer, trusted)?);
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(CredentialState {
             local_node,
             key,
             tls,

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFactory, DriveFuture, DriveRecords, Error, Fault,
+    Commit, CommitAck, Discard, Drive, DriveFactory, DriveFuture, DriveRecords, Error, Fault,
     Fence, Identity, MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage,
     ShardReader, ShardStager, Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
 };
 use tokio::time::sleep;
 use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
 
-use crate::tests::{SEED, TWO, TestNode, connect_peers, start_node};
+use crate::tests::{NODE_2, SEED, TestNode, connect_peers, start_node};
 use crate::{Admission, Peers, RemoteDrive};
 
 pub(crate) fn identity(drive: u8) -> Identity {
@@ -56,7 +56,7 @@ impl Drive for RemoteTestDrive {
     fn status(&self) -> Status {
         self.remote.status()
     }
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         self.remote.commit(commit)
     }
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
@@ -97,7 +97,7 @@ struct RemoteDriveFactory {
 
 impl RemoteDriveFactory {
     async fn connect(&self, memory_drive: &MemoryDrive) -> Arc<dyn Drive> {
-        let remote = self.peers.drive(TWO, memory_drive.identity());
+        let remote = self.peers.drive(NODE_2, memory_drive.identity());
         wait_for_status(&remote, |status| *status == Status::Online).await;
         let memory_drive = memory_drive.clone();
         Arc::new(RemoteTestDrive {
@@ -152,7 +152,7 @@ async fn drive_goes_offline_and_returns_with_its_node() {
     };
     attach(&node);
     let peers = connect_peers(&SEED, &node.address);
-    let drive = peers.drive(TWO, identity(0));
+    let drive = peers.drive(NODE_2, identity(0));
     assert!(
         matches!(drive.status(), Status::Offline(_)),
         "drive must be offline before the first poll"
@@ -180,7 +180,7 @@ async fn drive_is_offline_while_node_is_unresponsive() {
         .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(2), 0)));
     let (address, stalled) = crate::tests::stallable_proxy(&node.address).await;
     let peers = connect_peers(&SEED, &address);
-    let drive = peers.drive(TWO, identity(0));
+    let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
     stalled.send_replace(true);
     let stalled_at = Instant::now();
@@ -196,7 +196,7 @@ async fn replacement_drive_rejects_requests_for_its_predecessor() {
     node.server
         .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(2), 0)));
     let peers = connect_peers(&SEED, &node.address);
-    let drive = peers.drive(TWO, identity(0));
+    let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
     node.server
         .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(3), 0)));
@@ -212,7 +212,7 @@ async fn replacement_drive_rejects_requests_for_its_predecessor() {
     assert_eq!(drive.read_records(records_request()).await, Ok(Vec::new()));
 }
 
-fn admitted(drive: u8, index: u64) -> BTreeMap<(u16, u16, u8), Admission> {
+fn admissions_with(drive: u8, index: u64) -> BTreeMap<(u16, u16, u8), Admission> {
     let admission = Admission {
         drive: Some(identity(drive).drive),
         membership_epoch: Epoch::new(0, index),
@@ -226,10 +226,10 @@ async fn replaced_drive_is_treated_as_offline() {
     let memory_drive = MemoryDrive::new(identity(2), 0);
     node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
     let peers = connect_peers(&SEED, &node.address);
-    peers.admissions().set(admitted(2, 1));
-    let drive = peers.drive(TWO, identity(0));
+    peers.admissions().set(admissions_with(2, 1));
+    let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
-    peers.admissions().set(admitted(3, 2));
+    peers.admissions().set(admissions_with(3, 2));
     assert!(matches!(drive.status(), Status::Offline(_)));
     let result = drive.read_records(records_request()).await;
     assert!(matches!(result, Err(Error::Offline(_))), "{result:?}");
@@ -240,12 +240,12 @@ async fn outdated_membership_epoch_is_rejected_unless_fence_is_raised() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
     node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
-    node.server.admissions().set(admitted(2, 5));
+    node.server.admissions().set(admissions_with(2, 5));
     let peers = connect_peers(&SEED, &node.address);
-    let drive = peers.drive(TWO, identity(0));
+    let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
     for (index, accepted) in [(0, true), (4, false), (5, true), (6, true)] {
-        peers.admissions().set(admitted(2, index));
+        peers.admissions().set(admissions_with(2, index));
         let mut request = records_request();
         assert_eq!(
             drive.read_records(request.clone()).await.is_ok(),
@@ -267,7 +267,7 @@ async fn rebuilding_drive_rejects_quorum_reads() {
     node.server
         .attach_drive((0, 0, 0), Arc::new(memory_drive.clone()));
     let peers = connect_peers(&SEED, &node.address);
-    let drive = peers.drive(TWO, identity(0));
+    let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
     memory_drive.inject_fault(Fault::Rebuilding);
     if drive.status() == Status::Online {
@@ -284,7 +284,7 @@ async fn stopping_node_serves_reads_but_gets_no_new_shards() {
     let memory_drive = MemoryDrive::new(identity(2), 0);
     node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
     let peers = connect_peers(&SEED, &node.address);
-    let drive = peers.drive(TWO, identity(0));
+    let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
     node.server.advertise_read_only();
     wait_for_status(&drive, |status| *status == Status::ReadOnly).await;
@@ -300,7 +300,7 @@ async fn full_drive_fails_staging() {
     node.server
         .attach_drive((0, 0, 0), Arc::new(memory_drive.clone()));
     let peers = connect_peers(&SEED, &node.address);
-    let drive = peers.drive(TWO, identity(0));
+    let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
     memory_drive.inject_fault(Fault::Full);
     let data = DataId::from_bytes([5; 16]);

@@ -77,12 +77,12 @@ fn check_request(request: Op) -> Option<()> {
             let watermarks = update.watermarks?;
             let encoded = proto::Watermarks::from(&codec::decode_watermarks(&watermarks)?);
             assert_eq!(
-                (encoded.marks, encoded.floors),
-                (watermarks.marks, watermarks.floors)
+                (encoded.watermarks, encoded.floors),
+                (watermarks.watermarks, watermarks.floors)
             );
         }
         Op::Discard(discard) => {
-            codec::decode_files(&discard.keep)?;
+            codec::decode_files(&discard.files_to_keep)?;
             for record in discard.records {
                 codec::decode_record_id(record)?;
             }

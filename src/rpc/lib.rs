@@ -4,6 +4,8 @@
 //! their drives as [`RemoteDrive`]s. Nodes that do not have the cluster secret yet, and operator
 //! commands, use the password-authenticated [`join`] protocol instead.
 //!
+//! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
+//!
 //! # Invariants
 //!
 //! A peer is identified by its certificate from the deployment's [`CertificateAuthority`], never by

@@ -286,7 +286,8 @@ mod tests {
     use super::*;
     use crate::channel::as_not_sent;
 
-    /// A forwarded request that is reported as not sent is retried (rule 9), and would run twice.
+    /// A forwarded request that is reported as not sent is retried (commit rule 9, forwarding), and
+    /// would run twice.
     #[test]
     fn sent_request_is_never_reported_as_not_sent() {
         let session = MuxSession::default();

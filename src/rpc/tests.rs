@@ -32,8 +32,8 @@ use crate::{
 pub(crate) const SEED: [u8; 32] = [7; 32];
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) const ONE: NodeId = NodeId::new(1);
-pub(crate) const TWO: NodeId = NodeId::new(2);
+pub(crate) const NODE_1: NodeId = NodeId::new(1);
+pub(crate) const NODE_2: NodeId = NodeId::new(2);
 
 /// A node with a running RPC server.
 pub(crate) struct TestNode {
@@ -56,11 +56,11 @@ pub(crate) async fn start_node(seed: &[u8; 32]) -> TestNode {
 pub(crate) async fn start_node_at(seed: &[u8; 32], address: &str) -> TestNode {
     let credentials = CertificateAuthority::new(seed)
         .unwrap()
-        .credentials(TWO)
+        .credentials(NODE_2)
         .unwrap();
     let listener = TcpListener::bind(address).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let server = RpcServer::new(TWO);
+    let server = RpcServer::new(NODE_2);
     let acceptor = TlsAcceptor::from(credentials.server());
     let serving = tokio::spawn(accept(listener, acceptor, Arc::clone(&server)));
     TestNode {
@@ -122,10 +122,13 @@ async fn forward(
 pub(crate) fn connect_peers(seed: &[u8; 32], address: &str) -> Arc<Peers> {
     let credentials = CertificateAuthority::new(seed)
         .unwrap()
-        .credentials(ONE)
+        .credentials(NODE_1)
         .unwrap();
-    let addresses = BTreeMap::from([(ONE, "127.0.0.1:1".to_owned()), (TWO, address.to_owned())]);
-    Peers::new(ONE, credentials, addresses)
+    let addresses = BTreeMap::from([
+        (NODE_1, "127.0.0.1:1".to_owned()),
+        (NODE_2, address.to_owned()),
+    ]);
+    Peers::new(NODE_1, credentials, addresses)
 }
 
 /// Opens a connection as node one, and returns the accepting side's revocation signal.
@@ -143,7 +146,7 @@ async fn connect_once(client: &Credentials, server: &Credentials) -> BoxFuture<'
         stream.flush().await.unwrap();
         [revoked]
     };
-    let (_, [revoked]) = tokio::join!(client.probe(TWO, &address, TIMEOUT), accept);
+    let (_, [revoked]) = tokio::join!(client.probe(NODE_2, &address, TIMEOUT), accept);
     revoked
 }
 
@@ -151,7 +154,7 @@ async fn connect_once(client: &Credentials, server: &Credentials) -> BoxFuture<'
 async fn retiring_a_ca_revokes_only_connections_whose_key_was_not_reissued() {
     let both = [[8; 32], SEED].map(|seed| CertificateAuthority::new(&seed).unwrap());
     let [new, old] = &both;
-    let [node, impostor, server] = [ONE, ONE, TWO].map(|id| old.credentials(id).unwrap());
+    let [node, impostor, server] = [NODE_1, NODE_1, NODE_2].map(|id| old.credentials(id).unwrap());
     let mut node_revoked = connect_once(&node, &server).await;
     for credentials in [&node, &server] {
         credentials.set_authorities(new, &both).unwrap();
@@ -172,11 +175,12 @@ async fn retiring_a_ca_closes_outgoing_connections_with_calls_in_flight() {
         .register_service::<raft::Request>(Arc::new(Echo::default()));
     let credentials = CertificateAuthority::new(&SEED)
         .unwrap()
-        .credentials(ONE)
+        .credentials(NODE_1)
         .unwrap();
-    let addresses = BTreeMap::from([(TWO, node.address.clone())]);
-    let peers = Peers::new(ONE, credentials.clone(), addresses);
-    let call = |request: &'static str| peers.call_raft(TWO, propose(request.into()), TIMEOUT * 3);
+    let addresses = BTreeMap::from([(NODE_2, node.address.clone())]);
+    let peers = Peers::new(NODE_1, credentials.clone(), addresses);
+    let call =
+        |request: &'static str| peers.call_raft(NODE_2, propose(request.into()), TIMEOUT * 3);
     let retire = async {
         call("hello").await.unwrap();
         let new = [CertificateAuthority::new(&[8; 32]).unwrap()];
@@ -184,7 +188,7 @@ async fn retiring_a_ca_closes_outgoing_connections_with_calls_in_flight() {
     };
     let both = tokio::time::timeout(TIMEOUT, async { tokio::join!(call("never"), retire) });
     assert!(both.await.unwrap().0.is_err());
-    let probe = credentials.probe(TWO, &node.address, TIMEOUT).await;
+    let probe = credentials.probe(NODE_2, &node.address, TIMEOUT).await;
     assert_eq!(probe, crate::Probe::OtherCa);
 }
 
@@ -214,7 +218,7 @@ impl Echo {
 
 impl RpcHandler<ForwardRequest> for Echo {
     fn handle_call(&self, from: NodeId, request: ForwardRequest) -> RpcFuture<ForwardResponse> {
-        let Some(forward_request::Kind::ListSuspects(payload)) = request.kind else {
+        let Some(forward_request::Kind::ListUnhealedKeys(payload)) = request.kind else {
             panic!("unexpected request: {request:?}");
         };
         let response = self.respond(from, payload);
@@ -250,7 +254,7 @@ fn propose(command: Bytes) -> raft::Request {
 }
 
 fn echo_call(payload: Bytes) -> Box<ForwardCall> {
-    let kind = Some(forward_request::Kind::ListSuspects(payload));
+    let kind = Some(forward_request::Kind::ListUnhealedKeys(payload));
     Box::new(ForwardCall {
         request: Some(ForwardRequest { kind }),
         ..ForwardCall::default()
@@ -282,7 +286,7 @@ async fn call_store(
     time_limit: Duration,
 ) -> Result<Bytes, CallError> {
     let request = Bytes::from_static(text.as_bytes());
-    call_echo(peers, TWO, request, time_limit).await
+    call_echo(peers, NODE_2, request, time_limit).await
 }
 
 #[tokio::test]
@@ -304,7 +308,7 @@ async fn call_succeeds_is_rejected_or_times_out() {
         matches!(timed_out, Err(CallError::NoResponse(_))),
         "{timed_out:?}"
     );
-    let elsewhere = call_echo(&peers, ONE, Bytes::new(), TIMEOUT).await;
+    let elsewhere = call_echo(&peers, NODE_1, Bytes::new(), TIMEOUT).await;
     assert!(matches!(elsewhere, Err(CallError::Unreachable(_))));
 }
 
@@ -327,7 +331,7 @@ async fn gossip_resumes_after_node_restart() {
         node.server.register_service(Arc::clone(&notifier));
         let send = async {
             loop {
-                peers.send_gossip(TWO, Bytes::new());
+                peers.send_gossip(NODE_2, Bytes::new());
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
@@ -360,11 +364,11 @@ async fn incompatible_protocol_version_is_reported() {
     // Build the request by hand, because a channel would send this build's versions.
     let credentials = CertificateAuthority::new(&SEED)
         .unwrap()
-        .credentials(ONE)
+        .credentials(NODE_1)
         .unwrap();
     let tls = TlsConnector::from(credentials.client());
     let stream = TcpStream::connect(&node.address).await.unwrap();
-    let stream = TokioIo::new(tls.connect(server_name(TWO), stream).await.unwrap());
+    let stream = TokioIo::new(tls.connect(server_name(NODE_2), stream).await.unwrap());
     let (mut sender, connection) = handshake::<_, _, Body>(TokioExecutor::new(), stream)
         .await
         .unwrap();
@@ -450,10 +454,10 @@ async fn call_size_limit_is_enforced() {
     );
     // The response is one byte longer, because it includes the caller's ID.
     let longest = Bytes::from(vec![b'x'; len_max - 1]);
-    let response = call_echo(&peers, TWO, longest, TIMEOUT).await;
+    let response = call_echo(&peers, NODE_2, longest, TIMEOUT).await;
     assert_eq!(response.unwrap().len(), len_max);
     let longer = Bytes::from(vec![b'x'; len_max + 1]);
-    let unsent = call_echo(&peers, TWO, longer, TIMEOUT).await;
+    let unsent = call_echo(&peers, NODE_2, longer, TIMEOUT).await;
     assert!(
         matches!(unsent, Err(CallError::Unreachable(_))),
         "{unsent:?}"
@@ -466,7 +470,7 @@ async fn unary_call_errors_tell_whether_the_request_was_sent() {
     node.server
         .register_service::<raft::Request>(Arc::new(Echo::default()));
     let peers = connect_peers(&SEED, &node.address);
-    let call = |payload: Vec<u8>, limit| peers.call_raft(TWO, propose(payload.into()), limit);
+    let call = |payload: Vec<u8>, limit| peers.call_raft(NODE_2, propose(payload.into()), limit);
     for len in [0, Peers::CALL_LEN_MAX - 6] {
         let Ok(raft::Response::Propose(response)) = call(vec![0; len], TIMEOUT).await else {
             panic!("call with {len} bytes failed");
@@ -512,10 +516,10 @@ async fn unknown_outcome_is_never_relayed_as_rejection() {
         let mut call = echo_call(Bytes::new());
         call.relay_to = Some(3);
         assert_eq!(
-            peers.forward(TWO, call, TIMEOUT).await.unwrap_err(),
+            peers.forward(NODE_2, call, TIMEOUT).await.unwrap_err(),
             received
         );
-        let unary = peers.call_admin(TWO, admin::HealthRequest {}, TIMEOUT);
+        let unary = peers.call_admin(NODE_2, admin::HealthRequest {}, TIMEOUT);
         assert_eq!(unary.await.unwrap_err(), received);
     }
 }

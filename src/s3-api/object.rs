@@ -580,10 +580,10 @@ pub(crate) async fn delete_many(
     req.bucket(&op.bucket)?;
     let (req, document) = req.read_document(handler).await?;
     let request = s3_types::parse_delete(&document)?;
-    if let Some(slot) = &req.info_slot {
+    if let Some(cell) = &req.info_cell {
         let objects = request.entries.iter();
         let objects = objects.map(|entry| (entry.key.clone(), entry.version.clone()));
-        slot.set_objects(RequestObjects(objects.collect()));
+        cell.set_objects(RequestObjects(objects.collect()));
     }
     let run_entry = |entry: &s3_types::DeleteEntry| {
         let object = entry.object.clone();

@@ -21,7 +21,7 @@ use http::Method;
 use http::header::HOST;
 use http::request::Parts;
 use hyper::body::Incoming;
-use iam::{AuthenticatedRequest, ClientConnection, RequestContext, RequestInfo, RequestInfoSlot};
+use iam::{AuthenticatedRequest, ClientConnection, RequestContext, RequestInfo, RequestInfoCell};
 use s3_types::{
     BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Op, S3Error, TagSet,
 };
@@ -67,7 +67,7 @@ pub(crate) struct S3Request {
     /// The body of `PutObjectTagging`, which is read before authorization.
     pub(crate) tags: Option<TagSet>,
     /// Receives details for the audit log and traces, if they are enabled.
-    pub(crate) info_slot: Option<RequestInfoSlot>,
+    pub(crate) info_cell: Option<RequestInfoCell>,
 }
 
 impl S3Request {
@@ -229,8 +229,8 @@ impl S3Handler {
             let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
             let read = read_tags(incoming, &request.body, payload_auth, body_state.clone());
             tags = Some(read.await);
-            // The request is authorized again below, which covers a wait for the slot.
-            body_state.admission.acquire_slot().await?;
+            // The request is authorized again below, which covers a wait for the request slot.
+            body_state.admission.acquire_request_slot().await?;
         }
         let ctx = self.iam.request_context(&authenticated, || {
             let tags = tags.as_ref().and_then(|tags| tags.as_ref().ok());
@@ -265,7 +265,7 @@ impl S3Handler {
             incoming: incoming.zip(Some(payload_auth)),
             body_state: body_state.clone(),
             tags: tags.transpose()?,
-            info_slot: RequestInfoSlot::publish(head, info),
+            info_cell: RequestInfoCell::publish(head, info),
         };
         if req.tags.is_some() {
             req.reauthorize(self).await?;

@@ -129,11 +129,11 @@ impl S3Handler {
             ))
             .await;
         }
-        // Tags are read before authorization. Any caller could hold a slot by withholding them, so
-        // an anonymous request acquires its slot in `authorize_request`, after they have arrived.
+        // Tags are read before authorization. Any caller could hold a request slot by withholding
+        // them, so an anonymous request acquires one in `authorize_request`, after they arrive.
         let is_deferred = authenticated.identity == Identity::Anonymous
             && matches!(request.op, Op::PutObjectTagging(_));
-        if !is_deferred && body_state.admission.acquire_slot().await? {
+        if !is_deferred && body_state.admission.acquire_request_slot().await? {
             (now, is_stale) = (self::now(), stale::is_stale(&self.cluster_state));
             authenticated = authenticate(now).await?;
         }

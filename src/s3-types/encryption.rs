@@ -24,7 +24,7 @@ const BODY_MAX: usize = 64 << 10;
 /// The elements allowed in a `Rule`.
 const DEFAULT: &str = "ApplyServerSideEncryptionByDefault";
 const BUCKET_KEY: &str = "BucketKeyEnabled";
-const BLOCKED: &str = "BlockedEncryptionTypes";
+const BLOCKED_TYPES_ELEMENT: &str = "BlockedEncryptionTypes";
 
 /// The requested server-side encryption with a server-managed key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -189,8 +189,8 @@ pub fn parse_encryption(body: &[u8]) -> Result<BucketEncryption, S3Error> {
     let root = Element::parse(body, "ServerSideEncryptionConfiguration", BODY_MAX)?;
     root.allow_only(&["Rule"])?;
     let rule = root.required_child("Rule")?;
-    rule.allow_only(&[DEFAULT, BUCKET_KEY, BLOCKED])?;
-    if let Some(blocked) = rule.child(BLOCKED)?
+    rule.allow_only(&[DEFAULT, BUCKET_KEY, BLOCKED_TYPES_ELEMENT])?;
+    if let Some(blocked) = rule.child(BLOCKED_TYPES_ELEMENT)?
         && let Some(kind) = blocked.child("EncryptionType")?
         && kind.trimmed_text()? != "NONE"
     {
@@ -330,7 +330,9 @@ mod tests {
         };
         let blocking = |kind: &str| {
             let default = format!("<{DEFAULT}><SSEAlgorithm>AES256</SSEAlgorithm></{DEFAULT}>");
-            let blocked = format!("<{BLOCKED}><EncryptionType>{kind}</EncryptionType></{BLOCKED}>");
+            let blocked = format!(
+                "<{BLOCKED_TYPES_ELEMENT}><EncryptionType>{kind}</EncryptionType></{BLOCKED_TYPES_ELEMENT}>"
+            );
             rule(&format!("<Rule>{default}{blocked}</Rule>")).map(BucketEncryption::into_encryption)
         };
         assert_eq!(blocking("NONE"), Ok(Encryption::SseS3));

@@ -7,7 +7,7 @@ use crate::error::{ErrorCode, S3Error};
 use crate::percent::{Plus, decode};
 
 /// Bucket names that would hide the server's own paths (`/minio/health`, `/minio/admin`).
-const RESERVED: [&str; 1] = ["minio"];
+const RESERVED_BUCKET_NAMES: [&str; 1] = ["minio"];
 
 /// The base domains for virtual-hosted-style requests. If empty, only path style is accepted.
 #[derive(Debug, Clone, Default)]
@@ -53,7 +53,7 @@ impl Domains {
         self.names.iter().find_map(|name| {
             host.strip_suffix(name.as_str())
                 .and_then(|rest| rest.strip_suffix('.'))
-                .filter(|bucket| !bucket.is_empty() && !RESERVED.contains(bucket))
+                .filter(|bucket| !bucket.is_empty() && !RESERVED_BUCKET_NAMES.contains(bucket))
                 .map(str::to_owned)
         })
     }
@@ -108,7 +108,7 @@ impl Target {
 
 /// Validates a bucket name.
 pub(crate) fn bucket_name(text: &str) -> Result<BucketName, S3Error> {
-    if RESERVED.contains(&text) {
+    if RESERVED_BUCKET_NAMES.contains(&text) {
         return Err(ErrorCode::AllAccessDisabled.into());
     }
     BucketName::parse(text)

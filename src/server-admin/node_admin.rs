@@ -35,10 +35,10 @@ async fn execute(node: &LocalNode, request: Request) -> Result<Response, String>
             Response::ControlService(Empty {})
         }
         Request::GetHealth(_) => {
-            let (online_drives, healed) = node.health_summary();
+            let (online_drives, is_healed) = node.health_summary();
             Response::GetHealth(pb::HealthResponse {
                 online_drives: online_drives.to_proto(),
-                healed,
+                is_healed,
                 coordinates_restart: node.control.rolling_restart.try_lock().is_err(),
             })
         }

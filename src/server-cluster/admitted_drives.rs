@@ -14,7 +14,7 @@ use types::{DriveId, Epoch};
 use crate::handle::StatusPublisher;
 
 /// Offline reason for a healthy local drive that has been replaced.
-const REPLACED: &str =
+const REPLACED_REASON: &str =
     "another drive was admitted to this position; two machines may be running as this node";
 
 /// Fences newly admitted drives against in-flight requests from before their admission. A drive
@@ -68,7 +68,7 @@ fn apply(topology: &Topology, cluster_state: &ClusterState, host: &RpcServer, pe
     for (handle, pos) in open {
         let admitted = assignments.get(&(pos.pool, pos.set, pos.drive_index));
         if admitted.is_some_and(|admitted| admitted.excludes(pos.drive)) {
-            handle.mark_offline(REPLACED);
+            handle.mark_offline(REPLACED_REASON);
         }
     }
     host.admissions().set(assignments.clone());

@@ -3,6 +3,8 @@
 //!
 //! Start reading at [`start_node`].
 //!
+//! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
+//!
 //! # Invariants
 //!
 //! - An empty node never bootstraps a cluster while it can reach an existing member.
@@ -19,9 +21,10 @@
 //! async fn start(
 //!     config: &server_config::Config,
 //!     acceptor: Option<&Arc<PeerAcceptor>>,
+//!     control: &Arc<server_host::shutdown::ServiceControl>,
 //! ) -> Result<StartedNode, ClusterError> {
 //!     match acceptor {
-//!         Some(acceptor) => start_node(config, acceptor).await,
+//!         Some(acceptor) => start_node(config, acceptor, control).await,
 //!         None => start_single_node(config).await,
 //!     }
 //! }

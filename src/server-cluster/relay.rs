@@ -1,7 +1,7 @@
 //! Relays forwarded requests through a third node when the direct link is down.
 //!
 //! In such a partial partition the Raft leader may still reach both nodes, so no lease moves. The
-//! relay rejects a request only if it was certainly not executed (commit rule 9).
+//! relay rejects a request only if it was certainly not executed (commit rule 9, forwarding).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

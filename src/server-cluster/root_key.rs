@@ -40,7 +40,7 @@ impl RootKey {
     }
 
     /// Returns the keys that a running node accepts.
-    pub fn accepted(&self) -> BoxFuture<'_, Vec<JoinKey>> {
+    pub fn accepted_keys(&self) -> BoxFuture<'_, Vec<JoinKey>> {
         Box::pin(async move { self.keys_for(self.cluster_state.view().root.clone()).await })
     }
 

@@ -38,12 +38,12 @@ impl Environment for BTreeMap<String, String> {
 }
 
 /// An environment in which the variables of a file override those of another source.
-pub(crate) struct Layered<'a> {
+pub(crate) struct LayeredEnvironment<'a> {
     pub(crate) overrides: BTreeMap<String, String>,
     pub(crate) base: &'a dyn Environment,
 }
 
-impl Environment for Layered<'_> {
+impl Environment for LayeredEnvironment<'_> {
     fn variable(&self, name: &str) -> Option<String> {
         self.overrides
             .get(name)
@@ -140,7 +140,7 @@ mod tests {
     fn override_shadows_base_variable() {
         let base = BTreeMap::from([("A".to_owned(), "1".to_owned())]);
         let overrides = parse_file("A=2\nB=3").unwrap();
-        let layered = Layered {
+        let layered = LayeredEnvironment {
             overrides,
             base: &base,
         };

@@ -38,7 +38,9 @@ pub(crate) fn trusted_ca_paths(
     settings: &Settings<'_>,
     certs_dir: Option<&str>,
 ) -> Result<Vec<PathBuf>, Error> {
-    let bundle = settings.unprefixed("SSL_CERT_FILE").map(PathBuf::from);
+    let bundle = settings
+        .value_by_full_name("SSL_CERT_FILE")
+        .map(PathBuf::from);
     let mut bundles = SYSTEM_CA_BUNDLES.iter().map(PathBuf::from);
     let bundle = bundle.or_else(|| bundles.find(|bundle| bundle.exists()));
     let mut ca_paths = tls::ca_dirs(settings, certs_dir)?;

@@ -123,7 +123,7 @@ fn vault(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
                 vault: config(vault_path(vars, "KV_MOUNT", "secret")?),
                 folder: vault_path(vars, "KV_PATH", "sarsen")?,
             },
-            _ => return Err(vars.required("ENGINE")?.error("neither transit nor kv")),
+            _ => return Err(vars.require("ENGINE")?.error("neither transit nor kv")),
         };
         vars.server(service, endpoints.clone())
     };
@@ -174,7 +174,7 @@ fn aws(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
         let (host, service) = match service.as_str() {
             "kms" => ("kms", Service::AwsKms(aws)),
             "secrets" => ("secretsmanager", Service::AwsSecrets { aws, prefix }),
-            _ => return Err(vars.required("SERVICE")?.error("neither kms nor secrets")),
+            _ => return Err(vars.require("SERVICE")?.error("neither kms nor secrets")),
         };
         let endpoint = url_or(vars.value("ENDPOINT"), &aws_url(host, &config.region))?;
         vars.server(service, vec![endpoint])
@@ -205,7 +205,7 @@ fn aws_login(vars: &VendorVars<'_>, region: &str) -> Result<AwsLogin, Error> {
     let relative = relative.map(|path| format!("{ECS_AGENT_URL}{}", path.value));
     if let Some(url) = relative.or(vars
         .settings
-        .unprefixed("AWS_CONTAINER_CREDENTIALS_FULL_URI"))
+        .value_by_full_name("AWS_CONTAINER_CREDENTIALS_FULL_URI"))
     {
         let file = vars.sdk_variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
         let token = file.map(token_file).transpose()?;
@@ -258,7 +258,7 @@ fn gcp(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
         }),
     };
     let service = Service::GcpSecrets {
-        project: vars.required("PROJECT")?.value,
+        project: vars.require("PROJECT")?.value,
         login,
         prefix: vars.path("PREFIX", "sarsen-")?,
     };
@@ -275,8 +275,8 @@ fn azure(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
             let authority = vars.sdk_variable("AZURE_AUTHORITY_HOST");
             let authority = url_or(authority, "https://login.microsoftonline.com")?;
             AzureLogin::ClientSecret {
-                url: format!("{authority}/{}", path(&vars.required("TENANT_ID")?)?),
-                client_id: vars.required("CLIENT_ID")?.value,
+                url: format!("{authority}/{}", path(&vars.require("TENANT_ID")?)?),
+                client_id: vars.require("CLIENT_ID")?.value,
                 secret,
             }
         }
@@ -289,7 +289,7 @@ fn azure(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
         },
     };
     let prefix = vars.path("PREFIX", "sarsen-")?;
-    let endpoint = vars.required("ENDPOINT")?.parse_with(base_url, "a URL")?;
+    let endpoint = vars.require("ENDPOINT")?.parse_with(base_url, "a URL")?;
     let service = Service::AzureVault { login, prefix };
     Ok(vec![vars.server(service, vec![endpoint])?])
 }

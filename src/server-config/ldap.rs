@@ -107,7 +107,7 @@ fn parse_address(server: &Setting, transport: LdapTransport) -> Result<Address, 
 mod tests {
     use super::*;
 
-    const REQUIRED: [(&str, &str); 5] = [
+    const REQUIRED_VARIABLES: [(&str, &str); 5] = [
         ("SERVER_ADDR", "ldap.example.org"),
         ("LOOKUP_BIND_DN", "cn=reader,dc=example,dc=org"),
         ("LOOKUP_BIND_PASSWORD", "canary"),
@@ -127,15 +127,15 @@ mod tests {
     }
 
     fn with(extra: &[(&str, &str)]) -> Result<Option<LdapConfig>, String> {
-        read_with(&[extra, &REQUIRED].concat())
+        read_with(&[extra, &REQUIRED_VARIABLES].concat())
     }
 
     #[test]
     fn rejects_incomplete_or_invalid_configuration() {
         assert_eq!(read_with(&[]), Ok(None));
         assert_eq!(with(&[("ENABLE", "off")]), Ok(None));
-        for missing in 1..REQUIRED.len() {
-            let mut partial = REQUIRED.to_vec();
+        for missing in 1..REQUIRED_VARIABLES.len() {
+            let mut partial = REQUIRED_VARIABLES.to_vec();
             let (name, _) = partial.remove(missing);
             let error = read_with(&partial).unwrap_err();
             assert!(

@@ -220,7 +220,7 @@ pub(crate) fn classify(name: &str, value: &str) -> Support {
 }
 
 /// Returns the setting of which an unknown name is probably a misspelling.
-pub(crate) fn misspelled(name: &str) -> Option<&'static str> {
+pub(crate) fn suggest_name(name: &str) -> Option<&'static str> {
     let is_close = |known: &&str| match known.len() {
         // Short names resemble too many words, and scripts often set `SARSEN_ENDPOINT`.
         _ if *known == "ENDPOINTS" => false,

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::environment::{Environment, Layered, parse_file};
+use crate::environment::{Environment, LayeredEnvironment, parse_file};
 use crate::error::Error;
-use crate::names::{Support, classify, misspelled};
+use crate::names::{Support, classify, suggest_name};
 
 /// The accepted prefixes, in order of precedence.
 const PREFIXES: [&str; 2] = ["SARSEN_", "MINIO_"];
@@ -53,7 +53,7 @@ impl Setting {
 
 /// The environment variables of the process.
 pub(crate) struct Settings<'a> {
-    variables: Layered<'a>,
+    variables: LayeredEnvironment<'a>,
     secrets_dir: PathBuf,
 }
 
@@ -61,7 +61,7 @@ impl<'a> Settings<'a> {
     /// Wraps `environment`, overridden by the variables in `CONFIG_ENV_FILE`. File names without a
     /// path are also looked up in `secrets_dir`.
     pub(crate) fn new(environment: &'a dyn Environment, secrets_dir: &Path) -> Result<Self, Error> {
-        let variables = Layered {
+        let variables = LayeredEnvironment {
             overrides: Default::default(),
             base: environment,
         };
@@ -117,7 +117,7 @@ impl<'a> Settings<'a> {
     }
 
     /// Looks up a variable by its full name, such as `HOME`.
-    pub(crate) fn unprefixed(&self, name: &str) -> Option<String> {
+    pub(crate) fn value_by_full_name(&self, name: &str) -> Option<String> {
         self.variables
             .variable(name)
             .filter(|value| !value.is_empty())
@@ -194,7 +194,7 @@ impl<'a> Settings<'a> {
                         "not implemented yet, and ignoring it would be unsafe: unset it to start";
                     return Err(Error::setting(name, problem));
                 }
-                Support::Unknown => match misspelled(rest).filter(|_| prefix == "SARSEN_") {
+                Support::Unknown => match suggest_name(rest).filter(|_| prefix == "SARSEN_") {
                     Some(known) => {
                         let problem = format!("no such setting; did you mean {prefix}{known}?");
                         return Err(Error::setting(name, problem));

@@ -137,7 +137,7 @@ fn search_dirs(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Vec<P
             path.map_err(|error| Error::setting(name, error.to_string()))?,
         ]);
     }
-    let home = settings.unprefixed("HOME").map(PathBuf::from);
+    let home = settings.value_by_full_name("HOME").map(PathBuf::from);
     let defaults = |home: PathBuf| vec![home.join(".sarsen/certs"), home.join(".minio/certs")];
     Ok(home.map(defaults).unwrap_or_default())
 }

@@ -33,7 +33,7 @@ const MARGIN: usize = 128;
 /// Nodes tested in parallel, since startup mostly waits.
 const PARALLEL_NODES: usize = 6;
 /// The index of the drive that is damaged before startup.
-const DAMAGED: usize = 1;
+const DAMAGED_DRIVE: usize = 1;
 /// Small log segments, because a damaged one is replaced and tmpfs allocates all of its pages.
 const SEGMENT_LEN: u64 = 1 << 20;
 /// An in-memory file system, where syncs are free.
@@ -201,11 +201,12 @@ impl Baselines {
     /// Selects the bytes that can affect startup, plus one after the last used block. A byte that
     /// is equal in both images is flipped in only one, alternating between them.
     fn flip_sites(&self, sampling: &Sampling) -> Vec<FlipSite<'_>> {
-        let shards = format!("{DAMAGED}/shards");
+        let shards = format!("{DAMAGED_DRIVE}/shards");
         let mut sites = Vec::new();
         for (number, image) in self.images.iter().enumerate() {
             let other = &self.images[1 - number].0;
-            let is_on_drive = |file: &(&PathBuf, &Content)| file.0.starts_with(DAMAGED.to_string());
+            let is_on_drive =
+                |file: &(&PathBuf, &Content)| file.0.starts_with(DAMAGED_DRIVE.to_string());
             for (nth, (path, content)) in image.0.iter().filter(is_on_drive).enumerate() {
                 let mut used = content.bytes.len().next_multiple_of(BLOCK) + 1;
                 if path.starts_with(&shards) {

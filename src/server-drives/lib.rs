@@ -1,6 +1,8 @@
 //! Manages a node's drives: discovers, formats, admits and reattaches them, and opens the cluster
 //! state and the store on them.
 //!
+//! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
+//!
 //! # Invariants
 //!
 //! - Discovery inspects all directories before it writes to any.

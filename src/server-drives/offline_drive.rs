@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
     RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status,
     WatermarkUpdate,
 };
@@ -64,7 +64,7 @@ impl Drive for OfflineDrive {
         Status::Offline(Arc::clone(&self.reason))
     }
 
-    fn commit(&self, _commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, _commit: Commit) -> DriveFuture<CommitAck> {
         self.fail()
     }
 

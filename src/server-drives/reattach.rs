@@ -3,7 +3,7 @@
 //! A returning drive is verified as at startup: the old instance is closed completely, and all
 //! state is read from disk again. It counts toward quorum only if the cluster state lists it so for
 //! its position and its log contains everything that it acknowledged. Stale drives and empty
-//! replacements are admitted and rebuilt (commit rule 10).
+//! replacements are admitted and rebuilt (commit rule 10, drive admission).
 
 use std::sync::Arc;
 use std::thread;
@@ -23,7 +23,7 @@ use crate::activation::propagate_admission;
 use crate::degraded::{self, drives_needed};
 use crate::discovery::{DirPolicy, EMPTY_DIR, MOUNT_MISSING, Topology, open_drive, random};
 use crate::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, close_in_background, identity_at};
-use crate::state_init::{ABANDONED, drive_entry, is_quorum_member};
+use crate::state_init::{ABANDONED_POOL_REASON, drive_entry, is_quorum_member};
 
 /// Interval between probes of a drive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -320,7 +320,7 @@ impl DriveMonitor {
             .view()
             .is_abandoned(handle.identity().pool)
         {
-            return Err(ABANDONED.to_owned());
+            return Err(ABANDONED_POOL_REASON.to_owned());
         }
         if !self.cluster_state.view().has_pool(handle.identity().pool) {
             return Err(POOL_PENDING.to_owned());

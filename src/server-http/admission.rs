@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 pub use connection::Connection;
-use slots::Slots;
+use slots::RequestSlots;
 use table::{Eviction, Table};
 
 /// Memory that unauthenticated requests share for documents, forms and metrics pages.
@@ -91,7 +91,7 @@ struct Rejections {
 #[derive(Debug)]
 pub struct AdmissionControl {
     table: Mutex<Table>,
-    slots: Arc<Slots>,
+    slots: Arc<RequestSlots>,
     memory: Arc<Semaphore>,
     rejections: [Rejections; Limit::ALL.len()],
 }
@@ -141,7 +141,7 @@ impl AdmissionControl {
         self.table.lock().evict_unused()
     }
 
-    /// Returns the number of requests that are waiting for a slot.
+    /// Returns the number of requests that are waiting for a request slot.
     pub fn waiting_requests(&self) -> usize {
         self.slots.waiting()
     }
@@ -159,7 +159,7 @@ impl AdmissionControl {
     }
 
     /// Returns how many requests or connections were shed because of `limit`.
-    pub fn rejected(&self, limit: Limit) -> u64 {
+    pub fn rejection_count(&self, limit: Limit) -> u64 {
         let rejections = &self.rejections[limit as usize];
         rejections.total.load(Ordering::Relaxed)
     }

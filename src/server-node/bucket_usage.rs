@@ -70,16 +70,19 @@ impl UsageSnapshot {
         }
         let ends = [
             self.buckets
-                .range(request.first..)
+                .range(request.first_bucket..)
                 .nth(PAGE_LEN)
                 .map(|(id, _)| *id),
             self.stale
-                .range(request.first..)
+                .range(request.first_bucket..)
                 .nth(PAGE_LEN)
                 .map(|(id, _)| *id),
         ];
         let next = ends.into_iter().flatten().min();
-        let ids = (Included(request.first), next.map_or(Unbounded, Excluded));
+        let ids = (
+            Included(request.first_bucket),
+            next.map_or(Unbounded, Excluded),
+        );
         for (&id, &[objects, versions, delete_markers, bytes]) in self.buckets.range(ids) {
             let totals = BucketTotals {
                 objects,
@@ -106,7 +109,11 @@ impl UsageSnapshot {
         F: Future<Output = Option<BucketUsageResponse>>,
     {
         let known_ms = self.counted_ms;
-        let mut all = fetch_page(BucketUsageRequest { known_ms, first: 0 }).await?;
+        let mut all = fetch_page(BucketUsageRequest {
+            known_ms,
+            first_bucket: 0,
+        })
+        .await?;
         if all.counted_ms == known_ms {
             return Some(Self {
                 until_ms: all.until_ms,
@@ -114,7 +121,11 @@ impl UsageSnapshot {
             });
         }
         while let Some(first) = all.next {
-            let page = fetch_page(BucketUsageRequest { known_ms, first }).await?;
+            let page = fetch_page(BucketUsageRequest {
+                known_ms,
+                first_bucket: first,
+            })
+            .await?;
             if page.counted_ms != all.counted_ms {
                 return None;
             }
@@ -136,7 +147,7 @@ impl UsageSnapshot {
 
     /// Builds the next snapshot. Buckets that failed keep their old totals, so that one unreadable
     /// key does not stop quota from being released in all others.
-    fn updated(&self, counts: Counts, until_ms: u64) -> Self {
+    fn with_counts(&self, counts: Counts, until_ms: u64) -> Self {
         let mut next = Self {
             counted_ms: clock_ms(),
             until_ms,
@@ -246,7 +257,7 @@ pub fn run_scanner(
             let (counts, resumed) =
                 count(&cluster_state, &store, &rate_limits, &mut scans, until_ms).await;
             if counts.is_empty() || counts.values().any(Option::is_some) {
-                let mut snapshot = sender.borrow().updated(counts, until_ms);
+                let mut snapshot = sender.borrow().with_counts(counts, until_ms);
                 snapshot.stale.extend(resumed);
                 counted = snapshot.stale.is_empty().then(|| (written, Instant::now()));
                 let changed = sender.borrow().buckets != snapshot.buckets
@@ -362,7 +373,7 @@ mod tests {
             )
         };
         let counts = (0..3 * PAGE_LEN as u64).map(figures).collect();
-        let mut source = UsageSnapshot::default().updated(counts, u64::MAX - 1);
+        let mut source = UsageSnapshot::default().with_counts(counts, u64::MAX - 1);
         let sent = std::cell::Cell::new(0);
         let fetch = async |known: &UsageSnapshot, source: &UsageSnapshot| {
             let fetch_page = |request| {
@@ -390,11 +401,11 @@ mod tests {
             assert_eq!(usage.part_bytes, 2 * usage.version_bytes);
             (usage.version_bytes, usage.until.as_millis())
         };
-        let first = UsageSnapshot::default().updated(counts(Some([5; 4]), Some([6; 4])), 10);
-        let second = first.updated(counts(None, Some([7; 4])), 20);
-        let third = second.updated(counts(None, Some([8; 4])), 30);
+        let first = UsageSnapshot::default().with_counts(counts(Some([5; 4]), Some([6; 4])), 10);
+        let second = first.with_counts(counts(None, Some([7; 4])), 20);
+        let third = second.with_counts(counts(None, Some([8; 4])), 30);
         assert_eq!((bytes(&third, 1), bytes(&third, 2)), ((5, 10), (8, 30)));
-        let fourth = third.updated(counts(Some([9; 4]), None), 40);
+        let fourth = third.with_counts(counts(Some([9; 4]), None), 40);
         assert_eq!((bytes(&fourth, 1), bytes(&fourth, 2)), ((9, 40), (8, 30)));
     }
 }

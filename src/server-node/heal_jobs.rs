@@ -241,7 +241,7 @@ fn to_result(bucket: &str, (key, header, healed): KeyHealResult) -> HealedKey {
             Ok(healed) if healed.undecidable > 0 => Err(UNDECIDABLE.to_owned()),
             Ok(healed) => Ok((
                 healthy(healed.stale_before.len()),
-                healthy(healed.stale.len()),
+                healthy(healed.stale_after.len()),
             )),
             Err(error) => Err(error.to_string()),
         },

@@ -25,7 +25,7 @@ use server_drives::status::drive_report;
 use server_host::profile::Profiler;
 use server_host::shutdown::ServiceControl;
 use server_host::{clock_ms, device_counters, host_metrics};
-use server_http::listen::{Caller, iam_caller};
+use server_http::listen::{Caller, to_client_connection};
 use server_http::tls::Certificates;
 use server_telemetry::health::{HealthView, Phase, RaftMargin, SetHealth, WriteBlocker};
 use server_telemetry::metrics::{
@@ -146,12 +146,12 @@ impl LocalNode {
             |field: fn(&NodeHealStatus) -> u64| all.iter().map(field).fold(0, u64::saturating_add);
         HealSnapshot {
             scanned: maintenance.scanned_keys() + maintenance.scrubbed_keys() + maintenance.hints(),
-            healed: counters.repaired(),
+            healed: counters.repaired_copies(),
             failed: sum(|node| node.unhealed),
             lost: sum(|node| node.lost),
             undecidable: sum(|node| node.undecidable),
             bad_shards: counters.bad_shards(),
-            reencoded: counters.reencoded(),
+            reencoded: counters.reencoded_versions(),
             scrubs: maintenance.scrubs(),
             complete: self.is_healed(peers),
             scan: self.scan_progress(),
@@ -468,7 +468,7 @@ impl MonitoredNode for LocalNode {
             buckets: state.buckets.len(),
             state_usage: StateUsage::new(&state, &self.cluster_state.limits()),
             usage: self.usage.borrow().to_metrics(&state),
-            keys_moved: self.store.counters().moved(),
+            keys_moved: self.store.counters().moved_keys(),
             slots_moving: state.pools.migrations.len() + usize::from(state.pools.needs_rebalance),
             is_leader: self.cluster_state.is_leader(),
             staleness_secs: self.cluster_state.staleness().as_secs(),
@@ -481,7 +481,7 @@ impl MonitoredNode for LocalNode {
             heal: self.heal_metrics(&peers),
             audit: self.sources.sinks.audit.stats(),
             auth_failures: self.sources.sinks.auth_failures.by_reason(),
-            auth_delayed: self.sources.sinks.auth_failures.delayed(),
+            auth_delayed: self.sources.sinks.auth_failures.delayed_attempts(),
         }
     }
 
@@ -494,7 +494,7 @@ impl MonitoredNode for LocalNode {
         let now = Timestamp::from_millis(clock_ms());
         self.iam.authorize_scrape(
             token,
-            iam::base_conditions(headers, iam_caller(caller), now),
+            iam::base_conditions(headers, to_client_connection(caller), now),
             now,
         )
     }
@@ -504,7 +504,7 @@ impl ServingStatus for LocalNode {
     fn heal_status(&self) -> NodeHealStatus {
         NodeHealStatus {
             degraded: !self.is_locally_healed(),
-            unhealed: self.maintenance.unhealed(),
+            unhealed: self.maintenance.unhealed_keys(),
             lost: self.maintenance.lost(),
             undecidable: self.maintenance.undecidable(),
         }

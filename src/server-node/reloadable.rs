@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use admin_api::Settings;
 use cluster_state::{ClusterState, Revision};
+use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use parking_lot::RwLock;
@@ -84,11 +85,13 @@ impl<S: Service> Reloadable<S> {
     }
 
     /// Applies changes without waiting for a request, for settings that affect background work.
-    pub async fn watch_settings(self: Arc<Self>) {
-        let mut changes = self.cluster_state.watch_applied();
-        while changes.changed().await.is_ok() {
-            self.current();
-        }
+    pub fn watch_settings(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut changes = self.cluster_state.watch_applied();
+            while changes.changed().await.is_ok() {
+                self.current();
+            }
+        })
     }
 }
 

@@ -12,7 +12,7 @@ use s3_api::{ResponseBody, S3Handler};
 use server_config::Limits;
 use server_http::client_load::ClientLoadGuard;
 use server_http::counters::Metrics;
-use server_http::listen::{Caller, Service, iam_caller};
+use server_http::listen::{Caller, Service, to_client_connection};
 use server_telemetry::router::operation;
 use tokio::sync::watch;
 
@@ -23,12 +23,12 @@ const REQUESTS_MIN: usize = 4;
 const REQUESTS_MAX: usize = 512;
 
 /// Returns the default number of request slots for a process that may use `memory` bytes.
-pub fn default_slots(memory: u64) -> usize {
+pub fn default_request_slots(memory: u64) -> usize {
     let slots = usize::try_from(memory / MEMORY_PER_REQUEST).unwrap_or(usize::MAX);
     slots.clamp(REQUESTS_MIN, REQUESTS_MAX)
 }
 
-/// Passes requests to the S3 handler, which acquires a slot once it has identified the caller.
+/// Passes requests to the S3 handler, which acquires a request slot after authentication.
 pub struct S3Service {
     handler: Arc<S3Handler>,
     metrics: Arc<Metrics>,
@@ -41,11 +41,11 @@ impl S3Service {
     pub fn new(
         handler: S3Handler,
         metrics: Arc<Metrics>,
-        default_slots: usize,
+        default_request_slots: usize,
         limits: &Limits,
         frozen: watch::Receiver<bool>,
     ) -> Self {
-        let slots = limits.requests_max.unwrap_or(default_slots);
+        let slots = limits.requests_max.unwrap_or(default_request_slots);
         metrics
             .admission
             .set_request_limit(slots, limits.queue_timeout);
@@ -61,7 +61,7 @@ impl Service for S3Service {
     type Body = TrackedBody;
 
     async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<TrackedBody> {
-        let caller = iam_caller(caller);
+        let caller = to_client_connection(caller);
         if *self.frozen.borrow() {
             // The sender lives as long as the process.
             let _ = self.frozen.clone().wait_for(|frozen| !frozen).await;
@@ -116,6 +116,9 @@ mod tests {
 
     #[test]
     fn the_default_number_of_slots_follows_memory_within_bounds() {
-        assert_eq!([0, 256 << 20, u64::MAX].map(default_slots), [4, 32, 512]);
+        assert_eq!(
+            [0, 256 << 20, u64::MAX].map(default_request_slots),
+            [4, 32, 512]
+        );
     }
 }

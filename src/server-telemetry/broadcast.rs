@@ -24,7 +24,7 @@ pub struct Subscription<T> {
 
 /// An item received by a subscriber.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Received<T> {
+pub enum BroadcastItem<T> {
     /// The next event.
     Event(T),
     /// The number of events dropped because the subscriber lagged.
@@ -63,10 +63,10 @@ impl<T: Clone> Broadcaster<T> {
 
 impl<T: Clone> Subscription<T> {
     /// Waits for the next event, or reports how many were missed.
-    pub async fn next(&mut self) -> Received<T> {
+    pub async fn next(&mut self) -> BroadcastItem<T> {
         match self.events.recv().await {
-            Ok(event) => Received::Event(event),
-            Err(RecvError::Lagged(count)) => Received::Missed(count),
+            Ok(event) => BroadcastItem::Event(event),
+            Err(RecvError::Lagged(count)) => BroadcastItem::Missed(count),
             // Cannot happen: the subscription keeps the sender alive.
             Err(RecvError::Closed) => std::future::pending().await,
         }
@@ -90,10 +90,10 @@ mod tests {
         let (mut slow, mut quick) = (broadcaster.subscribe(), broadcaster.subscribe());
         for event in 0..LAG_MAX + 3 {
             broadcaster.publish(event);
-            assert_eq!(quick.next().await, Received::Event(event));
+            assert_eq!(quick.next().await, BroadcastItem::Event(event));
         }
-        assert_eq!(slow.next().await, Received::Missed(3));
-        assert_eq!(slow.next().await, Received::Event(3));
+        assert_eq!(slow.next().await, BroadcastItem::Missed(3));
+        assert_eq!(slow.next().await, BroadcastItem::Event(3));
         drop((slow, quick));
         assert!(!broadcaster.has_subscribers());
     }

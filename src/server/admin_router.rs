@@ -4,7 +4,7 @@ use admin_api::{ResponseBody, StsHandler};
 use http::{Request, Response};
 use http_body_util::Either;
 use hyper::body::Incoming;
-use server_http::listen::{Caller, Service, iam_caller};
+use server_http::listen::{Caller, Service, to_client_connection};
 use tokio::task::JoinSet;
 
 /// Serves admin and STS requests, and passes all others to the inner service.
@@ -37,12 +37,12 @@ impl<S: Service> Service for AdminRouter<S> {
 
     async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
         if admin_api::AdminHandler::handles_path(request.uri().path()) {
-            let response = self.admin.call(request, iam_caller(caller)).await;
+            let response = self.admin.call(request, to_client_connection(caller)).await;
             response.map(Either::Left)
         } else if StsHandler::handles(&request) {
             // Boxed, or this large future would inflate that of every S3 request, which is copied
             // twice.
-            let response = Box::pin(self.sts.call(request, iam_caller(caller))).await;
+            let response = Box::pin(self.sts.call(request, to_client_connection(caller))).await;
             response.map(Either::Left)
         } else {
             self.inner.call(request, caller).await.map(Either::Right)

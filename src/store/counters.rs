@@ -46,7 +46,7 @@ impl Counters {
     }
 
     /// Records and shards that heal has rewritten.
-    pub fn repaired(&self) -> u64 {
+    pub fn repaired_copies(&self) -> u64 {
         self.repaired.load(Ordering::Relaxed)
     }
 
@@ -56,7 +56,7 @@ impl Counters {
     }
 
     /// Versions that were read and written again because their write lost a required drive.
-    pub fn reencoded(&self) -> u64 {
+    pub fn reencoded_versions(&self) -> u64 {
         self.reencoded.load(Ordering::Relaxed)
     }
 
@@ -66,7 +66,7 @@ impl Counters {
     }
 
     /// Keys that this process has moved to another pool.
-    pub fn moved(&self) -> u64 {
+    pub fn moved_keys(&self) -> u64 {
         self.moved.load(Ordering::Relaxed)
     }
 

@@ -421,7 +421,7 @@ impl<'a> SetUploads<'a> {
         let resolved = match self.upload_state(upload_loc, &guard).await? {
             UploadState::Open(resolved) => resolved,
             // An earlier attempt committed the object but crashed before closing the upload.
-            // `find_completed_upload` returns that object.
+            // `find_completed` returns that object.
             UploadState::Completed(resolved) => {
                 close_upload(
                     self.set,

@@ -90,7 +90,7 @@ impl Store {
         let mut sets_per_pool: BTreeMap<u16, usize> = BTreeMap::new();
         let start = |(number, config): (usize, SetConfig)| {
             // The channel needs no bound: it only carries pending commits, and no commit starts
-            // while too few drives are healthy (rule 4).
+            // while too few drives are healthy (commit rule 4, one commit at a time).
             let (background_commits, incoming) = tokio::sync::mpsc::unbounded_channel();
             let index_in_pool = sets_per_pool.entry(config.pool).or_default();
             let global_id = (usize::from(config.pool) << 16) | *index_in_pool;

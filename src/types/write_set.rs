@@ -1,6 +1,7 @@
-//! The acknowledgements that commit a record (decision 0032).
+//! The drives that must acknowledge a record for it to commit (decision 0032).
 
-/// The drives that must store a record with shards before it is committed.
+/// The drives that must store a record before it is committed. Applies to the records of versions
+/// that have data; all others need a majority.
 ///
 /// The leaseholder chooses it when it assigns the sequence number. It is part of the record, so
 /// recovery applies the quorum that the write used, whatever has changed since.

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use admin_api::DistinguishedName;
 use auth::{
-    AccessKey, Action, Claim, ConditionValues, Endpoint, Error, Identity, Owner, PayloadHash,
-    Policy, PolicySet, Resource, SecretKey, SessionKey, Signer, SigningKey, Verified,
+    AccessKey, Action, ConditionValues, Endpoint, Error, Identity, Owner, PayloadHash, Policy,
+    PolicySet, Resource, SecretKey, SessionKey, SignatureClaim, Signer, SigningKey,
+    VerifiedSignature,
 };
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -27,16 +28,16 @@ fn signer() -> Signer {
 }
 
 /// Verifies a request's signature of either version. Returns `None` for an anonymous request.
-fn verify(head: &Head, secret: &str) -> Result<Option<Verified>, Error> {
+fn verify(head: &Head, secret: &str) -> Result<Option<VerifiedSignature>, Error> {
     let (view, secret) = (head.view(), SecretKey::new(secret));
-    match Claim::parse(&view)? {
-        Claim::Anonymous => PayloadHash::for_anonymous(view.headers).map(|_| None),
-        Claim::V4(claim) => {
+    match SignatureClaim::parse(&view)? {
+        SignatureClaim::Anonymous => PayloadHash::for_anonymous(view.headers).map(|_| None),
+        SignatureClaim::V4(claim) => {
             let key = SigningKey::derive(&secret, claim.scope().clone());
             let endpoint = Endpoint::s3(Some("us-east-1"));
             claim.verify(&view, &key, endpoint, now()).map(Some)
         }
-        Claim::V2(claim) => {
+        SignatureClaim::V2(claim) => {
             let bucket = Domains::new(["s3.test"]).bucket_from_headers(view.headers);
             claim
                 .verify(&view, bucket.as_deref(), &secret, now())
@@ -46,7 +47,7 @@ fn verify(head: &Head, secret: &str) -> Result<Option<Verified>, Error> {
 }
 
 /// Checks that the signature depends on the secret key and on the method.
-fn check_signature(head: &Head) -> Option<Verified> {
+fn check_signature(head: &Head) -> Option<VerifiedSignature> {
     let verified = verify(head, SECRET).ok()??;
     verified.set_condition_keys(&mut ConditionValues::default(), now());
     assert!(verify(head, "other").is_err());

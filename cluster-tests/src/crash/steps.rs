@@ -23,7 +23,7 @@ use super::operation::{Case, Change, Operation};
 use super::oracle::Oracle;
 use super::process::{CrashMode, DRIVES, FAKE_SYNC_TRACER, ServerProcess};
 use super::requests::{self, RequestError, send};
-use super::uploads::UploadName;
+use super::uploads::UploadRef;
 use super::verify::{close_uploads, verify};
 use super::workload::{BUCKET, Violation, lock, write};
 use crate::load::body::Bodies;
@@ -287,7 +287,7 @@ impl Worker {
 
     /// Writes the initial object, copy source or parts that the operation needs. Returns the
     /// multipart upload, if there is one.
-    async fn prepare(&mut self, operation: Operation, key: &str) -> Result<Option<UploadName>> {
+    async fn prepare(&mut self, operation: Operation, key: &str) -> Result<Option<UploadRef>> {
         if let Some(size) = operation.initial_size {
             self.put(key, Some(size)).await?;
         }
@@ -305,7 +305,7 @@ impl Worker {
         }
     }
 
-    async fn upload(&mut self, key: &str, parts: &[u64]) -> Result<UploadName, RequestError> {
+    async fn upload(&mut self, key: &str, parts: &[u64]) -> Result<UploadRef, RequestError> {
         let mut connection = self.connection();
         self.oracle.begin_upload(key);
         let name = requests::create_upload(&mut connection, key).await?;
@@ -326,7 +326,7 @@ impl Worker {
         &mut self,
         operation: Operation,
         key: &str,
-        upload: Option<&UploadName>,
+        upload: Option<&UploadRef>,
     ) -> Result<()> {
         let mut connection = self.connection();
         let result = match operation.change {
@@ -344,13 +344,13 @@ impl Worker {
                 let md5s = self.oracle.part_md5s(name);
                 let op_id = self.oracle.begin_complete(name).context("no upload")?;
                 let result = requests::complete(&mut connection, name, &md5s).await;
-                result.map(|()| self.oracle.completed(name, op_id))
+                result.map(|()| self.oracle.record_completion(name, op_id))
             }
             Change::Abort(_) => {
                 let name = upload.context("no upload")?;
                 self.oracle.begin_abort(name);
                 let result = requests::abort(&mut connection, name).await;
-                result.map(|()| self.oracle.aborted(name))
+                result.map(|()| self.oracle.record_abort(name))
             }
             Change::Tag => {
                 self.tagged.insert(key.to_owned(), false);

@@ -7,14 +7,14 @@ use super::oracle::{BodySpec, Oracle};
 
 /// Identifies a multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct UploadName {
+pub struct UploadRef {
     /// The object key.
     pub key: String,
     /// The upload ID, unique per key.
     pub id: String,
 }
 
-impl Display for UploadName {
+impl Display for UploadRef {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
         write!(formatter, "upload {} of {}", self.id, self.key)
     }
@@ -69,7 +69,7 @@ impl Upload {
 /// All uploads of a run.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
-    known: BTreeMap<UploadName, Upload>,
+    known: BTreeMap<UploadRef, Upload>,
     /// Number of unacknowledged CreateMultipartUpload requests per key.
     unacknowledged: BTreeMap<String, u64>,
 }
@@ -85,7 +85,7 @@ impl Oracle {
     }
 
     /// Records that an upload was created, and returns its body ID.
-    pub fn upload_created(&mut self, name: &UploadName) -> u64 {
+    pub fn upload_created(&mut self, name: &UploadRef) -> u64 {
         if let Some(pending) = self.uploads.unacknowledged.get_mut(&name.key) {
             *pending = pending.saturating_sub(1);
         }
@@ -100,14 +100,14 @@ impl Oracle {
     }
 
     /// Records the acknowledgement of the upload's next part.
-    pub fn part_acknowledged(&mut self, name: &UploadName, size: u64) {
+    pub fn part_acknowledged(&mut self, name: &UploadRef, size: u64) {
         if let Some(upload) = self.uploads.known.get_mut(name) {
             upload.parts.push(size);
         }
     }
 
     /// Returns the MD5 of each acknowledged part.
-    pub fn part_md5s(&self, name: &UploadName) -> Vec<[u8; 16]> {
+    pub fn part_md5s(&self, name: &UploadRef) -> Vec<[u8; 16]> {
         let Some(upload) = self.upload(name) else {
             return Vec::new();
         };
@@ -116,7 +116,7 @@ impl Oracle {
     }
 
     /// Records a completion before it is sent, and returns its operation ID.
-    pub fn begin_complete(&mut self, name: &UploadName) -> Option<u64> {
+    pub fn begin_complete(&mut self, name: &UploadRef) -> Option<u64> {
         let value = self.upload(name)?.completed_body();
         let op_id = self.begin_with_value(&name.key, Some(value));
         self.set_upload_state(name, UploadState::Closing(Some(op_id)));
@@ -124,7 +124,7 @@ impl Oracle {
     }
 
     /// Records an abort before it is sent.
-    pub fn begin_abort(&mut self, name: &UploadName) {
+    pub fn begin_abort(&mut self, name: &UploadRef) {
         // Keep an earlier unacknowledged completion, which may have taken effect.
         if self
             .upload(name)
@@ -135,13 +135,13 @@ impl Oracle {
     }
 
     /// Records an acknowledged completion.
-    pub fn completed(&mut self, name: &UploadName, op_id: u64) {
+    pub fn record_completion(&mut self, name: &UploadRef, op_id: u64) {
         self.set_upload_state(name, UploadState::Closed);
         self.acknowledge(&name.key, op_id);
     }
 
     /// Records an acknowledged abort, which rules out any pending completion.
-    pub fn aborted(&mut self, name: &UploadName) {
+    pub fn record_abort(&mut self, name: &UploadRef) {
         if let Some(UploadState::Closing(Some(op_id))) =
             self.set_upload_state(name, UploadState::Closed)
         {
@@ -154,7 +154,7 @@ impl Oracle {
     /// # Errors
     ///
     /// Fails if the upload should still be open.
-    pub fn upload_gone(&mut self, name: &UploadName) -> Result<(), String> {
+    pub fn upload_gone(&mut self, name: &UploadRef) -> Result<(), String> {
         match self.set_upload_state(name, UploadState::Closed) {
             Some(UploadState::Open) => Err(format!("{name} is missing")),
             Some(UploadState::Closing(Some(op_id))) => {
@@ -166,23 +166,23 @@ impl Oracle {
     }
 
     /// Records that the upload is closed, without constraining the value of its key.
-    pub fn upload_closed(&mut self, name: &UploadName) {
+    pub fn upload_closed(&mut self, name: &UploadRef) {
         self.set_upload_state(name, UploadState::Closed);
     }
 
     /// Sets the upload's state and returns the previous one.
-    fn set_upload_state(&mut self, name: &UploadName, state: UploadState) -> Option<UploadState> {
+    fn set_upload_state(&mut self, name: &UploadRef, state: UploadState) -> Option<UploadState> {
         let upload = self.uploads.known.get_mut(name)?;
         Some(std::mem::replace(&mut upload.state, state))
     }
 
     /// Looks up a known upload.
-    pub fn upload(&self, name: &UploadName) -> Option<&Upload> {
+    pub fn upload(&self, name: &UploadRef) -> Option<&Upload> {
         self.uploads.known.get(name)
     }
 
     /// Returns the uploads that may still exist.
-    pub fn remaining_uploads(&self) -> Vec<UploadName> {
+    pub fn remaining_uploads(&self) -> Vec<UploadRef> {
         let known = self.uploads.known.iter();
         let remaining = known.filter(|(_, upload)| upload.state != UploadState::Closed);
         remaining.map(|(name, _)| name.clone()).collect()
@@ -190,7 +190,7 @@ impl Oracle {
 
     /// Checks a listing of all uploads and updates the model from it. Returns a violation for each
     /// upload that is missing, already closed, or was never started.
-    pub fn check_uploads(&mut self, listed: &[UploadName]) -> Vec<String> {
+    pub fn check_uploads(&mut self, listed: &[UploadRef]) -> Vec<String> {
         let mut violations = Vec::new();
         for name in listed {
             let pending = self
@@ -209,7 +209,7 @@ impl Oracle {
                 None => violations.push(format!("{name} is listed but was never started")),
             }
         }
-        let listed: BTreeSet<&UploadName> = listed.iter().collect();
+        let listed: BTreeSet<&UploadRef> = listed.iter().collect();
         for name in self.remaining_uploads() {
             if !listed.contains(&name) {
                 violations.extend(self.upload_gone(&name).err());
@@ -221,7 +221,7 @@ impl Oracle {
 
 #[cfg(test)]
 mod tests {
-    use super::{Oracle, UploadName, UploadState};
+    use super::{Oracle, UploadRef, UploadState};
     use crate::load::body::Bodies;
 
     /// Returns an oracle with an open upload of one part.
@@ -233,14 +233,14 @@ mod tests {
         oracle
     }
 
-    fn name(id: &str) -> UploadName {
-        UploadName {
+    fn name(id: &str) -> UploadRef {
+        UploadRef {
             key: "k".to_owned(),
             id: id.to_owned(),
         }
     }
 
-    fn listed(ids: &[&str]) -> Vec<UploadName> {
+    fn listed(ids: &[&str]) -> Vec<UploadRef> {
         ids.iter().map(|id| name(id)).collect()
     }
 
@@ -252,7 +252,7 @@ mod tests {
         let mut oracle = oracle_with_upload();
         let op_id = oracle.begin_complete(&name("u")).unwrap();
         assert!(oracle.check_uploads(&listed(&["u"])).is_empty());
-        oracle.completed(&name("u"), op_id);
+        oracle.record_completion(&name("u"), op_id);
         assert!(oracle.check_uploads(&[]).is_empty());
         assert_eq!(
             oracle.check_uploads(&listed(&["u"])).len(),
@@ -294,7 +294,7 @@ mod tests {
             oracle.upload(&name("u")).unwrap().state,
             UploadState::Closing(Some(_))
         ));
-        oracle.aborted(&name("u"));
+        oracle.record_abort(&name("u"));
         assert_eq!(oracle.possible_values("k"), [None]);
         assert_eq!(oracle.check_uploads(&listed(&["u"])).len(), 1);
     }

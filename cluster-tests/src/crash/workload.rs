@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::listing::list_objects;
 use super::oracle::{BodySpec, Oracle};
 use super::requests::{self, MIN_PART_SIZE, RequestError, object_path, send};
-use super::uploads::UploadName;
+use super::uploads::UploadRef;
 use crate::load::body::splitmix;
 use crate::load::connection::{Body, BodyHandling, Connection, Request};
 
@@ -151,7 +151,7 @@ fn record_outcome<T>(cycle: &Cycle, outcome: Result<T, RequestError>) -> Result<
             cycle.acknowledged.fetch_add(1, Ordering::Relaxed);
             Ok(Some(value))
         }
-        Err(RequestError::Throttled) if !cycle.crashing.load(Ordering::SeqCst) => {
+        Err(RequestError::ServiceUnavailable) if !cycle.crashing.load(Ordering::SeqCst) => {
             cycle.throttled.fetch_add(1, Ordering::Relaxed);
             Ok(None)
         }
@@ -258,7 +258,7 @@ async fn multipart_upload(
             lock(&cycle.oracle).begin_abort(&name);
             let outcome = requests::abort(connection, &name).await;
             if record_outcome(cycle, outcome)?.is_some() {
-                lock(&cycle.oracle).aborted(&name);
+                lock(&cycle.oracle).record_abort(&name);
             }
             Ok(())
         }
@@ -268,7 +268,7 @@ async fn multipart_upload(
 async fn complete(
     cycle: &Cycle,
     connection: &mut Connection,
-    name: &UploadName,
+    name: &UploadRef,
 ) -> Result<(), String> {
     let (op_id, md5s) = {
         let mut oracle = lock(&cycle.oracle);
@@ -283,7 +283,7 @@ async fn complete(
             // crash.
             oracle.acknowledge(&name.key, op_id);
         } else {
-            oracle.completed(name, op_id);
+            oracle.record_completion(name, op_id);
         }
     }
     Ok(())

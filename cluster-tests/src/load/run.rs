@@ -137,7 +137,7 @@ impl Workload {
 }
 
 /// State shared by all clients of a run.
-struct Shared {
+struct RunState {
     server: ServerArgs,
     op: Op,
     workload: Workload,
@@ -157,7 +157,7 @@ pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
         "specify --ops or --seconds"
     );
     let threads = workload.threads.clamp(1, workload.clients.max(1));
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(RunState {
         server: server.clone(),
         op,
         workload: workload.clone(),
@@ -197,7 +197,7 @@ pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
 }
 
 /// Runs `clients` connections on this thread until the work is done.
-fn worker(shared: &Arc<Shared>, clients: usize, ready: &Barrier) -> Result<Stats> {
+fn worker(shared: &Arc<RunState>, clients: usize, ready: &Barrier) -> Result<Stats> {
     let runtime = Builder::new_current_thread().enable_all().build();
     ready.wait();
     let deadline = shared
@@ -217,7 +217,7 @@ fn worker(shared: &Arc<Shared>, clients: usize, ready: &Barrier) -> Result<Stats
     }))
 }
 
-async fn run_client(shared: Arc<Shared>, deadline: Option<Instant>) -> Stats {
+async fn run_client(shared: Arc<RunState>, deadline: Option<Instant>) -> Stats {
     let number = shared.clients.fetch_add(1, Ordering::Relaxed);
     let mut connection = shared.server.connection(number, &shared.bodies);
     let mut stats = Stats::default();
@@ -250,17 +250,17 @@ async fn run_client(shared: Arc<Shared>, deadline: Option<Instant>) -> Stats {
 }
 
 /// The bytes and listed keys of one successful request.
-struct Transferred {
+struct TransferTotals {
     bytes: u64,
     keys: u64,
 }
 
 async fn send_one(
-    shared: &Shared,
+    shared: &RunState,
     connection: &mut Connection,
     number: u64,
-) -> Result<Transferred, String> {
-    let Shared {
+) -> Result<TransferTotals, String> {
+    let RunState {
         op,
         workload,
         bodies,
@@ -311,7 +311,7 @@ fn check_response(
     op: Op,
     size: u64,
     response: std::io::Result<HttpResponse>,
-) -> Result<Transferred, String> {
+) -> Result<TransferTotals, String> {
     let response = response.map_err(|error| format!("i/o: {error}"))?;
     if !(200..300).contains(&response.status) {
         let text = String::from_utf8_lossy(&response.body);
@@ -328,17 +328,17 @@ fn check_response(
     match op {
         Op::Get | Op::Head if response.length != size => Err(format!("length {}", response.length)),
         Op::Get if !response.intact => Err("content mismatch".into()),
-        Op::Get | Op::Put => Ok(Transferred {
+        Op::Get | Op::Put => Ok(TransferTotals {
             bytes: size,
             keys: 0,
         }),
         Op::Page => {
             let page = list::Page::parse(&response.body)?;
-            Ok(Transferred {
+            Ok(TransferTotals {
                 bytes: response.body.len() as u64,
                 keys: page.keys,
             })
         }
-        Op::Head | Op::Delete => Ok(Transferred { bytes: 0, keys: 0 }),
+        Op::Head | Op::Delete => Ok(TransferTotals { bytes: 0, keys: 0 }),
     }
 }

@@ -39,7 +39,7 @@ impl CredentialLimits {
 }
 
 /// Returns whether an export may include a service account. Root's are shown only to root and to
-/// its own service accounts, which backup jobs use.
+/// its own sessions and service accounts, which backup jobs use.
 pub(crate) fn may_export(key: &ServiceAccount, ctx: &AdminContext) -> bool {
     key.owner.is_some() || matches!(ctx.requester.identity(), Identity::Root(_))
 }

@@ -21,7 +21,7 @@ pub trait DamageControl {
     fn damaged_count(&self) -> u64;
 
     /// Returns the next keys that heal could not repair, by bucket ID and name. Empty at the end.
-    fn suspect_keys(
+    fn unhealed_keys(
         &self,
         bucket: BucketId,
         after: String,

@@ -44,7 +44,7 @@ impl StreamRequest {
                 .pairs()
                 .any(|(name, value)| name != "err" && value == "true")
             {
-                return Err(unsupported::feature_error(unsupported::EVENTS));
+                return Err(unsupported::feature_error(unsupported::TRACE_TYPE_MESSAGE));
             }
             // Old clients do not specify a kind.
             kinds.insert(TraceKind::S3);

@@ -97,27 +97,31 @@ mod tests {
 
     /// A shortened export from MinIO's January 2025 release, after `config set api
     /// requests_max=99`.
-    const EXPORTED: &str = include_str!("exported-by-minio.txt");
+    const MINIO_EXPORT: &str = include_str!("exported-by-minio.txt");
 
-    fn imported(text: &str) -> Result<String, String> {
+    fn import_text(text: &str) -> Result<String, String> {
         let settings = Settings::import(text).map_err(|error| error.message.into_owned())?;
         Ok(settings.to_string())
     }
 
     #[test]
     fn imports_only_non_default_minio_settings() {
-        assert_eq!(imported(EXPORTED), Ok("api requests_max=99\n".to_owned()));
+        assert_eq!(
+            import_text(MINIO_EXPORT),
+            Ok("api requests_max=99\n".to_owned())
+        );
         let audit = "audit_webhook:a endpoint=http://audit proxy= batch_size=1";
-        let with_audit = imported(&format!("{EXPORTED}{audit}")).unwrap();
+        let with_audit = import_text(&format!("{MINIO_EXPORT}{audit}")).unwrap();
         assert!(with_audit.ends_with("audit_webhook:a endpoint=http://audit\n"));
         let native = "heal bitrotscan=off\n";
-        assert_eq!(imported(native), Ok(native.to_owned()));
+        assert_eq!(import_text(native), Ok(native.to_owned()));
     }
 
     #[test]
     fn rejects_unsupported_non_default_settings() {
-        let customized = EXPORTED.replace("root_access=on", "root_access=off") + "etcd endpoints=a";
-        let reason = imported(&customized).unwrap_err();
+        let customized =
+            MINIO_EXPORT.replace("root_access=on", "root_access=off") + "etcd endpoints=a";
+        let reason = import_text(&customized).unwrap_err();
         assert!(
             reason.ends_with(": api root_access, etcd endpoints"),
             "{reason}"

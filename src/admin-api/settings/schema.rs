@@ -142,7 +142,7 @@ pub const SUBSYSTEMS: [Subsystem; 12] = [
                 "requests_deadline",
                 "10s",
                 "duration",
-                "how long a request may wait for a free slot",
+                "how long a request may wait for a free request slot",
             ),
             SettingKey::new(
                 "stale_uploads_expiry",

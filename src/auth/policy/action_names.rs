@@ -2,8 +2,8 @@
 
 use crate::action::Action;
 
-/// This and the next two lists hold actions of S3 (Service Authorization Reference) and MinIO that
-/// policies may name even if they are not implemented.
+/// Bucket actions that policies may name even if they are not implemented. All `EXTRA_` lists
+/// come from the S3 Service Authorization Reference and from MinIO.
 const EXTRA_BUCKET_ACTIONS: [&str; 14] = [
     "s3:DeleteBucketCors",
     "s3:ForceDeleteBucket",
@@ -51,11 +51,12 @@ const EXTRA_SERVER_ACTIONS: &str = "s3:ListenNotification \
     kms:DescribeIdentity kms:DescribePolicy kms:DescribeSelfIdentity kms:ErrorLog kms:GetPolicy kms:ImportKey \
     kms:KeyStatus kms:ListIdentities kms:ListKeys kms:ListPolicies kms:Metrics kms:SetPolicy kms:Status kms:Version";
 
-/// Pairs of actions where a statement that withholds the first also withholds the second.
+/// Pairs of actions where denying the first also denies the second, but not the reverse. This
+/// applies to the `Action` of a Deny and the `NotAction` of an Allow.
 ///
 /// The first three pairs are one permission in MinIO. The others reach the same operation by
 /// different routes.
-pub(super) const WITHHELD_TOGETHER: [(Action, Action); 10] = [
+pub(super) const IMPLIED_DENIALS: [(Action, Action); 10] = [
     (Action::AddUserToGroup, Action::RemoveUserFromGroup),
     (Action::EnableGroup, Action::DisableGroup),
     (Action::EnableUser, Action::DisableUser),

@@ -67,7 +67,7 @@ mod tests {
     use crate::action::Action;
     use crate::permit::Resource;
 
-    fn limited(referer: &str) -> ConditionValues {
+    fn context_with_budget(referer: &str) -> ConditionValues {
         let mut context = ConditionValues::default();
         context.set("aws:Referer", referer);
         context.limit_work();
@@ -114,7 +114,8 @@ mod tests {
                 format!(r#""Resource": [{resources}]"#),
                 format!(r#""NotResource": [{resources}]"#),
             ] {
-                let (policy, context) = (policy_with(effect, &fields), limited(&referer));
+                let (policy, context) =
+                    (policy_with(effect, &fields), context_with_budget(&referer));
                 let label = format!("{effect} {fields:.70}");
                 let result = get(&policy, &resource, &context);
                 assert_eq!(result, Some(Effect::Deny), "{label}");
@@ -142,7 +143,7 @@ mod tests {
     fn a_pattern_with_one_star_costs_no_more_than_its_length() {
         let pattern = format!("*{}b", "?".repeat(1900));
         let policy = policy_with("Deny", &on_referer("StringLike", &pattern));
-        let (resource, context) = (object("abc", "k"), limited(&"a".repeat(4096)));
+        let (resource, context) = (object("abc", "k"), context_with_budget(&"a".repeat(4096)));
         for _ in 0..1000 {
             assert_eq!(get(&policy, &resource, &context), Some(Effect::Allow));
         }
@@ -156,12 +157,18 @@ mod tests {
             assert!((19_000..Policy::LEN_MAX).contains(&arns.len()));
             policy_with("Deny", &format!(r#""Resource": [{arns}]"#))
         };
-        let (policy, context) = (denying(|n| format!("abc/*/team-{n:03}/*")), limited(""));
+        let (policy, context) = (
+            denying(|n| format!("abc/*/team-{n:03}/*")),
+            context_with_budget(""),
+        );
         for key in 0..1000 {
             let resource = object("abc", &format!("{key:0200}"));
             assert_eq!(get(&policy, &resource, &context), Some(Effect::Allow));
         }
-        let (policy, context) = (denying(|n| format!("tenant-{n:07}/*")), limited(""));
+        let (policy, context) = (
+            denying(|n| format!("tenant-{n:07}/*")),
+            context_with_budget(""),
+        );
         for bucket in 0..100_000 {
             get(
                 &policy,

@@ -18,7 +18,7 @@ use super::{ConditionValues, Policy};
 use crate::action::Action;
 use crate::key::AccessKey;
 use crate::permit::{Identity, Owner, PolicySet, Resource, authorize};
-use crate::sigv4::{PayloadHash, Verified};
+use crate::sigv4::{PayloadHash, VerifiedSignature};
 
 /// Number of requests evaluated against each generated policy set.
 const REQUESTS_PER_POLICY_SET: u64 = 50;
@@ -67,7 +67,10 @@ fn identity(caller: TestCaller) -> Identity {
         TestCaller::Root => Owner::Root,
         TestCaller::User(name) => Owner::User(name.to_owned()),
     };
-    let verified = Verified::unchunked(AccessKey::parse("key").unwrap(), PayloadHash::Unsigned);
+    let verified = VerifiedSignature::without_chunk_signer(
+        AccessKey::parse("key").unwrap(),
+        PayloadHash::Unsigned,
+    );
     Identity::from_verified(&verified, owner, None)
 }
 

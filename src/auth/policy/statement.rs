@@ -1,6 +1,6 @@
 //! Policy statements: effect, principals, actions, resources and conditions.
 
-use super::action_names::WITHHELD_TOGETHER;
+use super::action_names::IMPLIED_DENIALS;
 use super::condition::Condition;
 use super::context::ConditionValues;
 use super::document::{
@@ -45,7 +45,7 @@ impl<T> Element<T> {
     }
 
     /// Returns whether being named takes access away: in a Deny, or in an Allow's `Not` element.
-    fn withholds(&self, effect: Effect) -> bool {
+    fn denies_listed(&self, effect: Effect) -> bool {
         (effect == Effect::Deny) != self.negated
     }
 
@@ -231,7 +231,7 @@ impl Statement {
         // As in MinIO, `bucket/*` also matches the bucket, but never so that it permits a change.
         let as_prefix = request.bucket_prefix().filter(|_| {
             policy_kind == PolicyKind::Identity
-                && (self.resources.withholds(self.effect) || action.only_reads_bucket())
+                && (self.resources.denies_listed(self.effect) || action.only_reads_bucket())
         });
         self.resources.matches(|pattern| {
             pattern.matches(resource, context)
@@ -263,9 +263,9 @@ fn resolve_actions(
         listed.any(|pattern| pattern.matches(action.as_str(), &ConditionValues::default()))
     };
     let listed: ActionSet = all().filter(is_listed).collect();
-    let implied = WITHHELD_TOGETHER
+    let implied = IMPLIED_DENIALS
         .into_iter()
-        .filter(|(first, _)| patterns.withholds(effect) && listed.contains(*first))
+        .filter(|(first, _)| patterns.denies_listed(effect) && listed.contains(*first))
         .map(|(_, second)| second);
     let listed: ActionSet = listed.iter().chain(implied).collect();
     all()

@@ -362,8 +362,8 @@ fn stored_statements_that_are_now_rejected_load_and_fail_closed() {
 }
 
 #[test]
-fn withholding_an_action_also_withholds_its_equivalents() {
-    for (first, second) in action_names::WITHHELD_TOGETHER {
+fn denying_an_action_also_denies_its_equivalents() {
+    for (first, second) in action_names::IMPLIED_DENIALS {
         let name = first.as_str();
         for statements in [
             format!(r#"{{"Effect": "Allow", "NotAction": "{name}", "Resource": "*"}}"#),

@@ -1,7 +1,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::*;
-use crate::sigv4::Claim;
+use crate::sigv4::SignatureClaim;
 
 const PATH: &str = "/bucket/a%20b/%C3%BC%2B%25%26%3D~x";
 const END: u64 = 1_797_522_600;
@@ -13,7 +13,7 @@ fn verify(
     bucket: Option<&str>,
     secret: &str,
     secs: u64,
-) -> Result<Verified, Error> {
+) -> Result<VerifiedSignature, Error> {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let mut map = HeaderMap::new();
     for (name, value) in headers {
@@ -26,8 +26,8 @@ fn verify(
         query,
         headers: &map,
     };
-    match Claim::parse(&view)? {
-        Claim::V2(claim) => {
+    match SignatureClaim::parse(&view)? {
+        SignatureClaim::V2(claim) => {
             let now = Timestamp::from_millis(secs * 1000);
             claim.verify(&view, bucket, &SecretKey::new(secret), now)
         }

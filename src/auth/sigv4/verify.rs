@@ -18,7 +18,7 @@ pub(crate) const SKEW_MS_MAX: u64 = 900_000;
 
 /// Proof that a request was signed with an access key's secret. Only verification creates it.
 #[derive(Debug)]
-pub struct Verified {
+pub struct VerifiedSignature {
     access_key: AccessKey,
     payload: PayloadHash,
     chunks: Option<ChunkSigner>,
@@ -40,9 +40,9 @@ enum AuthType {
     Form(Option<Timestamp>),
 }
 
-impl Verified {
+impl VerifiedSignature {
     /// Creates a proof without chunk signatures, as for a SigV2 presigned URL.
-    pub(crate) fn unchunked(access_key: AccessKey, payload: PayloadHash) -> Self {
+    pub(crate) fn without_chunk_signer(access_key: AccessKey, payload: PayloadHash) -> Self {
         Self {
             access_key,
             payload,
@@ -66,7 +66,7 @@ impl Verified {
     pub(super) fn for_form(access_key: AccessKey, at: Option<Timestamp>) -> Self {
         Self {
             auth_type: AuthType::Form(at),
-            ..Self::unchunked(access_key, PayloadHash::Unsigned)
+            ..Self::without_chunk_signer(access_key, PayloadHash::Unsigned)
         }
     }
 
@@ -213,7 +213,7 @@ impl ClaimV4 {
         key: &SigningKey,
         endpoint: Endpoint<'_>,
         now: Timestamp,
-    ) -> Result<Verified, Error> {
+    ) -> Result<VerifiedSignature, Error> {
         self.check(view, endpoint, now)?;
         if key.scope() != &self.scope {
             return Err(Error::SignatureMismatch);
@@ -240,7 +240,7 @@ impl ClaimV4 {
             .payload
             .has_signed_chunks()
             .then(|| ChunkSigner::new(key.clone(), &self.date, self.signature));
-        Ok(Verified {
+        Ok(VerifiedSignature {
             access_key: self.access_key.clone(),
             payload: self.payload,
             chunks,

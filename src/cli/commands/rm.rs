@@ -197,7 +197,7 @@ impl RmArgs {
                 continue;
             }
             let key = format!("{folder}{}", entry.name);
-            let version = entry.version.map(|version| version.id);
+            let version = entry.version.as_ref().map(|version| version.id.clone());
             if self.dry_run {
                 print_dry_run(
                     session,
@@ -212,7 +212,7 @@ impl RmArgs {
                 client
                     .send(
                         &ApiRequest::new(Method::DELETE, &target.bucket, &key)
-                            .query("uploadId", &entry.etag),
+                            .query("uploadId", entry.upload_id()),
                     )
                     .await?;
                 print_removed(
@@ -225,25 +225,25 @@ impl RmArgs {
                     None,
                 )?;
             } else {
-                let removed = deleter.add(key, version).await?;
-                self.print_outcomes(session, removed, failed)?;
+                let outcomes = deleter.add(key, version).await?;
+                self.print_outcomes(session, outcomes, failed)?;
             }
         }
-        let removed = deleter.flush().await?;
-        self.print_outcomes(session, removed, failed)
+        let outcomes = deleter.flush().await?;
+        self.print_outcomes(session, outcomes, failed)
     }
 
     fn print_outcomes(
         &self,
         session: &Session,
-        removed: Vec<DeleteOutcome>,
+        outcomes: Vec<DeleteOutcome>,
         failed: &mut usize,
     ) -> Result<(), Error> {
         for DeleteOutcome {
             object,
             version,
             result,
-        } in removed
+        } in outcomes
         {
             match result {
                 Ok(marker) => {
@@ -310,23 +310,23 @@ pub(crate) async fn empty_bucket(client: &Arc<S3Client>, bucket: &RemotePath) ->
         Depth::Recursive,
     );
     loop {
-        let removed = match lister.next().await? {
+        let outcomes = match lister.next().await? {
             Some(entry) => {
                 deleter
                     .add(entry.name, entry.version.map(|version| version.id))
                     .await?
             }
             None => {
-                let removed = deleter.flush().await?;
-                removed
+                let outcomes = deleter.flush().await?;
+                outcomes
                     .into_iter()
-                    .try_for_each(|removed| removed.result.map(drop))?;
+                    .try_for_each(|outcome| outcome.result.map(drop))?;
                 break;
             }
         };
-        removed
+        outcomes
             .into_iter()
-            .try_for_each(|removed| removed.result.map(drop))?;
+            .try_for_each(|outcome| outcome.result.map(drop))?;
     }
     let mut uploads = BucketLister::in_folder(
         Arc::clone(client),
@@ -338,7 +338,7 @@ pub(crate) async fn empty_bucket(client: &Arc<S3Client>, bucket: &RemotePath) ->
         client
             .send(
                 &ApiRequest::new(Method::DELETE, &bucket.bucket, &upload.name)
-                    .query("uploadId", &upload.etag),
+                    .query("uploadId", upload.upload_id()),
             )
             .await?;
     }

@@ -1,4 +1,4 @@
-//! Tests of the format level. In unit tests, [`SUPPORTED`] is one level ahead of the release.
+//! Tests of the format level. In unit tests, [`SUPPORTED_LEVEL`] is one level ahead of the release.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::snapshot::EncodedSnapshot;
 use crate::view::StateImage;
 use crate::{ClusterSecret, ClusterStateConfig, Error, LocalRaftState, NodeConfig, StateCipher};
 
-const TOO_NEW: FormatLevel = FormatLevel(SUPPORTED.0 + 1);
+const TOO_NEW: FormatLevel = FormatLevel(SUPPORTED_LEVEL.0 + 1);
 
 /// Returns the configuration of node 1, with one drive and unreachable peers.
 fn config(peers: &[u64]) -> ClusterStateConfig {
@@ -34,7 +34,7 @@ async fn start(config: &ClusterStateConfig) -> Arc<ClusterState> {
     node
 }
 
-async fn stored(config: &ClusterStateConfig) -> Vec<(Bytes, Bytes)> {
+async fn stored_records(config: &ClusterStateConfig) -> Vec<(Bytes, Bytes)> {
     config.drives[0].meta_scan(Bytes::new()).await.unwrap()
 }
 
@@ -60,7 +60,7 @@ fn too_new_snapshot() -> EncodedSnapshot {
 #[tokio::test(start_paused = true)]
 async fn newer_command_is_not_logged_until_level_is_raised() {
     let create = json!({"CreateBucket": {"name": "photos", "created_ms": 1}});
-    let newer = json!({"AtFormatLevel": {"level": SUPPORTED, "command": create}});
+    let newer = json!({"AtFormatLevel": {"level": SUPPORTED_LEVEL, "command": create}});
     let newer: Command = serde_json::from_str(&newer.to_string()).unwrap();
     let too_low = CommandError::FormatLevelTooLow;
     assert_eq!(State::default().apply(1, &newer), Err(too_low.clone()));
@@ -75,7 +75,9 @@ async fn newer_command_is_not_logged_until_level_is_raised() {
 
     let backup = State::clone(&node.view());
     assert!(json!(backup).get("format_level").is_none());
-    node.raise_format_level(SUPPORTED, [].into()).await.unwrap();
+    node.raise_format_level(SUPPORTED_LEVEL, [].into())
+        .await
+        .unwrap();
     let level = FormatLevel::INITIAL;
     node.propose(Command::RaiseFormatLevel { level })
         .await
@@ -87,7 +89,7 @@ async fn newer_command_is_not_logged_until_level_is_raised() {
     let local = local.await.unwrap();
     assert!(local.state().buckets.contains_key("photos"));
     local.force_new_cluster(1, backup, 0).await.unwrap();
-    assert_eq!(start(&config).await.view().format_level, SUPPORTED);
+    assert_eq!(start(&config).await.view().format_level, SUPPORTED_LEVEL);
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,7 +98,7 @@ async fn raise_names_old_and_offline_nodes_but_not_removed_ones() {
     config.removed_nodes.insert(5);
     let node = ClusterState::open(config).await.unwrap();
     let levels = BTreeMap::from([(2, 1..=TOO_NEW.0), (3, 1..=1)]);
-    for (level, lacking) in [(SUPPORTED, &[3, 4][..]), (TOO_NEW, &[1, 3, 4])] {
+    for (level, lacking) in [(SUPPORTED_LEVEL, &[3, 4][..]), (TOO_NEW, &[1, 3, 4])] {
         let names = lacking.iter().map(|node| format!("node {node}")).collect();
         let raised = node.raise_format_level(level, levels.clone()).await;
         assert_eq!(raised, Err(RaiseLevelError::Unsupported(names)));
@@ -114,7 +116,7 @@ async fn stored_too_new_record_fails_every_open_without_writes() {
         let (name, content) = (name.to_owned(), Some(content));
         let changes = [RecordChange { name, content }];
         mirror::write(&mirror, &changes).await.unwrap();
-        let before = stored(&config).await;
+        let before = stored_records(&config).await;
         for error in [
             ClusterState::open(config.clone()).await.err(),
             ClusterState::open_detached(config.clone()).await.err(),
@@ -124,7 +126,7 @@ async fn stored_too_new_record_fails_every_open_without_writes() {
         ] {
             assert!(matches!(error, Some(Error::TooNew(_))), "{error:?}");
         }
-        assert_eq!(stored(&config).await, before);
+        assert_eq!(stored_records(&config).await, before);
     }
 }
 
@@ -132,12 +134,15 @@ async fn stored_too_new_record_fails_every_open_without_writes() {
 async fn assert_stops(receive: impl AsyncFnOnce(&ClusterState, u64)) {
     let config = config(&[]);
     let node = start(&config).await;
-    let (before, applied) = (stored(&config).await, *node.watch_applied().borrow());
+    let (before, applied) = (
+        stored_records(&config).await,
+        *node.watch_applied().borrow(),
+    );
     assert_eq!(node.wait_too_new().now_or_never(), None);
     receive(&node, applied + 1).await;
-    let expected = TooNew::check(TOO_NEW, SUPPORTED).err();
+    let expected = TooNew::check(TOO_NEW, SUPPORTED_LEVEL).err();
     assert_eq!(node.wait_too_new().now_or_never(), expected);
-    assert_eq!(stored(&config).await, before);
+    assert_eq!(stored_records(&config).await, before);
     assert_eq!(*node.watch_applied().borrow(), applied);
 }
 

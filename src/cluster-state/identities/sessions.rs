@@ -40,6 +40,7 @@ impl RevocationTarget {
         }
     }
 
+    /// Returns the target's key in the stored revocation table. The prefixes must never change.
     pub(crate) fn key(&self) -> String {
         match self {
             Self::Root => "root".to_owned(),

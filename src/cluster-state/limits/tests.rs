@@ -427,7 +427,7 @@ fn revocations_by_several_users_do_not_widen_those_of_another() {
 }
 
 /// Returns a state with this many users, access keys and buckets. The last two have 1 KB policies.
-fn populated(count: u64) -> Cluster {
+fn cluster_with_entities(count: u64) -> Cluster {
     let policy = r#""Action":"s3:GetObject", "#.repeat(41);
     let mut cluster = Cluster::default();
     for number in 0..count {
@@ -448,7 +448,7 @@ fn populated(count: u64) -> Cluster {
 
 #[test]
 fn default_limits_fit_100_000_users_keys_and_buckets() {
-    let size = 100_000 * populated(1).state.size();
+    let size = 100_000 * cluster_with_entities(1).state.size();
     assert!(
         size < Limits::default().get(Limit::TenantStateSize),
         "{size}"
@@ -474,7 +474,10 @@ fn a_change_does_not_take_time_linear_in_the_size_of_the_state() {
         identity(IdentityChange::RemoveGroup { name: name() }),
     ];
     let [small, large] = [100, 5000].map(|count| {
-        let (base, mut fastest) = (populated(count), commands.each_ref().map(|_| Duration::MAX));
+        let (base, mut fastest) = (
+            cluster_with_entities(count),
+            commands.each_ref().map(|_| Duration::MAX),
+        );
         for _ in 0..30 {
             let mut cluster = base.clone();
             for (command, fastest) in commands.iter().zip(&mut fastest) {

@@ -54,11 +54,11 @@ impl CrashChecked<LogStore> {
         let (_, mut records) = self.1.crash_and_reopen().await;
         let log = self.0.log.read();
         assert_eq!(
-            records.remove(VOTE),
+            records.remove(VOTE_KEY),
             log.vote.as_ref().map(encode).transpose()?
         );
         assert_eq!(
-            records.remove(PURGED),
+            records.remove(PURGED_KEY),
             log.purged.as_ref().map(encode).transpose()?
         );
         for (index, entry) in &log.entries {

@@ -12,7 +12,7 @@ use types::{Epoch, Slot};
 use super::log::LogPosition;
 use super::manifest::{Manifest, ManifestStore};
 use super::reserve::SpaceReserve;
-use super::shared::Shared;
+use super::shared::EngineState;
 use super::tree::Tree;
 use crate::api::Error;
 use crate::index::{BlockCache, Run, RunId, RunMeta, RunWriter, copy_path};
@@ -20,7 +20,7 @@ use crate::os_error::from_io;
 
 /// Owns the manifest and the run files. Shared by the flusher, the compactor and the verifier.
 pub(super) struct Checkpointer {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<EngineState>,
     manifests: ManifestStore,
     runs_dir: PathBuf,
     cache: Arc<BlockCache>,
@@ -69,7 +69,7 @@ pub(super) fn run_path(runs_dir: &Path, id: RunId) -> PathBuf {
 
 impl Checkpointer {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<EngineState>,
         (manifests, runs_dir, reserve): (ManifestStore, PathBuf, SpaceReserve),
         cache: Arc<BlockCache>,
         current: Manifest,

@@ -20,12 +20,12 @@ use super::log_record::FreedSpace;
 use super::manifest::SegmentState;
 use super::queue::{Force, Job, ReplySender};
 use super::segment::WritePurpose;
-use super::shared::{FlushTask, Shared};
+use super::shared::{EngineState, FlushTask};
 use super::stats::Counters;
 use super::tree::{SharedMemtable, Tree};
 use super::watermarks::Watermarks;
-use crate::api::{Committed, Error, Record, WatermarkUpdate};
-use crate::files::Published;
+use crate::api::{CommitAck, Error, Record, WatermarkUpdate};
+use crate::files::PublishedFile;
 use crate::index::Memtable;
 use crate::os_error::from_io;
 use crate::record_key::RecordKey;
@@ -85,7 +85,7 @@ pub(super) struct IndexUpdate {
 }
 
 enum Waiter {
-    Commit(ReplySender<Committed>),
+    Commit(ReplySender<CommitAck>),
     Unit(ReplySender<()>),
 }
 
@@ -102,7 +102,7 @@ pub(super) struct PendingBatch {
     pub(super) added_bytes: u64,
     pub(super) commits: u64,
     pub(super) prune_candidates: Vec<(Slot, SequenceNumber, Arc<RecordKey>)>,
-    pub(super) published: Vec<Published>,
+    pub(super) published: Vec<PublishedFile>,
     pub(super) obsolete_files: Vec<(DataId, u32)>,
     pub(super) rebuild_state: Option<RebuildState>,
     /// Bytes used so far for dropping superseded records.
@@ -161,7 +161,7 @@ impl PendingBatch {
 
 /// The state of the committer thread.
 pub(super) struct Committer {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<EngineState>,
     pub(super) log: LogWriter,
     /// This thread's snapshot of the index. Other threads only flush and compact, so its contents
     /// are current.
@@ -230,7 +230,7 @@ pub(super) struct CommitterInit {
 }
 
 impl Committer {
-    pub(super) fn new(shared: Arc<Shared>, init: CommitterInit) -> Self {
+    pub(super) fn new(shared: Arc<EngineState>, init: CommitterInit) -> Self {
         let tree = shared.tree();
         Self {
             shared,
@@ -588,7 +588,7 @@ impl Waiter {
         // The caller may have stopped waiting.
         let _ = match self {
             Self::Commit(reply_tx) => reply_tx
-                .send(result.map(|()| Committed { position }))
+                .send(result.map(|()| CommitAck { position }))
                 .is_err(),
             Self::Unit(reply_tx) => reply_tx.send(result).is_err(),
         };

@@ -111,7 +111,7 @@ pub(super) fn put_rebuild_state(out: &mut Vec<u8>, rebuild_state: RebuildState) 
     end_entry(out, offset);
 }
 
-/// Whether a drive counts toward the read quorum (commit rule 10).
+/// Whether a drive counts toward the read quorum (commit rule 10, drive admission).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebuildState {
     /// The drive counts toward the read quorum.

@@ -285,7 +285,7 @@ mod tests {
         crate::encryption::tests::keys(1, 2).derive("rows")
     }
 
-    fn verified(entry: &[u8]) -> Option<DecryptedRecord> {
+    fn verify_record(entry: &[u8]) -> Option<DecryptedRecord> {
         EncryptedRecord::decode(entry)?.decrypt(&key())
     }
 
@@ -326,7 +326,7 @@ mod tests {
         assert!(!record_part.windows(4).any(|bytes| bytes == b"tail"));
         for read in [
             read.decrypt_unverified(&key()),
-            verified(record_part).unwrap(),
+            verify_record(record_part).unwrap(),
         ] {
             assert_eq!(
                 read.index_key(),
@@ -341,8 +341,8 @@ mod tests {
         for flip in HASHED_OFFSET..record_part.len() {
             let mut bad = entry.clone();
             bad[flip] ^= 4;
-            assert!(verified(&bad).is_none(), "byte {flip}");
-            assert!(verified(&bad[..record_part.len()]).is_none());
+            assert!(verify_record(&bad).is_none(), "byte {flip}");
+            assert!(verify_record(&bad[..record_part.len()]).is_none());
         }
         let mut moved = Vec::new();
         let moved_extent = put_moved(&mut moved, &entry[..record_part.len() + 100], location);
@@ -354,6 +354,6 @@ mod tests {
             panic!("expected a record entry")
         };
         assert_eq!(read.replaces, Some(FreedSpace::from_location(location)));
-        assert_eq!(verified(&moved).unwrap().metadata(), b"tail of it");
+        assert_eq!(verify_record(&moved).unwrap().metadata(), b"tail of it");
     }
 }

@@ -7,7 +7,7 @@ use types::RecordKind;
 
 use super::entry::{self, Entry};
 use super::index_value::decode_header;
-use super::shared::Shared;
+use super::shared::EngineState;
 use super::tree::Tree;
 use super::verifier::read_batches;
 use crate::api::Error;
@@ -26,7 +26,10 @@ pub struct Loss {
 }
 
 /// Compares the log with the readable part of the index. `cause` is the damage found at startup.
-pub(super) fn assess(shared: &Shared, cause: Option<&'static str>) -> Result<Option<Loss>, Error> {
+pub(super) fn assess(
+    shared: &EngineState,
+    cause: Option<&'static str>,
+) -> Result<Option<Loss>, Error> {
     let tree = shared.tree();
     let gaps = tree.runs.iter().map(|run| run.damaged_ranges());
     let gaps = gaps.collect::<Result<Vec<_>, _>>()?;

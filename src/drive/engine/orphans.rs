@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use types::{DataId, DataLocation};
 
 use super::entry::RebuildState;
-use super::shared::{ReadExtent, Shared};
+use super::shared::{EngineState, ReadExtent};
 use crate::api::Error;
 use crate::files::{ShardFileEntry, ShardFileIter};
 use crate::index::ReadMode;
@@ -26,7 +26,7 @@ const BATCH_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Sweeps the shard files one per step, because a sweep takes hours and shares the compactor
 /// thread.
 pub(super) struct OrphanSweeper<'a> {
-    shared: &'a Shared,
+    shared: &'a EngineState,
     opened: Instant,
     walk: Option<ShardFileIter<'a>>,
     /// When to check the next file or start the next sweep.
@@ -34,7 +34,7 @@ pub(super) struct OrphanSweeper<'a> {
 }
 
 impl<'a> OrphanSweeper<'a> {
-    pub(super) fn new(shared: &'a Shared, crashed: bool) -> Self {
+    pub(super) fn new(shared: &'a EngineState, crashed: bool) -> Self {
         let opened = Instant::now();
         Self {
             shared,
@@ -89,7 +89,7 @@ impl<'a> OrphanSweeper<'a> {
 
 /// Removes a published file if it is at least `min_age` old and no record refers to it.
 fn remove_if_orphan(
-    shared: &Shared,
+    shared: &EngineState,
     file: &ShardFileEntry,
     min_age: Duration,
 ) -> Result<(), Error> {
@@ -110,7 +110,7 @@ fn remove_if_orphan(
 }
 
 fn is_orphan(
-    shared: &Shared,
+    shared: &EngineState,
     data: DataId,
     generation: u32,
     record_key: &RecordKey,
@@ -128,7 +128,11 @@ fn is_orphan(
 }
 
 /// Returns whether a record of `record_key` refers to the file.
-fn is_referenced(shared: &Shared, record_key: &RecordKey, data: DataId) -> Result<bool, Error> {
+fn is_referenced(
+    shared: &EngineState,
+    record_key: &RecordKey,
+    data: DataId,
+) -> Result<bool, Error> {
     let bytes = record_key.as_bytes();
     let mut parts = Vec::new();
     let mut referenced = false;

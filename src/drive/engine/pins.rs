@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use types::DataId;
 
 use super::local::{ReadHandle, ReadPool};
-use super::shared::Shared;
+use super::shared::EngineState;
 use crate::api::{DriveFuture, Error, ShardRead, ShardReader};
 
 /// The reader count of each shard file. A pinned file outlives its last record, and is removed
@@ -51,7 +51,7 @@ impl FilePins {
 /// The [`ShardReader`] of a local drive. It holds only a weak reference between reads, so that a
 /// slow client cannot prevent a failed drive from being reopened.
 pub(super) struct PinnedFiles {
-    drive: Weak<Shared>,
+    drive: Weak<EngineState>,
     read_pool: ReadPool,
     files: Arc<[DataId]>,
     /// File generations that were already unreferenced when they were pinned. Usually empty.
@@ -100,7 +100,7 @@ impl Drop for PinnedFiles {
     }
 }
 
-impl Shared {
+impl EngineState {
     /// Returns the generations of `files` that await removal.
     fn obsolete_generations(&self, files: &[DataId]) -> Vec<(DataId, u32)> {
         let obsolete_files = self.obsolete_files.lock();

@@ -10,7 +10,7 @@ use types::RecordKind;
 use super::entry::RebuildState;
 use super::index_value::LogLocation;
 use super::segment::WritePurpose;
-use crate::api::{Commit, Committed, Discard, Error, Fence, MetaWrite};
+use crate::api::{Commit, CommitAck, Discard, Error, Fence, MetaWrite};
 use crate::encryption::MAC_LEN;
 use crate::record_key::RecordKey;
 
@@ -40,7 +40,7 @@ pub(super) struct MovedRecord {
 /// A request to the committer.
 pub(super) enum Job {
     /// Stores a record.
-    Commit(Box<Commit>, ReplySender<Committed>),
+    Commit(Box<Commit>, ReplySender<CommitAck>),
     /// Raises a fence.
     RaiseFence(Fence, ReplySender<()>),
     /// Writes to the metadata KV.

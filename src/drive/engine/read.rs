@@ -8,7 +8,7 @@ use types::{DataId, RecordHeader, RecordKind, SequenceNumber, Slot, VersionId};
 use super::bytes::len32;
 use super::index_value::{IndexValue, decode_value};
 use super::keys;
-use super::shared::{RECORD_MISMATCH, ReadExtent, Shared};
+use super::shared::{EngineState, RECORD_MISMATCH, ReadExtent};
 use super::stats::Counters;
 use super::tree::Tree;
 use super::watermarks::Watermarks;
@@ -103,7 +103,7 @@ impl From<Error> for ReadError {
 /// A record read from the log, and its inline frame.
 type RecordAndFrame = (Option<Arc<Record>>, Option<Bytes>);
 
-impl Shared {
+impl EngineState {
     /// Reads records, blocking on the disk if necessary. The caller has already raised the fence.
     pub(super) fn read_records(&self, request: &RecordsRequest) -> Result<DriveRecords, Error> {
         // A record can be moved or dropped between the index lookup and the log read. A new lookup
@@ -145,7 +145,7 @@ impl Shared {
         bytes.map_err(|error| self.track_error(error))
     }
 
-    /// Like [`Shared::read_shard`], but returns `None` instead of blocking.
+    /// Like [`EngineState::read_shard`], but returns `None` instead of blocking.
     pub(super) fn read_shard_cached(
         &self,
         read: &ShardRead,

@@ -99,7 +99,7 @@ pub(super) fn replay(
             segment.file.sync_data()?;
         }
         let mut reader =
-            SegmentReader::uncached(&segment, drive, segments.open_direct(id, false)?)?;
+            SegmentReader::bypassing_cache(&segment, drive, segments.open_direct(id, false)?)?;
         reader.enable_repair(segments, max_unreadable);
         let found = replay_segment(&mut reader, start_offset, &mut out, &mut apply)?;
         if found || id == from.segment {
@@ -249,7 +249,7 @@ impl<'s> SegmentReader<'s> {
 
     /// Creates a reader that bypasses the page cache through `direct`. Without a direct handle, it
     /// asks the kernel to drop the cached pages instead.
-    pub(super) fn uncached(
+    pub(super) fn bypassing_cache(
         segment: &'s Segment,
         drive: DriveId,
         direct: Option<File>,
@@ -568,7 +568,7 @@ mod tests {
         }
         memory.write_all_at(&second, second_pos).unwrap();
         let segment = Segment::new(header, memory);
-        let mut reader = SegmentReader::uncached(&segment, DRIVE, Some(disk)).unwrap();
+        let mut reader = SegmentReader::bypassing_cache(&segment, DRIVE, Some(disk)).unwrap();
         assert!(reader.read_batch(pos).unwrap().is_some());
         assert!(reader.read_batch(second_pos).unwrap().is_none());
         assert_eq!(
@@ -576,7 +576,7 @@ mod tests {
             None,
             "the search must ignore it too"
         );
-        let mut buffered = SegmentReader::uncached(&segment, DRIVE, None).unwrap();
+        let mut buffered = SegmentReader::bypassing_cache(&segment, DRIVE, None).unwrap();
         assert!(buffered.read_batch(second_pos).unwrap().is_some());
     }
 }

@@ -427,7 +427,7 @@ impl Segments {
         };
         let segment = Segment::new(header, self.open_file(id, false)?);
         let mut reader =
-            SegmentReader::uncached(&segment, self.drive, self.open_direct(id, false)?)?;
+            SegmentReader::bypassing_cache(&segment, self.drive, self.open_direct(id, false)?)?;
         header.nonce = match (contents, reader.first_batch()?) {
             (Contents::Nonce(nonce), _) => nonce,
             // A spare segment is empty, or holds stale batches from before it was recycled.

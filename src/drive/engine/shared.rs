@@ -31,7 +31,7 @@ use crate::index::{ReadMode, RunKeys};
 use crate::os_error::{from_io, from_io_read};
 
 /// The state of an open drive that more than one thread uses.
-pub(super) struct Shared {
+pub(super) struct EngineState {
     /// The drive's ID.
     pub(super) drive: DriveId,
     /// The root directory.
@@ -255,10 +255,10 @@ pub(super) enum ReadExtent {
     WithFrame,
 }
 
-impl Shared {
+impl EngineState {
     /// Whether this is the only drive of its erasure set, and so keeps its own redundancy.
     pub(super) fn is_standalone(&self) -> bool {
-        self.root.formatted().is_standalone()
+        self.root.drive_format().is_standalone()
     }
 
     /// Wakes the compactor if a run has to be rewritten to have two intact copies.
@@ -328,7 +328,7 @@ impl Shared {
         Ok(RawRecord { bytes, location })
     }
 
-    /// Like [`Shared::read_log`], but returns `None` instead of blocking.
+    /// Like [`EngineState::read_log`], but returns `None` instead of blocking.
     pub(super) fn read_log_cached(
         &self,
         location: LogLocation,

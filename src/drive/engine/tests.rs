@@ -13,7 +13,7 @@ use types::{
 
 use super::{LocalDrive, Options};
 use crate::api::{
-    Commit, CommitWatermark, Committed, Discard, Drive, DriveRecord, Error, Fence, Identity,
+    Commit, CommitAck, CommitWatermark, Discard, Drive, DriveRecord, Error, Fence, Identity,
     MetaWrite, Record, RecordsRequest, Scan, Status, VersionSelector, WatermarkUpdate,
 };
 use crate::encryption::tests::secret;
@@ -95,7 +95,7 @@ pub(super) fn commit(key: &str, sequence: u64, len: usize) -> Commit {
     }
 }
 
-pub(super) async fn put(drive: &LocalDrive, key: &str, sequence: u64, len: usize) -> Committed {
+pub(super) async fn put(drive: &LocalDrive, key: &str, sequence: u64, len: usize) -> CommitAck {
     drive.commit(commit(key, sequence, len)).await.unwrap()
 }
 

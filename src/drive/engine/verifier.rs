@@ -11,7 +11,7 @@ use super::index_value::LogLocation;
 use super::parity::parity_of;
 use super::replay::{LoadedBatch, SegmentReader};
 use super::segment::{FIRST_BATCH_OFFSET, Segment};
-use super::shared::Shared;
+use super::shared::EngineState;
 use crate::api::Error;
 use crate::os_error::from_io;
 
@@ -77,7 +77,7 @@ pub(super) fn verify(checkpointer: &Checkpointer, max_segments: usize) -> Contro
 /// Reads from disk the batches that begin within `range`, repairing what parity covers.
 /// Batches that are beyond repair are skipped.
 pub(super) fn read_batches(
-    shared: &Shared,
+    shared: &EngineState,
     segment: &Segment,
     range: Range<u64>,
     mut visit: impl FnMut(&LoadedBatch) -> ControlFlow<()>,
@@ -89,7 +89,7 @@ pub(super) fn read_batches(
         return Ok(());
     };
     let direct = segments.open_direct(segment.id, false)?;
-    let mut reader = SegmentReader::uncached(&opened, shared.drive, direct)?;
+    let mut reader = SegmentReader::bypassing_cache(&opened, shared.drive, direct)?;
     reader.enable_repair(segments, usize::MAX);
     let mut previous: Option<LoadedBatch> = None;
     while pos < end {
@@ -115,7 +115,7 @@ pub(super) fn read_batches(
 
 /// Reconstructs the first `len` bytes of a damaged record from the parity of its batch.
 pub(super) fn recover_record(
-    shared: &Shared,
+    shared: &EngineState,
     segment: &Segment,
     location: LogLocation,
     len: usize,

@@ -6,7 +6,7 @@ use types::{DeploymentId, DriveId, Geometry};
 use super::inspect::PathState::{self, Damaged};
 use crate::api::Identity;
 use crate::encryption::{DriveKeys, MAC_LEN, Secret, requires_encryption};
-use crate::format_level::{FormatLevel, SUPPORTED, TooNew};
+use crate::format_level::{FormatLevel, SUPPORTED_LEVEL, TooNew};
 
 /// The file's name in the root of a drive. Its presence makes a directory a drive.
 pub(super) const FILE_NAME: &str = "sarsen.json";
@@ -14,7 +14,7 @@ pub(super) const FILE_NAME: &str = "sarsen.json";
 pub(super) const MAX_LEN: usize = 4096;
 
 /// The error for a file that fails its checksum.
-pub(super) const DAMAGED: &str = "sarsen.json is damaged";
+pub(super) const DAMAGED_REASON: &str = "sarsen.json is damaged";
 
 /// The format versions of unencrypted and of encrypted drives.
 const FORMATS: [u32; 2] = [1, 2];
@@ -108,10 +108,12 @@ impl DriveFormat {
     /// Parses the file, accepting only the exact output of [`Self::render`]. The error is
     /// [`PathState::TooNew`] or [`PathState::Damaged`].
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, PathState> {
-        let text = std::str::from_utf8(bytes).map_err(|_| Damaged(DAMAGED))?;
-        let (body, sum) = text.rsplit_once(CHECKSUM_FIELD).ok_or(Damaged(DAMAGED))?;
+        let text = std::str::from_utf8(bytes).map_err(|_| Damaged(DAMAGED_REASON))?;
+        let (body, sum) = text
+            .rsplit_once(CHECKSUM_FIELD)
+            .ok_or(Damaged(DAMAGED_REASON))?;
         if sum.strip_suffix(END) != Some(&checksum(body)) {
-            return Err(Damaged(DAMAGED));
+            return Err(Damaged(DAMAGED_REASON));
         }
         let json = format!("{body}\n}}");
         let version: VersionOnly = serde_json::from_str(&json)
@@ -127,7 +129,7 @@ impl DriveFormat {
                 supported: newest,
             }));
         }
-        TooNew::check(version.level, SUPPORTED).map_err(too_new)?;
+        TooNew::check(version.level, SUPPORTED_LEVEL).map_err(too_new)?;
         Self::parse_supported(text, &json, version.format).map_err(Damaged)
     }
 
@@ -257,7 +259,7 @@ pub(super) mod tests {
                 let mut flipped = encoded.clone();
                 flipped[pos] ^= 1 << bit;
                 assert!(
-                    DriveFormat::parse(&flipped) == Err(Damaged(DAMAGED)),
+                    DriveFormat::parse(&flipped) == Err(Damaged(DAMAGED_REASON)),
                     "bit {bit} of byte {pos}"
                 );
             }

@@ -166,7 +166,7 @@ pub(super) fn examine_root(root: &OwnedFd) -> Result<(PathState, Option<OwnedFd>
     let bytes = fs_util::read_up_to(&identity_file, 0, identity::MAX_LEN + 1);
     let parsed = match bytes.map(|bytes| DriveFormat::parse(&bytes)) {
         Err(errno) => read_identity_copy(root).ok_or(errno)?,
-        Ok(damaged @ Err(PathState::Damaged(identity::DAMAGED))) => {
+        Ok(damaged @ Err(PathState::Damaged(identity::DAMAGED_REASON))) => {
             read_identity_copy(root).unwrap_or(damaged)
         }
         Ok(parsed) => parsed,

@@ -42,7 +42,7 @@ pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};
 pub use speed::measure_speed;
 
 pub(crate) use root::{DiskSpace, DriveRoot, MountMode};
-pub(crate) use shards::{MAX_OPEN_FILES, Published, ShardFiles};
+pub(crate) use shards::{MAX_OPEN_FILES, PublishedFile, ShardFiles};
 pub(crate) use staging_queue::StagingQueue;
 #[cfg(test)]
 pub(crate) use temp_dir::TempDir;

@@ -56,7 +56,7 @@ struct StagedEntry {
 
 /// A published file whose directory entry is not durable until [`ShardFiles::sync_directories`].
 #[derive(Debug)]
-pub(crate) struct Published {
+pub(crate) struct PublishedFile {
     fan_out: u8,
     directory: OwnedFd,
 }
@@ -67,7 +67,7 @@ impl ShardFiles {
         let directories = Directories::open(root).map_err(from_errno)?;
         directories.clear_tmp().map_err(from_errno)?;
         Ok(Self {
-            identity: root.formatted().identity.clone(),
+            identity: root.drive_format().identity.clone(),
             key: keys.derive("sarsen shard file register v2"),
             directories: RwLock::new(directories),
             open_files: OpenFileCache::new(MAX_OPEN_FILES, MAX_OPEN_FILE_AGE),
@@ -185,10 +185,10 @@ impl ShardFiles {
     ///
     /// [`Error::NotStaged`] if no complete file is staged, and [`Error::Io`] if the generation
     /// exists.
-    pub(crate) fn publish(&self, data: DataId, generation: u32) -> Result<Published, Error> {
+    pub(crate) fn publish(&self, data: DataId, generation: u32) -> Result<PublishedFile, Error> {
         let staged = self.staged.lock().remove(&data);
         let StagedEntry { tmp_file, .. } = staged.ok_or(Error::NotStaged(data))?;
-        let Published { fan_out, directory } = self.sync_handle(data)?;
+        let PublishedFile { fan_out, directory } = self.sync_handle(data)?;
         let name = file_name((data, generation));
         match rustix::fs::statat(&directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(_) => return Err(Error::Io(std::io::ErrorKind::AlreadyExists)),
@@ -201,21 +201,21 @@ impl ShardFiles {
                 Errno::NOENT => Error::NotStaged(data),
                 other => from_errno(other),
             })?;
-        Ok(Published { fan_out, directory })
+        Ok(PublishedFile { fan_out, directory })
     }
 
     /// Returns a handle for syncing the directory that `data` is published in.
-    pub(crate) fn sync_handle(&self, data: DataId) -> Result<Published, Error> {
+    pub(crate) fn sync_handle(&self, data: DataId) -> Result<PublishedFile, Error> {
         let fan_out = fan_out(data);
         let directory = self.retry_on_fd_limit(|| self.open_fan_out(fan_out));
-        Ok(Published {
+        Ok(PublishedFile {
             fan_out,
             directory: directory.map_err(from_errno)?,
         })
     }
 
     /// Makes a batch's published files durable, syncing each directory once.
-    pub(crate) fn sync_directories(&self, mut published: Vec<Published>) -> Result<(), Error> {
+    pub(crate) fn sync_directories(&self, mut published: Vec<PublishedFile>) -> Result<(), Error> {
         published.sort_unstable_by_key(|file| file.fan_out);
         published.dedup_by_key(|file| file.fan_out);
         if published.is_empty() {
@@ -232,7 +232,7 @@ impl ShardFiles {
     /// Returns whether any sync has failed with an I/O error. The affected file is never used, but
     /// the drive can no longer be trusted.
     pub(crate) fn sync_failed(&self) -> bool {
-        self.syncs.failed()
+        self.syncs.has_failed()
     }
 
     /// Reads `len` bytes of frames at `offset`. Verifies the header and file length, but not the
@@ -345,7 +345,7 @@ impl ShardFiles {
         if header.deployment != self.identity.deployment || header.drive != self.identity.drive {
             return Err(Error::Corrupt("shard file was written for another drive"));
         }
-        if header.data != name.0 {
+        if header.data_id != name.0 {
             return Err(Error::Corrupt(
                 "shard file header does not match the file name",
             ));

@@ -80,7 +80,7 @@ impl SyncTracker {
     }
 
     /// Returns whether any sync has failed with an I/O error.
-    pub(super) fn failed(&self) -> bool {
+    pub(super) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Relaxed)
     }
 }
@@ -136,6 +136,6 @@ mod tests {
         let syncs = SyncTracker::new();
         std::thread::sleep(MIN_SYNC_COST * EARLY_SYNC_INTERVAL_FACTOR);
         assert!(syncs.run_early(|| Err(Errno::IO)).is_err());
-        assert!(syncs.failed());
+        assert!(syncs.has_failed());
     }
 }

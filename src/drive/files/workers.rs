@@ -30,7 +30,7 @@ pub(crate) struct ThreadBuffer {
 
 impl ThreadBuffer {
     /// Returns the buffer without clearing it.
-    pub(crate) fn aligned(&mut self) -> &mut AlignedBuffer {
+    pub(crate) fn as_aligned_mut(&mut self) -> &mut AlignedBuffer {
         self.buffer
             .get_or_insert_with(|| AlignedBuffer::new(BUFFER_LEN))
     }

@@ -45,10 +45,12 @@ impl Memtable {
 
     /// Returns whether any key starts with `prefix`.
     pub(crate) fn has_prefix(&self, prefix: &[u8]) -> bool {
-        let mut from = self
+        let mut entries = self
             .entries
             .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
-        from.next().is_some_and(|(key, _)| key.starts_with(prefix))
+        entries
+            .next()
+            .is_some_and(|(key, _)| key.starts_with(prefix))
     }
 
     /// Iterates over all entries in key order.
@@ -102,12 +104,13 @@ pub(crate) struct MemIter {
 }
 
 impl MemIter {
-    /// Initial and maximum page size. The first page is small because most readers need one key.
-    const PAGE_ENTRIES: Range<usize> = 8..512;
+    /// The first page is small because most readers need one key.
+    const FIRST_PAGE_ENTRIES: usize = 8;
+    const PAGE_ENTRIES_MAX: usize = 512;
 
     /// Creates a cursor at the first entry at or after `key`.
     pub(crate) fn new(table: Arc<RwLock<Memtable>>, key: &[u8]) -> Self {
-        let max_entries = Self::PAGE_ENTRIES.start;
+        let max_entries = Self::FIRST_PAGE_ENTRIES;
         let mut iter = Self {
             table,
             page: Page::default(),
@@ -140,7 +143,7 @@ impl MemIter {
                 .last()
                 .map_or(0..0, |(key, _)| key.clone());
             let last = self.page.bytes.get(last).unwrap_or_default().to_vec();
-            self.max_entries = (self.max_entries * 4).min(Self::PAGE_ENTRIES.end);
+            self.max_entries = (self.max_entries * 4).min(Self::PAGE_ENTRIES_MAX);
             self.fill(Bound::Excluded(&last));
         }
         self.pos < self.page.entries.len()

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use types::{DataId, DataLocation, Epoch, RecordKind, SequenceNumber, Slot, VersionId};
 
 use crate::api::{
-    Commit, Committed, Discard, DriveRecord, DriveRecords, Error, Fence, INLINE_BYTES_BUDGET,
+    Commit, CommitAck, Discard, DriveRecord, DriveRecords, Error, Fence, INLINE_BYTES_BUDGET,
     MetaWrite, NO_SHARD, Record, RecordsRequest, Scan, ScanPage, ScanRecord, ShardRead,
     VersionSelector, WatermarkUpdate,
 };
@@ -75,7 +75,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn commit(&mut self, commit: Commit) -> Result<Committed, Error> {
+    pub(super) fn commit(&mut self, commit: Commit) -> Result<CommitAck, Error> {
         self.raise_fence(commit.fence)?;
         let header = commit.record.header;
         let records = self
@@ -94,7 +94,7 @@ impl Disk {
             (false, _) => &commit.record.files,
             (true, None) => &[],
             (true, Some(_)) => {
-                return Ok(Committed {
+                return Ok(CommitAck {
                     position: self.position,
                 });
             }
@@ -132,7 +132,7 @@ impl Disk {
             .insert(sort_key(header.created_seq, header.seq), stored);
         self.finish_batch();
         self.drop_superseded(&record_key);
-        Ok(Committed {
+        Ok(CommitAck {
             position: self.position,
         })
     }

@@ -11,7 +11,7 @@ use types::{
 
 use super::{Fault, MemoryDrive};
 use crate::api::{
-    Commit, CommitWatermark, Committed, Drive, DriveFuture, DriveRecords, Error, Fence, Identity,
+    Commit, CommitAck, CommitWatermark, Drive, DriveFuture, DriveRecords, Error, Fence, Identity,
     MetaWrite, Record, RecordsRequest, ShardRead, Status, VersionSelector, WatermarkUpdate,
 };
 use crate::record_key::RecordKey;
@@ -46,7 +46,7 @@ fn poll_once<T>(reply: &mut DriveFuture<T>) -> Option<Result<T, Error>> {
     }
 }
 
-fn commit(drive: &MemoryDrive, sequence: u64, kind: RecordKind) -> DriveFuture<Committed> {
+fn commit(drive: &MemoryDrive, sequence: u64, kind: RecordKind) -> DriveFuture<CommitAck> {
     let header = RecordHeader {
         kind,
         version: VersionId::Versioned(seq_at(sequence)),

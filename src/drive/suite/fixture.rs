@@ -9,7 +9,7 @@ use types::{
 };
 
 use crate::api::{
-    Commit, CommitWatermark, Committed, Discard, Drive, DriveRecord, Error, Fence, Identity,
+    Commit, CommitAck, CommitWatermark, Discard, Drive, DriveRecord, Error, Fence, Identity,
     Record, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, VersionSelector,
     WatermarkUpdate,
 };
@@ -161,7 +161,7 @@ impl Harness {
         fence: Fence,
         record_key: &Arc<RecordKey>,
         builder: &RecordBuilder,
-    ) -> Result<Committed, Error> {
+    ) -> Result<CommitAck, Error> {
         let (record_key, inline) = (Arc::clone(record_key), builder.inline.clone());
         self.drive
             .commit(Commit {
@@ -177,7 +177,7 @@ impl Harness {
         &self,
         record_key: &Arc<RecordKey>,
         builder: &RecordBuilder,
-    ) -> Result<Committed, Error> {
+    ) -> Result<CommitAck, Error> {
         self.commit_with_fence(fence(EPOCH), record_key, builder)
             .await
     }
@@ -186,7 +186,7 @@ impl Harness {
         &self,
         record_key: &Arc<RecordKey>,
         builder: &RecordBuilder,
-    ) -> Committed {
+    ) -> CommitAck {
         let committed = self.try_commit(record_key, builder).await;
         committed.unwrap_or_else(|error| panic!("commit of {:?}: {error}", builder.header.seq))
     }

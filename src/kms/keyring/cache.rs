@@ -37,7 +37,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         key: &K,
         load: impl Future<Output = Result<V, Error>>,
     ) -> Result<V, Error> {
-        if let Some(result) = self.cached(key) {
+        if let Some(result) = self.lookup(key) {
             return result;
         }
         let entry = self.entry(key);
@@ -66,7 +66,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         entry.created.elapsed() < self.ttl
     }
 
-    fn cached(&self, key: &K) -> Option<Result<V, Error>> {
+    fn lookup(&self, key: &K) -> Option<Result<V, Error>> {
         let entries = self.entries.read();
         let entry = entries.get(key).filter(|entry| self.is_fresh(entry))?;
         entry.result.get().cloned()

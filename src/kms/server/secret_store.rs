@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 
 use super::message::malformed;
 use super::name::is_url_safe;
-use super::wrap::{Key, Wrapped};
+use super::wrap::{Key, ParsedWrappedKey};
 use super::{GeneratedKey, KeyName, VendorApi};
 use crate::Error;
 
@@ -57,8 +57,8 @@ impl<S: SecretStore> VendorApi for S {
         wrapped: &[u8],
         context: &[u8],
     ) -> Result<KeyEncryptionKey, Error> {
-        let wrapped =
-            Wrapped::parse(wrapped).filter(|wrapped| is_valid_version_id(wrapped.reference));
+        let wrapped = ParsedWrappedKey::parse(wrapped)
+            .filter(|wrapped| is_valid_version_id(wrapped.reference));
         let wrapped = wrapped.ok_or_else(|| name.wrong_key())?;
         let version = self.read(name, Some(wrapped.reference)).await?;
         wrapped

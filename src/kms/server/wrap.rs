@@ -69,14 +69,14 @@ impl Key {
 }
 
 /// A parsed wrapped key.
-pub(super) struct Wrapped<'a> {
+pub(super) struct ParsedWrappedKey<'a> {
     salt: &'a [u8; 32],
     ciphertext: &'a [u8; 48],
     /// Identifies the server's key. Unauthenticated until decryption succeeds.
     pub(super) reference: &'a str,
 }
 
-impl<'a> Wrapped<'a> {
+impl<'a> ParsedWrappedKey<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (salt, rest) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk()?;
         let (ciphertext, reference) = rest.split_first_chunk()?;
@@ -117,7 +117,7 @@ mod tests {
     }
 
     fn decrypts(bytes: &[u8], master: u8, context: &[u8]) -> bool {
-        Wrapped::parse(bytes)
+        ParsedWrappedKey::parse(bytes)
             .is_some_and(|wrapped| wrapped.decrypt(&key(master), context).is_some())
     }
 

@@ -219,7 +219,7 @@ async fn tombstones_are_collected_without_a_restart() {
     }
     sleep(Duration::from_secs(600)).await;
     assert_eq!(
-        (stats.collected(), stats.is_heal_complete()),
+        (stats.collected_tombstones(), stats.is_heal_complete()),
         (10_000, true)
     );
 }

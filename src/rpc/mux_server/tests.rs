@@ -10,7 +10,7 @@ use types::{
 };
 
 use super::{NodeService, Op, Outcome, RpcServer, codec, handle_request};
-use crate::tests::{ONE, TWO};
+use crate::tests::{NODE_1, NODE_2};
 
 const DRIVE: [u8; 16] = [2; 16];
 
@@ -40,7 +40,7 @@ fn valid_requests() -> [Op; 4] {
     let record = Some(codec::encode_record(&Record {
         header,
         files: [].into(),
-        metadata: "tail".into(),
+        metadata: "meta".into(),
     }));
     let target = Some(proto::DriveTarget {
         position: Some((0, 0, 0).into()),
@@ -61,7 +61,7 @@ fn valid_requests() -> [Op; 4] {
         ))
     };
     let watermarks = Some(proto::Watermarks {
-        marks: vec![proto::CommitWatermark {
+        watermarks: vec![proto::CommitWatermark {
             slot: 1000,
             epoch: 1,
             committed: 1,
@@ -92,7 +92,7 @@ fn valid_requests() -> [Op; 4] {
             fence,
             record_key: record_key(),
             records: vec![(seq, seq).into()],
-            keep: codec::encode_files(&[header.data_id]),
+            files_to_keep: codec::encode_files(&[header.data_id]),
         }),
     ]
 }
@@ -107,9 +107,9 @@ async fn corrupt_requests_do_not_panic() {
         set: 0,
         drive_index: 0,
     };
-    let session = NodeService {
-        server: RpcServer::new(TWO),
-        from: ONE,
+    let service = NodeService {
+        server: RpcServer::new(NODE_2),
+        from: NODE_1,
     };
     for request in valid_requests() {
         let encoded = proto::MuxRequest {
@@ -118,7 +118,7 @@ async fn corrupt_requests_do_not_panic() {
         }
         .encode_to_vec();
         for offset in 0..encoded.len() {
-            session
+            service
                 .server
                 .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity.clone(), 0)));
             for mask in 0..=u8::MAX {
@@ -127,7 +127,7 @@ async fn corrupt_requests_do_not_panic() {
                 let Ok(request) = proto::MuxRequest::decode(&bytes[..]) else {
                     continue;
                 };
-                let responses = handle_request(session.clone(), request).await;
+                let responses = handle_request(service.clone(), request).await;
                 assert!(
                     mask > 0 || !matches!(responses[0].outcome, Some(Outcome::Error(_))),
                     "{responses:?}"

@@ -50,8 +50,8 @@ pub(crate) async fn post(
         let piece = body.next_document_piece().await?;
         buffered.extend_from_slice(&piece.ok_or(ErrorCode::MalformedPOSTRequest)?);
     };
-    // The fields carry the signature, so the request has had no slot up to here. The loop repeats
-    // at most once, after a wait for the slot.
+    // The fields carry the signature, so the request has no request slot yet. The loop repeats at
+    // most once, after a wait for one.
     let (authenticated, lengths, now) = loop {
         let now = now();
         let authenticated = handler
@@ -63,7 +63,7 @@ pub(crate) async fn post(
         body_state
             .admission
             .record_identity(&authenticated.identity);
-        if !body_state.admission.acquire_slot().await? {
+        if !body_state.admission.acquire_request_slot().await? {
             break (authenticated, lengths, now);
         }
     };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use auth::{ChunkSigner, PayloadHash, Verified};
+use auth::{ChunkSigner, PayloadHash, VerifiedSignature};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
@@ -119,14 +119,14 @@ impl PayloadAuth {
     /// Takes the payload settings from a verified signature. Anonymous requests can also use
     /// `aws-chunked` and payload hashes, so theirs are read from the headers.
     pub(crate) fn new(
-        verified: Option<&mut Verified>,
+        verified: Option<&mut VerifiedSignature>,
         headers: &HeaderMap,
     ) -> Result<Self, S3Error> {
         let payload = match &verified {
             Some(verified) => verified.payload(),
             None => PayloadHash::for_anonymous(headers).map_err(|error| map_auth_error(&error))?,
         };
-        let signer = verified.and_then(Verified::take_chunk_signer);
+        let signer = verified.and_then(VerifiedSignature::take_chunk_signer);
         Ok(Self { payload, signer })
     }
 }

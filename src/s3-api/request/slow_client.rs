@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Bytes that a client must transfer per [`WAITED_MAX`] of waiting.
 const TRANSFERRED_MIN: usize = 128 << 10;
 /// Waiting time after which a client is slow. Shorter than the time that queued requests wait for a
-/// slot.
+/// request slot.
 const WAITED_MAX: Duration = Duration::from_secs(5);
 
 /// Measures how long the server waits for a client to send or receive data. The server's own

@@ -29,7 +29,7 @@ pub fn object_attributes(request: &GetObjectAttributes, object: &ObjectAttribute
     let is_requested = |attribute| request.attributes.contains(&attribute);
     let mut document = Document::new("GetObjectAttributesResponse");
     if is_requested(Attribute::ETag) {
-        document.unescaped("ETag", object.etag);
+        document.unescaped_text("ETag", object.etag);
     }
     if let (true, Some(checksum)) = (is_requested(Attribute::Checksum), object.checksum) {
         document.element("Checksum", |d| {
@@ -44,7 +44,7 @@ pub fn object_attributes(request: &GetObjectAttributes, object: &ObjectAttribute
         document.text("StorageClass", storage_class_name(object.storage_class));
     }
     if is_requested(Attribute::ObjectSize) {
-        document.unescaped("ObjectSize", object.size);
+        document.unescaped_text("ObjectSize", object.size);
     }
     document.finish()
 }
@@ -57,16 +57,16 @@ fn write_parts(document: &mut Document, request: &GetObjectAttributes, parts: &[
     // With a page size of 0, reporting truncation would make the client paginate forever.
     let truncated = page_max > 0 && parts.iter().any(|part| part.number > last);
     document.element("ObjectParts", |d| {
-        d.unescaped("PartsCount", parts.len());
-        d.unescaped("PartNumberMarker", request.part_number_marker);
-        d.unescaped("NextPartNumberMarker", last);
-        d.unescaped("MaxParts", request.parts_max);
-        d.unescaped("IsTruncated", truncated);
+        d.unescaped_text("PartsCount", parts.len());
+        d.unescaped_text("PartNumberMarker", request.part_number_marker);
+        d.unescaped_text("NextPartNumberMarker", last);
+        d.unescaped_text("MaxParts", request.parts_max);
+        d.unescaped_text("IsTruncated", truncated);
         for part in page.iter().filter(|part| part.checksum.is_some()) {
             d.element("Part", |d| {
                 write_part_checksum(d, part);
-                d.unescaped("PartNumber", part.number);
-                d.unescaped("Size", part.size);
+                d.unescaped_text("PartNumber", part.number);
+                d.unescaped_text("Size", part.size);
             });
         }
     });

@@ -138,8 +138,8 @@ pub fn delete_result(outcomes: &[DeleteOutcome<'_>], quiet: bool) -> String {
                 d.text("Key", outcome.key);
                 d.optional("VersionId", outcome.version);
                 if let Deleted::MarkerCreated(id) | Deleted::MarkerRemoved(id) = deleted {
-                    d.unescaped("DeleteMarker", true);
-                    d.unescaped("DeleteMarkerVersionId", id);
+                    d.unescaped_text("DeleteMarker", true);
+                    d.unescaped_text("DeleteMarkerVersionId", id);
                 }
             }),
             Err(error) => document.element("Error", |d| {

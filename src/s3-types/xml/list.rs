@@ -73,9 +73,9 @@ pub fn object_list(
     if let (Some(next), Some(_)) = (page.next, &scope.delimiter) {
         document.key("NextMarker", next, scope.encoding);
     }
-    document.unescaped("MaxKeys", scope.keys_max);
+    document.unescaped_text("MaxKeys", scope.keys_max);
     write_scope(&mut document, scope);
-    document.unescaped("IsTruncated", page.next.is_some());
+    document.unescaped_text("IsTruncated", page.next.is_some());
     write_objects(&mut document, page.entries, scope.encoding, Some(owner));
     page.write_prefixes(&mut document, scope.encoding);
     document.finish()
@@ -98,10 +98,10 @@ pub fn object_list_v2(
     if let Some(next) = page.next {
         document.text("NextContinuationToken", &continuation_token(next));
     }
-    document.unescaped("KeyCount", page.entries.len() + page.prefixes.len());
-    document.unescaped("MaxKeys", scope.keys_max);
+    document.unescaped_text("KeyCount", page.entries.len() + page.prefixes.len());
+    document.unescaped_text("MaxKeys", scope.keys_max);
     write_scope(&mut document, scope);
-    document.unescaped("IsTruncated", page.next.is_some());
+    document.unescaped_text("IsTruncated", page.next.is_some());
     let owner = request.fetch_owner.then_some(owner);
     write_objects(&mut document, page.entries, scope.encoding, owner);
     page.write_prefixes(&mut document, scope.encoding);
@@ -128,7 +128,7 @@ fn write_objects(
             d.time("LastModified", object.modified);
             d.etag(object.etag);
             write_checksum(d, object.checksum);
-            d.unescaped("Size", object.size);
+            d.unescaped_text("Size", object.size);
             if let Some(owner) = owner {
                 owner.write(d, "Owner");
             }

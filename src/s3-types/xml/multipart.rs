@@ -176,8 +176,8 @@ pub fn upload_list(
     }
     document.key("Prefix", &scope.prefix, scope.encoding);
     write_scope(&mut document, scope);
-    document.unescaped("MaxUploads", scope.keys_max);
-    document.unescaped("IsTruncated", page.next.is_some());
+    document.unescaped_text("MaxUploads", scope.keys_max);
+    document.unescaped_text("IsTruncated", page.next.is_some());
     for upload in page.entries {
         document.element("Upload", |d| {
             d.key("Key", upload.key, scope.encoding);
@@ -234,22 +234,22 @@ pub fn part_list(
     owner.write(&mut document, "Initiator");
     owner.write(&mut document, "Owner");
     document.text("StorageClass", storage_class_name(upload.storage_class));
-    document.unescaped("PartNumberMarker", request.part_number_marker);
+    document.unescaped_text("PartNumberMarker", request.part_number_marker);
     let last = parts.last().map_or(0, |part| part.number);
-    document.unescaped("NextPartNumberMarker", last);
-    document.unescaped("MaxParts", request.parts_max);
+    document.unescaped_text("NextPartNumberMarker", last);
+    document.unescaped_text("MaxParts", request.parts_max);
     document.encoding(request.encoding);
-    document.unescaped("IsTruncated", upload.truncated);
+    document.unescaped_text("IsTruncated", upload.truncated);
     write_checksum(
         &mut document,
         upload.checksum.map(|c| (c.algorithm, c.kind)),
     );
     for part in parts {
         document.element("Part", |d| {
-            d.unescaped("PartNumber", part.number);
+            d.unescaped_text("PartNumber", part.number);
             d.time("LastModified", part.modified);
             d.etag(part.etag);
-            d.unescaped("Size", part.size);
+            d.unescaped_text("Size", part.size);
             write_part_checksum(d, part);
         });
     }

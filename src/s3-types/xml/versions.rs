@@ -42,30 +42,30 @@ pub fn version_list(
     document.key("Prefix", &scope.prefix, scope.encoding);
     document.key("KeyMarker", &request.key_marker, scope.encoding);
     match request.version_marker {
-        Some(version) => document.unescaped("VersionIdMarker", version),
+        Some(version) => document.unescaped_text("VersionIdMarker", version),
         None => document.text("VersionIdMarker", ""),
     }
     if let Some((key, version)) = page.next {
         document.key("NextKeyMarker", key, scope.encoding);
         if let Some(version) = version {
-            document.unescaped("NextVersionIdMarker", version);
+            document.unescaped_text("NextVersionIdMarker", version);
         }
     }
-    document.unescaped("MaxKeys", scope.keys_max);
+    document.unescaped_text("MaxKeys", scope.keys_max);
     write_scope(&mut document, scope);
-    document.unescaped("IsTruncated", page.next.is_some());
+    document.unescaped_text("IsTruncated", page.next.is_some());
     for entry in page.entries {
         let (object, is_object) = (&entry.object, entry.kind == VersionKind::Version);
         let element = if is_object { "Version" } else { "DeleteMarker" };
         document.element(element, |d| {
             d.key("Key", object.key, scope.encoding);
-            d.unescaped("VersionId", entry.version);
-            d.unescaped("IsLatest", entry.is_latest);
+            d.unescaped_text("VersionId", entry.version);
+            d.unescaped_text("IsLatest", entry.is_latest);
             d.time("LastModified", object.modified);
             if is_object {
                 d.etag(object.etag);
                 write_checksum(d, object.checksum);
-                d.unescaped("Size", object.size);
+                d.unescaped_text("Size", object.size);
             }
             owner.write(d, "Owner");
             if is_object {

@@ -22,7 +22,7 @@ impl DamageControl for ClusterAdmin {
             .fold(0, u64::saturating_add)
     }
 
-    fn suspect_keys(
+    fn unhealed_keys(
         &self,
         bucket: BucketId,
         after: String,
@@ -31,7 +31,7 @@ impl DamageControl for ClusterAdmin {
         Box::pin(async move {
             store
                 .healer()
-                .suspect_keys(bucket, &after)
+                .unhealed_keys(bucket, &after)
                 .await
                 .map_err(describe)
         })

@@ -34,7 +34,7 @@ impl VendorVars<'_> {
         Ok(ServerConfig {
             service,
             endpoints,
-            default_key: s3_types::key_name(&self.required("KEY_NAME")?.value).to_owned(),
+            default_key: s3_types::key_name(&self.require("KEY_NAME")?.value).to_owned(),
             ca_paths: self
                 .ca_paths
                 .iter()
@@ -46,24 +46,24 @@ impl VendorVars<'_> {
     }
 
     pub(super) fn value(&self, name: &str) -> Option<Setting> {
-        self.settings.value(&self.prefixed(name))
+        self.settings.value(&self.full_name(name))
     }
 
     pub(super) fn secret(&self, name: &str) -> Result<Option<Setting>, Error> {
-        self.settings.value_or_file(&self.prefixed(name))
+        self.settings.value_or_file(&self.full_name(name))
     }
 
-    pub(super) fn required(&self, name: &str) -> Result<Setting, Error> {
+    pub(super) fn require(&self, name: &str) -> Result<Setting, Error> {
         self.value(name).ok_or_else(|| self.missing(name))
     }
 
     pub(super) fn missing(&self, name: &str) -> Error {
-        self.first_set.requires(&self.prefixed(name))
+        self.first_set.requires(&self.full_name(name))
     }
 
     /// Reads a standard variable of the vendor's SDK, by its full name.
     pub(super) fn sdk_variable(&self, name: &str) -> Option<Setting> {
-        let (value, name) = (self.settings.unprefixed(name)?, name.to_owned());
+        let (value, name) = (self.settings.value_by_full_name(name)?, name.to_owned());
         Some(Setting { name, value })
     }
 
@@ -102,8 +102,7 @@ impl VendorVars<'_> {
             let all = lists.collect::<Option<Vec<_>>>()?.concat();
             all.iter().map(|text| base_url(text)).collect()
         };
-        self.required("ENDPOINT")?
-            .parse_with(urls, "a list of URLs")
+        self.require("ENDPOINT")?.parse_with(urls, "a list of URLs")
     }
 
     fn ca_path(&self) -> Result<Option<PathBuf>, Error> {
@@ -122,8 +121,8 @@ impl VendorVars<'_> {
             return Ok(None);
         };
         let pair = CertPair {
-            certificate: self.required("CERT_FILE")?.value.into(),
-            private_key: self.required("KEY_FILE")?.value.into(),
+            certificate: self.require("CERT_FILE")?.value.into(),
+            private_key: self.require("KEY_FILE")?.value.into(),
         };
         let password = self.secret("KEY_PASSWORD")?;
         let password = password.map(|password| Secret::new(password.value));
@@ -133,7 +132,7 @@ impl VendorVars<'_> {
         Ok(Some(ClientCertificate::new(key)))
     }
 
-    fn prefixed(&self, name: &str) -> String {
+    fn full_name(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
 }

@@ -7,13 +7,13 @@ use std::path::Path;
 use drive::{PathState, min_drive_bytes};
 
 use crate::discovery::DiscoveryError;
-use crate::discovery::inspect::{DriveDir, formatted};
+use crate::discovery::inspect::{DriveDir, drive_format};
 
 /// Checks the directories of pools that have no formatted drive on this node.
 ///
 /// Replacements are not checked, because one unsuitable drive must not keep a node from starting.
 pub(super) fn check_capacity(dirs: &[DriveDir]) -> Result<(), DiscoveryError> {
-    let existing = dirs.iter().filter(|dir| formatted(&dir.found).is_some());
+    let existing = dirs.iter().filter(|dir| drive_format(&dir.found).is_some());
     let existing: BTreeSet<u16> = existing.map(|dir| dir.pool).collect();
     let is_new = |dir: &&DriveDir| {
         !existing.contains(&dir.pool)

@@ -185,7 +185,7 @@ pub(super) fn check_file_systems(
     Ok(())
 }
 
-pub(super) fn formatted(found: &PathState) -> Option<&DriveFormat> {
+pub(super) fn drive_format(found: &PathState) -> Option<&DriveFormat> {
     match found {
         PathState::Formatted(drive) | PathState::ReadOnly(drive) => Some(drive),
         _ => None,
@@ -195,7 +195,7 @@ pub(super) fn formatted(found: &PathState) -> Option<&DriveFormat> {
 /// Returns whether any drive of this node, present or missing, is a mount point.
 pub(super) fn has_mounts(dirs: &[DriveDir]) -> bool {
     let implies_mounts =
-        |dir: &DriveDir| formatted(&dir.found).map(|it| it.mounted || dir.has_mount_marker);
+        |dir: &DriveDir| drive_format(&dir.found).map(|it| it.mounted || dir.has_mount_marker);
     let mut used = dirs.iter().filter(|dir| dir.rejection.is_none());
     used.any(|dir| implies_mounts(dir) == Some(true))
 }
@@ -255,7 +255,7 @@ pub(super) fn reject_unusable(
 /// Counts the formatted drives of each deployment.
 pub(super) fn count_deployments(dirs: &[DriveDir]) -> BTreeMap<DeploymentId, usize> {
     let mut counts = BTreeMap::new();
-    for drive in dirs.iter().filter_map(|dir| formatted(&dir.found)) {
+    for drive in dirs.iter().filter_map(|dir| drive_format(&dir.found)) {
         *counts.entry(drive.identity.deployment).or_default() += 1;
     }
     counts
@@ -284,7 +284,7 @@ pub(super) fn check_set_sizes(
     sets: &[SetLayout<Endpoint>],
 ) -> Result<(), DiscoveryError> {
     for dir in dirs {
-        let drive = formatted(&dir.found).filter(|d| d.identity.deployment == deployment);
+        let drive = drive_format(&dir.found).filter(|d| d.identity.deployment == deployment);
         let Some(drive) = drive else { continue };
         let set_id = (drive.identity.pool, drive.identity.set);
         let own = sets.iter().find(|set| set.id == set_id);
@@ -321,12 +321,13 @@ pub(super) fn assign_positions(
     let mounts = has_mounts(dirs);
     // Of two copies of a drive, prefer the one at the configured path.
     let mut order: Vec<&mut DriveDir> = dirs.iter_mut().collect();
-    let is_in_place =
-        |dir: &DriveDir| formatted(&dir.found).and_then(position_of) == Some((dir.set, dir.index));
+    let is_in_place = |dir: &DriveDir| {
+        drive_format(&dir.found).and_then(position_of) == Some((dir.set, dir.index))
+    };
     order.sort_by_key(|dir| !is_in_place(dir));
     let mut taken: BTreeMap<(usize, usize), PathBuf> = BTreeMap::new();
     for dir in &mut order {
-        let Some(drive) = formatted(&dir.found) else {
+        let Some(drive) = drive_format(&dir.found) else {
             continue;
         };
         if drive.identity.deployment != deployment {
@@ -377,7 +378,7 @@ pub(super) fn check_read_quorum(
         let geometry = set.classes.standard;
         let needed = geometry.read_quorum().max(geometry.data());
         let usable = |dir: &&DriveDir| {
-            let drive = formatted(&dir.found).filter(|_| dir.rejection.is_none());
+            let drive = drive_format(&dir.found).filter(|_| dir.rejection.is_none());
             drive.is_some_and(|drive| (drive.identity.pool, drive.identity.set) == set.id)
         };
         let count = dirs.iter().filter(usable).count();

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
     use crate::fixture::{DRIVES, TestNode};
 
-    fn used(pairs: &[(&str, u64)]) -> UsedMasterKeys {
+    fn used_keys(pairs: &[(&str, u64)]) -> UsedMasterKeys {
         let pair = |(path, generation): &(&str, u64)| ((*path).to_owned(), *generation);
         pairs.iter().map(pair).collect()
     }
@@ -241,7 +241,7 @@ mod tests {
             progress: RewrapProgress {
                 state,
                 failed,
-                in_use: used(&[("static/a", 100)]),
+                in_use: used_keys(&[("static/a", 100)]),
                 ..RewrapProgress::default()
             },
         };
@@ -264,7 +264,7 @@ mod tests {
         let required = RequiredKeys::read(dir.path(), &cipher).unwrap();
         assert_eq!(
             (required.since, required.used),
-            (2, used(&[("kes/main", 3)]))
+            (2, used_keys(&[("kes/main", 3)]))
         );
     }
 
@@ -283,7 +283,7 @@ mod tests {
         .unwrap();
         let update = || {
             node.topology
-                .persist_required_keys(&MasterKeyState::default(), &used(&[("kes/main", 0)]))
+                .persist_required_keys(&MasterKeyState::default(), &used_keys(&[("kes/main", 0)]))
         };
 
         // A symbolic link fails to open, but can be replaced.
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn only_a_complete_rewrap_releases_keys() {
-        let before = used(&[("kes/old", 0), ("static/a#01", 3), ("static/b#03", 8)]);
+        let before = used_keys(&[("kes/old", 0), ("static/a#01", 3), ("static/b#03", 8)]);
         let mut required = RequiredKeys::default();
         for (state, failed) in [
             (RewrapJobState::Running, 0),
@@ -313,7 +313,7 @@ mod tests {
             required.update(&keys_after_rewrap(7, state, failed), &before);
             assert_eq!(required.used, before, "{state:?}");
         }
-        let freed = used(&[("static/a#02", 7), ("static/b#03", 8)]);
+        let freed = used_keys(&[("static/a#02", 7), ("static/b#03", 8)]);
         for keys in [
             keys_after_rewrap(7, RewrapJobState::Done, 0),
             keys_after_rewrap(9, RewrapJobState::Running, 0),
@@ -326,7 +326,7 @@ mod tests {
         assert_eq!(required.used, freed);
         required.update(
             &MasterKeyState::default(),
-            &used(&[("kes/after-a-restore", 0)]),
+            &used_keys(&[("kes/after-a-restore", 0)]),
         );
         assert_eq!(required.used.len(), freed.len() + 1);
     }

@@ -6,7 +6,7 @@ use drive::Identity;
 use placement::StorageClasses;
 use server_config::{Endpoint, Pool};
 
-use crate::discovery::inspect::{DriveDir, formatted};
+use crate::discovery::inspect::{DriveDir, drive_format};
 
 /// An erasure set whose drives are represented by `S`: endpoints or handles.
 #[derive(Debug, Clone)]
@@ -43,7 +43,7 @@ pub(super) fn restore_pool_numbers(sets: &mut [SetLayout<Endpoint>], dirs: &mut 
     let mut counts: BTreeMap<u16, BTreeMap<u16, usize>> = BTreeMap::new();
     for dir in dirs.iter() {
         let pool_counts = counts.entry(dir.pool).or_default();
-        if let Some(drive) = formatted(&dir.found) {
+        if let Some(drive) = drive_format(&dir.found) {
             *pool_counts.entry(drive.identity.pool).or_default() += 1;
         }
     }

@@ -181,7 +181,7 @@ fn secret_survives_any_drive_failure_during_redistribution() {
                 .collect();
             let found = found
                 .iter()
-                .map(|(path, found)| (&**path, formatted(found).unwrap()));
+                .map(|(path, found)| (&**path, drive_format(found).unwrap()));
             topology
                 .secret_location
                 .find(&found.collect::<Vec<_>>())

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::CONNECTION;
-use iam::{Admission, SlotFuture};
+use iam::{Admission, RequestSlotFuture};
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::time::sleep;
 
-use super::slots::{Priority, Slot};
+use super::slots::{Priority, RequestSlot};
 use super::table::{Class, Position};
 use super::{AdmissionControl, Limit, SHARED_MEMORY};
 
@@ -50,7 +50,7 @@ struct Request {
 
 #[derive(Debug)]
 enum Reservation {
-    Slot(Slot),
+    RequestSlot(RequestSlot),
     Memory(OwnedSemaphorePermit),
     Permit(OwnedSemaphorePermit),
 }
@@ -75,7 +75,7 @@ impl Connection {
     /// Completes when the connection must close to make room for another.
     ///
     /// Poll the connection itself first: a request that has already arrived can still save it.
-    pub(crate) async fn evicted(&self) {
+    pub(crate) async fn wait_for_eviction(&self) {
         loop {
             self.evicted.notified().await;
             let warning = self.state.lock().request.eviction_warning.take();
@@ -150,7 +150,7 @@ impl Admission for Connection {
         self.reclassify(&mut state, Class::Authenticated);
     }
 
-    fn acquire_slot(&self) -> SlotFuture<'_> {
+    fn acquire_request_slot(&self) -> RequestSlotFuture<'_> {
         Box::pin(async move {
             let (priority, limit) = match &self.state.lock().request {
                 request if request.has_slot => return Ok(false),
@@ -161,7 +161,7 @@ impl Admission for Connection {
             let (slot, has_waited) = acquired.ok_or_else(|| self.reject(limit))?;
             let mut state = self.state.lock();
             state.request.has_slot = true;
-            state.reservations.push(Reservation::Slot(slot));
+            state.reservations.push(Reservation::RequestSlot(slot));
             if priority == Priority::Unauthenticated {
                 self.reclassify(&mut state, Class::Anonymous);
             }
@@ -207,7 +207,7 @@ impl Admission for Connection {
     fn is_contended(&self) -> bool {
         let state = self.state.lock();
         state.reservations.iter().any(|held| match held {
-            Reservation::Slot(slot) => slot.is_contended(),
+            Reservation::RequestSlot(slot) => slot.is_contended(),
             Reservation::Memory(_) => self.control.memory.available_permits() < SHARED_MEMORY / 2,
             Reservation::Permit(permit) => permit.semaphore().available_permits() == 0,
         })

@@ -20,7 +20,7 @@ pub(super) enum Priority {
 
 /// The request slots of one node.
 #[derive(Debug, Default)]
-pub(super) struct Slots(Mutex<State>);
+pub(super) struct RequestSlots(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -33,10 +33,10 @@ struct State {
     queue: BTreeMap<(Priority, u64), oneshot::Sender<()>>,
 }
 
-/// A slot, or a place in the queue for one. Dropping it releases either.
+/// A request slot, or a place in the queue for one. Dropping it releases either.
 #[derive(Debug)]
-pub(super) struct Slot {
-    slots: Arc<Slots>,
+pub(super) struct RequestSlot {
+    slots: Arc<RequestSlots>,
     priority: Priority,
     sequence: u64,
 }
@@ -62,13 +62,14 @@ impl State {
             && self.try_take(priority)
             && let Some((_, waiter)) = self.queue.pop_first()
         {
-            // If the waiter has just been cancelled, its `Slot` releases what it was granted.
+            // If the waiter has just been cancelled, its `RequestSlot` releases what it was
+            // granted.
             let _ = waiter.send(());
         }
     }
 }
 
-impl Slots {
+impl RequestSlots {
     pub(super) fn configure(&self, capacity: usize, wait: Duration) {
         let mut state = self.0.lock();
         (state.capacity, state.wait) = (capacity, wait);
@@ -76,12 +77,15 @@ impl Slots {
     }
 
     /// Returns a slot and whether the request had to wait for it, or `None` after the deadline.
-    pub(super) async fn acquire(self: &Arc<Self>, priority: Priority) -> Option<(Slot, bool)> {
+    pub(super) async fn acquire(
+        self: &Arc<Self>,
+        priority: Priority,
+    ) -> Option<(RequestSlot, bool)> {
         let (slot, granted, wait) = {
             let mut state = self.0.lock();
             state.next_sequence += 1;
             let sequence = state.next_sequence;
-            let slot = Slot {
+            let slot = RequestSlot {
                 slots: Arc::clone(self),
                 priority,
                 sequence,
@@ -118,7 +122,7 @@ impl Slots {
     }
 }
 
-impl Slot {
+impl RequestSlot {
     /// Returns whether a request of the same or a higher priority is waiting.
     pub(super) fn is_contended(&self) -> bool {
         let state = self.slots.0.lock();
@@ -127,7 +131,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for RequestSlot {
     fn drop(&mut self) {
         let mut state = self.slots.0.lock();
         let key = (self.priority, self.sequence);

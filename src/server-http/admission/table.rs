@@ -25,11 +25,11 @@ const PENDING_EVICTIONS_MAX: usize = 128;
 /// What a connection is doing, which decides when it may be evicted. Later ones rank higher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
-    /// Its current or last request has neither a verified credential nor a slot.
+    /// Its current or last request has neither a verified credential nor a request slot.
     Unauthenticated,
     /// Its last request was authenticated, and is complete.
     Idle,
-    /// It is serving an anonymous request that has a slot.
+    /// It is serving an anonymous request that has a request slot.
     Anonymous,
     /// It is serving an authenticated request.
     Authenticated,

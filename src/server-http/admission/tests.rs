@@ -31,7 +31,10 @@ fn authenticated(control: &Arc<AdmissionControl>) -> Arc<Connection> {
 }
 
 fn try_slot(connection: &Connection) -> bool {
-    matches!(connection.acquire_slot().now_or_never(), Some(Ok(_)))
+    matches!(
+        connection.acquire_request_slot().now_or_never(),
+        Some(Ok(_))
+    )
 }
 
 fn finish(connection: &Connection) {
@@ -40,7 +43,7 @@ fn finish(connection: &Connection) {
 }
 
 fn is_evicted(connection: &Connection) -> bool {
-    connection.evicted().now_or_never().is_some()
+    connection.wait_for_eviction().now_or_never().is_some()
 }
 
 #[tokio::test(start_paused = true)]
@@ -56,9 +59,9 @@ async fn anonymous_requests_get_half_of_the_slots() {
     let connections = callers.map(|open| open(&control));
     let admitted = connections.each_ref().map(|it| try_slot(it));
     assert_eq!(admitted, [true, true, false, true, true]);
-    let error = connections[2].acquire_slot().await.unwrap_err();
+    let error = connections[2].acquire_request_slot().await.unwrap_err();
     assert_eq!(error.code, ErrorCode::SlowDown);
-    assert_eq!(control.rejected(Limit::UnauthenticatedRequests), 1);
+    assert_eq!(control.rejection_count(Limit::UnauthenticatedRequests), 1);
     assert_eq!(control.waiting_requests(), 0);
 }
 
@@ -68,7 +71,7 @@ async fn authenticated_requests_overtake_anonymous_ones() {
     let running = authenticated(&control);
     assert!(try_slot(&running));
     let (first, second) = (anonymous(&control), authenticated(&control));
-    let (mut early, mut late) = (first.acquire_slot(), second.acquire_slot());
+    let (mut early, mut late) = (first.acquire_request_slot(), second.acquire_request_slot());
     assert!((&mut early).now_or_never().is_none());
     assert!(!running.is_contended(), "by an anonymous request");
     assert!((&mut late).now_or_never().is_none());
@@ -85,7 +88,7 @@ async fn a_slot_granted_to_a_cancelled_request_is_released() {
     let control = control(1, 100);
     let [running, cancelled, next] = [(); 3].map(|()| authenticated(&control));
     assert!(try_slot(&running));
-    let mut waiting = cancelled.acquire_slot();
+    let mut waiting = cancelled.acquire_request_slot();
     assert!((&mut waiting).now_or_never().is_none());
     finish(&running);
     drop(waiting);
@@ -143,7 +146,10 @@ async fn the_oldest_unauthenticated_connection_is_evicted_after_its_grace_period
     assert!(started.elapsed() >= GRACE_PERIOD);
     assert_eq!(flood.map(|it| is_evicted(&it)), [true, false, false]);
     assert!(!is_evicted(&user) && !is_evicted(&download));
-    assert_eq!(control.rejected(Limit::UnauthenticatedConnections), 1);
+    assert_eq!(
+        control.rejection_count(Limit::UnauthenticatedConnections),
+        1
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,7 +160,10 @@ async fn a_valid_request_that_was_not_read_yet_cancels_an_eviction() {
     user.begin_request();
     user.mark_authenticated();
     assert!(!is_evicted(&user));
-    assert_eq!(control.rejected(Limit::UnauthenticatedConnections), 0);
+    assert_eq!(
+        control.rejection_count(Limit::UnauthenticatedConnections),
+        0
+    );
     let mut occupancy = control.occupancy();
     assert!(occupancy.any(|it| it.limit == Limit::Connections && it.used == 1));
 }
@@ -211,7 +220,7 @@ async fn a_warned_request_survives_only_if_it_authenticates() {
                 connection.mark_authenticated();
             }
         };
-        let evicted = tokio::time::timeout(WAIT, connection.evicted());
+        let evicted = tokio::time::timeout(WAIT, connection.wait_for_eviction());
         assert_eq!(tokio::join!(evicted, request).0.is_err(), is_valid);
     }
 }
@@ -244,7 +253,7 @@ async fn authenticated_connections_cannot_shut_out_new_ones() {
             .is_some()
     );
     assert!(is_evicted(&newest));
-    assert_eq!(control.rejected(Limit::Connections), 2);
+    assert_eq!(control.rejection_count(Limit::Connections), 2);
 }
 
 #[tokio::test(start_paused = true)]

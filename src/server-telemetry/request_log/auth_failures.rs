@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::StsHandler;
-use auth::{Claim, RequestView};
+use auth::{RequestView, SignatureClaim};
 use http::{Method, Request};
 use iam::{Admission, ExternalLogin, RequestInfo};
 use parking_lot::Mutex;
@@ -35,7 +35,7 @@ const FAILURE_COST: Duration = Duration::from_millis(100);
 const EXTERNAL_FAILURE_COST: Duration = Duration::from_secs(1);
 /// The reason recorded if a client disconnects while LDAP or the identity plugin checks its
 /// credential.
-const ABANDONED: &str = "ClientDisconnected";
+const DISCONNECTED_REASON: &str = "ClientDisconnected";
 
 /// This node's authentication failures since startup.
 #[derive(Default)]
@@ -120,7 +120,7 @@ impl AuthFailures {
             let from = from.to_canonical();
             match reason {
                 // The credential may have been right, so fail2ban must not match this line.
-                ABANDONED => {
+                DISCONNECTED_REASON => {
                     tracing::info!(%from, name, "client disconnected during authentication")
                 }
                 _ => tracing::warn!(%from, reason, name, "authentication failed"),
@@ -134,7 +134,7 @@ impl AuthFailures {
     }
 
     /// Returns how many attempts were delayed.
-    pub fn delayed(&self) -> u64 {
+    pub fn delayed_attempts(&self) -> u64 {
         self.counts.lock().delayed
     }
 }
@@ -172,7 +172,7 @@ impl Drop for Attempt<'_> {
         // A rejection takes longer than a success, so a guesser need not wait for it.
         if let Some(name) = self.external.take().and_then(|it| it.name()) {
             self.failures
-                .record(self.from, ABANDONED, &name, EXTERNAL_FAILURE_COST);
+                .record(self.from, DISCONNECTED_REASON, &name, EXTERNAL_FAILURE_COST);
         }
     }
 }
@@ -192,7 +192,8 @@ fn may_have_credentials<B>(request: &Request<B>) -> bool {
         headers: request.headers(),
     };
     // POST forms and STS requests have their credentials in the body.
-    request.method() == Method::POST || !matches!(Claim::parse(&view), Ok(Claim::Anonymous))
+    request.method() == Method::POST
+        || !matches!(SignatureClaim::parse(&view), Ok(SignatureClaim::Anonymous))
 }
 
 impl Counts {
@@ -286,7 +287,11 @@ mod tests {
                 }
             }
             assert_eq!(started.elapsed().as_secs(), 69);
-            let reason = if waits { "AccessDenied" } else { ABANDONED };
+            let reason = if waits {
+                "AccessDenied"
+            } else {
+                DISCONNECTED_REASON
+            };
             assert_eq!(failures.by_reason(), [(reason, 100)]);
         }
     }

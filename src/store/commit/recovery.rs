@@ -1,5 +1,5 @@
-//! The leaseholder's fenced read, which determines the committed state of a key (commit rules 3 and
-//! 5).
+//! The leaseholder's fenced read, which determines the committed state of a key (commit rules 3,
+//! recovery read, and 5, negative responses).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::set::leaseholder::{FENCED, Lease};
 use crate::set::{DriveResponses, ErasureSet};
 use crate::shards::missing_shards_error;
 
-/// The result of a request that depends on a record which commit rule 3 cannot decide.
+/// The result of a request that depends on a record which the recovery read cannot decide.
 pub(crate) const UNDECIDABLE: Error = Error::Unavailable(Cause::Undecidable);
 
 /// Whether [`recommit`] failed for lack of readable shards, before it sent anything.
@@ -204,7 +204,7 @@ fn decide_step(
     }
 }
 
-/// Chooses the next step when commit rule 3 waits, but no further response will arrive.
+/// Chooses the next step when the recovery read must wait, but no further response will arrive.
 fn presume(
     responses: &DriveResponses,
     selector: VersionSelector,

@@ -24,8 +24,9 @@ use crate::shards::missing_shards_error;
 /// How many parts are checked for their shard files concurrently.
 const PART_CHECK_CONCURRENCY: usize = 16;
 
-/// Completes an interrupted commit by sending its record until W drives have it (rules 3b and 4).
-/// The drives in `sources` are known to have the record.
+/// Completes an interrupted commit by sending its record until W drives have it (commit rule 3b,
+/// recovery read, and rule 4, one commit at a time). The drives in `sources` are known to have the
+/// record.
 ///
 /// A record from an older lease gets a new sequence number. Under its old one it would sort below a
 /// record from an intermediate leaseholder that had considered it void, and that record could still

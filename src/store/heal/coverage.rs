@@ -90,7 +90,7 @@ mod tests {
         let verified = |membership| VerifiedDrive {
             set: 0,
             drive_index: 1,
-            membership: Epoch::new(0, membership),
+            membership_epoch: Epoch::new(0, membership),
         };
         let coverage = |membership, slots: std::ops::Range<u16>| DriveCoverage {
             drive: verified(membership),

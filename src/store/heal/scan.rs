@@ -41,9 +41,9 @@ pub struct ScanStats {
     /// Replicas that were rewritten.
     pub repaired: u64,
     /// Tombstones collected.
-    pub collected: u64,
+    pub collected_tombstones: u64,
     /// Void (provably uncommitted) and superseded records that were removed.
-    pub discarded: u64,
+    pub discarded_records: u64,
     /// Versions with fewer good shards than needed, even if all offline drives return.
     pub lost: u64,
     /// Interrupted writes whose outcome depends on offline drives.
@@ -63,8 +63,8 @@ impl ScanStats {
 
     fn add_report(&mut self, report: &KeyHealReport) {
         self.repaired += report.repaired;
-        self.collected += report.collected;
-        self.discarded += report.discarded;
+        self.collected_tombstones += report.collected_tombstones;
+        self.discarded_records += report.discarded_records;
         self.lost += report.lost;
         self.undecidable += report.undecidable;
         self.unhealed += u64::from(!report.clean);
@@ -168,9 +168,9 @@ impl HealScan {
 
     /// Returns the drives that have every record known to a read quorum.
     ///
-    /// A rebuilding drive among them may count toward quorum (commit rule 10). A record that cannot
-    /// be decided or written to a drive excludes that drive. The result is empty unless the scan
-    /// started at the beginning and this process holds all slots.
+    /// A rebuilding drive among them may count toward quorum (commit rule 10, drive admission). A
+    /// record that cannot be decided or written to a drive excludes that drive. The result is empty
+    /// unless the scan started at the beginning and this process holds all slots.
     /// [`Healer::verified_drives`](crate::Healer::verified_drives) combines the results of all
     /// nodes.
     pub fn verified_drives(&self) -> &[VerifiedDrive] {
@@ -200,7 +200,7 @@ impl HealScan {
                 Some(progress) => progress,
                 None => self.start_set(&set).await,
             };
-            let mut suspects = Vec::new();
+            let mut keys_to_heal = Vec::new();
             let mut ended = false;
             for _ in 0..MAX_KEYS_PER_STEP {
                 let Some(replicas) = progress.union.next().await else {
@@ -217,23 +217,23 @@ impl HealScan {
                 if self.needs_heal(&set, &replicas, slot)
                     || progress.should_check_files(&set, &replicas)
                 {
-                    suspects.push(parsed);
+                    keys_to_heal.push(parsed);
                 }
-                if suspects.len() == HEAL_CONCURRENCY {
+                if keys_to_heal.len() == HEAL_CONCURRENCY {
                     break;
                 }
             }
-            let heals = suspects
+            let heals = keys_to_heal
                 .iter()
                 .map(|parsed| self.heal_key(&set, parsed.as_ref()));
-            for ((slot, report), parsed) in join_all(heals).await.into_iter().zip(&suspects) {
+            for ((slot, report), parsed) in join_all(heals).await.into_iter().zip(&keys_to_heal) {
                 self.stats.examined += 1;
                 match report {
                     // The lease has moved, so the new leaseholder scans the key.
                     Err(_) if slot.is_some_and(|slot| !set.leaseholder.holds(slot)) => {}
                     Ok(report) => {
                         self.stats.add_report(&report);
-                        progress.stale = progress.stale.union(report.stale);
+                        progress.stale = progress.stale.union(report.stale_after);
                         if !report.clean {
                             progress.unclean.extend(slot);
                         }
@@ -348,7 +348,7 @@ impl HealScan {
         let drive = |drive_index| VerifiedDrive {
             set: number,
             drive_index,
-            membership: progress.membership,
+            membership_epoch: progress.membership,
         };
         if slots.is_all() {
             self.verified_drives.extend(verified.iter().map(drive));

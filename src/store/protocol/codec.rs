@@ -43,7 +43,7 @@ convert_oneof!(ForwardedRequest => pb::ForwardRequest, pb::forward_request::Kind
     KeyOp { set, record_key, op } => Key(pb::KeyRequest { set, record_key, op }),
     Drain(bucket) => DrainBucket(bucket),
     GetScanCoverage => GetScanCoverage(Empty {}),
-    ListSuspects(start) => ListSuspects(start),
+    ListUnhealedKeys(start) => ListUnhealedKeys(start),
 });
 convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
     Put(staged) => Put(staged),
@@ -52,7 +52,8 @@ convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
     CreateUpload(upload) => CreateUpload(upload),
     PutPart(staged) => PutPart(staged),
     CompleteUpload(params) => CompleteUpload(params),
-    FindCompleted(etag, now) => FindCompleted(pb::FindCompleted { etag, now }),
+    FindCompletedUpload(etag, now) =>
+        FindCompletedUpload(pb::FindCompletedUpload { etag, now }),
     AbortUpload(now) => AbortUpload(pb::AbortUpload { now }),
     ReadVersion(selector) => ReadVersion(selector),
     ReadHistory => ReadHistory(Empty {}),
@@ -86,26 +87,26 @@ convert_struct!(Resolution => pb::ResolveDamage { damaged, revert_to, now });
 
 convert_oneof!(ForwardedResponse => pb::Output, pb::output::Kind {
     Done => Done(Empty {}),
-    Written(output) => Written(output),
-    Deleted(output) => Deleted(output),
+    Written(output) => Put(output),
+    Deleted(output) => Delete(output),
     Version(version) => Version(version),
     Upload(id) => UploadId(id),
     Current(header) => Current(pb::CurrentVersion { header }),
     History(headers) => History(pb::VersionHistory { headers }),
-    Healed(report) => Healed(report),
+    HealReport(report) => HealReport(report),
     Drained(slots) => DrainedSlots(slots),
     ScanCoverage(drives) => ScanCoverage(pb::ScanCoverage { drives }),
-    Suspects(record_keys) => Suspects(pb::SuspectList { record_keys }),
+    UnhealedKeys(record_keys) => UnhealedKeys(pb::UnhealedKeyList { record_keys }),
     Damage(versions) => Damage(pb::DamageList { versions }),
 });
 convert_struct!(PutOutput => pb::PutOutput { version, etag, seq, checksums });
 convert_struct!(DeleteOutput => pb::DeleteOutput { version, marker });
 convert_struct!(KeyHealReport => pb::HealReport {
-    versions, healthy, lost, undecidable, repaired, collected, discarded, stale_before, stale,
-    clean,
+    versions, healthy, lost, undecidable, repaired, collected_tombstones, discarded_records,
+    stale_before, stale_after, clean,
 });
 convert_struct!(DriveCoverage => pb::DriveCoverage { drive, slots });
-convert_struct!(VerifiedDrive => pb::VerifiedDrive { set, drive_index, membership });
+convert_struct!(VerifiedDrive => pb::VerifiedDrive { set, drive_index, membership_epoch });
 convert_struct!(DamagedVersion => pb::DamagedVersion { header, kind, previous });
 convert_enum!(DamageKind => pb::DamageKind { Lost, Undecidable });
 convert! {
@@ -124,7 +125,8 @@ convert_oneof!(Error => pb::StoreError, pb::store_error::Kind {
     Unavailable(cause) => Unavailable(cause),
     Damaged => Damaged(Empty {}),
     Full => Full(Empty {}),
-    BodyLength { got, want } => BodyLength(pb::BodyLengthMismatch { got, want }),
+    BodyLength { received, expected } =>
+        BodyLength(pb::BodyLengthMismatch { received, expected }),
     CorruptName(bucket) => CorruptName(bucket),
 });
 convert_enum!(Cause => pb::Cause {

@@ -28,13 +28,13 @@ pub struct KeyHealReport {
     /// Replicas that were rewritten.
     pub repaired: u64,
     /// Tombstones collected from all drives.
-    pub collected: u64,
+    pub collected_tombstones: u64,
     /// Void and superseded records that were removed, counted once per drive.
-    pub discarded: u64,
+    pub discarded_records: u64,
     /// The drives that were not known to have every version before the repair.
     pub stale_before: DriveMask,
     /// The drives that are not known to have every version, or what remains of a lost one.
-    pub stale: DriveMask,
+    pub stale_after: DriveMask,
     /// Whether every drive responded, every version is healthy, and no drive has an uncommitted
     /// record.
     pub clean: bool,
@@ -54,10 +54,10 @@ impl KeyHealReport {
             lost: 0,
             undecidable: 0,
             repaired: 0,
-            collected: 0,
-            discarded: 0,
+            collected_tombstones: 0,
+            discarded_records: 0,
             stale_before: DriveMask::all(drives),
-            stale: DriveMask::all(drives),
+            stale_after: DriveMask::all(drives),
             clean: false,
         }
     }
@@ -72,7 +72,7 @@ pub struct VerifiedDrive {
     pub drive_index: usize,
     /// The set's membership index when the scan started. The result applies only to drives that
     /// were admitted by then.
-    pub membership: Epoch,
+    pub membership_epoch: Epoch,
 }
 
 /// The slots for which a drive is up to date.

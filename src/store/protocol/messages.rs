@@ -36,7 +36,7 @@ pub(crate) enum ForwardedRequest {
     /// Report which drives and slots the node's heal scans have verified.
     GetScanCoverage,
     /// List the objects that heal could not repair, starting at this index key.
-    ListSuspects(Bytes),
+    ListUnhealedKeys(Bytes),
 }
 
 /// An operation that only the key's leaseholder may perform.
@@ -55,10 +55,10 @@ pub(crate) enum KeyOp {
     /// Complete this upload.
     CompleteUpload(Box<CompleteParams>),
     /// Find the version with this ETag that the upload produced.
-    FindCompleted(Etag, Timestamp),
+    FindCompletedUpload(Etag, Timestamp),
     /// Abort this upload.
     AbortUpload(Timestamp),
-    /// Resolve the selected version with a fenced read (rule 5).
+    /// Resolve the selected version with a fenced read (commit rule 5, negative responses).
     ReadVersion(VersionSelector),
     /// Resolve all versions with a fenced read.
     ReadHistory,
@@ -83,7 +83,7 @@ pub(crate) struct StagedVersion {
     metadata: ObjectMetadata,
     data_location: DataLocation,
     /// The drives that have staged their shard file.
-    ready: DriveMask,
+    staged_drives: DriveMask,
     /// The concatenated frames of an inline object.
     frames: Option<Bytes>,
 }
@@ -98,12 +98,12 @@ pub(crate) enum ForwardedResponse {
     Upload(SequenceNumber),
     Current(Option<RecordHeader>),
     History(Vec<RecordHeader>),
-    Healed(KeyHealReport),
+    HealReport(KeyHealReport),
     /// No earlier leaseholder of these slots can commit, and the node has no write to the bucket in
     /// progress.
     Drained(SlotMask),
     ScanCoverage(Vec<DriveCoverage>),
-    Suspects(Vec<Arc<RecordKey>>),
+    UnhealedKeys(Vec<Arc<RecordKey>>),
     Damage(Vec<DamagedVersion>),
 }
 
@@ -134,7 +134,9 @@ impl KeyOp {
             }
             Self::Delete(_) | Self::ResolveDamage(_) => true,
             Self::FindDamage(_) => false,
-            Self::UpdateMetadata(..) | Self::FindCompleted(..) | Self::AbortUpload(_) => false,
+            Self::UpdateMetadata(..) | Self::FindCompletedUpload(..) | Self::AbortUpload(_) => {
+                false
+            }
             Self::ReadVersion(_) | Self::ReadHistory | Self::Heal(_) | Self::HealDryRun(_) => false,
         }
     }
@@ -150,7 +152,7 @@ impl StagedVersion {
             now: change.now,
             metadata: change.metadata.clone(),
             data_location: content.data_location,
-            ready: content.ready,
+            staged_drives: content.ready,
             frames: content.frames.as_ref().map(EncodedBlock::to_dense),
         })
     }
@@ -187,7 +189,7 @@ impl StagedVersion {
             data_location: self.data_location,
             etag: self.etag,
             frames,
-            ready: self.ready,
+            ready: self.staged_drives,
         })
     }
 
@@ -204,7 +206,7 @@ impl StagedVersion {
 }
 
 proto::convert_struct!(StagedVersion => proto::forward::StagedVersion {
-    versioning, preconditions, etag, class, now, metadata, data_location, ready, frames,
+    versioning, preconditions, etag, class, now, metadata, data_location, staged_drives, frames,
 });
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Per-key locks that allow one change at a time to a record key (commit rule 4).
+//! Per-key locks that allow one change at a time to a record key (commit rule 4, one commit at a
+//! time).
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -116,9 +116,9 @@ impl UnderReplicated {
             return report;
         };
         match &report {
-            Ok(report) if report.lost == 0 && !report.stale.is_empty() => {
+            Ok(report) if report.lost == 0 && !report.stale_after.is_empty() => {
                 (state.drives, state.failing_since) =
-                    (DriveMask::all(drives).without(report.stale), None);
+                    (DriveMask::all(drives).without(report.stale_after), None);
             }
             // The key is healthy or lost. Either way, keeping a node running does not help it.
             Ok(_) | Err(Error::Damaged) => _ = entries.remove(record_key),

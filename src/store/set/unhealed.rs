@@ -130,7 +130,7 @@ impl ErasureSet {
 
     /// Returns whether offline drives, whose state is unknown, can account for all stale drives.
     fn only_offline_drives_stale(&self, report: &KeyHealReport) -> bool {
-        !report.is_damaged() && report.stale.len() <= self.offline_count()
+        !report.is_damaged() && report.stale_after.len() <= self.offline_count()
     }
 }
 

@@ -88,8 +88,8 @@ impl Store {
     /// Applies a drive admission, whose Raft entry is the set's new membership index.
     ///
     /// An empty or damaged drive is rebuilt under this index before it counts toward quorum (commit
-    /// rule 10). All earlier grants must already have been applied with [`Store::grant`] and
-    /// [`Store::observe_remote_grant`].
+    /// rule 10, drive admission). All earlier grants must already have been applied with
+    /// [`Store::grant`] and [`Store::observe_remote_grant`].
     pub fn admit_drive(&self, pool: u16, set: u16, membership: Epoch) {
         let set = self.pools.set_index(pool, set);
         if let Some(set) = set.and_then(|set| self.sets.get(set)) {
@@ -100,7 +100,7 @@ impl Store {
     /// Raises all fences of a newly admitted drive to `membership`.
     ///
     /// Call it before the drive serves other requests, because messages from before the admission
-    /// may still be in flight (commit rule 10).
+    /// may still be in flight (commit rule 10, drive admission).
     ///
     /// # Errors
     ///

@@ -30,8 +30,8 @@ use crate::store::Store;
 /// How long heal waits before it retries a key whose leaseholder was unreachable.
 const HEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The maximum number of keys that one call of [`Healer::suspect_keys`] returns.
-const SUSPECT_PAGE_LEN: usize = 64;
+/// The maximum number of keys that one call of [`Healer::unhealed_keys`] returns.
+const UNHEALED_PAGE_LEN: usize = 64;
 /// The checkpoint that persists the unhealed keys. Each entry is
 /// `set (4) ‖ length (2) ‖ record key`, big endian.
 const UNHEALED_CHECKPOINT: &str = "store/unhealed";
@@ -207,8 +207,8 @@ impl<'a> Healer<'a> {
     /// Returns the drives that are up to date for all slots, according to the last heal scans of
     /// all nodes.
     ///
-    /// A rebuilding drive among them may count toward quorum (commit rule 10). Nodes that do not
-    /// respond contribute no slots.
+    /// A rebuilding drive among them may count toward quorum (commit rule 10, drive admission).
+    /// Nodes that do not respond contribute no slots.
     pub fn verified_drives(self) -> BoxFuture<'a, Vec<VerifiedDrive>> {
         Box::pin(async move {
             let mut coverages = self.store.scan_coverage.valid(&self.store.sets);
@@ -234,7 +234,7 @@ impl<'a> Healer<'a> {
     /// Returns the next keys that heal could not repair, on any live node. Empty at the end.
     ///
     /// The page starts after the key `after` of `bucket`, and continues into later buckets.
-    pub fn suspect_keys(
+    pub fn unhealed_keys(
         self,
         bucket: BucketId,
         after: &str,
@@ -242,11 +242,11 @@ impl<'a> Healer<'a> {
         let mut start = RecordKey::prefix(bucket, KeySpace::Objects, after);
         start.push(1);
         Box::pin(async move {
-            let mut record_keys = BTreeSet::from_iter(self.local_suspects(&start));
-            let request = ForwardedRequest::ListSuspects(start.into()).to_proto();
+            let mut record_keys = BTreeSet::from_iter(self.local_unhealed_keys(&start));
+            let request = ForwardedRequest::ListUnhealedKeys(start.into()).to_proto();
             for response in self.store.transport.broadcast(request).await {
                 let response = response.ok().map(decode_response);
-                let Some(Ok(ForwardedResponse::Suspects(remote))) = response else {
+                let Some(Ok(ForwardedResponse::UnhealedKeys(remote))) = response else {
                     return Err(Error::Unavailable(Cause::DamageReportMissing));
                 };
                 record_keys.extend(remote);
@@ -255,15 +255,15 @@ impl<'a> Healer<'a> {
                 .iter()
                 .filter_map(|it| locate_record(self.store.deployment, it));
             let keys = keys.map(|(bucket, key, _)| (bucket, key));
-            Ok(keys.take(SUSPECT_PAGE_LEN).collect())
+            Ok(keys.take(UNHEALED_PAGE_LEN).collect())
         })
     }
 
-    pub(crate) fn local_suspects(self, start: &[u8]) -> Vec<Arc<RecordKey>> {
+    pub(crate) fn local_unhealed_keys(self, start: &[u8]) -> Vec<Arc<RecordKey>> {
         let sets = self.store.sets.iter();
-        let all = sets.flat_map(|set| set.unhealed.objects_from(start, SUSPECT_PAGE_LEN));
+        let all = sets.flat_map(|set| set.unhealed.objects_from(start, UNHEALED_PAGE_LEN));
         let sorted: BTreeSet<_> = all.map(Arc::new).collect();
-        sorted.into_iter().take(SUSPECT_PAGE_LEN).collect()
+        sorted.into_iter().take(UNHEALED_PAGE_LEN).collect()
     }
 
     /// Examines a key and returns its damaged versions, newest first.
@@ -417,7 +417,7 @@ async fn heal_on_leaseholder(
         HealMode::DryRun => KeyOp::HealDryRun(depth),
     };
     match set.dispatch(loc, op).await? {
-        ForwardedResponse::Healed(report) => Ok(report),
+        ForwardedResponse::HealReport(report) => Ok(report),
         _ => Err(UNEXPECTED_MESSAGE),
     }
 }

@@ -329,7 +329,7 @@ impl<'a> Multipart<'a> {
                     return result;
                 }
             }
-            let op = KeyOp::FindCompleted(etag, now);
+            let op = KeyOp::FindCompletedUpload(etag, now);
             self.store
                 .dispatch(set, &upload_loc.upload, op)
                 .await?

@@ -13,7 +13,7 @@ use crate::Error;
 use crate::server::message::{Request, Response, base64};
 use crate::server::name::is_url_safe;
 use crate::server::transport::Transport;
-use crate::server::wrap::{Wrapped, sha256};
+use crate::server::wrap::{ParsedWrappedKey, sha256};
 use crate::server::{GeneratedKey, KeyName, VendorApi};
 
 pub(in crate::server) struct Transit(Vault);
@@ -59,7 +59,7 @@ impl VendorApi for Transit {
         wrapped: &[u8],
         context: &[u8],
     ) -> Result<KeyEncryptionKey, Error> {
-        let wrapped = Wrapped::parse(wrapped).ok_or_else(|| name.wrong_key())?;
+        let wrapped = ParsedWrappedKey::parse(wrapped).ok_or_else(|| name.wrong_key())?;
         let body = json!({ "ciphertext": wrapped.reference, "context": base64(sha256(context)) });
         let response = self.post(name, format!("decrypt/{name}"), body).await?;
         let key = response.key("/data/plaintext")?;

@@ -2,8 +2,8 @@
 //! ones.
 //!
 //! Remote access has the semantics of the `rpc` crate. The drive's status is cached, a drive that
-//! has started rebuilding rejects reads that would count as votes, and commit marks are resent
-//! until they are delivered.
+//! has started rebuilding rejects reads that would count toward a quorum, and commit watermarks are
+//! resent until they are delivered.
 
 use std::future::{Future, pending, ready};
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Fault, Identity,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Fault, Identity,
     MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader,
     ShardStager, StagedShard, Status, VersionSelector, WatermarkUpdate,
 };
@@ -24,7 +24,7 @@ use crate::handles::{Handle, OpenStage};
 use crate::mutants::{self, Mutant};
 use crate::net::{CallError, CallFuture, Net, Process, Traffic};
 use crate::node_loss::WriteEvent;
-use crate::world::Plan;
+use crate::world::SimulationPlan;
 
 /// The timeout of a remote drive request.
 pub(crate) const DRIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ pub(crate) struct DriveBay {
     /// The drive waiting to be admitted here: an empty one, or the same one rolled back.
     replacement: Mutex<Option<MemoryDrive>>,
     /// The drive that was retired for the replacement.
-    vacated: Mutex<Option<DriveId>>,
+    retired_drive: Mutex<Option<DriveId>>,
 }
 
 impl DriveBay {
@@ -56,7 +56,7 @@ impl DriveBay {
             drive_index,
             drive: Mutex::new(drive),
             replacement: Mutex::default(),
-            vacated: Mutex::default(),
+            retired_drive: Mutex::default(),
         })
     }
 
@@ -83,13 +83,14 @@ impl DriveBay {
 
     /// Clears a fault of a drive that is or was installed here.
     ///
-    /// A replaced drive may come back online until the bay is vacated. A rolled-back one may not,
+    /// A replaced drive may come back online until it is retired. A rolled-back one may not,
     /// because its lost writes no longer exist.
     pub(crate) fn clear_fault(&self, drive: &MemoryDrive, fault: Fault) {
         let is_rolled_back = |replacement: MemoryDrive| replacement.identity() == drive.identity();
-        let has_left =
-            *self.vacated.lock() == Some(drive.identity().drive) && self.replacement().is_some();
-        if fault != Fault::Offline || !(has_left || self.replacement().is_some_and(is_rolled_back))
+        let is_retired = *self.retired_drive.lock() == Some(drive.identity().drive)
+            && self.replacement().is_some();
+        if fault != Fault::Offline
+            || !(is_retired || self.replacement().is_some_and(is_rolled_back))
         {
             drive.clear_fault(fault);
         }
@@ -99,10 +100,10 @@ impl DriveBay {
     ///
     /// A real server admits a drive only to an empty position. It then stops using the old drive,
     /// which would need a new admission after a restart.
-    pub(crate) fn vacate(&self) {
+    pub(crate) fn retire_drive(&self) {
         let drive = self.drive();
         drive.inject_fault(Fault::Offline);
-        *self.vacated.lock() = Some(drive.identity().drive);
+        *self.retired_drive.lock() = Some(drive.identity().drive);
     }
 
     pub(crate) fn replacement(&self) -> Option<MemoryDrive> {
@@ -117,13 +118,14 @@ impl DriveBay {
         }
     }
 
-    /// Returns the installed drive if it has the expected ID and, if `votes`, is not rebuilding.
-    fn checked_drive(&self, expected_id: DriveId, votes: bool) -> Result<MemoryDrive, Error> {
+    /// Returns the installed drive if it has the expected ID. Rejects a quorum request if the drive
+    /// is rebuilding.
+    fn checked_drive(&self, expected_id: DriveId, for_quorum: bool) -> Result<MemoryDrive, Error> {
         let drive = self.drive();
         if drive.identity().drive != expected_id {
             return Err(offline("the drive was replaced"));
         }
-        if votes && drive.status() == Status::Rebuilding {
+        if for_quorum && drive.status() == Status::Rebuilding {
             return Err(offline("the drive is rebuilding"));
         }
         Ok(drive)
@@ -139,8 +141,9 @@ fn offline(reason: &str) -> Error {
 struct CachedStatus {
     identity: Identity,
     status: Status,
-    positions: (u64, Vec<(u8, u64)>),
-    misses: u32,
+    /// The result of [`Drive::log_positions`]: the drive's own position, and those of its peers.
+    log_positions: (u64, Vec<(u8, u64)>),
+    missed_polls: u32,
 }
 
 /// One process's handle to a local or remote drive.
@@ -150,16 +153,16 @@ pub(crate) struct DriveClient {
     local: Process,
     bay: Arc<DriveBay>,
     cached: Arc<Mutex<CachedStatus>>,
-    pending_marks: Arc<Mutex<Vec<WatermarkUpdate>>>,
+    pending_watermarks: Arc<Mutex<Vec<WatermarkUpdate>>>,
     page_records: usize,
     mutant: Option<Mutant>,
 }
 
-/// The drive that a request is meant for, and whether the sender expects it to vote.
+/// The drive that a request is meant for, and whether its response counts toward a quorum.
 #[derive(Clone, Copy)]
 struct RequestTarget {
     drive: DriveId,
-    votes: bool,
+    for_quorum: bool,
 }
 
 impl DriveClient {
@@ -168,19 +171,24 @@ impl DriveClient {
         types::NodeId::new(self.bay.node as u64)
     }
 
-    pub(crate) fn new(net: &Arc<Net>, local: Process, bay: &Arc<DriveBay>, plan: &Plan) -> Self {
+    pub(crate) fn new(
+        net: &Arc<Net>,
+        local: Process,
+        bay: &Arc<DriveBay>,
+        plan: &SimulationPlan,
+    ) -> Self {
         let cached = CachedStatus {
             identity: bay.drive().identity(),
             status: Status::Offline("node not contacted yet".into()),
-            positions: (0, Vec::new()),
-            misses: MISSED_POLLS_MAX,
+            log_positions: (0, Vec::new()),
+            missed_polls: MISSED_POLLS_MAX,
         };
         let client = Self {
             net: Arc::clone(net),
             local,
             bay: Arc::clone(bay),
             cached: Arc::new(Mutex::new(cached)),
-            pending_marks: Arc::default(),
+            pending_watermarks: Arc::default(),
             page_records: plan.page_records,
             mutant: plan.mutant,
         };
@@ -192,7 +200,7 @@ impl DriveClient {
         self.bay.node == self.local.node
     }
 
-    /// Refreshes a remote drive's status and delivers pending commit marks, if its node is
+    /// Refreshes a remote drive's status and delivers pending watermarks, if its node is
     /// reachable.
     pub(crate) fn poll_status(&self) {
         if self.is_local() {
@@ -200,26 +208,26 @@ impl DriveClient {
         }
         let mut cached = self.cached.lock();
         if !self.net.is_reachable(self.local.node, self.bay.node) {
-            cached.misses += 1;
-            if cached.misses >= MISSED_POLLS_MAX {
+            cached.missed_polls += 1;
+            if cached.missed_polls >= MISSED_POLLS_MAX {
                 cached.status = Status::Offline("node is not responding".into());
             }
             return;
         }
         let drive = self.bay.drive();
-        let mut pending_marks = self.pending_marks.lock();
+        let mut pending_watermarks = self.pending_watermarks.lock();
         if drive.identity().drive != cached.identity.drive {
-            pending_marks.clear();
+            pending_watermarks.clear();
         }
         *cached = CachedStatus {
-            positions: drive.log_positions(),
+            log_positions: drive.log_positions(),
             identity: drive.identity(),
             status: drive.status(),
-            misses: 0,
+            missed_polls: 0,
         };
-        pending_marks
+        pending_watermarks
             .drain(..)
-            .for_each(|marks| drive.mark_committed(marks));
+            .for_each(|watermarks| drive.mark_committed(watermarks));
     }
 
     fn request_target(&self) -> Result<RequestTarget, Error> {
@@ -228,7 +236,7 @@ impl DriveClient {
             Status::Offline(reason) => Err(Error::Offline(Arc::clone(reason))),
             status => Ok(RequestTarget {
                 drive: cached.identity.drive,
-                votes: *status != Status::Rebuilding,
+                for_quorum: *status != Status::Rebuilding,
             }),
         }
     }
@@ -284,10 +292,10 @@ impl DriveClient {
         })
     }
 
-    /// Calls the drive. `votes` is true if the response would count toward a read quorum.
+    /// Calls the drive. `for_quorum` is true if the response would count toward a read quorum.
     fn call<T: Send + 'static>(
         &self,
-        votes: bool,
+        for_quorum: bool,
         operation: impl FnOnce(&MemoryDrive) -> DriveFuture<T> + Send + 'static,
     ) -> DriveFuture<T> {
         if self.is_local() {
@@ -297,10 +305,10 @@ impl DriveClient {
             Ok(target) => target,
             Err(error) => return Box::pin(ready(Err(error))),
         };
-        let (bay, votes) = (Arc::clone(&self.bay), votes && target.votes);
+        let (bay, for_quorum) = (Arc::clone(&self.bay), for_quorum && target.for_quorum);
         let handler = move || async move {
-            let response = operation(&bay.checked_drive(target.drive, votes)?).await;
-            bay.checked_drive(target.drive, votes)?;
+            let response = operation(&bay.checked_drive(target.drive, for_quorum)?).await;
+            bay.checked_drive(target.drive, for_quorum)?;
             response
         };
         with_timeout(
@@ -387,17 +395,17 @@ impl Drive for DriveClient {
         }
     }
 
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         let (cached, mutant) = (Arc::clone(&self.cached), self.mutant);
-        let pending_marks = match self.is_local() {
+        let pending_watermarks = match self.is_local() {
             true => Vec::new(),
-            false => self.pending_marks.lock().clone(),
+            false => self.pending_watermarks.lock().clone(),
         };
         let (net, leaseholder) = (Arc::clone(&self.net), self.local.node);
         let reply = self.call(false, move |drive| {
-            pending_marks
+            pending_watermarks
                 .into_iter()
-                .for_each(|marks| drive.mark_committed(marks));
+                .for_each(|watermarks| drive.mark_committed(watermarks));
             let (header, fence) = (&commit.record.header, commit.fence);
             net.observe_commit(drive.identity().pool, &commit.record_key, header);
             let description = format!(
@@ -425,7 +433,7 @@ impl Drive for DriveClient {
         if mutant == Some(Mutant::AckEarly) {
             tokio::spawn(reply);
             let position = self.log_positions().0;
-            return Box::pin(ready(Ok(Committed { position })));
+            return Box::pin(ready(Ok(CommitAck { position })));
         }
         let net = Arc::clone(&self.net);
         Box::pin(async move {
@@ -435,7 +443,7 @@ impl Drive for DriveClient {
             }
             let result = result?;
             let mut cached = cached.lock();
-            cached.positions.0 = cached.positions.0.max(result.position);
+            cached.log_positions.0 = cached.log_positions.0.max(result.position);
             Ok(result)
         })
     }
@@ -469,11 +477,11 @@ impl Drive for DriveClient {
         self.call(true, move |drive| drive.scan(scan))
     }
 
-    fn mark_committed(&self, marks: WatermarkUpdate) {
+    fn mark_committed(&self, watermarks: WatermarkUpdate) {
         match self.is_local() {
-            true if self.net.is_alive(self.local) => self.bay.drive().mark_committed(marks),
+            true if self.net.is_alive(self.local) => self.bay.drive().mark_committed(watermarks),
             true => {}
-            false => self.pending_marks.lock().push(marks),
+            false => self.pending_watermarks.lock().push(watermarks),
         }
     }
 
@@ -491,7 +499,7 @@ impl Drive for DriveClient {
     }
 
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        let handle = self.open_handle(&format!("a stage of {data}"));
+        let handle = self.open_handle(&format!("the staged shard file {data}"));
         let started = self.start_staging(data, record_key);
         Box::pin(async move {
             let stage = OpenStage {
@@ -539,7 +547,7 @@ impl Drive for DriveClient {
     fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
         match self.is_local() {
             true => self.bay.drive().log_positions(),
-            false => self.cached.lock().positions.clone(),
+            false => self.cached.lock().log_positions.clone(),
         }
     }
 }

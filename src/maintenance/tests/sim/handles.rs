@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::net::{Net, Process};
-use crate::world::Plan;
+use crate::world::SimulationPlan;
 
 /// How long a handle may stay open after the last request. Longer than any request timeout.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -76,7 +76,7 @@ pub(crate) async fn check_all_closed(net: &Net) -> Result<(), String> {
 
 #[tokio::test(start_paused = true)]
 async fn unclosed_handle_of_live_process_is_a_leak() {
-    let net = Net::new(&Plan::new(0));
+    let net = Net::new(&SimulationPlan::new(0));
     let process = net.start(0);
     let slow = net.handles.open(process, "slow".to_owned());
     let close = async move {

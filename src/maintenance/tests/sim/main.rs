@@ -40,7 +40,7 @@ use tracing_subscriber::prelude::*;
 
 use crate::mutants::{CAUGHT, CAUGHT_BY_NODE_LOSS, CAUGHT_ELSEWHERE, Mutant, RARELY_CAUGHT};
 use crate::node_loss::{SHAPES, Shape};
-use crate::world::{Plan, run};
+use crate::world::{SimulationPlan, run};
 
 /// The number of seeds to run unless `SARSEN_SIM_RUNS` is set.
 const DEFAULT_RUNS: u64 = 500;
@@ -134,27 +134,27 @@ fn replay_seed() {
 }
 
 /// Derives the plan for a seed and applies the overrides from the environment.
-fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> Plan {
+fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     if env_u64("SARSEN_SIM_LOSS").is_some() {
         return node_loss_plan(seed, mutant);
     }
     let plan = match env_u64("SARSEN_SIM_LEASE_CHURN").is_some()
         || mutant.is_some_and(Mutant::needs_lease_churn)
     {
-        true => Plan::with_lease_churn(seed),
-        false => Plan::new(seed),
+        true => SimulationPlan::with_lease_churn(seed),
+        false => SimulationPlan::new(seed),
     };
-    Plan {
+    SimulationPlan {
         mutant,
         loses_writes: plan.loses_writes || env_u64("SARSEN_SIM_LOST_WRITES").is_some(),
         ..plan
     }
 }
 
-fn node_loss_plan(seed: u64, mutant: Option<Mutant>) -> Plan {
-    Plan {
+fn node_loss_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    SimulationPlan {
         mutant,
-        ..Plan::node_loss(seed)
+        ..SimulationPlan::node_loss(seed)
     }
 }
 
@@ -177,7 +177,7 @@ fn requested_mutant() -> Option<Mutant> {
 ///
 /// Each run needs its own process, because Tokio's random choices depend on how many runtimes and
 /// threads were created before.
-fn run_in_subprocess(plan: &Plan) -> Result<String, String> {
+fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
     let mutant = plan.mutant.map(|mutant| format!("{mutant:?}"));
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "replay_seed", "--nocapture"])
@@ -201,7 +201,7 @@ fn env_u64(name: &str) -> Option<u64> {
 
 /// A failed run.
 struct Failure {
-    plan: Plan,
+    plan: SimulationPlan,
     error: String,
 }
 
@@ -221,7 +221,7 @@ fn children_cpu_time() -> Duration {
 fn search(
     seeds: Range<u64>,
     cpu_budget: Duration,
-    make_plan: impl Fn(u64) -> Plan + Sync,
+    make_plan: impl Fn(u64) -> SimulationPlan + Sync,
     max_failures: usize,
 ) -> (u64, Vec<Failure>) {
     let (started, next) = (children_cpu_time(), AtomicU64::new(seeds.start));
@@ -256,7 +256,7 @@ fn search(
 #[test]
 fn same_seed_produces_same_trace() {
     for seed in 0..20 {
-        let [first, second] = [0; 2].map(|_| run_in_subprocess(&Plan::new(seed)));
+        let [first, second] = [0; 2].map(|_| run_in_subprocess(&SimulationPlan::new(seed)));
         assert_eq!(first, second, "seed {seed}");
         assert!(first.unwrap().contains("messages"), "seed {seed}");
     }
@@ -317,14 +317,14 @@ fn keys_stay_available_after_node_loss() {
 
 #[test]
 fn node_loss_is_reproducible_from_its_seed() {
-    let plan = Plan::node_loss(2);
+    let plan = SimulationPlan::node_loss(2);
     assert_eq!(run_in_subprocess(&plan), run_in_subprocess(&plan));
 }
 
 #[test]
 fn regression_worlds_hold_invariants() {
     for seed in REGRESSION_SEEDS {
-        run_in_subprocess(&Plan::new(seed))
+        run_in_subprocess(&SimulationPlan::new(seed))
             .unwrap_or_else(|error| panic!("SARSEN_SIM_SEED={seed}: {error}"));
     }
 }
@@ -351,7 +351,7 @@ fn node_loss_catches_its_mutants() {
 }
 
 #[expect(clippy::print_stdout, reason = "reports seeds that need updating")]
-fn assert_caught(mutants: &[(Mutant, u64)], make_plan: fn(u64, Option<Mutant>) -> Plan) {
+fn assert_caught(mutants: &[(Mutant, u64)], make_plan: fn(u64, Option<Mutant>) -> SimulationPlan) {
     for (mutant, known_seed) in mutants {
         let seeds = *known_seed..known_seed + MUTANT_SEARCH_RUNS_MAX;
         let (_, found) = search(
@@ -364,7 +364,7 @@ fn assert_caught(mutants: &[(Mutant, u64)], make_plan: fn(u64, Option<Mutant>) -
             .first()
             .unwrap_or_else(|| panic!("{mutant:?} is not caught any more"));
         // The seed must pass without the mutant, or any failing seed would count.
-        let without = run_in_subprocess(&Plan {
+        let without = run_in_subprocess(&SimulationPlan {
             mutant: None,
             ..found.plan.clone()
         });

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, Error, Fence, MemoryDrive, RecordKey,
+    Commit, CommitAck, Discard, Drive, DriveFuture, Error, Fence, MemoryDrive, RecordKey,
     RecordsRequest, VersionSelector,
 };
 use futures_util::FutureExt;
@@ -20,7 +20,7 @@ pub(crate) enum Mutant {
     Disabled(ProtocolRule),
     /// Reads do not raise the drive's fence (counterexample 1).
     ReadWithoutFencing,
-    /// Drives accept requests with a stale fence (commit rule 2).
+    /// Drives accept requests with a stale fence (commit rule 2, fencing).
     AcceptAnyFence,
     /// Drives drop older records when they store a newer one (counterexample 3).
     DropOlder,
@@ -151,7 +151,7 @@ pub(crate) fn commit(
     mutant: Option<Mutant>,
     drive: &MemoryDrive,
     commit: Commit,
-) -> DriveFuture<Committed> {
+) -> DriveFuture<CommitAck> {
     let (fence, record_key) = (commit.fence, commit.record_key.clone());
     let is_tombstone = commit.record.header.kind == RecordKind::Tombstone;
     let drops_tombstone = Mutant::is(mutant, Mutant::DropTombstones) && is_tombstone;

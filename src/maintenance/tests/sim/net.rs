@@ -21,7 +21,7 @@ use types::{RecordHeader, SequenceNumber, VersionId};
 use crate::handles::Handles;
 use crate::node_loss::WriteEvent;
 use crate::rng::Rng;
-use crate::world::Plan;
+use crate::world::SimulationPlan;
 
 /// A live process that takes longer than this to handle a request is considered hung.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(240);
@@ -99,7 +99,7 @@ pub(crate) struct Net {
 }
 
 impl Net {
-    pub(crate) fn new(plan: &Plan) -> Arc<Self> {
+    pub(crate) fn new(plan: &SimulationPlan) -> Arc<Self> {
         let nodes = plan.nodes;
         let links = Links {
             rng: Rng::new(plan.seed, 1),

@@ -310,7 +310,7 @@ impl Services {
         replacement: &MemoryDrive,
     ) -> Option<()> {
         let assignment = assignment_of(replacement);
-        bay.vacate();
+        bay.retire_drive();
         self.cluster_state
             .propose(Command::AdmitDrive { drive: assignment })
             .await
@@ -347,7 +347,7 @@ impl Services {
         let rebuilt = store::VerifiedDrive {
             set: bay.set,
             drive_index: bay.drive_index,
-            membership: membership(&self.cluster_state, &drive),
+            membership_epoch: membership(&self.cluster_state, &drive),
         };
         let assignment = assignment_of(&drive);
         if up_to_date.contains(&rebuilt)

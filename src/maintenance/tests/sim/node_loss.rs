@@ -21,7 +21,7 @@ use crate::drives::DriveBay;
 use crate::nemesis::FaultSet;
 use crate::oracles;
 use crate::rng::Rng;
-use crate::world::{Plan, World, is_raft_voter};
+use crate::world::{SimulationPlan, World, is_raft_voter};
 
 /// The simulated layouts. A seed's remainder selects one.
 pub(crate) const SHAPES: [Shape; 5] = [
@@ -219,7 +219,7 @@ impl LossPlan {
     }
 }
 
-impl Plan {
+impl SimulationPlan {
     /// Derives a node loss simulation from a seed.
     pub(crate) fn node_loss(seed: u64) -> Self {
         use Versioning::{Enabled, Off, Suspended};

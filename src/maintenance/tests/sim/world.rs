@@ -38,7 +38,7 @@ pub(crate) fn deployment() -> DeploymentId {
 
 /// The topology, workload and faults of one run.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct SimulationPlan {
     pub(crate) seed: u64,
     pub(crate) nodes: usize,
     pub(crate) sets: usize,
@@ -83,7 +83,7 @@ pub(crate) struct Plan {
     pub(crate) mutant: Option<Mutant>,
 }
 
-impl Plan {
+impl SimulationPlan {
     /// Returns a plan for bugs that need several lease transfers within one request.
     ///
     /// Most such plans enable versioning, because each version's `prev` reveals what its
@@ -177,7 +177,7 @@ impl Plan {
 }
 
 pub(crate) struct World {
-    pub(crate) plan: Plan,
+    pub(crate) plan: SimulationPlan,
     pub(crate) net: Arc<Net>,
     /// The data drive bays, by set and drive index.
     pub(crate) bays: Vec<Vec<Arc<DriveBay>>>,
@@ -196,7 +196,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(plan: Plan) -> Arc<Self> {
+    pub(crate) fn new(plan: SimulationPlan) -> Arc<Self> {
         let net = Net::new(&plan);
         let world = Self {
             mirrors: Vec::new(),
@@ -388,7 +388,7 @@ pub(crate) fn is_raft_voter(cluster_state: &ClusterState) -> bool {
 }
 
 /// Runs one simulation. Returns a summary of its trace, or the violation.
-pub(crate) async fn run(plan: Plan) -> Result<String, String> {
+pub(crate) async fn run(plan: SimulationPlan) -> Result<String, String> {
     if let Some(Mutant::Disabled(rule)) = plan.mutant {
         quorum::disable_rule(rule);
     }

@@ -69,7 +69,7 @@ fn counterexample_04_older_record_on_write_quorum() {
 }
 
 /// A drive is replaced while one client writes and another reads.
-const REPLACED: Config = Config {
+const DRIVE_REPLACEMENT: Config = Config {
     wipes: 1,
     epochs: 1,
     programs: &[&[Put], &[Get]],
@@ -78,7 +78,7 @@ const REPLACED: Config = Config {
 
 #[test]
 fn counterexample_05_empty_drive_votes() {
-    assert_detected(Mutant::EmptyVotes, REPLACED);
+    assert_detected(Mutant::EmptyVotes, DRIVE_REPLACEMENT);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn counterexample_06_fences_from_peers() {
 
 #[test]
 fn counterexample_07_no_new_membership_index() {
-    assert_detected(Mutant::NoMembershipIndex, REPLACED);
+    assert_detected(Mutant::NoMembershipIndex, DRIVE_REPLACEMENT);
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn counterexample_13_delayed_discard_of_void_record() {
 }
 
 /// An object is deleted and its tombstone collected. A drive is then restored to its earlier state.
-const RESTORED: Config = Config {
+const DRIVE_RESTORE: Config = Config {
     initial_ops: 2,
     commit_marks: true,
     heal: true,
@@ -187,7 +187,7 @@ const RESTORED: Config = Config {
 
 #[test]
 fn counterexample_16_restored_drive_votes() {
-    assert_detected(Mutant::VoteWithStaleRecords, RESTORED);
+    assert_detected(Mutant::VoteWithStaleRecords, DRIVE_RESTORE);
 }
 
 /// Asserts that disabling a rule inside the `quorum` crate causes a violation.
@@ -200,7 +200,7 @@ fn assert_rule_needed(rule: quorum::ProtocolRule, config: Config) {
 #[cfg(feature = "mutants")]
 #[test]
 fn counterexample_16_stale_records_count_during_rebuild() {
-    assert_rule_needed(quorum::ProtocolRule::StaleRecordsAreVoid, RESTORED);
+    assert_rule_needed(quorum::ProtocolRule::StaleRecordsAreVoid, DRIVE_RESTORE);
 }
 
 #[cfg(feature = "mutants")]
@@ -314,11 +314,11 @@ fn detects_remaining_mutants() {
         ..THREE_DRIVES
     };
     assert_detected(Mutant::CollectOnQuorum, delete);
-    assert_detected(Mutant::KeepAcks, REPLACED);
-    assert_detected(Mutant::RebuildingVotes, REPLACED);
-    assert_detected(Mutant::RebuildFromOne, REPLACED);
-    assert_detected(Mutant::RebuildUnfenced, REPLACED);
-    assert_detected(Mutant::RebuildReplaces, REPLACED);
+    assert_detected(Mutant::KeepAcks, DRIVE_REPLACEMENT);
+    assert_detected(Mutant::RebuildingVotes, DRIVE_REPLACEMENT);
+    assert_detected(Mutant::RebuildFromOne, DRIVE_REPLACEMENT);
+    assert_detected(Mutant::RebuildUnfenced, DRIVE_REPLACEMENT);
+    assert_detected(Mutant::RebuildReplaces, DRIVE_REPLACEMENT);
     assert_detected(Mutant::FailureIsAbsence, read);
     assert_detected(
         Mutant::ReadFromCache,

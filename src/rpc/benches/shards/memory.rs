@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
     RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard,
     Status, WatermarkUpdate,
 };
@@ -55,7 +55,7 @@ impl Drive for StubDrive {
     fn status(&self) -> Status {
         Status::Online
     }
-    fn commit(&self, _: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, _: Commit) -> DriveFuture<CommitAck> {
         unsupported()
     }
     fn read_records(&self, _: RecordsRequest) -> DriveFuture<DriveRecords> {

@@ -106,7 +106,7 @@ fn arb_staged_version() -> impl Strategy<Value = Box<StagedVersion>> {
                 ..ObjectMetadata::default()
             },
             data_location: DataLocation::Inline,
-            ready: (0..16)
+            staged_drives: (0..16)
                 .filter(|drive_index| ready >> drive_index & 1 == 1)
                 .collect(),
             frames: frames.map(Bytes::from),
@@ -160,7 +160,7 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
         complete,
         vec(any::<(String, String)>(), 0..3)
             .prop_map(|tags| KeyOp::UpdateMetadata(None, MetadataUpdate::Tags(tags))),
-        Just(KeyOp::FindCompleted(Etag::Md5([2; 16]), now)),
+        Just(KeyOp::FindCompletedUpload(Etag::Md5([2; 16]), now)),
         Just(KeyOp::AbortUpload(now)),
         (arb_seq(), arb_seq()).prop_map(|(created_seq, seq)| KeyOp::ReadVersion(
             VersionSelector::Exact(created_seq, seq)
@@ -201,17 +201,17 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
         healthy: 2,
         lost: 3,
         repaired: 4,
-        collected: 5,
-        discarded: 6,
+        collected_tombstones: 5,
+        discarded_records: 6,
         stale_before: DriveMask::all(2),
-        stale: DriveMask::all(3),
+        stale_after: DriveMask::all(3),
         clean: true,
     };
     let slots: SlotMask = [Slot::new(0), Slot::new(1023)].into_iter().collect();
     let position = VerifiedDrive {
         set: 1,
         drive_index: 2,
-        membership: Epoch::new(3, 4),
+        membership_epoch: Epoch::new(3, 4),
     };
     let (version, marker) = (Some(VersionId::Null), true);
     let outcome = prop_oneof![
@@ -224,7 +224,7 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
             .clone()
             .prop_map(|headers| ForwardedResponse::Current(headers.first().copied())),
         headers.prop_map(ForwardedResponse::History),
-        Just(ForwardedResponse::Healed(report)),
+        Just(ForwardedResponse::HealReport(report)),
         Just(ForwardedResponse::Drained(slots)),
         Just(ForwardedResponse::ScanCoverage(vec![DriveCoverage {
             drive: position,
@@ -243,7 +243,10 @@ fn arb_error() -> impl Strategy<Value = Error> {
             modified
         }),
         any::<u16>().prop_map(Error::InvalidPart),
-        Just(Error::BodyLength { got: 1, want: 2 }),
+        Just(Error::BodyLength {
+            received: 1,
+            expected: 2
+        }),
         Just(Error::CorruptName(BucketId::from_u64(3))),
         Just(Error::Unavailable(Cause::ReadQuorum)),
     ]

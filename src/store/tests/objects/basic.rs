@@ -86,14 +86,14 @@ async fn put_overwrites_and_delete_removes() {
 #[tokio::test(start_paused = true)]
 async fn versions_are_retained_hidden_by_markers_and_deleted_by_id() {
     let store = Fixture::new(2, 2).store(1);
-    let versioned = |size| PutParams {
+    let versioned_params = |size| PutParams {
         versioning: Versioning::Enabled,
         ..put_params(size)
     };
     put(&store, "k", b"before").await;
     let (one, two) = (content(9, 1), content(200 << 10, 2));
-    let first = try_put(&store, "k", &versioned(one.len()), &one).await;
-    let second = try_put(&store, "k", &versioned(two.len()), &two).await;
+    let first = try_put(&store, "k", &versioned_params(one.len()), &one).await;
+    let second = try_put(&store, "k", &versioned_params(two.len()), &two).await;
     let (first, second) = (first.unwrap().version, second.unwrap().version);
     assert_eq!(get(&store, "k").await.unwrap(), two);
     assert_eq!(get_version(&store, "k", Some(first)).await.unwrap(), one);

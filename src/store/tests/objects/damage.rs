@@ -197,10 +197,13 @@ async fn an_undecidable_version_is_listed_and_returns_with_its_drives() {
             .unwrap();
         assert_eq!((report.undecidable, report.lost), (1, 0));
         assert_eq!(
-            store.healer().suspect_keys(bucket(), "").await,
+            store.healer().unhealed_keys(bucket(), "").await,
             Ok(vec![(bucket(), key("k"))])
         );
-        assert_eq!(store.healer().suspect_keys(bucket(), "k").await, Ok(vec![]));
+        assert_eq!(
+            store.healer().unhealed_keys(bucket(), "k").await,
+            Ok(vec![])
+        );
         disconnect(&fixture.drives[..4]);
         assert_eq!(list_keys(&store).await, ["k"], "without a write quorum");
         reconnect(&fixture.drives);

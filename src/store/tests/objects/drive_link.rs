@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, LocalDrive,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, LocalDrive,
     MetaWrite, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status,
     VersionSelector, WatermarkUpdate,
 };
@@ -22,7 +22,7 @@ use crate::schedule::{Schedule, Sender};
 pub(crate) enum Mutant {
     /// A fenced read does not raise the fence, which is equivalent to losing the fence (1).
     NoRaise,
-    /// Commits are accepted under any fence (commit rule 2).
+    /// Commits are accepted under any fence (commit rule 2, fencing).
     NoFence,
     /// A commit drops older records (3).
     DropOlder,
@@ -37,7 +37,7 @@ pub(crate) enum Mutant {
     NoMembershipIndex,
     /// A tombstone is collected at once, in its own epoch (8).
     ForgetTombstone,
-    /// A commit is acknowledged before it is stored (commit rule 4).
+    /// A commit is acknowledged before it is stored (commit rule 4, one commit at a time).
     AckEarly,
     /// Both leaseholders have the same epoch (10). Applied by the test harness.
     SameEpoch,
@@ -189,7 +189,7 @@ async fn deliver(
     drive: &dyn Drive,
     mutant: Option<Mutant>,
     commit: Commit,
-) -> Result<Committed, Error> {
+) -> Result<CommitAck, Error> {
     let header = commit.record.header;
     let ack = drive.commit(commit.clone()).await?;
     match mutant {
@@ -223,7 +223,7 @@ impl Drive for DriveLink {
         }
     }
 
-    fn commit(&self, mut commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, mut commit: Commit) -> DriveFuture<CommitAck> {
         if self.is_offline() {
             return offline_reply();
         }
@@ -250,7 +250,7 @@ impl Drive for DriveLink {
             }
         });
         if self.mutant == Some(Mutant::AckEarly) {
-            return Box::pin(ready(Ok(Committed { position: 0 })));
+            return Box::pin(ready(Ok(CommitAck { position: 0 })));
         }
         Box::pin(async move { sent.await.unwrap_or(Err(Error::Timeout)) })
     }

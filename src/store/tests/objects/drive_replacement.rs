@@ -199,7 +199,7 @@ impl Scenario {
         let drive = VerifiedDrive {
             set: 0,
             drive_index: usize::from(self.schedule.replaced_drive),
-            membership: Epoch::new(0, self.cluster_state.lock().membership),
+            membership_epoch: Epoch::new(0, self.cluster_state.lock().membership),
         };
         let mut scan = leaseholder.store.healer().scan(HealDepth::Records, None);
         while scan.step().await {}
@@ -286,7 +286,7 @@ async fn round(number: u64, mutant: Option<Mutant>) -> Result<(), String> {
     let mut clients = JoinSet::new();
     let older = scenario.start_leaseholder(Sender::Older);
     let stored = scenario.histories.iter().zip(&scenario.schedule.plans);
-    let stored = stored.filter(|(_, plan)| plan.stored);
+    let stored = stored.filter(|(_, plan)| plan.exists_initially);
     join_all(stored.map(|(history, _)| history.write_initial(&older.store))).await;
     let maybe_partition = |leaseholder: &Process, rng: &mut u64| {
         if next_random(rng).is_multiple_of(4) {
@@ -296,7 +296,7 @@ async fn round(number: u64, mutant: Option<Mutant>) -> Result<(), String> {
         }
     };
     maybe_partition(&older, &mut rng);
-    scenario.schedule.advance_to(Phase::Racing);
+    scenario.schedule.advance_to(Phase::Replacing);
     scenario.spawn_clients(&older, &mut rng, &mut clients);
     if scenario.schedule.take_over == TakeOver::After {
         scenario.replace(&older, &mut rng).await;

@@ -395,27 +395,38 @@ async fn tombstone_collection_needs_later_epoch_and_all_drives() {
     fill(&store).await;
     quiesce().await;
     assert_eq!(
-        run_scan(&store, HealDepth::Records).await.collected,
+        run_scan(&store, HealDepth::Records)
+            .await
+            .collected_tombstones,
         0,
         "its own epoch"
     );
     crate::fixture::grant(&store, 2);
     fixture.drives[0].inject_fault(Fault::Offline);
     assert_eq!(
-        run_scan(&store, HealDepth::Records).await.collected,
+        run_scan(&store, HealDepth::Records)
+            .await
+            .collected_tombstones,
         0,
         "a drive is offline"
     );
     fixture.drives[0].clear_fault(Fault::Offline);
     fixture.drives[0].inject_fault(Fault::Rebuilding);
     assert_eq!(
-        run_scan(&store, HealDepth::Records).await.collected,
+        run_scan(&store, HealDepth::Records)
+            .await
+            .collected_tombstones,
         0,
         "a drive is rebuilding"
     );
     fixture.drives[0].clear_fault(Fault::Rebuilding);
     assert_eq!(headers(&fixture.drives[3], "gone").await.len(), 1);
-    assert_eq!(run_scan(&store, HealDepth::Records).await.collected, 1);
+    assert_eq!(
+        run_scan(&store, HealDepth::Records)
+            .await
+            .collected_tombstones,
+        1
+    );
     for drive in &fixture.drives {
         assert_eq!(headers(drive, "gone").await, []);
     }

@@ -60,7 +60,7 @@ fn dry_run_reports_stale_drive_without_repairing() {
                 .await
                 .unwrap();
             assert_eq!(
-                (report.stale.iter().collect(), report.repaired),
+                (report.stale_after.iter().collect(), report.repaired),
                 (vec![1], 0)
             );
         }

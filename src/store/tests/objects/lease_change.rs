@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
     MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
     WatermarkUpdate,
 };
@@ -84,7 +84,7 @@ impl Drive for HookedDrive {
     fn status(&self) -> Status {
         self.drive.status()
     }
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         self.drive.commit(commit)
     }
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {

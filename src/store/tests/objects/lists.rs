@@ -12,7 +12,7 @@ use crate::fixture::{Fixture, delete, in_paused_time, list_request, put};
 type Model = BTreeMap<String, u64>;
 
 /// Returns the entries and the truncation flag that S3 would return.
-fn expected(model: &Model, request: &ListRequest) -> (Vec<(String, Option<u64>)>, bool) {
+fn expected_page(model: &Model, request: &ListRequest) -> (Vec<(String, Option<u64>)>, bool) {
     let after = request.after.as_deref().unwrap_or("");
     let mut entries: Vec<(String, Option<u64>)> = Vec::new();
     for (key, size) in model {
@@ -42,7 +42,7 @@ async fn check(store: &Store, model: &Model, request: &ListRequest) {
         ListItem::Prefix(name) => (name.clone(), None),
     });
     let got = (entries.collect::<Vec<_>>(), page.truncated);
-    assert_eq!(got, expected(model, request), "{request:?}");
+    assert_eq!(got, expected_page(model, request), "{request:?}");
 }
 
 /// Checks every page, using the last name of each as the next marker.

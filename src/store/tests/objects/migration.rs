@@ -98,7 +98,7 @@ impl TwoPools {
     }
 }
 
-fn versioned(size: usize) -> PutParams {
+fn versioned_params(size: usize) -> PutParams {
     PutParams {
         versioning: Versioning::Enabled,
         ..put_params(size)
@@ -115,7 +115,7 @@ async fn write(store: &Store, model: &mut Model, name: &'static str, seed: u64) 
         },
         seed,
     );
-    let written = try_put(store, name, &versioned(bytes.len()), &bytes).await;
+    let written = try_put(store, name, &versioned_params(bytes.len()), &bytes).await;
     let version = written.unwrap().version;
     model.entry(name).or_default().insert(0, (version, bytes));
 }
@@ -484,7 +484,9 @@ async fn interrupted_copy_stays_hidden_after_migration_is_reversed() {
 async fn interrupted_copy_does_not_outlive_copy_of_its_delete_marker() {
     let pools = TwoPools::new();
     let store = pools.store(1, &all_slots_in(1, None));
-    try_put(&store, "k", &versioned(3), b"old").await.unwrap();
+    try_put(&store, "k", &versioned_params(3), b"old")
+        .await
+        .unwrap();
     let marked = delete_version(&store, "k", Versioning::Enabled, None).await;
     assert!(marked.is_ok());
     quiesce().await;

@@ -162,7 +162,7 @@ async fn tag_update_during_an_outage_keeps_the_shard_files_and_survives_another_
     fail(&fixture.drives[..4], Fault::Offline);
     let update = store.set_tags(bucket(), &name, None, tags.clone());
     update.await.unwrap();
-    assert_eq!(store.counters().reencoded(), 0);
+    assert_eq!(store.counters().reencoded_versions(), 0);
     quiesce().await;
     drop(store);
     clear_fault(&fixture.drives[..4], Fault::Offline);
@@ -176,5 +176,8 @@ async fn tag_update_during_an_outage_keeps_the_shard_files_and_survives_another_
         .heal(bucket(), &name, HealDepth::Shards)
         .await
         .unwrap();
-    assert!(report.stale.is_empty() && report.lost == 0, "{report:?}");
+    assert!(
+        report.stale_after.is_empty() && report.lost == 0,
+        "{report:?}"
+    );
 }

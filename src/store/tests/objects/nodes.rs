@@ -221,7 +221,8 @@ async fn exactly_one_conditional_write_wins_across_nodes() {
     }
 }
 
-/// Commit rule 9: repeating a request that may have been executed could overwrite a newer write.
+/// Commit rule 9 (forwarding): repeating a request that may have been executed could overwrite a
+/// newer write.
 #[tokio::test(start_paused = true)]
 async fn forwarded_request_is_retried_only_if_not_executed() {
     let nodes = Nodes::new(2, 2);
@@ -369,7 +370,7 @@ async fn leaseholder_heals_corruption_found_by_other_node() {
             (leaseholder.healer().queue_len(), other.healer().queue_len()),
             (0, 1)
         );
-        let before = leaseholder.counters().repaired();
+        let before = leaseholder.counters().repaired_copies();
         // The key stays queued if the leaseholder is unreachable.
         nodes.network.set_outcomes(|| RequestOutcome::Rejected);
         assert!(other.healer().heal_next().await.unwrap().is_err());
@@ -379,7 +380,7 @@ async fn leaseholder_heals_corruption_found_by_other_node() {
             2
         );
         assert_eq!(other.healer().queue_len(), 0);
-        assert_eq!(leaseholder.counters().repaired(), before + 2);
+        assert_eq!(leaseholder.counters().repaired_copies(), before + 2);
         delete(other, name).await.unwrap();
     }
 }
@@ -448,7 +449,11 @@ async fn bad_shard_is_healed_after_its_drive_returns() {
         run_scan(reader, HealDepth::Records).await;
         reader.healer().queue_remote_unhealed();
         while reader.healer().heal_next().await.is_some() {}
-        assert_eq!(leaseholder.counters().repaired(), 1, "{via_leaseholder}");
+        assert_eq!(
+            leaseholder.counters().repaired_copies(),
+            1,
+            "{via_leaseholder}"
+        );
     }
 }
 

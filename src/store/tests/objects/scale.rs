@@ -12,7 +12,7 @@ use crate::fixture::{
 };
 use crate::heal_scan::run_scan;
 
-fn versioned(size: usize) -> PutParams {
+fn versioned_params(size: usize) -> PutParams {
     PutParams {
         versioning: Versioning::Enabled,
         ..put_params(size)
@@ -53,7 +53,7 @@ async fn old_inline_frames_in_long_history_are_verified_and_rebuilt() {
     let (store, size) = (fixture.store(1), 100 << 10);
     let mut versions = Vec::new();
     for seed in 0..12 {
-        let written = try_put(&store, "k", &versioned(size), &content(size, seed)).await;
+        let written = try_put(&store, "k", &versioned_params(size), &content(size, seed)).await;
         versions.push(written.unwrap().version);
     }
     quiesce().await;
@@ -80,12 +80,19 @@ async fn collects_more_tombstones_than_fit_in_one_batch() {
     let fixture = Fixture::new(2, 2);
     let store = fixture.store(1);
     for _ in 0..260 {
-        let written = try_put(&store, "k", &versioned(1), b"x").await.unwrap();
+        let written = try_put(&store, "k", &versioned_params(1), b"x")
+            .await
+            .unwrap();
         let deleted = delete_version(&store, "k", Versioning::Enabled, Some(written.version));
         deleted.await.unwrap();
     }
     quiesce().await;
     grant(&store, 2);
-    assert_eq!(run_scan(&store, HealDepth::Records).await.collected, 260);
+    assert_eq!(
+        run_scan(&store, HealDepth::Records)
+            .await
+            .collected_tombstones,
+        260
+    );
     assert_eq!(headers(&fixture.drives[0], "k").await, []);
 }

@@ -17,7 +17,7 @@ pub(crate) enum Phase {
     /// No client has started.
     Setup,
     /// The old drive is attached, or was just removed.
-    Racing,
+    Replacing,
     /// The replacement is attached.
     Attached,
     /// The replacement is rebuilt, or its rebuild is left to the last leaseholder.
@@ -27,8 +27,11 @@ pub(crate) enum Phase {
 /// The leaseholder that sends a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sender {
+    /// Holds the leases first.
     Older,
+    /// Takes over from `Older` around the replacement.
     Newer,
+    /// Takes over at the end of the round. Its commits are never delayed.
     Last,
 }
 
@@ -61,7 +64,7 @@ const EXTRA_DELAY: Duration = Duration::from_millis(6);
 /// The workload and delivery plan of one key.
 pub(crate) struct KeyPlan {
     /// Whether the key exists initially.
-    pub(crate) stored: bool,
+    pub(crate) exists_initially: bool,
     /// Whether every client starts with an `If-None-Match: *` write.
     pub(crate) contended: bool,
     /// Whether each leaseholder runs only one operation, so that no overwrite hides a lost write.
@@ -145,25 +148,25 @@ impl Schedule {
 }
 
 fn random_plan(rng: &mut u64, take_over: TakeOver, replaced_drive: u8, drives: u8) -> KeyPlan {
-    let stored = next_random(rng).is_multiple_of(4);
-    let contended = !stored && next_random(rng).is_multiple_of(2);
+    let exists_initially = next_random(rng).is_multiple_of(4);
+    let contended = !exists_initially && next_random(rng).is_multiple_of(2);
     let single_op = next_random(rng).is_multiple_of(2);
     let any = [
         Delivery::Immediate,
         Delivery::AfterAttach,
         Delivery::LateAfterAttach,
     ];
-    let mut draw = |usual: [Delivery; 2]| -> Vec<Delivery> {
+    let mut draw = |[to_replaced, to_others]: [Delivery; 2]| -> Vec<Delivery> {
         let kind = next_random(rng) % 4;
         // Lose the messages to one of the other drives. Drawing the replaced drive loses none.
         let lost = match next_random(rng) % 4 {
             0 => replaced_drive,
-            after => (replaced_drive + u8::try_from(after).unwrap()) % drives,
+            offset => (replaced_drive + u8::try_from(offset).unwrap()) % drives,
         };
         let mut delivery = |drive_index: u8| match kind {
             _ if drive_index == lost && drive_index != replaced_drive => Delivery::Lost,
-            0 | 1 if drive_index == replaced_drive => usual[0],
-            0 | 1 => usual[1],
+            0 | 1 if drive_index == replaced_drive => to_replaced,
+            0 | 1 => to_others,
             2 => Delivery::Immediate,
             _ => any[usize::try_from(next_random(rng) % 3).unwrap()],
         };
@@ -178,7 +181,7 @@ fn random_plan(rng: &mut u64, take_over: TakeOver, replaced_drive: u8, drives: u
         ),
         // Until the rebuild ends, only the replaced drive receives the older leaseholder's commits.
         // For an existing key, the rebuild would have to wait for them.
-        TakeOver::After if !stored => (
+        TakeOver::After if !exists_initially => (
             draw([Delivery::Immediate, Delivery::AfterFinish]),
             draw([Delivery::Immediate, Delivery::Immediate]),
         ),
@@ -188,7 +191,7 @@ fn random_plan(rng: &mut u64, take_over: TakeOver, replaced_drive: u8, drives: u
         ),
     };
     KeyPlan {
-        stored,
+        exists_initially,
         contended,
         single_op,
         older,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drive::{
-    Commit, Committed, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
     MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
     WatermarkUpdate,
 };
@@ -55,7 +55,7 @@ impl Drive for CrashingDrive {
     fn status(&self) -> Status {
         self.drive.status()
     }
-    fn commit(&self, commit: Commit) -> DriveFuture<Committed> {
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
         if try_decrement(&self.write_budget) || try_decrement(&self.late_commits) {
             return self.drive.commit(commit);
         }

@@ -28,7 +28,7 @@ type Model = BTreeMap<String, Vec<ModelVersion>>;
 type Entry = (String, Option<(ModelVersion, bool)>);
 
 /// Returns the entries and the truncation flag that S3 would return.
-fn expected(model: &Model, request: &VersionsRequest) -> (Vec<Entry>, bool) {
+fn expected_page(model: &Model, request: &VersionsRequest) -> (Vec<Entry>, bool) {
     let keys = &request.keys;
     let after = keys.after.as_deref().unwrap_or("");
     let mut entries: Vec<Entry> = Vec::new();
@@ -88,7 +88,7 @@ async fn list_page(store: &Store, request: &VersionsRequest) -> (Vec<Entry>, boo
 async fn check_pages(store: &Store, model: &Model, mut request: VersionsRequest) {
     loop {
         let got = list_page(store, &request).await;
-        assert_eq!(got, expected(model, &request), "{request:?}");
+        assert_eq!(got, expected_page(model, &request), "{request:?}");
         let (Some((name, last)), true) = (got.0.last(), got.1) else {
             return;
         };
@@ -245,7 +245,7 @@ async fn run_case(steps: Vec<Step>, requests: Vec<VersionsRequest>) {
     }
     for request in requests {
         let got = list_page(&store, &request).await;
-        assert_eq!(got, expected(&bucket.model, &request), "{request:?}");
+        assert_eq!(got, expected_page(&bucket.model, &request), "{request:?}");
         let mut paged = request;
         paged.keys.after = None;
         paged.keys.max_entries = paged.keys.max_entries.max(1);
@@ -272,7 +272,7 @@ fn list_all_request() -> VersionsRequest {
     }
 }
 
-fn versioned(size: usize) -> PutParams {
+fn versioned_params(size: usize) -> PutParams {
     PutParams {
         versioning: Versioning::Enabled,
         ..put_params(size)
@@ -285,10 +285,12 @@ async fn stale_drive_hides_no_version_or_deletion() {
         let fixture = Fixture::new(2, 2);
         let store = fixture.store(1);
         put(&store, "k", b"null").await;
-        let first = try_put(&store, "k", &versioned(5), b"first").await.unwrap();
+        let first = try_put(&store, "k", &versioned_params(5), b"first")
+            .await
+            .unwrap();
         quiesce().await;
         fixture.drives[stale].inject_fault(Fault::Offline);
-        let second = try_put(&store, "k", &versioned(6), b"second")
+        let second = try_put(&store, "k", &versioned_params(6), b"second")
             .await
             .unwrap();
         let deleted = delete_version(&store, "k", Versioning::Enabled, Some(first.version)).await;
@@ -328,7 +330,9 @@ async fn stale_drive_hides_no_version_or_deletion() {
 async fn version_listing_fails_without_read_quorum() {
     let fixture = Fixture::new(2, 2);
     let store = fixture.store(1);
-    try_put(&store, "k", &versioned(1), b"x").await.unwrap();
+    try_put(&store, "k", &versioned_params(1), b"x")
+        .await
+        .unwrap();
     quiesce().await;
     fixture.drives[..2]
         .iter()
@@ -351,7 +355,7 @@ async fn void_version_does_not_reappear_between_others() {
         let fixture = Fixture::new(2, 2);
         let older = fixture.store(1);
         let bytes = content(size, 1);
-        let first = try_put(&older, "k", &versioned(size), &bytes)
+        let first = try_put(&older, "k", &versioned_params(size), &bytes)
             .await
             .unwrap();
         quiesce().await;
@@ -360,7 +364,9 @@ async fn void_version_does_not_reappear_between_others() {
         }
         let task = {
             let (older, bytes) = (older.clone(), content(size, 2));
-            tokio::spawn(async move { try_put(&older, "k", &versioned(bytes.len()), &bytes).await })
+            tokio::spawn(async move {
+                try_put(&older, "k", &versioned_params(bytes.len()), &bytes).await
+            })
         };
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         task.abort();
@@ -372,7 +378,7 @@ async fn void_version_does_not_reappear_between_others() {
             .for_each(|drive| drive.clear_fault(Fault::Stall));
         fixture.drives[3].inject_fault(Fault::Offline);
         let newer = fixture.store(2);
-        let last = try_put(&newer, "k", &versioned(size), &content(size, 3))
+        let last = try_put(&newer, "k", &versioned_params(size), &content(size, 3))
             .await
             .unwrap();
         quiesce().await;
@@ -395,8 +401,12 @@ async fn void_version_does_not_reappear_between_others() {
 async fn fenced_leaseholder_adds_no_version() {
     let fixture = Fixture::new(2, 2);
     let (older, newer) = (fixture.store(1), fixture.store(2));
-    try_put(&older, "k", &versioned(1), b"1").await.unwrap();
-    let second = try_put(&newer, "k", &versioned(1), b"2").await.unwrap();
+    try_put(&older, "k", &versioned_params(1), b"1")
+        .await
+        .unwrap();
+    let second = try_put(&newer, "k", &versioned_params(1), b"2")
+        .await
+        .unwrap();
     for versioning in [Versioning::Enabled, Versioning::Suspended] {
         let put = PutParams {
             versioning,
@@ -432,8 +442,10 @@ async fn read_and_delete_of_undecided_version_affect_only_that_version() {
     let fixture = Fixture::new(2, 2);
     let store = fixture.store(1);
     fixture.drives[2].inject_fault(Fault::Offline);
-    let first = try_put(&store, "k", &versioned(5), b"first").await.unwrap();
-    let second = try_put(&store, "k", &versioned(6), b"second")
+    let first = try_put(&store, "k", &versioned_params(5), b"first")
+        .await
+        .unwrap();
+    let second = try_put(&store, "k", &versioned_params(6), b"second")
         .await
         .unwrap();
     // Two of the three online drives have it, none has marked it committed, and W is 3.
