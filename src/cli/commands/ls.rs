@@ -48,7 +48,7 @@ impl LsArgs {
             recursive: true,
             history: VersionArgs {
                 versions: false,
-                when,
+                rewind_args: when,
             },
             paths: vec![path],
             ..Self::default()
