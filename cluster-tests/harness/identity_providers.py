@@ -80,7 +80,7 @@ class Plugin(JsonHandler):
         if (self.headers["Authorization"], token) == ("Bearer of the server", ["a&b=c"]):
             self.send_json({"user": "alice", "maxValiditySeconds": 1200, "claims": {}})
         else:
-            self.send_json({"reason": "nobody knows it"}, 403)
+            self.send_json({"reason": "an unknown secret"}, 403)
 
 
 class Provider(ThreadingHTTPServer):

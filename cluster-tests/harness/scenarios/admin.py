@@ -55,7 +55,7 @@ def manage_oidc_providers(server):
         "scopes=openid,groups",
     )
     ann = server.client(**assume(server, provider.token()))
-    ann.create_bucket(Bucket="made-by-a-guest")
+    ann.create_bucket(Bucket="made-by-federated")
     mc.assert_fails("XMinioAdminConfigIDPCfgNameAlreadyExists", *args, "add", "mycluster1", "client_id=another")
     info = mc(*args, "info", "mycluster1")
     assert_equal(

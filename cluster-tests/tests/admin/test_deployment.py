@@ -189,7 +189,7 @@ def test_minio_iam_archive_is_imported(server):
         "group_mappings": {},
         "stsuser_mappings": {
             name: {"version": 1, "policy": "readwrite", "updatedAt": timestamp}
-            for name in ("uid=ann,dc=example", "guest-of-minio")
+            for name in ("uid=ann,dc=example", "oidc-of-minio")
         },
     }
     packed = build_zip({f"iam-assets/{name}.json": document for name, document in documents.items()})
@@ -200,7 +200,7 @@ def test_minio_iam_archive_is_imported(server):
         {"policies": ["from-minio"], "users": ["from-minio"], "groups": ["from-minio"], "userPolicies": mappings},
         "added entries",
     )
-    assert_equal(result["skipped"], {"stsPolicies": [{"guest-of-minio": ["readwrite"]}]}, "skipped entries")
+    assert_equal(result["skipped"], {"stsPolicies": [{"oidc-of-minio": ["readwrite"]}]}, "skipped entries")
     assert_equal(
         {kind: [entry["name"] for entry in entries] for kind, entries in result["failed"].items()},
         {"users": ["x"], "serviceAccounts": ["key-of-ldap"]},

@@ -45,7 +45,7 @@ def test_logs_are_json_and_hold_no_secret():
         server.raw_request(
             "GET", f"/{bucket}", headers={**signed, "authorization": f"AWS4-HMAC-SHA256 Credential={PASSWORD}"}
         )
-        server.raw_request("GET", "/minio/v2/metrics/cluster", headers={"authorization": "Bearer a-token-of-somebody"})
+        server.raw_request("GET", "/minio/v2/metrics/cluster", headers={"authorization": "Bearer a-token-of-a-user"})
         server.stop()
         text = server.log.read_text()
         if len(lines(server)) != len(text.splitlines()):
@@ -56,7 +56,7 @@ def test_logs_are_json_and_hold_no_secret():
             "the password": PASSWORD,
             "a signature": signed["authorization"].rpartition("=")[2],
             "a presigned signature": url.rpartition("=")[2],
-            "a token": "a-token-of-somebody",
+            "a token": "a-token-of-a-user",
             "a body": "the body itself",
             "the password in base64": base64.b64encode(PASSWORD.encode()).decode(),
         }

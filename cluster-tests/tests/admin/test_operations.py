@@ -40,7 +40,7 @@ def test_import_grants_nothing_if_a_deny_policy_fails(server):
         return sorted(json.loads(call(server, "PUT", "import-iam-v2", packed.getvalue()))["failed"])
 
     s3, bucket = server.client(user="imported", secret=SECRET), server.bucket()
-    assert_equal(import_iam("s3:nobody-knows"), ["groupPolicies", "policies", "userPolicies"], "failed entries")
+    assert_equal(import_iam("s3:unknown-name"), ["groupPolicies", "policies", "userPolicies"], "failed entries")
     assert_error("AccessDenied", s3.delete_object, Bucket=bucket, Key="k")
     assert_equal(import_iam("s3:object-lock-mode"), [], "failed entries with a valid policy")
     s3.put_object(Bucket=bucket, Key="k", Body=b"")

@@ -36,9 +36,9 @@ def test_oidc_claims_determine_permissions():
     with oidc_server() as (server, provider):
         assert_equal(request_web_identity(server, provider.token())["SubjectFromWebIdentityToken"], "ann", "subject")
         ann = server.client(**assume(server, provider.token()))
-        ann.create_bucket(Bucket="made-by-a-guest")
+        ann.create_bucket(Bucket="made-by-federated")
         reader = server.client(**assume(server, provider.token(sub="bob", policy=["readonly"])))
-        assert_error("AccessDenied", reader.put_object, Bucket="made-by-a-guest", Key="k", Body=b"x")
+        assert_error("AccessDenied", reader.put_object, Bucket="made-by-federated", Key="k", Body=b"x")
         for code, claims in [
             ("InvalidIdentityToken", {"aud": "another"}),
             ("InvalidIdentityToken", {"iss": "https://another"}),
@@ -67,7 +67,7 @@ def test_oidc_claims_determine_permissions():
         revoke_user_sessions(server, USER)
         mc = client(server)
         mc("idp", "openid", "accesskey", "sts-revoke", "mycluster1", "bob")
-        assert_error("InvalidTokenId", reader.get_object, Bucket="made-by-a-guest", Key="k")
+        assert_error("InvalidTokenId", reader.get_object, Bucket="made-by-federated", Key="k")
         ann.list_buckets()
         assume(server, provider.token("second", sub="bob"))
         mc("idp", "openid", "accesskey", "sts-revoke", "mycluster1")
@@ -126,7 +126,7 @@ def test_claims_are_fetched_from_the_userinfo_endpoint():
             )
             assert_equal(result[0], status, f"{subject}: {result[1]}")
         _, fields = unsigned_sts(server, "WebIdentity", WebIdentityToken=token, WebIdentityAccessToken="access of ann")
-        server.client(**to_session(fields)).create_bucket(Bucket="made-by-a-guest")
+        server.client(**to_session(fields)).create_bucket(Bucket="made-by-federated")
 
 
 class ThirdPartyProvider:
