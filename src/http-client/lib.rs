@@ -52,6 +52,8 @@ impl Client {
             .dns_resolver(link_local::Resolver)
             .redirect(Policy::none())
             .no_proxy()
+            // The default of 30 seconds would override a longer `timeout`.
+            .tcp_user_timeout(None)
             .timeout(timeout);
         builder.build().map(Self).map_err(root_cause)
     }
