@@ -66,7 +66,8 @@ pub(crate) fn map_propose_error(error: &ProposeError) -> S3Error {
         ProposeError::Rejected(cause) => cause,
         ProposeError::Unavailable(reason) => {
             tracing::warn!(reason, "failed to update the cluster state");
-            return ErrorCode::ServiceUnavailable.into();
+            let message = format!("Failed to update the cluster state: {reason}.");
+            return S3Error::new(ErrorCode::ServiceUnavailable, message);
         }
     };
     let code = match cause {

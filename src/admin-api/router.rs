@@ -244,7 +244,8 @@ impl AdminHandler {
         if let Err(error) = self.cluster_state.barrier().await {
             tracing::warn!(%error, "failed to confirm that users and policies are up to date");
             if !works_without_quorum(parts) {
-                return Err(ErrorCode::ServiceUnavailable.into());
+                let message = format!("Failed to read the cluster state: {error}.");
+                return Err(S3Error::new(ErrorCode::ServiceUnavailable, message));
             }
         }
         self.authenticate_locally(parts, now).await

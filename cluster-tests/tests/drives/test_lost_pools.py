@@ -87,6 +87,8 @@ def test_lost_pool_can_return_until_it_is_abandoned(pools, lost):
         with pytest.raises(AssertionError, match="(?s)permanently loses.*not confirmed"):
             decommission(server, "abandon", lost)
         assert "slots, abandoned" in decommission(server, "abandon", lost, stdin="yes\n")
+        # A client retries after a timeout.
+        admin_request(server, "POST", "pools/abandon", query=f"pool={lost}")
         assert_bucket_contents(s3, bucket, kept, "after abandoning")
         rewritten, gone, *_ = sorted(stored.keys() - kept.keys())
         kept[rewritten] = b"new"

@@ -57,7 +57,13 @@ pub(crate) async fn preview_abandon(
 }
 
 /// Gives the slots of a lost pool to other pools. Its objects are lost permanently.
+///
+/// Succeeds if the pool is already abandoned, because clients retry after a timeout.
 pub(crate) async fn abandon(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let pool = find(name, &ctx.deployment.pools())?.1.number;
+    if ctx.state.is_abandoned(pool) {
+        return Ok(empty_response());
+    }
     let AbandonPlan {
         pool, successors, ..
     } = plan_abandon(name, ctx).await?;
