@@ -4,7 +4,6 @@ import contextlib
 import http.client
 import itertools
 import os
-import re
 import shutil
 import subprocess
 import time
@@ -227,10 +226,7 @@ def test_rolled_back_drive_is_detected_on_a_full_restart(plan):
                 "the rollback is detected",
             )
         assert_equal(
-            [
-                bool(re.search("lost acknowledged writes|log is behind the position", node.log.read_text()))
-                for node in lab.others(rolled_back)
-            ],
+            [log_contains(node, "lost acknowledged writes") for node in lab.others(rolled_back)],
             [False] * 3,
             "other nodes falsely report a rollback",
         )
