@@ -66,6 +66,25 @@ require_full_test_tools() {
     require 'command -v pebble && command -v pebble-challtestsrv' pebble
 }
 
+require_release_tools() {
+    require 'command -v dpkg-shlibdeps && command -v objdump && command -v help2man' \
+        dpkg-dev binutils help2man
+}
+
+# Installs what the tests in cluster-tests/tests/packaging need. CI does not run them.
+require_packaging_test_tools() {
+    local prefix=$PWD/.tools/helm
+    require_release_tools
+    require 'command -v systemd-analyze && command -v man && command -v zsh && command -v fish' \
+        systemd man-db zsh fish
+    PATH=$PATH:$prefix/bin
+    if command -v helm >/dev/null; then return; fi
+    log "installing helm into .tools"
+    command -v micromamba >/dev/null &&
+        micromamba create --quiet --yes -p "$prefix" -c conda-forge kubernetes-helm=4.2.0 ||
+        fail "could not install helm with micromamba; put helm in PATH and retry"
+}
+
 # Builds binaries in the dev profile, sharing every library with `cargo test --workspace`.
 # `--examples` builds nothing here, but makes Cargo resolve the dev-dependencies of dev-features.
 build_dev() { # [CARGO-ARGUMENT...]
