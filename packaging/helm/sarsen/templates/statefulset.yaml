@@ -1,0 +1,153 @@
+{{- include "sarsen.validate" . }}
+{{- $distributed := eq .Values.mode "distributed" }}
+{{- $persistence := .Values.persistence }}
+{{- $drives := untilStep 1 (int (add1 .Values.drivesPerNode)) 1 }}
+{{- $secret := .Values.existingSecret | default (include "sarsen.fullname" .) }}
+{{- $scheme := include "sarsen.scheme" . }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "sarsen.fullname" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "sarsen.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ include "sarsen.headlessService" . }}
+  replicas: {{ ternary .Values.replicas 1 $distributed }}
+  # No pod becomes ready until a majority is running.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    # A ready pod may still be healing, so readiness does not show that the next pod can stop.
+    type: {{ ternary "OnDelete" "RollingUpdate" $distributed }}
+  selector:
+    matchLabels: {{- include "sarsen.selectorLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- merge (include "sarsen.selectorLabels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # A stopping node waits up to 10 seconds for healing and 30 for requests.
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
+        {{- with .Values.securityContext }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- range $key := list "imagePullSecrets" "nodeSelector" "priorityClassName" "tolerations" "topologySpreadConstraints" "affinity" }}
+      {{- with get $.Values $key }}
+      {{ $key }}: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- end }}
+      {{- if and $distributed (not .Values.affinity) }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "sarsen.selectorLabels" . | nindent 20 }}
+      {{- end }}
+      containers:
+        - name: sarsen
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - server
+            - {{ include "sarsen.drives" . | quote }}
+          env:
+            - name: SARSEN_ROOT_USER
+              valueFrom:
+                secretKeyRef: {name: {{ $secret | quote }}, key: rootUser}
+            - name: SARSEN_ROOT_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ $secret | quote }}, key: rootPassword}
+            - name: SARSEN_STATE_DIR
+              value: /state
+            {{- if .Values.tls.enabled }}
+            - name: SARSEN_CERTS_DIR
+              value: /certs
+            {{- end }}
+            {{- range $name, $value := .Values.environment }}
+            - name: {{ $name | quote }}
+              {{- /* Helm reads numbers as floats, and would print 1000000 as 1e+06. */}}
+              value: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}
+            {{- end }}
+          ports:
+            # Clients and other nodes share this port.
+            - name: {{ $scheme }}
+              containerPort: 9000
+          # Only the readiness probe depends on other pods: a pod that waits for its peers must not
+          # be restarted.
+          startupProbe:
+            httpGet: {path: /minio/health/live, port: 9000, scheme: {{ upper $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 60
+          livenessProbe:
+            httpGet: {path: /minio/health/live, port: 9000, scheme: {{ upper $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /minio/health/ready, port: 9000, scheme: {{ upper $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 2
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            {{- range $drives }}
+            - {name: data{{ . }}, mountPath: /data{{ . }}}
+            {{- end }}
+            - {name: state, mountPath: /state}
+            - {name: tmp, mountPath: /tmp}
+            {{- if .Values.tls.enabled }}
+            - {name: certs, mountPath: /certs, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        # The image keeps the client's configuration here.
+        - {name: tmp, emptyDir: {}}
+        {{- if not $persistence.enabled }}
+        {{- range $drives }}
+        - {name: data{{ . }}, emptyDir: {}}
+        {{- end }}
+        - {name: state, emptyDir: {}}
+        {{- end }}
+        {{- with $persistence.existingClaim }}
+        - name: data1
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- if .Values.tls.enabled }}
+        - name: certs
+          secret:
+            secretName: {{ .Values.tls.certSecret | quote }}
+            items:
+              - {key: {{ .Values.tls.publicCrt | quote }}, path: public.crt}
+              - {key: {{ .Values.tls.privateKey | quote }}, path: private.key}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  {{- if $persistence.enabled }}
+  volumeClaimTemplates:
+    {{- if not $persistence.existingClaim }}
+    {{- range $drives }}
+    {{- include "sarsen.claim" (dict "name" (printf "data%d" .) "size" $persistence.size "persistence" $persistence) | nindent 4 }}
+    {{- end }}
+    {{- end }}
+    {{- include "sarsen.claim" (merge (dict "name" "state" "persistence" $persistence) $persistence.state) | nindent 4 }}
+  {{- end }}

@@ -1,0 +1,93 @@
+# The names follow MinIO's chart. Any other value is rejected. See docs/deploy/kubernetes.md.
+
+image:
+  # Required: there is no published image.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+nameOverride: ""
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# The layout cannot be changed after the installation.
+# `distributed` runs `replicas` pods. `standalone` runs one.
+mode: distributed
+replicas: 4
+drivesPerNode: 1
+
+# Set either both credentials, or the name of a Secret with the keys rootUser and rootPassword.
+rootUser: ""
+rootPassword: ""
+existingSecret: ""
+
+persistence:
+  # `false` loses all data when the pod is deleted. For tests, in standalone mode only.
+  enabled: true
+  # Empty selects the default class, and "-" volumes without a class.
+  storageClass: ""
+  accessMode: ReadWriteOnce
+  # The size of each drive.
+  size: 500Gi
+  annotations: {}
+  # A claim to use as the drive, in standalone mode with one drive. It must not hold MinIO's data.
+  existingClaim: ""
+  # Each pod has one more volume for its state directory, which holds the cluster secret.
+  state:
+    # Defaults to persistence.storageClass.
+    storageClass: ""
+    size: 1Gi
+
+# TLS for clients. Nodes always use mutual TLS with each other.
+tls:
+  enabled: false
+  certSecret: ""
+  # Keys in that Secret. For a Secret of type kubernetes.io/tls, set tls.crt and tls.key.
+  publicCrt: public.crt
+  privateKey: private.key
+
+service:
+  type: ClusterIP
+  port: 9000
+  annotations: {}
+  # Also accepted: clusterIP, nodePort
+
+ingress:
+  enabled: false
+  ingressClassName: ""
+  labels: {}
+  annotations: {}
+  path: /
+  hosts: []
+  tls: []
+
+# Further variables of the server, as NAME: VALUE.
+environment: {}
+extraVolumes: []
+extraVolumeMounts: []
+
+resources:
+  requests:
+    memory: 1Gi
+
+securityContext:
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+
+# Applies to distributed mode only.
+podDisruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+# If empty, the pods prefer separate hosts.
+affinity: {}
+topologySpreadConstraints: []
