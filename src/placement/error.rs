@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No drives were specified.
-    #[error("no drives: name at least one directory")]
+    #[error("no drives: specify at least one directory")]
     NoDrives,
     /// An argument is empty.
     #[error("drive argument is empty")]

@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn invalid_arguments_give_one_line_errors() {
         let table = [
-            ("", None, "no drives: name at least one directory"),
+            ("", None, "no drives: specify at least one directory"),
             (
                 "/b{1...4} /a",
                 None,

@@ -67,7 +67,7 @@ fn invalid_configuration_prints_one_line_and_writes_nothing() {
             &[],
             &["server"],
             1,
-            "no drives: name at least one directory",
+            "no drives: specify at least one directory",
         ),
         (
             &[],
