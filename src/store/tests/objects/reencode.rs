@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drive::Fault;
 use futures_util::{StreamExt, TryStreamExt};
-use store::Error;
+use store::{Cause, Error};
 use types::ByteRange;
 
 use crate::fixture::{
@@ -136,7 +136,7 @@ async fn commit_without_quorum_ends_when_lease_changes() {
     };
     let (written, ()) = tokio::join!(try_put(&store, "k", &request, b"abc"), fail_drives);
     assert!(
-        format!("{written:?}").contains("another node took over this key"),
+        matches!(written, Err(Error::Unavailable(Cause::FencedDuringCommit))),
         "{written:?}"
     );
 }
