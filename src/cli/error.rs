@@ -115,7 +115,7 @@ impl Error {
                 "Check the credentials with `alias list` and update them with `alias set`"
             }
             "AccessDenied" | "Forbidden" => {
-                "The alias's user needs a policy that allows this action"
+                "Check the policies of the alias's user; some actions need the root credentials"
             }
             "NoSuchBucket" => "Use `ls` to list buckets or `mb` to create one",
             "BucketNotEmpty" => "Use `rb --force` to remove the bucket and its contents",

@@ -583,12 +583,15 @@ pub(crate) async fn write(mirror: &Mutex<Mirror>, changes: &[RecordChange]) -> R
         let waits = matches!(written, Err(Error::TooFewDrives)) && guard.waits_for_drives;
         guard.lacks_drives.store(waits, Ordering::Relaxed);
         if !waits {
+            if logged && written.is_ok() {
+                tracing::warn!("this node can store Raft records again");
+            }
             return written;
         }
         drop(guard);
         if !logged {
             tracing::error!(
-                "Raft writes are blocked until a majority of this node's drives is writable"
+                "this node cannot store Raft records until a majority of its drives is writable"
             );
             logged = true;
         }

@@ -154,7 +154,7 @@ async fn scan_loop(
                     repaired,
                     lost,
                     unhealed,
-                    complete,
+                    covered_all_drives = complete,
                     "heal scan finished; another scan is needed"
                 );
             }
