@@ -62,6 +62,16 @@ def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
         assert_bucket_contents(s3, bucket, kept, "after the replacement")
 
 
+def test_invalid_pool_selection_fails_and_changes_nothing():
+    with Server(pools=(2, 2), variables=PUBLIC_METRICS) as server:
+        wait_for_migration(server)
+        with pytest.raises(AssertionError, match="no other pool"):
+            decommission(server, "start", "0,1")
+        assert_equal(decommission(server, "status").count("slots, in use"), 2, "pools in use")
+        with pytest.raises(AssertionError, match="there is no pool"):
+            decommission(server, "status", 7)
+
+
 @pytest.mark.parametrize("pools, lost", [((4, 2), 0), pytest.param((4, 4), 1, marks=pytest.mark.slow)])
 def test_lost_pool_can_return_until_it_is_abandoned(pools, lost):
     with Server(pools=pools, variables=PUBLIC_METRICS) as server:

@@ -32,8 +32,23 @@ pub(crate) async fn decommission(
 ) -> Result<AdminResponse, S3Error> {
     let pools = ctx.deployment.pools();
     let name = name.split(',').map(|name| find(name, &pools));
-    for (_, pool) in name.collect::<Result<Vec<_>, _>>()? {
-        let pool = pool.number;
+    let selected = name.map(|found| found.map(|(_, pool)| pool.number));
+    let selected = selected.collect::<Result<Vec<_>, _>>()?;
+    // Each pool is a separate change, so a list that must fail is rejected before the first one.
+    let remains = |pool: &Pool| {
+        ctx.state.has_pool(pool.number)
+            && !ctx.state.pools.drained.contains(&pool.number)
+            && !selected.contains(&pool.number)
+    };
+    if drain && !pools.iter().any(remains) {
+        let reason = "There is no other pool to take the objects. Add a pool first.";
+        return Err(invalid(reason.to_owned()));
+    }
+    for &pool in selected.iter().skip(1) {
+        let checked = ctx.deployment.check_decommission(pool, drain).await;
+        checked.map_err(invalid)?;
+    }
+    for pool in selected {
         let checked = ctx.deployment.check_decommission(pool, drain).await;
         checked.map_err(invalid)?;
         let now_ms = ctx.now.as_millis();

@@ -21,7 +21,7 @@ pub(crate) struct DecommissionArgs {
     action: DecommissionAction,
     /// Server alias.
     alias: String,
-    /// Pool number or pattern, as listed by `status`.
+    /// Pool number or pattern, as listed by `status`. MinIO accepts only the pattern.
     #[arg(required_if_eq_any = [("action", "start"), ("action", "cancel"), ("action", "abandon")])]
     pool: Option<String>,
     /// Abandon the pool without asking for confirmation.
@@ -68,14 +68,20 @@ impl DecommissionArgs {
 /// Prints the status of `pool`, or of all pools if it is empty.
 async fn print_status(pool: &str, client: &S3Client, session: &Session) -> Result<(), Error> {
     let request = AdminRequest::new(client, Method::GET, "pools/list");
+    let mut is_found = pool.is_empty();
     for json in request.read_json::<Vec<Value>>().await? {
         let status: PoolStatus = parse_document("pools/list", &json)?;
         if pool.is_empty() || status.cmdline == pool || pool.parse() == Ok(status.id) {
+            is_found = true;
             let line = status.summary.clone();
             session
                 .output
                 .print(json, line.unwrap_or_else(|| summarize(status)))?;
         }
+    }
+    if !is_found {
+        let message = format!("there is no pool `{pool}`: omit the pool to list all of them");
+        return Err(Error::Usage(message));
     }
     Ok(())
 }
