@@ -119,8 +119,7 @@ pub(super) fn open(
     check_damage_policy(&root, options, damage)?;
     let behind = replayed.end.next_batch <= options.expected_position;
     replayed.end.next_batch = replayed.end.next_batch.max(options.expected_position + 1);
-    let behind =
-        behind.then_some("drive has lost acknowledged writes, according to the other drives");
+    let behind = behind.then_some("drive has lost acknowledged writes that its peers recorded");
     // A replacement is always behind the drive that it replaces.
     let is_new = damage.is_none()
         && state.rebuild_state == RebuildState::Rebuilding
