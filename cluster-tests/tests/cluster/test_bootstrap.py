@@ -91,7 +91,7 @@ def test_node_with_a_different_root_credential_cannot_join(plan):
     check_join_rejected(
         plan,
         "credential",
-        "a different root credential",
+        "rejected caller: wrong root credential",
         root=lambda root: {**root, "SARSEN_ROOT_PASSWORD": "another-secret"},
     )
 
@@ -181,7 +181,7 @@ def test_node_of_another_cluster_is_logged_on_both_sides(plan):
         lab.start(*lab.others(outlier))
         outlier.spawn()
         for one, two in [(outlier, other), (other, outlier)]:
-            wait_for_warning(one, f"{two.address} has a certificate of another cluster")
+            wait_for_warning(one, f"has a certificate of another cluster.*{two.address}")
             wait_for_warning(one, "rejected this node's certificate as a certificate of another cluster")
         time.sleep(3)
         assert_equal(
@@ -208,7 +208,7 @@ def test_restart_with_a_different_secret_is_logged_on_both_sides(plan):
         wait_for_warning(outlier, "a different root credential or cluster secret")
         wait_until(
             "a peer logs the mismatch",
-            lambda: peer_that_logged(lab, outlier, "a different root credential"),
+            lambda: peer_that_logged(lab, outlier, "rejected caller: wrong root credential"),
             LOG_WAIT_SECONDS,
         )
         outlier.kill()

@@ -203,7 +203,7 @@ def test_node_with_one_of_two_drives_serves_and_accepts_a_replacement():
         shutil.rmtree(degraded.drives[1])
         stored += [fill(node, 10) for node in (other, degraded)]
         assert_equal(
-            "blocked until a majority of this node's drives" in degraded.log.read_text(),
+            "cannot store Raft records until a majority of its drives is writable" in degraded.log.read_text(),
             True,
             "the missing majority is logged",
         )

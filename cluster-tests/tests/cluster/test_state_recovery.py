@@ -46,8 +46,8 @@ def test_backup_of_serving_nodes_is_restored(plan):
         lab.kill()
         before = files(first)
         for wrong, reason in [
-            (intact[:-1], "damaged"),
-            (flip_bit(intact, 99), "damaged"),
+            (intact[:-1], "corrupt or truncated"),
+            (flip_bit(intact, 99), "corrupt or truncated"),
             (b"PK", "not a cluster state backup"),
         ]:
             backup.write_bytes(wrong)
