@@ -1,0 +1,183 @@
+/** Requests to the gateway. The session cookie authenticates them; the page holds no keys. */
+import { encodeQuery, type QueryParameters } from "../router";
+import { ApiError } from "./error";
+import { childText } from "./xml";
+
+export { ApiError };
+
+/** Other origins cannot send a custom header, so the gateway requires one against CSRF. */
+const CSRF_HEADER = { "X-Sarsen-Console": "1" };
+
+/** Dispatches `expired` when the server rejects the session. */
+export const sessionEvents = new EventTarget();
+
+export interface RequestOptions {
+  query?: QueryParameters;
+  json?: unknown;
+  body?: XMLHttpRequestBodyInit;
+  headers?: Record<string, string>;
+  signal?: AbortSignal;
+}
+
+function networkError(): ApiError {
+  return new ApiError(0, "NetworkError", "The server did not respond.");
+}
+
+/** Decodes an S3 error (XML), an admin or gateway error (JSON), or a bare status. */
+function responseError(status: number, text: string, xml?: Element | null): ApiError {
+  if (status === 401) sessionEvents.dispatchEvent(new Event("expired"));
+  let json: Record<string, string> | undefined;
+  try {
+    json = JSON.parse(text);
+  } catch {
+    // S3 handlers and proxies do not send JSON.
+  }
+  const field = (name: string) => json?.[name] ?? childText(xml, name);
+  const [code, message] =
+    status === 403
+      ? ["AccessDenied", "Access denied."]
+      : [`HTTP ${status}`, `The server returned status ${status}.`];
+  return new ApiError(
+    status,
+    field("Code") || code,
+    field("Message") || message,
+    field("RequestId"),
+  );
+}
+
+/** Sends a request to a URL relative to the page. Rejects with `ApiError` unless it succeeds. */
+export async function request(
+  method: string,
+  url: string,
+  options: RequestOptions = {},
+): Promise<Response> {
+  const { query, json, body, headers, signal } = options;
+  const response = await fetch(url + encodeQuery(query), {
+    method,
+    headers: {
+      ...CSRF_HEADER,
+      ...(json !== undefined && { "Content-Type": "application/json" }),
+      ...headers,
+    },
+    body: json === undefined ? body : JSON.stringify(json),
+    signal,
+  }).catch((error) => Promise.reject(signal?.aborted ? error : networkError()));
+  if (!response.ok) throw responseError(response.status, await response.text());
+  return response;
+}
+
+/** Like `request`, but parses the response. An empty one gives `undefined`. */
+export async function requestJson<T = void>(
+  method: string,
+  url: string,
+  options?: RequestOptions,
+): Promise<T> {
+  const text = await (await request(method, url, options)).text();
+  return (text.trim() ? JSON.parse(text) : undefined) as T;
+}
+
+/** Calls a route below `/minio/admin/v3/`. */
+export function admin<T = void>(method: string, path: string, options?: RequestOptions) {
+  return requestJson<T>(method, `api/admin/${path}`, options);
+}
+
+export function adminFetch(method: string, path: string, options?: RequestOptions) {
+  return request(method, `api/admin/${path}`, options);
+}
+
+export async function adminText(method: string, path: string, options?: RequestOptions) {
+  return (await adminFetch(method, path, options)).text();
+}
+
+/** Calls `onItem` for each JSON line of a response, until it ends or the signal aborts. */
+export async function adminStream<T>(
+  method: string,
+  path: string,
+  options: RequestOptions,
+  onItem: (item: T) => void,
+): Promise<void> {
+  const { body } = await adminFetch(method, path, options);
+  if (!body) return;
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+  let partial = "";
+  for (;;) {
+    const { value = "\n", done } = await reader
+      .read()
+      .catch((error) => Promise.reject(options.signal?.aborted ? error : networkError()));
+    const lines = (partial + value).split("\n");
+    partial = lines.pop() ?? "";
+    for (const line of lines) if (line.trim()) onItem(JSON.parse(line));
+    if (done) return;
+  }
+}
+
+export interface S3Request extends Omit<RequestOptions, "json"> {
+  bucket?: string;
+  key?: string;
+  versionId?: string;
+  /** The token of a share link, which then replaces the session. */
+  link?: string;
+  /** The IAM action that Explain evaluates if the request is denied. */
+  action?: string;
+  onProgress?: (sentBytes: number) => void;
+}
+
+export interface S3Response {
+  text: string;
+  xml: Element | null;
+  headers: Record<string, string>;
+  header: (name: string) => string | null;
+}
+
+/** Returns the URL of a gateway route, for the session or for a share link. */
+export function gatewayUrl(
+  link: string | undefined,
+  path: string,
+  query?: QueryParameters,
+): string {
+  return `${link ? `s/${encodeURIComponent(link)}` : "api"}/${path}${encodeQuery(query)}`;
+}
+
+/**
+ * Sends an S3 request.
+ *
+ * Uses XMLHttpRequest, because `fetch` reports no upload progress and Trusted Types block
+ * `DOMParser`. The bucket and key are in the query, because browsers collapse `..` in paths.
+ */
+export async function s3(method: string, options: S3Request = {}): Promise<S3Response> {
+  const { bucket, key, versionId, link, query, signal, action, onProgress } = options;
+  signal?.throwIfAborted();
+  const xhr = new XMLHttpRequest();
+  xhr.open(method, gatewayUrl(link, "s3", { bucket, key, versionId, ...query }));
+  for (const [name, value] of Object.entries({ ...CSRF_HEADER, ...options.headers })) {
+    xhr.setRequestHeader(name, value);
+  }
+  if (onProgress) xhr.upload.onprogress = (event) => onProgress(event.loaded);
+  const abort = () => xhr.abort();
+  signal?.addEventListener("abort", abort);
+  await new Promise((resolve) => {
+    xhr.onloadend = resolve;
+    xhr.send(options.body);
+  });
+  signal?.removeEventListener("abort", abort);
+  signal?.throwIfAborted();
+  if (xhr.status === 0) throw networkError();
+
+  const xml = xhr.responseXML?.documentElement ?? null;
+  // A long copy or completion sends status 200 early, and reports a failure in the body.
+  const status = xhr.status === 200 && xml?.localName === "Error" ? 500 : xhr.status;
+  if (status >= 300) {
+    const error = responseError(status, xhr.responseText, xml);
+    error.attempt = { action, bucket, key: key ?? query?.prefix?.toString() };
+    throw error;
+  }
+  const lines = [...xhr.getAllResponseHeaders().matchAll(/^(.+?): (.*)$/gm)];
+  const headers = Object.fromEntries(lines.map((match) => match.slice(1)));
+  return { text: xhr.responseText, xml, headers, header: (name) => xhr.getResponseHeader(name) };
+}
+
+/** Returns the document of a response. Throws if it is another one, such as a proxy's page. */
+export function expectDocument({ xml }: S3Response, name: string): Element {
+  if (xml?.localName === name) return xml;
+  throw new ApiError(502, "InvalidResponse", `The response is not a valid ${name} document.`);
+}

@@ -1,0 +1,59 @@
+/** The error of a failed request, and advice for the user. */
+
+export class ApiError extends Error {
+  /** The S3 action and resource of the request, for the link to Explain. */
+  attempt?: { action?: string; bucket?: string; key?: string };
+
+  /** `status` is 0 if no response arrived. */
+  constructor(
+    readonly status: number,
+    readonly code: string,
+    message: string,
+    readonly requestId?: string,
+  ) {
+    super(message);
+  }
+
+  /** Whether the same request may succeed later. */
+  get transient(): boolean {
+    return [0, 408, 429, 500, 502, 503, 504].includes(this.status);
+  }
+}
+
+export function hasStatus(error: unknown, ...statuses: number[]): error is ApiError {
+  return error instanceof ApiError && statuses.includes(error.status);
+}
+
+/** Returns a rejection handler that turns the given HTTP statuses into `undefined`. */
+export function ignoreStatus(...statuses: number[]): (error: unknown) => undefined {
+  return (error) => {
+    if (!hasStatus(error, ...statuses)) throw error;
+  };
+}
+
+/** Returns the message of an error as a sentence. */
+export function errorMessage(error: unknown): string {
+  const text = (error instanceof Error ? error.message : String(error)).trim();
+  return text
+    .replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase())
+    .replace(/[^.!?]$/, "$&.");
+}
+
+const REMEDIES: Record<string, string> = {
+  AccessDenied: "Ask an administrator for access.",
+  BucketAlreadyExists: "Choose another name.",
+  BucketAlreadyOwnedByYou: "Choose another name, or open the existing bucket.",
+  BucketNotEmpty: "Delete all its objects and versions first.",
+  NetworkError: "Check your connection and that the node is running, then retry.",
+  NoSuchBucket: "Check its name in the list of buckets.",
+  NoSuchKey: "It may have been deleted or moved.",
+  SlowDown: "Wait a moment, then retry.",
+};
+
+/** Returns the next step for errors whose message gives only the cause. */
+export function suggestRemedy(error: ApiError): string {
+  if (error.status === 413) return "If a proxy is in use, raise its request size limit to 20 MiB.";
+  return (
+    REMEDIES[error.code] ?? (error.transient ? "If this persists, check the cluster's health." : "")
+  );
+}

@@ -1,0 +1,70 @@
+/** The fault-tolerance map, which every node serves even without a Raft quorum. */
+import type { QueryParameters } from "../router";
+import type { Stone, Tone } from "../ui";
+import { admin } from "./client";
+
+/** The further failures that an operation tolerates. Null if it is already unavailable. */
+export type Tolerance = { drives: number; nodes: number } | null;
+
+export interface MapNode {
+  address: string;
+  online: boolean;
+  voter: boolean;
+  leader: boolean;
+  assumedFailed: boolean;
+}
+
+export interface MapDrive {
+  id: string;
+  node: string;
+  path: string;
+  state: "online" | "healing" | "readOnly" | "full" | "offline";
+  assumedFailed: boolean;
+  totalBytes: number;
+  freeBytes: number;
+  holdsObject?: boolean | null;
+}
+
+export interface MapSet {
+  pool: number;
+  set: number;
+  data: number;
+  parity: number;
+  inUse: boolean;
+  read: Tolerance;
+  write: Tolerance;
+  drives: MapDrive[];
+}
+
+export interface FaultToleranceMap {
+  summary: string;
+  status: "healthy" | "degraded" | "readOnly" | "unavailable";
+  tolerance: { read: Tolerance; write: Tolerance; clusterState: Tolerance };
+  warnings: string[];
+  stateAgeSecs: number;
+  usableBytes: number;
+  usableFreeBytes: number;
+  nodes: MapNode[];
+  sets: MapSet[];
+}
+
+const HEALTH: Record<FaultToleranceMap["status"], { tone: Tone; label: string }> = {
+  healthy: { tone: "ok", label: "Healthy" },
+  degraded: { tone: "warning", label: "Degraded" },
+  readOnly: { tone: "danger", label: "Read-only" },
+  unavailable: { tone: "danger", label: "Unavailable" },
+};
+
+/** Fetches the map. The `node` and `drive` parameters name failures to assume. */
+export function fetchFaultTolerance(signal?: AbortSignal, query?: QueryParameters) {
+  return admin<FaultToleranceMap>("GET", "fault-tolerance", { query, signal });
+}
+
+export function describeHealth(map: FaultToleranceMap) {
+  return HEALTH[map.status];
+}
+
+export function driveStone(drive: MapDrive): Stone {
+  if (drive.assumedFailed || drive.state === "offline") return "missing";
+  return drive.state === "online" ? "ok" : "warning";
+}

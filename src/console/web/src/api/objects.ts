@@ -1,0 +1,119 @@
+/** S3 operations on one bucket or object. */
+import { expectDocument, gatewayUrl, s3 } from "./client";
+import { ApiError } from "./error";
+import { children, childText, xmlRecord } from "./xml";
+
+export interface Pair {
+  key: string;
+  value: string;
+}
+
+export interface BucketRef {
+  bucket: string;
+  /** The token of the share link that gives access, if there is no session. */
+  link?: string;
+}
+
+export interface FolderRef extends BucketRef {
+  /** Empty, or ends with a slash. */
+  prefix: string;
+}
+
+export interface ObjectRef extends BucketRef {
+  key: string;
+  versionId?: string;
+}
+
+type Taggable = BucketRef & Partial<ObjectRef>;
+
+/** Returns the part of a key up to and including its last slash. */
+export function folderOf(key: string): string {
+  return key.slice(0, key.lastIndexOf("/") + 1);
+}
+
+export async function listBuckets(signal?: AbortSignal) {
+  const { xml } = await s3("GET", { signal, action: "s3:ListAllMyBuckets" });
+  return children(children(xml, "Buckets")[0], "Bucket").map((bucket) => ({
+    name: childText(bucket, "Name"),
+    created: childText(bucket, "CreationDate"),
+  }));
+}
+
+export async function isVersioningEnabled(bucket: string, signal?: AbortSignal): Promise<boolean> {
+  const { xml } = await s3("GET", { bucket, query: { versioning: "" }, signal });
+  return childText(xml, "Status") === "Enabled";
+}
+
+export async function getTags(target: Taggable, signal?: AbortSignal): Promise<Pair[]> {
+  const action = target.key ? "s3:GetObjectTagging" : "s3:GetBucketTagging";
+  try {
+    const response = await s3("GET", { ...target, query: { tagging: "" }, action, signal });
+    const [tagSet] = children(expectDocument(response, "Tagging"), "TagSet");
+    return children(tagSet, "Tag").map((tag) => ({
+      key: childText(tag, "Key"),
+      value: childText(tag, "Value"),
+    }));
+  } catch (error) {
+    if (error instanceof ApiError && error.code === "NoSuchTagSet") return [];
+    throw error;
+  }
+}
+
+/** Replaces all tags of a bucket or object. */
+export async function putTags(target: Taggable, tags: Pair[]): Promise<void> {
+  const action = target.key ? "s3:PutObjectTagging" : "s3:PutBucketTagging";
+  const options = { ...target, query: { tagging: "" }, action };
+  const records = tags.map(({ key, value }) => xmlRecord("Tag", { Key: key, Value: value }));
+  if (tags.length === 0) await s3("DELETE", options);
+  else
+    await s3("PUT", {
+      ...options,
+      body: `<Tagging><TagSet>${records.join("")}</TagSet></Tagging>`,
+    });
+}
+
+/** Encodes tags as in the `x-amz-tagging` header. */
+export function encodeTags(tags: Pair[]): string {
+  return tags.map(({ key, value }) => [key, value].map(encodeURIComponent).join("=")).join("&");
+}
+
+export interface ObjectHead {
+  size: number;
+  etag: string;
+  /** The response headers as S3 sent them, by lower-case name. */
+  headers: Record<string, string>;
+}
+
+/** The gateway overrides these headers, and sends the stored values as `X-Sarsen-*`. */
+export const OVERRIDDEN_HEADERS = [
+  "cache-control",
+  "content-disposition",
+  "content-encoding",
+  "content-type",
+];
+
+export async function headObject(object: ObjectRef, signal?: AbortSignal): Promise<ObjectHead> {
+  const { headers } = await s3("HEAD", { ...object, signal, action: "s3:GetObject" });
+  for (const name of OVERRIDDEN_HEADERS) {
+    const stored = headers[`x-sarsen-${name}`];
+    if (stored) headers[name] = stored;
+    else delete headers[name];
+  }
+  return { size: Number(headers["content-length"]), etag: headers.etag ?? "", headers };
+}
+
+export function downloadUrl(
+  { link, bucket, key, versionId }: ObjectRef,
+  { inline = false } = {},
+): string {
+  return gatewayUrl(link, "download", { bucket, key, versionId, inline: inline ? 1 : undefined });
+}
+
+/** Returns the URL of a ZIP archive of a folder, or of the given keys and prefixes in it. */
+export function zipUrl({ link, bucket, prefix }: FolderRef, keys?: string[]): string {
+  return gatewayUrl(link, "zip", {
+    bucket,
+    prefix,
+    name: keys?.map((key) => key.slice(prefix.length)),
+  });
+}

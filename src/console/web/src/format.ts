@@ -1,0 +1,59 @@
+/** Formatting of numbers, dates, untrusted names and shell commands. */
+
+const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+const DURATION_UNITS = [
+  ["day", 86400],
+  ["hour", 3600],
+  ["minute", 60],
+] as const;
+const DATE_FORMAT = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const INVISIBLE_CHARACTERS = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}\u200b\ufeff]/gu;
+
+/** The client alias in copied commands. The manual uses the same one. */
+export const ALIAS = "mystore";
+
+export function formatBytes(bytes: number): string {
+  let unit = 0;
+  for (; bytes >= 1024 && unit < BYTE_UNITS.length - 1; unit++) bytes /= 1024;
+  return `${bytes.toFixed(unit === 0 || bytes >= 100 ? 0 : 1)} ${BYTE_UNITS[unit]}`;
+}
+
+export function formatCount(count: number): string {
+  return count.toLocaleString();
+}
+
+/** Formats a time in the browser's zone. Returns an empty string for an invalid time. */
+export function formatDate(value: Date | string | number): string {
+  const date = new Date(value);
+  return Number.isNaN(date.getTime()) ? "" : DATE_FORMAT.format(date);
+}
+
+/** Rounds a duration to its largest unit, such as "3 hours". */
+export function formatDuration(seconds: number): string {
+  const [unit, length] = DURATION_UNITS.find(([, length]) => seconds >= length) ?? ["second", 1];
+  return plural(Math.round(seconds / length), unit);
+}
+
+export function plural(count: number, one: string, many = `${one}s`): string {
+  return `${formatCount(count)} ${count === 1 ? one : many}`;
+}
+
+/** Escapes control and bidirectional characters, which can disguise a name (CVE-2023-33955). */
+export function visible(name: string): string {
+  return name.replace(
+    INVISIBLE_CHARACTERS,
+    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`,
+  );
+}
+
+/** Quotes a word for bash or zsh. Control characters never reach the terminal unescaped. */
+export function shellQuote(word: string): string {
+  if (/^[\w@%+=:,./-]+$/.test(word)) return word;
+  if (visible(word) !== word) return `$'${visible(word.replace(/['\\]/g, "\\$&"))}'`;
+  return `'${word.replaceAll("'", "'\\''")}'`;
+}
+
+/** Builds a `sarsen` command line. Omits words that are `false` or undefined. */
+export function command(...words: (string | false | undefined)[]): string {
+  return ["sarsen", ...words.filter((word) => typeof word === "string").map(shellQuote)].join(" ");
+}

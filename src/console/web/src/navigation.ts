@@ -1,0 +1,64 @@
+/** The destinations of the sidebar and the command palette. */
+import {
+  Activity,
+  ArrowUpDown,
+  Database,
+  KeyRound,
+  Link,
+  type LucideIcon,
+  Server,
+  Settings,
+  Users,
+} from "lucide-preact";
+import { may } from "./session";
+
+export interface Destination {
+  label: string;
+  path: string;
+  icon: LucideIcon;
+  /** The entry is shown if the user may perform any of these. Without them, always. */
+  actions?: string[];
+  /** Other first path segments that belong to this entry. */
+  includes?: string[];
+  /** Views that only the command palette lists, as labels by path. */
+  views?: Record<string, string>;
+}
+
+const DESTINATIONS: Destination[] = [
+  { label: "Buckets", path: "", icon: Database, includes: ["objects", "bucket"] },
+  { label: "Transfers", path: "transfers", icon: ArrowUpDown },
+  { label: "Share links", path: "links", icon: Link },
+  {
+    label: "Identity",
+    path: "identity/users",
+    icon: Users,
+    actions: ["admin:ListUsers", "admin:ListGroups", "admin:ListUserPolicies"],
+    views: {
+      "identity/users": "Users",
+      "identity/groups": "Groups",
+      "identity/policies": "Policies",
+      "identity/keys": "Access keys",
+      "identity/sessions": "Sessions",
+      "identity/providers": "Identity providers",
+      "identity/explain": "Explain access",
+    },
+  },
+  { label: "Cluster", path: "cluster", icon: Server, actions: ["admin:ServerInfo"] },
+  {
+    label: "Activity",
+    path: "activity",
+    icon: Activity,
+    actions: ["admin:ServerInfo", "admin:Prometheus", "admin:ServerTrace", "admin:ConsoleLog"],
+  },
+  {
+    label: "Settings",
+    path: "settings",
+    icon: Settings,
+    actions: ["admin:ConfigUpdate", "kms:Status"],
+  },
+  { label: "My account", path: "account", icon: KeyRound },
+];
+
+export function allowedDestinations(): Destination[] {
+  return DESTINATIONS.filter(({ actions }) => actions?.some(may) ?? true);
+}

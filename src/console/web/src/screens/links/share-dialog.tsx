@@ -1,0 +1,104 @@
+import { useState } from "preact/hooks";
+import type { ObjectRef } from "../../api/objects";
+import { command, formatDate, formatDuration } from "../../format";
+import { session } from "../../session";
+import {
+  Button,
+  CopyButton,
+  Dialog,
+  FormDialog,
+  openDialog,
+  Select,
+  TextField,
+  useCloseDialog,
+} from "../../ui";
+import { cliPath, displayName } from "../objects/paths";
+import { consoleUrl, createLink, type LinkKind } from "./api";
+
+const DAY_SECS = 86_400;
+const LIFETIMES_SECS = [3600, ...[1, 7, 30, 90, 365].map((days) => days * DAY_SECS)];
+
+const FOLDER_KINDS = [
+  { value: "folder", label: "Browse and download" },
+  { value: "upload", label: "Upload only" },
+];
+
+const CONSEQUENCES: Record<LinkKind, string> = {
+  object: "download this object",
+  folder: "list and download everything in this folder, including future objects",
+  upload: "add and replace objects in this folder, but cannot list or read them",
+};
+
+/** Creates a link to an object, or to a folder if the key is empty or ends with a slash. */
+export function ShareDialog({ target }: { target: ObjectRef }) {
+  const { bucket, key, versionId } = target;
+  const maxSecs = session.value?.keyLifetimeMaxSecs ?? DAY_SECS;
+  const [kind, setKind] = useState<LinkKind>(key === "" || key.endsWith("/") ? "folder" : "object");
+  const [lifetime, setLifetime] = useState(String(Math.min(7 * DAY_SECS, maxSecs)));
+  const [description, setDescription] = useState("");
+  const lifetimes = [...LIFETIMES_SECS.filter((secs) => secs < maxSecs), maxSecs];
+
+  const submit = async () => {
+    const link = await createLink({ kind, bucket, key, versionId, description }, Number(lifetime));
+    openDialog(<CreatedLinkDialog {...link} />);
+  };
+  const commandLine = command(
+    "share",
+    "link",
+    "create",
+    `--expire=${lifetime}s`,
+    kind === "upload" && "--upload",
+    versionId && `--version-id=${versionId}`,
+    description !== "" && `--description=${description}`,
+    `--console-url=${consoleUrl()}`,
+    cliPath(bucket, key),
+  );
+  return (
+    <FormDialog
+      title={`Share ${displayName(key) || bucket}`}
+      submitLabel="Create link"
+      onSubmit={submit}
+      command={commandLine}
+    >
+      <p class="muted">Anyone with the link can {CONSEQUENCES[kind]}.</p>
+      {kind !== "object" && (
+        <Select label="Access" value={kind} onChange={setKind} options={FOLDER_KINDS} />
+      )}
+      <Select
+        label="Expires after"
+        value={lifetime}
+        onChange={setLifetime}
+        options={lifetimes.map((secs) => ({ value: String(secs), label: formatDuration(secs) }))}
+      />
+      <TextField
+        label="Note"
+        hint="Optional. Recipients can read it."
+        value={description}
+        onChange={setDescription}
+      />
+    </FormDialog>
+  );
+}
+
+function CreatedLinkDialog({ url, expiration }: { url: string; expiration: string }) {
+  const close = useCloseDialog();
+  return (
+    <Dialog
+      title="Link created"
+      footer={
+        <Button variant="primary" onClick={close}>
+          Done
+        </Button>
+      }
+    >
+      <div class="pair">
+        <TextField label="Link" value={url} readOnly />
+        <CopyButton text={url} label="Copy link" showLabel />
+      </div>
+      <p class="muted">
+        Copy the link now: it is not shown again. It works until {formatDate(expiration)}, unless
+        you revoke it under Share links.
+      </p>
+    </Dialog>
+  );
+}

@@ -1,0 +1,178 @@
+/** The side panel with the preview, metadata, tags and versions of one object. */
+import { Download, Link, X } from "lucide-preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { hasStatus } from "../../api/error";
+import {
+  downloadUrl,
+  encodeTags,
+  getTags,
+  headObject,
+  type ObjectHead,
+  type ObjectRef,
+  type Pair,
+  putTags,
+} from "../../api/objects";
+import { command, formatBytes, plural, visible } from "../../format";
+import { navigate, route } from "../../router";
+import {
+  Async,
+  Button,
+  CopyButton,
+  Empty,
+  Facts,
+  Form,
+  IconButton,
+  Notice,
+  openDialog,
+  PairsEditor,
+  Tabs,
+  Time,
+  useQuery,
+} from "../../ui";
+import { ShareDialog } from "../links/share-dialog";
+import { cliPath, displayName, viewHref } from "./paths";
+import { Preview } from "./preview";
+import { Versions } from "./versions";
+
+const TABS = [
+  { id: undefined, label: "Overview", View: Overview },
+  { id: "tags", label: "Tags", View: Tags },
+  { id: "versions", label: "Versions", View: Versions },
+] as const;
+
+const METADATA_PREFIX = "x-amz-meta-";
+const ENCRYPTION_NAMES: Record<string, string> = { AES256: "SSE-S3", "aws:kms": "SSE-KMS" };
+
+export function DetailsPanel({ object }: { object: ObjectRef }) {
+  const tab = TABS.find(({ id }) => id === route.value.query.tab) ?? TABS[0];
+  const panel = useRef<HTMLElement>(null);
+  const opener = useRef(document.activeElement as HTMLElement | null);
+  useLayoutEffect(() => panel.current?.focus(), []);
+  const close = () => {
+    navigate(viewHref({ key: undefined, version: undefined, tab: undefined }));
+    opener.current?.focus();
+  };
+  return (
+    <aside
+      ref={panel}
+      class="card object-details stack"
+      aria-label="Object details"
+      tabIndex={-1}
+      onKeyDown={({ key }) => key === "Escape" && close()}
+    >
+      <div class="row">
+        <h2 class="grow">{displayName(object.key)}</h2>
+        <IconButton icon={X} label="Close details" onClick={close} />
+      </div>
+      <div class="row">
+        <Button icon={Download} href={downloadUrl(object)} download>
+          Download
+        </Button>
+        <Button icon={Link} onClick={() => openDialog(<ShareDialog target={object} />)}>
+          Share
+        </Button>
+        <CopyButton text={`s3://${object.bucket}/${object.key}`} label="Copy S3 URI" />
+      </div>
+      {object.versionId && (
+        <Notice tone="info">
+          You are viewing one version. <a href={viewHref({ version: undefined })}>Show current</a>
+        </Notice>
+      )}
+      <Tabs
+        label="Details"
+        items={TABS.map(({ id, label }) => ({
+          label,
+          href: viewHref({ tab: id }),
+          active: id === tab.id,
+        }))}
+      />
+      <tab.View key={object.versionId} object={object} />
+    </aside>
+  );
+}
+
+function Overview({ object }: { object: ObjectRef }) {
+  const query = useQuery((signal) => headObject(object, signal), []);
+  if (hasStatus(query.error, 404)) {
+    return <Empty title="Object not found">If it was deleted, look for it under Versions.</Empty>;
+  }
+  if (hasStatus(query.error, 400)) {
+    return (
+      <Empty title="Object not readable">
+        If it is encrypted with SSE-C, use a client that has its key.
+      </Empty>
+    );
+  }
+  return (
+    <Async query={query}>
+      {(head) => (
+        <>
+          <Preview key={head.etag} object={object} head={head} />
+          <Metadata head={head} />
+        </>
+      )}
+    </Async>
+  );
+}
+
+/** Browsers decode header bytes as Latin-1, but the server sends metadata as UTF-8. */
+function decodeHeader(value = ""): string {
+  return visible(
+    new TextDecoder().decode(Uint8Array.from(value, (character) => character.charCodeAt(0))),
+  );
+}
+
+function Metadata({ head: { size, etag, headers } }: { head: ObjectHead }) {
+  const text = (name: string) => decodeHeader(headers[name]);
+  const custom = Object.keys(headers).filter((name) => name.startsWith(METADATA_PREFIX));
+  return (
+    <>
+      <Facts
+        items={[
+          ["Size", <span title={plural(size, "byte")}>{formatBytes(size)}</span>],
+          ["Modified", <Time value={headers["last-modified"]} />],
+          ["Type", text("content-type")],
+          ["Encoding", text("content-encoding")],
+          ["Disposition", text("content-disposition")],
+          ["Caching", text("cache-control")],
+          ["Storage class", text("x-amz-storage-class")],
+          ["Encryption", ENCRYPTION_NAMES[text("x-amz-server-side-encryption")]],
+          ["KMS key", text("x-amz-server-side-encryption-aws-kms-key-id")],
+          ["ETag", <code>{etag.replaceAll('"', "")}</code>],
+          ["Version", headers["x-amz-version-id"] && <code>{text("x-amz-version-id")}</code>],
+        ]}
+      />
+      {custom.length > 0 && (
+        <>
+          <h3>User metadata</h3>
+          <Facts items={custom.map((name) => [name.slice(METADATA_PREFIX.length), text(name)])} />
+        </>
+      )}
+    </>
+  );
+}
+
+function Tags({ object }: { object: ObjectRef }) {
+  const query = useQuery((signal) => getTags(object, signal), []);
+  return <Async query={query}>{(tags) => <TagsForm object={object} initial={tags} />}</Async>;
+}
+
+function TagsForm({ object, initial }: { object: ObjectRef; initial: Pair[] }) {
+  const [tags, setTags] = useState(initial);
+  const target = [
+    object.versionId && `--version-id=${object.versionId}`,
+    cliPath(object.bucket, object.key),
+  ];
+  const words = tags.length > 0 ? ["set", ...target, encodeTags(tags)] : ["remove", ...target];
+  return (
+    <Form
+      submitLabel="Save tags"
+      success="Tags saved"
+      onSubmit={() => putTags(object, tags)}
+      command={command("tag", ...words)}
+    >
+      {tags.length === 0 && <p class="muted">No tags. An object can have up to 10.</p>}
+      <PairsEditor noun="tag" pairs={tags} onChange={setTags} />
+    </Form>
+  );
+}

@@ -1,0 +1,160 @@
+/**
+ * The object browser.
+ *
+ * Its state is in the URL: `bucket` and `prefix` select the folder; `search`, `deep`, `deleted`
+ * and `asOf` the view; `key`, `version` and `tab` the details panel.
+ */
+import { FolderOpen, FolderPlus, FolderUp, Plug, SearchX, Settings, Upload } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { type Entry, listAsOf, listObjects } from "../../api/listing";
+import type { FolderRef } from "../../api/objects";
+import { visible } from "../../format";
+import { href, route } from "../../router";
+import { DropTarget, pickAndUpload } from "../../transfers/drop-target";
+import {
+  Async,
+  Button,
+  Empty,
+  IconButton,
+  Menu,
+  openDialog,
+  runAction,
+  useDocumentTitle,
+} from "../../ui";
+import { Home } from "../home";
+import { DetailsPanel } from "./details";
+import { EntryActions, folderMenuItems, SelectionBar } from "./entry-actions";
+import { EntryList } from "./entry-list";
+import { NewFolderDialog } from "./folder-dialogs";
+import { PathBar } from "./path-bar";
+import { folderHref, viewHref } from "./paths";
+import { useListing } from "./use-listing";
+import { ViewBar } from "./view-bar";
+
+export function Objects() {
+  const { bucket, prefix = "", key, version, deleted, asOf } = route.value.query;
+  useDocumentTitle(visible(`${bucket}/${prefix}`));
+  if (!bucket) return <Home />;
+  const folder = { bucket, prefix };
+  return (
+    <div class="page objects-page stack">
+      <header class="page-header">
+        <PathBar folder={folder} query={{ deleted, asOf }} />
+        <FolderActions folder={folder} />
+      </header>
+      <div class="objects-panes">
+        <FolderContents key={`${bucket}/${prefix}`} folder={folder} />
+        {key && (
+          <DetailsPanel
+            key={`details:${bucket}/${key}`}
+            object={{ bucket, key, versionId: version }}
+          />
+        )}
+      </div>
+      <DropTarget folder={folder} />
+    </div>
+  );
+}
+
+function FolderActions({ folder }: { folder: FolderRef }) {
+  const { bucket } = folder;
+  const connect = async () => {
+    const { ConnectDialog } = await import("../bucket/connect");
+    openDialog(<ConnectDialog bucket={bucket} />);
+  };
+  return (
+    <div class="row">
+      <IconButton icon={Settings} label="Bucket settings" href={href("bucket", { bucket })} />
+      <Button icon={Plug} onClick={() => runAction(connect)}>
+        Connect
+      </Button>
+      <Button variant="primary" icon={Upload} onClick={() => pickAndUpload(folder)}>
+        Upload
+      </Button>
+      <Menu
+        label="Folder actions"
+        items={[
+          {
+            label: "Upload folder",
+            icon: FolderUp,
+            onSelect: () => pickAndUpload(folder, { folder: true }),
+          },
+          {
+            label: "New folder",
+            icon: FolderPlus,
+            onSelect: () => openDialog(<NewFolderDialog parent={folder} />),
+          },
+          ...folderMenuItems(folder),
+        ]}
+      />
+    </div>
+  );
+}
+
+function FolderContents({ folder }: { folder: FolderRef }) {
+  const { bucket, prefix } = folder;
+  const { search = "", deep, deleted, asOf, key: activeKey } = route.value.query;
+  const recursive = Boolean(deep && search);
+  const [keys, setKeys] = useState(new Set<string>());
+
+  const query = useListing(
+    (signal) => {
+      const options = { bucket, prefix: recursive ? prefix : prefix + search, recursive, signal };
+      return asOf || deleted
+        ? listAsOf(options, asOf ? Date.parse(asOf) : Infinity)
+        : listObjects(options);
+    },
+    [search, recursive, deleted, asOf],
+    ({ kind, key }) => {
+      const isFolderMarker = kind !== "folder" && key.endsWith("/");
+      if (isFolderMarker || (kind === "deleteMarker" && !deleted)) return false;
+      return !recursive || key.slice(prefix.length).toLowerCase().includes(search.toLowerCase());
+    },
+  );
+
+  const entryHref = ({ kind, key, versionId }: Entry) => {
+    if (kind === "folder") return folderHref({ bucket, prefix: key }, { deleted, asOf });
+    if (kind === "deleteMarker") return viewHref({ key, version: undefined, tab: "versions" });
+    return viewHref({ key, version: asOf && versionId });
+  };
+  const empty = search ? (
+    <Empty icon={SearchX} title="No matches">
+      {!recursive &&
+        "This search matches the start of a name and is case-sensitive. Deep search matches any part, also in subfolders."}
+    </Empty>
+  ) : (
+    <Empty icon={FolderOpen} title="No objects">
+      {asOf
+        ? "This folder has no version from before that time."
+        : "Drop files or folders here to upload them."}
+    </Empty>
+  );
+  // Bulk actions apply to current objects, so a view of the past has no selection.
+  const selection = asOf ? undefined : { keys, onChange: setKeys };
+  const selected = query.data?.entries.filter(({ key }) => selection?.keys.has(key)) ?? [];
+  return (
+    <div class="table-frame objects-list">
+      {selected.length > 0 ? (
+        <SelectionBar folder={folder} entries={selected} onClear={() => setKeys(new Set())} />
+      ) : (
+        <ViewBar />
+      )}
+      <Async query={query}>
+        {(listing) => (
+          <EntryList
+            listing={listing}
+            prefix={prefix}
+            empty={empty}
+            entryHref={entryHref}
+            renderActions={(entry) => (
+              <EntryActions folder={folder} entry={entry} historical={Boolean(asOf)} />
+            )}
+            activeKey={activeKey}
+            searching={recursive}
+            selection={selection}
+          />
+        )}
+      </Async>
+    </div>
+  );
+}

@@ -1,0 +1,141 @@
+import { Download, Trash2 } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { s3 } from "../../api/client";
+import { copyObject } from "../../api/copy";
+import { type Entry, listVersionsOfKey } from "../../api/listing";
+import { downloadUrl, isVersioningEnabled, type ObjectRef } from "../../api/objects";
+import { command, formatBytes, formatDate } from "../../format";
+import {
+  Async,
+  Badge,
+  Button,
+  confirmAction,
+  Empty,
+  Menu,
+  runAction,
+  startDownload,
+  Time,
+  toast,
+} from "../../ui";
+import { cliPath, displayName, viewHref } from "./paths";
+import { useListing } from "./use-listing";
+
+function deleteVersion(version: ObjectRef) {
+  return s3("DELETE", { ...version, action: "s3:DeleteObjectVersion" });
+}
+
+/** Removes the delete markers that hide the newest version of an object. */
+export async function undelete(bucket: string, key: string): Promise<void> {
+  const markers: Entry[] = [];
+  for await (const { entries } of listVersionsOfKey({ bucket, prefix: key })) {
+    for (const entry of entries) {
+      if (entry.kind === "object") {
+        for (const { versionId } of markers) await deleteVersion({ bucket, key, versionId });
+        return;
+      }
+      markers.push(entry);
+    }
+  }
+  throw new Error("This object cannot be undeleted, because only delete markers remain.");
+}
+
+/** Makes a copy of a version the current one. Asks first if that may destroy data. */
+async function restore(version: ObjectRef): Promise<void> {
+  const { bucket, key } = version;
+  const onSubmit = async () => {
+    await copyObject(version, { bucket, key }, { overwrite: true });
+    toast("Version restored");
+  };
+  if (await isVersioningEnabled(bucket).catch(() => false)) return onSubmit();
+  confirmAction({
+    title: "Restore version",
+    message: "Versioning may be suspended. Restoring then permanently replaces the null version.",
+    submitLabel: "Restore",
+    onSubmit,
+  });
+}
+
+export function Versions({ object: { bucket, key } }: { object: ObjectRef }) {
+  const query = useListing((signal) => listVersionsOfKey({ bucket, prefix: key, signal }), []);
+  return (
+    <Async query={query}>
+      {({ entries, truncated, loadMore }) =>
+        entries.length === 0 ? (
+          <Empty title="No versions" />
+        ) : (
+          <>
+            <ol class="versions">
+              {entries.map((entry) => (
+                <VersionRow key={entry.versionId} bucket={bucket} entry={entry} />
+              ))}
+            </ol>
+            {truncated && <Button onClick={loadMore}>Show older versions</Button>}
+            {entries.every(({ versionId }) => versionId === "null") && (
+              <p class="small muted">
+                Earlier versions are kept only while the bucket has versioning enabled.
+              </p>
+            )}
+          </>
+        )
+      }
+    </Async>
+  );
+}
+
+function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
+  const { key, versionId, modified, latest } = entry;
+  const version = { bucket, key, versionId };
+  const isMarker = entry.kind === "deleteMarker";
+  const [busy, setBusy] = useState(false);
+  const run = async (action: () => Promise<void>) => {
+    setBusy(true);
+    await runAction(action);
+    setBusy(false);
+  };
+  const confirmDelete = () =>
+    confirmAction({
+      title: `Delete a version of ${displayName(key)}`,
+      message: `The version from ${formatDate(modified)} will be deleted. This cannot be undone.`,
+      submitLabel: "Delete version",
+      command: command("rm", `--version-id=${versionId}`, cliPath(bucket, key)),
+      onSubmit: () => deleteVersion(version),
+    });
+  return (
+    <li class="row">
+      <div class="grow">
+        {isMarker ? (
+          <Time value={modified} />
+        ) : (
+          <a href={viewHref({ version: versionId, tab: undefined })}>
+            <Time value={modified} />
+          </a>
+        )}
+        <div class="small muted truncate" title={versionId}>
+          {isMarker ? "Delete marker" : formatBytes(entry.size)} · {versionId}
+        </div>
+      </div>
+      {latest && !isMarker && <Badge>Current</Badge>}
+      {latest && isMarker && (
+        <Button busy={busy} onClick={() => run(() => undelete(bucket, key))}>
+          Undelete
+        </Button>
+      )}
+      {!latest && !isMarker && (
+        <Button busy={busy} onClick={() => run(() => restore(version))}>
+          Restore
+        </Button>
+      )}
+      <Menu
+        label={`Actions for version ${versionId}`}
+        items={[
+          !isMarker && {
+            label: "Download",
+            icon: Download,
+            onSelect: () => startDownload(downloadUrl(version)),
+          },
+          { label: "Delete version", icon: Trash2, danger: true, onSelect: confirmDelete },
+        ]}
+      />
+    </li>
+  );
+}

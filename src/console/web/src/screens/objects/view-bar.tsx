@@ -1,0 +1,102 @@
+import { CalendarClock, FileX, RefreshCw, X } from "lucide-preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { formatDate } from "../../format";
+import { navigate, type QueryParameters, route } from "../../router";
+import {
+  Button,
+  Checkbox,
+  FormDialog,
+  IconButton,
+  openDialog,
+  refreshQueries,
+  SearchField,
+  TextField,
+} from "../../ui";
+import { viewHref } from "./paths";
+
+const SEARCH_DEBOUNCE_MS = 200;
+
+function changeView(changes: QueryParameters): void {
+  navigate(viewHref(changes), { replace: true });
+}
+
+/** The controls that select which entries of a folder are listed. */
+export function ViewBar() {
+  const { search = "", deep, deleted, asOf } = route.value.query;
+  const [text, setText] = useState(search);
+  const submitted = useRef(search);
+  useLayoutEffect(() => {
+    if (search !== submitted.current) setText((submitted.current = search));
+  }, [search]);
+  useLayoutEffect(() => {
+    if (text === submitted.current) return;
+    const timer = setTimeout(() => {
+      submitted.current = text;
+      changeView({ search: text || undefined });
+    }, SEARCH_DEBOUNCE_MS);
+    return () => clearTimeout(timer);
+  }, [text]);
+
+  return (
+    <div class="table-bar view-bar">
+      <SearchField
+        label={deep ? "Search all subfolders" : "Search by prefix"}
+        value={text}
+        onChange={setText}
+      />
+      <Checkbox
+        label="Deep search"
+        checked={Boolean(deep)}
+        onChange={(on) => changeView({ deep: on ? 1 : undefined })}
+      />
+      <div>
+        <Button
+          variant="ghost"
+          icon={FileX}
+          aria-pressed={Boolean(deleted)}
+          onClick={() => changeView({ deleted: deleted ? undefined : 1 })}
+        >
+          Show deleted
+        </Button>
+        {asOf ? (
+          <Button
+            variant="ghost"
+            icon={X}
+            aria-pressed
+            onClick={() => changeView({ asOf: undefined })}
+          >
+            As of {formatDate(asOf)}
+          </Button>
+        ) : (
+          <IconButton
+            icon={CalendarClock}
+            label="View as of a date"
+            onClick={() => openDialog(<AsOfDialog />)}
+          />
+        )}
+        <IconButton icon={RefreshCw} label="Refresh" onClick={refreshQueries} />
+      </div>
+    </div>
+  );
+}
+
+function AsOfDialog() {
+  const [time, setTime] = useState("");
+  return (
+    <FormDialog
+      title="View as of a date"
+      submitLabel="View"
+      onSubmit={() => changeView({ asOf: new Date(time).toISOString() })}
+    >
+      <TextField
+        label="Local date and time"
+        type="datetime-local"
+        step={1}
+        required
+        value={time}
+        onChange={setTime}
+        hint="Lists the versions that were current at that time. Subfolders are always listed."
+      />
+    </FormDialog>
+  );
+}

@@ -1,0 +1,64 @@
+import { useEffect } from "preact/hooks";
+import { route } from "../router";
+import { SharedPage } from "../screens/links/shared";
+import { loadSession, session } from "../session";
+import { setUploadOwner } from "../transfers/queue";
+import { TransferBar } from "../transfers/transfer-bar";
+import { Async, DialogHost, Notice, ToastHost, useQuery } from "../ui";
+import { usePaletteShortcut } from "./palette";
+import { Screen } from "./screen";
+import { Sidebar } from "./sidebar";
+import { SignIn } from "./sign-in";
+import "./shell.css";
+
+const SESSION_REFRESH_MS = 30_000;
+
+export function App() {
+  const { path, query } = route.value;
+  return (
+    <>
+      {path[0] === "shared" && query.token ? <SharedPage token={query.token} /> : <SessionGate />}
+      <DialogHost />
+      <ToastHost />
+    </>
+  );
+}
+
+/** Shows the console or the sign-in page. A failed refresh leaves the current one in place. */
+function SessionGate() {
+  const query = useQuery(loadSession, [], { refreshMs: session.value && SESSION_REFRESH_MS });
+  if (!query.loadedAt)
+    return (
+      <main class="centered">
+        <Async query={query}>{() => null}</Async>
+      </main>
+    );
+  return session.value ? (
+    <Console key={session.value.user} user={session.value.user} />
+  ) : (
+    <SignIn />
+  );
+}
+
+function Console({ user }: { user: string }) {
+  const [name = ""] = route.value.path;
+  usePaletteShortcut();
+  useEffect(() => setUploadOwner(user), [user]);
+  return (
+    <div class="shell">
+      <Sidebar />
+      <div class="shell-content">
+        {session.value?.hasQuorum === false && (
+          <Notice tone="danger">
+            This node cannot reach a Raft quorum. Data may be out of date, and changes fail until
+            enough nodes are back.
+          </Notice>
+        )}
+        <main key={name} tabIndex={-1}>
+          <Screen name={name} />
+        </main>
+        <TransferBar showLink={name !== "transfers"} />
+      </div>
+    </div>
+  );
+}

@@ -1,0 +1,86 @@
+import { LogOut, Menu, Moon, Search, Sun, X } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { plural, visible } from "../format";
+import { allowedDestinations } from "../navigation";
+import { href, navigate, route } from "../router";
+import { session, signOut } from "../session";
+import { activeUploads, pauseUploads } from "../transfers/queue";
+import { confirmAction, IconButton, Logo, runAction } from "../ui";
+import { openPalette } from "./palette";
+import { theme, toggleTheme } from "./theme";
+
+function requestSignOut(): void {
+  const onSubmit = async () => {
+    pauseUploads(activeUploads());
+    await signOut();
+    navigate(href(""));
+  };
+  const count = activeUploads().length;
+  if (count === 0) runAction(onSubmit);
+  else
+    confirmAction({
+      title: "Sign out",
+      message: `Signing out stops ${plural(count, "upload")}.`,
+      submitLabel: "Sign out",
+      onSubmit,
+    });
+}
+
+/** The main navigation. On narrow screens it collapses into a bar with a menu button. */
+export function Sidebar() {
+  const [expanded, setExpanded] = useState(false);
+  const [screen = ""] = route.value.path;
+  const name = visible(session.value?.displayName || session.value?.user || "");
+  const dark = theme.value === "dark";
+  return (
+    <header class={`sidebar ${expanded ? "expanded" : ""}`}>
+      <button class="skip-link button" onClick={() => document.querySelector("main")?.focus()}>
+        Skip to content
+      </button>
+      <div class="sidebar-top spread">
+        <a class="brand" href={href("")}>
+          <Logo />
+          Sarsen
+        </a>
+        <IconButton
+          icon={expanded ? X : Menu}
+          label="Menu"
+          aria-expanded={expanded}
+          onClick={() => setExpanded(!expanded)}
+        />
+      </div>
+      <nav aria-label="Main" onClick={() => setExpanded(false)}>
+        <button class="sidebar-search" onClick={openPalette}>
+          <Search />
+          <span class="grow">Go to…</span>
+          <kbd>Ctrl K</kbd>
+        </button>
+        {allowedDestinations().map(({ label, path, icon: Icon, includes }) => {
+          const current = path.split("/")[0] === screen || includes?.includes(screen);
+          return (
+            <a key={path} href={href(path)} aria-current={current ? "page" : undefined}>
+              <Icon />
+              {label}
+            </a>
+          );
+        })}
+      </nav>
+      <div class="sidebar-user">
+        <div class="grow">
+          <div class="truncate" title={name}>
+            {name}
+          </div>
+          <a class="small muted" href="licenses.txt" target="_blank">
+            Licences
+          </a>
+        </div>
+        <IconButton
+          icon={dark ? Sun : Moon}
+          label={dark ? "Use light theme" : "Use dark theme"}
+          onClick={toggleTheme}
+        />
+        <IconButton icon={LogOut} label="Sign out" onClick={requestSignOut} />
+      </div>
+    </header>
+  );
+}

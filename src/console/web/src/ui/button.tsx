@@ -1,0 +1,50 @@
+import { LoaderCircle, type LucideIcon } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+
+interface ButtonProps {
+  variant?: "primary" | "danger" | "ghost";
+  icon?: LucideIcon;
+  busy?: boolean;
+  disabled?: boolean;
+  /** Renders a link that looks like a button. */
+  href?: string;
+  download?: boolean;
+  type?: "button" | "submit";
+  title?: string;
+  "aria-label"?: string;
+  "aria-pressed"?: boolean;
+  onClick?: () => unknown;
+  children?: ComponentChildren;
+}
+
+export function Button(props: ButtonProps) {
+  const {
+    variant = "",
+    icon: Icon,
+    busy,
+    disabled,
+    href,
+    download,
+    type,
+    children,
+    ...rest
+  } = props;
+  const className = `button ${variant} ${children ? "" : "icon-only"}`;
+  const icon = busy ? <LoaderCircle class="spin" /> : Icon && <Icon />;
+  return href && !disabled ? (
+    <a class={className} href={href} download={download ? "" : undefined} {...rest}>
+      {icon}
+      {children}
+    </a>
+  ) : (
+    <button class={className} type={type ?? "button"} disabled={disabled || busy} {...rest}>
+      {icon}
+      {children}
+    </button>
+  );
+}
+
+/** A button that shows only an icon. The label is its tooltip and accessible name. */
+export function IconButton({ label, ...rest }: ButtonProps & { icon: LucideIcon; label: string }) {
+  return <Button variant="ghost" title={label} aria-label={label} {...rest} />;
+}

@@ -1,0 +1,83 @@
+import { Terminal } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import { Button } from "./button";
+import { CopyButton } from "./clipboard";
+import { Dialog, useCloseDialog } from "./dialog";
+import { ErrorNotice } from "./feedback";
+import { refreshQueries } from "./query";
+import { toast } from "./toast";
+
+export interface FormProps {
+  submitLabel: string;
+  onSubmit: () => unknown;
+  /** The equivalent command line, offered as "Copy as command". */
+  command?: string;
+  /** The toast to show after a successful submission. */
+  success?: string;
+  danger?: boolean;
+  disabled?: boolean;
+  onCancel?: () => void;
+  children?: ComponentChildren;
+}
+
+/** A form that reloads all queries on success, and keeps its input on failure. */
+export function Form(props: FormProps) {
+  const [busy, setBusy] = useState(false);
+  const [error, setError] = useState<unknown>(undefined);
+  const submit = async (event: Event) => {
+    event.preventDefault();
+    if (busy) return;
+    setBusy(true);
+    setError(undefined);
+    try {
+      await props.onSubmit();
+      if (props.success) toast(props.success);
+      refreshQueries();
+    } catch (error) {
+      setError(error);
+    } finally {
+      setBusy(false);
+    }
+  };
+  return (
+    <form class="stack" onSubmit={submit}>
+      {props.children}
+      {error !== undefined && <ErrorNotice error={error} />}
+      <div class="form-actions">
+        {props.command && (
+          <span class="form-command">
+            <CopyButton text={props.command} label="Copy as command" icon={Terminal} showLabel />
+          </span>
+        )}
+        {props.onCancel && <Button onClick={props.onCancel}>Cancel</Button>}
+        <Button
+          type="submit"
+          variant={props.danger ? "danger" : "primary"}
+          busy={busy}
+          disabled={props.disabled}
+        >
+          {props.submitLabel}
+        </Button>
+      </div>
+    </form>
+  );
+}
+
+/** A form in a dialog that closes on success. */
+export function FormDialog({
+  title,
+  wide,
+  ...form
+}: FormProps & { title: string; wide?: boolean }) {
+  const close = useCloseDialog();
+  const submit = async () => {
+    await form.onSubmit();
+    close();
+  };
+  return (
+    <Dialog title={title} wide={wide}>
+      <Form {...form} onSubmit={submit} onCancel={close} />
+    </Dialog>
+  );
+}

@@ -1,0 +1,162 @@
+import { ArrowDown, ArrowUp, ChevronLeft, ChevronRight } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import { formatCount } from "../format";
+import { IconButton } from "./button";
+import { Empty } from "./feedback";
+import { SearchField } from "./fields";
+
+const ROWS_PER_PAGE = 100;
+const COLLATOR = new Intl.Collator(undefined, { numeric: true });
+
+export interface Column<Row> {
+  /** An empty header marks the column of row actions. */
+  header: string;
+  cell: (row: Row) => ComponentChildren;
+  sort?: (row: Row) => string | number;
+  align?: "right";
+  /** Hides the column on narrow screens. */
+  optional?: boolean;
+}
+
+export interface SortOrder {
+  header: string;
+  descending: boolean;
+}
+
+interface TableProps<Row> {
+  label: string;
+  rows: readonly Row[];
+  rowKey: (row: Row) => string | number;
+  columns: Column<Row>[];
+  empty?: ComponentChildren;
+  /** Returns the text that the filter field matches. Without it, there is no filter. */
+  search?: (row: Row) => string;
+}
+
+export function sortRows<Row>(
+  rows: readonly Row[],
+  key?: Column<Row>["sort"],
+  descending = false,
+): readonly Row[] {
+  if (!key) return rows;
+  return rows.toSorted((first, second) => {
+    const [a, b] = descending ? [key(second), key(first)] : [key(first), key(second)];
+    return typeof a === "number" && typeof b === "number"
+      ? a - b
+      : COLLATOR.compare(`${a}`, `${b}`);
+  });
+}
+
+/** A column header that cycles through ascending, descending and the original order. */
+export function SortHeader({
+  header,
+  order,
+  onChange,
+  class: className,
+}: {
+  header: string;
+  order?: SortOrder;
+  onChange: (order?: SortOrder) => void;
+  class?: string;
+}) {
+  const active = order?.header === header;
+  const descending = active && order.descending;
+  return (
+    <th class={className} aria-sort={descending ? "descending" : active ? "ascending" : undefined}>
+      <button
+        type="button"
+        onClick={() => onChange(descending ? undefined : { header, descending: active })}
+      >
+        {header}
+        {active && (descending ? <ArrowDown /> : <ArrowUp />)}
+      </button>
+    </th>
+  );
+}
+
+function columnClass<Row>({ header, align, optional }: Column<Row>): string {
+  return [align, optional && "optional", !header && "actions"].filter(Boolean).join(" ");
+}
+
+/** A table that filters, sorts and pages rows which are all in memory. */
+export function Table<Row>({ label, rows, rowKey, columns, empty, search }: TableProps<Row>) {
+  const [filter, setFilter] = useState("");
+  const [order, setOrder] = useState<SortOrder | undefined>(undefined);
+  const [requestedStart, setStart] = useState(0);
+  if (rows.length === 0 && empty) return <div class="table-frame">{empty}</div>;
+
+  const matches = sortRows(
+    rows.filter((row) => search?.(row).toLowerCase().includes(filter.toLowerCase()) ?? true),
+    columns.find((column) => column.header === order?.header)?.sort,
+    order?.descending,
+  );
+  const start = requestedStart < matches.length ? requestedStart : 0;
+  const end = Math.min(start + ROWS_PER_PAGE, matches.length);
+  return (
+    <div class="table-frame">
+      {search && (
+        <div class="table-bar">
+          <SearchField
+            label={`Filter ${label.toLowerCase()}`}
+            value={filter}
+            onChange={setFilter}
+          />
+        </div>
+      )}
+      <div class="table-scroll" tabIndex={0}>
+        <table class="table" aria-label={label}>
+          <thead>
+            <tr>
+              {columns.map((column) =>
+                column.sort ? (
+                  <SortHeader
+                    class={columnClass(column)}
+                    header={column.header}
+                    order={order}
+                    onChange={setOrder}
+                  />
+                ) : (
+                  <th class={columnClass(column)}>
+                    {column.header || <span class="sr-only">Actions</span>}
+                  </th>
+                ),
+              )}
+            </tr>
+          </thead>
+          <tbody>
+            {matches.slice(start, end).map((row) => (
+              <tr key={rowKey(row)}>
+                {columns.map((column) => (
+                  <td class={columnClass(column)}>{column.cell(row)}</td>
+                ))}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+      {filter && matches.length === 0 && (
+        <Empty title="No matches">Change or clear the filter.</Empty>
+      )}
+      {matches.length > ROWS_PER_PAGE && (
+        <div class="table-footer">
+          <span class="grow">
+            {formatCount(start + 1)}–{formatCount(end)} of {formatCount(matches.length)}
+          </span>
+          <IconButton
+            icon={ChevronLeft}
+            label="Previous page"
+            disabled={start === 0}
+            onClick={() => setStart(start - ROWS_PER_PAGE)}
+          />
+          <IconButton
+            icon={ChevronRight}
+            label="Next page"
+            disabled={end === matches.length}
+            onClick={() => setStart(end)}
+          />
+        </div>
+      )}
+    </div>
+  );
+}
