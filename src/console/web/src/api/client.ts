@@ -93,10 +93,11 @@ export async function adminText(method: string, path: string, options?: RequestO
 export async function adminStream<T>(
   method: string,
   path: string,
-  options: RequestOptions,
+  options: RequestOptions & { onOpen?: () => void },
   onItem: (item: T) => void,
 ): Promise<void> {
   const { body } = await adminFetch(method, path, options);
+  options.onOpen?.();
   if (!body) return;
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
   let partial = "";

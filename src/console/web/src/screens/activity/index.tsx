@@ -1,0 +1,19 @@
+import { type Tab, TabbedPage } from "../common/tabbed-page";
+import { Diagnostics } from "./diagnostics";
+import { Jobs } from "./jobs";
+import { Logs } from "./logs";
+import { Metrics } from "./metrics";
+import { Trace } from "./trace";
+import "./activity.css";
+
+const TABS: Tab[] = [
+  { id: "metrics", label: "Metrics", view: Metrics },
+  { id: "trace", label: "Trace", view: Trace, action: "admin:ServerTrace" },
+  { id: "logs", label: "Logs", view: Logs, action: "admin:ConsoleLog" },
+  { id: "jobs", label: "Jobs", view: Jobs, action: "admin:ListBatchJobs" },
+  { id: "diagnostics", label: "Diagnostics", view: Diagnostics, action: "admin:OBDInfo" },
+];
+
+export default function Activity() {
+  return <TabbedPage title="Activity" tabs={TABS} />;
+}

@@ -1,0 +1,116 @@
+import { ChartLine } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { admin } from "../../api/client";
+import { fetchFaultTolerance } from "../../api/health";
+import { formatBytes } from "../../format";
+import { Async, Empty, Notice, useQuery } from "../../ui";
+import { Intro } from "../common/layout";
+import { Segmented } from "../common/segmented";
+import { Chart, type ChartSpec, type History } from "./chart";
+
+const RANGES: Record<string, number> = {
+  "15 min": 900,
+  "1 hour": 3600,
+  "6 hours": 21_600,
+  "24 hours": 86_400,
+};
+
+const formatNumber = (value: number) =>
+  value.toLocaleString(undefined, { maximumSignificantDigits: 3, notation: "compact" });
+
+const CHARTS: ChartSpec[] = [
+  {
+    title: "Requests per second",
+    format: formatNumber,
+    lines: [
+      { name: "requests", label: "All" },
+      { name: "clientErrors", label: "4xx", color: "warning" },
+      { name: "serverErrors", label: "5xx", color: "danger" },
+    ],
+  },
+  {
+    title: "Traffic per second",
+    format: formatBytes,
+    lines: [
+      { name: "sentBytes", label: "Sent" },
+      { name: "receivedBytes", label: "Received", color: "muted" },
+    ],
+  },
+  {
+    title: "Time to first byte",
+    format: (ms) => `${formatNumber(ms)} ms`,
+    lines: [{ name: "ttfbMs", label: "Mean" }],
+  },
+  {
+    title: "Raw space",
+    format: formatBytes,
+    lines: [
+      { name: "usedBytes", label: "Used" },
+      { name: "totalBytes", label: "Total", color: "muted" },
+    ],
+  },
+  { title: "CPU", format: formatNumber, lines: [{ name: "cpuCores", label: "Cores in use" }] },
+  { title: "Memory", format: formatBytes, lines: [{ name: "memoryBytes", label: "In use" }] },
+];
+
+export function Metrics() {
+  const [range, setRange] = useState("15 min");
+  const [node, setNode] = useState("");
+  const nodes = useQuery((signal) => fetchFaultTolerance(signal), []).data?.nodes ?? [];
+  const query = useQuery(
+    (signal) =>
+      admin<History>("GET", "metrics-history", {
+        query: { seconds: RANGES[range], node: node || undefined },
+        signal,
+      }),
+    [range, node],
+    { refreshMs: 10_000 },
+  );
+  return (
+    <>
+      <Intro text="Each node keeps 24 hours of metrics in memory, until it restarts.">
+        {nodes.length > 1 && (
+          <select
+            class="activity-select"
+            aria-label="Node"
+            value={node}
+            onChange={(event) => setNode(event.currentTarget.value)}
+          >
+            <option value="">All nodes</option>
+            {nodes.map(({ address }) => (
+              <option key={address}>{address}</option>
+            ))}
+          </select>
+        )}
+        <Segmented
+          label="Time range"
+          options={Object.keys(RANGES)}
+          value={range}
+          onChange={setRange}
+        />
+      </Intro>
+      <Async query={query}>
+        {(history) => (
+          <>
+            {history.unreachable.length > 0 && (
+              <Notice tone="warning">
+                The charts omit nodes that did not respond: {history.unreachable.join(", ")}.
+              </Notice>
+            )}
+            {history.series.requests?.some((value) => value !== null) ? (
+              <div class="charts">
+                {CHARTS.map((spec) => (
+                  <Chart key={spec.title} spec={spec} history={history} />
+                ))}
+              </div>
+            ) : (
+              <Empty icon={ChartLine} title="No samples yet">
+                The charts appear shortly after a node starts.
+              </Empty>
+            )}
+          </>
+        )}
+      </Async>
+    </>
+  );
+}

@@ -1,0 +1,168 @@
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { adminStream } from "../../api/client";
+import { ALIAS, command, formatBytes } from "../../format";
+import { Form, Select, Status, Table, TextField } from "../../ui";
+import { useFields } from "../common/fields";
+
+const KINDS = [
+  { value: "object", label: "Objects" },
+  { value: "drive", label: "Drives" },
+  { value: "net", label: "Network" },
+];
+const SIZES = [2 ** 12, 2 ** 20, 2 ** 26, 2 ** 30].map((bytes) => ({
+  value: String(bytes),
+  label: formatBytes(bytes),
+}));
+
+interface ObjectRates {
+  throughputPerSec: number;
+  servers: { endpoint: string; throughputPerSec: number; err: string }[];
+}
+
+/** A line in the response of any of the tests. */
+interface ResultLine {
+  error?: string;
+  endpoint?: string;
+  PUTStats?: ObjectRates;
+  GETStats?: ObjectRates;
+  drivePerf?: { path: string; writeThroughput?: number; readThroughput?: number; error?: string }[];
+  nodeResults?: { endpoint: string; tx?: number; rx?: number; error?: string }[];
+}
+
+/** Rates in bytes per second. In the network test, writing is sending. */
+interface Measurement {
+  target: string;
+  write?: number;
+  read?: number;
+  error?: string;
+}
+
+function toMeasurements({
+  error,
+  endpoint,
+  PUTStats: put,
+  GETStats: get,
+  drivePerf,
+  nodeResults = [],
+}: ResultLine): Measurement[] {
+  if (error && !endpoint) throw new Error(error);
+  if (error) return [{ target: endpoint!, error }];
+  if (put && get) {
+    const nodes = put.servers.map(({ endpoint, throughputPerSec, err }) => {
+      const reads = get.servers.find((node) => node.endpoint === endpoint);
+      return {
+        target: endpoint,
+        write: throughputPerSec,
+        read: reads?.throughputPerSec,
+        error: err || reads?.err,
+      };
+    });
+    return [
+      { target: "All nodes", write: put.throughputPerSec, read: get.throughputPerSec },
+      ...nodes,
+    ];
+  }
+  if (drivePerf)
+    return drivePerf.map((drive) => ({
+      target: endpoint + drive.path,
+      write: drive.writeThroughput,
+      read: drive.readThroughput,
+      error: drive.error,
+    }));
+  return nodeResults.map((node) => ({
+    target: node.endpoint,
+    write: node.tx,
+    read: node.rx,
+    error: node.error,
+  }));
+}
+
+const formatRate = (rate?: number) => rate !== undefined && `${formatBytes(rate)}/s`;
+
+export function SpeedTest() {
+  const [{ kind, size, seconds, concurrent }, bind] = useFields({
+    kind: "object",
+    size: String(2 ** 26),
+    seconds: "10",
+    concurrent: "8",
+  });
+  const [rows, setRows] = useState<Measurement[]>([]);
+  const controller = useMemo(() => new AbortController(), []);
+  useEffect(() => () => controller.abort(), []);
+  const duration = `${seconds}s`;
+  const query =
+    kind === "object"
+      ? { size, duration, concurrent }
+      : kind === "drive"
+        ? { filesize: size }
+        : { duration };
+  const run = async () => {
+    const results: Measurement[] = [];
+    setRows([]);
+    await adminStream<ResultLine>(
+      "POST",
+      `speedtest/${kind}`,
+      { query, signal: controller.signal },
+      (line) => results.push(...toMeasurements(line)),
+    );
+    setRows(results);
+  };
+  const options = Object.entries(query).flatMap(([name, value]) => [`--${name}`, value]);
+  return (
+    <>
+      <Form
+        submitLabel="Run test"
+        command={command("support", "perf", kind, ALIAS, ...options)}
+        onSubmit={run}
+      >
+        <div class="field-columns">
+          <Select label="Test" options={KINDS} {...bind("kind")} />
+          {kind !== "net" && (
+            <Select
+              label={kind === "drive" ? "File size" : "Object size"}
+              options={SIZES}
+              {...bind("size")}
+            />
+          )}
+          {kind !== "drive" && (
+            <TextField
+              label="Duration in seconds"
+              type="number"
+              min={1}
+              required
+              {...bind("seconds")}
+            />
+          )}
+          {kind === "object" && (
+            <TextField
+              label="Concurrent requests per node"
+              type="number"
+              min={1}
+              required
+              {...bind("concurrent")}
+            />
+          )}
+        </div>
+      </Form>
+      {rows.length > 0 && (
+        <Table
+          label="Speed test results"
+          rows={rows}
+          rowKey={(row) => row.target}
+          columns={[
+            {
+              header: "Target",
+              cell: (row) => (
+                <>
+                  {row.target} {row.error && <Status tone="danger">{row.error}</Status>}
+                </>
+              ),
+            },
+            { header: "Write", cell: (row) => formatRate(row.write), align: "right" },
+            { header: "Read", cell: (row) => formatRate(row.read), align: "right" },
+          ]}
+        />
+      )}
+    </>
+  );
+}

@@ -1,0 +1,211 @@
+import { Globe, Lock, Trash2 } from "lucide-preact";
+import { admin } from "../../api/client";
+import { visible } from "../../format";
+import { href } from "../../router";
+import { type LocationAccess, may, s3Endpoint } from "../../session";
+import {
+  Async,
+  Badge,
+  Button,
+  Empty,
+  FormDialog,
+  IconButton,
+  Notice,
+  Select,
+  Status,
+  Table,
+  TextField,
+  confirmAction,
+  openDialog,
+  useQuery,
+} from "../../ui";
+import { useFields } from "../common/fields";
+import { capitalize } from "../common/layout";
+import { type Policy, S3_ARN, formatPolicy, parsePolicy } from "../policy/document";
+import { fetchBucketPolicy, saveBucketPolicy } from "./api";
+import { setPolicyCommand } from "./policy";
+import {
+  PUBLIC_LEVELS,
+  type PublicRule,
+  addPublicPrefix,
+  listPublicRules,
+  removePublicRule,
+} from "./public-rules";
+
+type AccessEntry = LocationAccess & { user?: string };
+
+async function loadPolicy(bucket: string): Promise<Policy> {
+  const policy = parsePolicy(await fetchBucketPolicy(bucket));
+  if (!policy) throw new Error("The bucket policy cannot be parsed. Open the Policy tab.");
+  return policy;
+}
+
+/** Returns the form props that apply `change` to the policy as stored at the time of submission. */
+function policyChange(bucket: string, shown: Policy, change: (policy: Policy) => Policy) {
+  return {
+    command: setPolicyCommand(bucket, formatPolicy(change(shown))),
+    onSubmit: async () => saveBucketPolicy(bucket, formatPolicy(change(await loadPolicy(bucket)))),
+  };
+}
+
+export function Access({ bucket }: { bucket: string }) {
+  return (
+    <>
+      <Async query={useQuery(() => loadPolicy(bucket), [bucket])}>
+        {(policy) => <PublicRules bucket={bucket} policy={policy} />}
+      </Async>
+      {may("admin:ListUsers") && <AccessList bucket={bucket} />}
+    </>
+  );
+}
+
+function describeScope({ resource, prefixes }: PublicRule): string {
+  const name = resource.replace(S3_ARN, "") || "All resources not excluded";
+  return visible(prefixes.map((prefix) => `${name}/${prefix}`).join(", ") || name);
+}
+
+function PublicRules({ bucket, policy }: { bucket: string; policy: Policy }) {
+  const remove = (rule: PublicRule) =>
+    confirmAction({
+      title: "Remove this rule?",
+      message: `Anonymous users lose the access that it grants to ${describeScope(rule)}.`,
+      submitLabel: "Remove",
+      success: "Rule removed",
+      ...policyChange(bucket, policy, (current) => removePublicRule(current, rule)),
+    });
+  return (
+    <>
+      <div class="intro">
+        <h2>Public access</h2>
+        <Button
+          icon={Globe}
+          onClick={() => openDialog(<PublicPrefixDialog bucket={bucket} policy={policy} />)}
+        >
+          Add public prefix
+        </Button>
+      </div>
+      <Table
+        label="Public access"
+        rows={listPublicRules(policy)}
+        rowKey={(rule) => rule.statementText + rule.resource}
+        empty={
+          <Empty icon={Lock} title="No public prefixes">
+            To share objects for a limited time, create a share link instead.
+          </Empty>
+        }
+        columns={[
+          { header: "Resource", cell: (rule) => <span class="mono">{describeScope(rule)}</span> },
+          {
+            header: "Anyone can",
+            cell: (rule) => (
+              <>
+                {rule.actions.join(", ") || "All actions not excluded"}{" "}
+                {rule.isConditional && rule.prefixes.length === 0 && <Badge>Conditional</Badge>}
+              </>
+            ),
+          },
+          {
+            header: "",
+            cell: (rule) => (
+              <IconButton
+                icon={Trash2}
+                label={`Remove the rule for ${describeScope(rule)}`}
+                onClick={() => remove(rule)}
+              />
+            ),
+          },
+        ]}
+      />
+    </>
+  );
+}
+
+function PublicPrefixDialog({ bucket, policy }: { bucket: string; policy: Policy }) {
+  const [{ prefix, level }, bind] = useFields({ prefix: "", level: "download" });
+  return (
+    <FormDialog
+      title="Add public prefix"
+      submitLabel="Make public"
+      success="Public access added"
+      {...policyChange(bucket, policy, (current) =>
+        addPublicPrefix(current, bucket, prefix, level),
+      )}
+    >
+      <TextField
+        label="Prefix"
+        hint="Such as assets/. Leave empty for the whole bucket."
+        {...bind("prefix")}
+      />
+      <Select label="Anyone can" options={PUBLIC_LEVELS} {...bind("level")} />
+      <Notice tone="warning">
+        This needs no credentials, and applies to every URL that starts with{" "}
+        <span class="mono">{visible(`${s3Endpoint()}/${bucket}/${prefix}`)}</span>
+      </Notice>
+    </FormDialog>
+  );
+}
+
+function AccessList({ bucket }: { bucket: string }) {
+  const query = useQuery(
+    () =>
+      admin<{ entries: AccessEntry[]; truncated: boolean }>("GET", "access/bucket", {
+        query: { bucket },
+      }),
+    [bucket],
+  );
+  const permissionColumns = (["list", "read", "write", "delete"] as const).map((name) => ({
+    header: capitalize(name),
+    cell: (entry: AccessEntry) =>
+      entry[name] ? <Status tone="ok">Yes</Status> : <span class="muted">No</span>,
+  }));
+  return (
+    <>
+      <div class="intro">
+        <h2>Who has access</h2>
+        <p class="muted">Root and OIDC users are not listed. Select a user to see why.</p>
+      </div>
+      <Async query={query}>
+        {({ entries, truncated }) => (
+          <>
+            {truncated && (
+              <Notice tone="warning">
+                This list is incomplete. Use Explain access to check a particular user.
+              </Notice>
+            )}
+            <Table
+              label="Users with access"
+              rows={entries}
+              rowKey={(entry) => `${entry.user}/${entry.prefix}`}
+              empty={<Empty title="No user has access" />}
+              columns={[
+                {
+                  header: "User",
+                  cell: ({ user, prefix }) =>
+                    user ? (
+                      <a
+                        href={href("identity/explain", {
+                          user,
+                          action: "s3:GetObject",
+                          bucket,
+                          key: prefix,
+                        })}
+                      >
+                        {visible(user)}
+                      </a>
+                    ) : (
+                      <Status tone="warning">Anonymous</Status>
+                    ),
+                },
+                {
+                  header: "Prefix",
+                  cell: (entry) => visible(entry.prefix) || <span class="muted">Whole bucket</span>,
+                },
+                ...permissionColumns,
+              ]}
+            />
+          </>
+        )}
+      </Async>
+    </>
+  );
+}

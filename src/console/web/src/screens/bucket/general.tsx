@@ -1,0 +1,252 @@
+import { useState } from "preact/hooks";
+import { admin, s3 } from "../../api/client";
+import { type Pair, encodeTags, getTags, putTags } from "../../api/objects";
+import { childText, escapeXml } from "../../api/xml";
+import { ALIAS, command } from "../../format";
+import { href, navigate } from "../../router";
+import { useMay } from "../../session";
+import {
+  Async,
+  Button,
+  Checkbox,
+  Form,
+  FormDialog,
+  Notice,
+  PairsEditor,
+  Select,
+  Status,
+  TextField,
+  confirmAction,
+  openDialog,
+  useQuery,
+} from "../../ui";
+import { SuggestField, useFields } from "../common/fields";
+import { Panel } from "../common/layout";
+import { listMasterKeys } from "../settings/kms";
+import { fetchSetting, saveSetting } from "./api";
+
+const QUOTA_UNITS = ["MiB", "GiB", "TiB", "PiB"].map((label, index) => ({
+  label,
+  value: String(1024 ** (index + 2)),
+}));
+
+const ALGORITHMS = [
+  { value: "", label: "None" },
+  { value: "AES256", label: "SSE-S3 (default master key)" },
+  { value: "aws:kms", label: "SSE-KMS (selected master key)" },
+];
+
+export function General({ bucket }: { bucket: string }) {
+  const versioning = useQuery(
+    () => fetchSetting(bucket, "versioning", "s3:GetBucketVersioning"),
+    [bucket],
+  );
+  const encryption = useQuery(
+    () => fetchSetting(bucket, "encryption", "s3:GetEncryptionConfiguration"),
+    [bucket],
+  );
+  const quota = useQuery(
+    () => admin<{ size: number }>("GET", "get-bucket-quota", { query: { bucket } }),
+    [bucket],
+  );
+  const tags = useQuery(() => getTags({ bucket }), [bucket]);
+  const mayReadQuota = useMay("admin:GetBucketQuota");
+  return (
+    <>
+      <Panel
+        title="Versioning"
+        description="Keeps earlier versions of overwritten and deleted objects, so that you can restore them."
+      >
+        <Async query={versioning}>
+          {(response) => <Versioning bucket={bucket} status={childText(response?.xml, "Status")} />}
+        </Async>
+      </Panel>
+      {(mayReadQuota || quota.data) && (
+        <Panel
+          title="Quota"
+          description="Rejects writes above a total size. All versions and incomplete uploads count."
+        >
+          <Async query={quota}>{({ size }) => <QuotaForm bucket={bucket} size={size} />}</Async>
+        </Panel>
+      )}
+      <Panel
+        title="Default encryption"
+        description="Applies to new objects whose upload does not request an encryption."
+      >
+        <Async query={encryption}>
+          {(response) => <EncryptionForm bucket={bucket} xml={response?.xml} />}
+        </Async>
+      </Panel>
+      <Panel title="Tags" description="Labels of the bucket, such as its team or cost centre.">
+        <Async query={tags}>{(stored) => <TagsForm bucket={bucket} stored={stored} />}</Async>
+      </Panel>
+      <Panel title="Delete bucket" description="Permanently removes the bucket and its settings.">
+        <div>
+          <Button variant="danger" onClick={() => openDialog(<DeleteDialog bucket={bucket} />)}>
+            Delete bucket
+          </Button>
+        </div>
+      </Panel>
+    </>
+  );
+}
+
+function Versioning({ bucket, status }: { bucket: string; status: string }) {
+  const isEnabled = status === "Enabled";
+  const [verb, next] = isEnabled ? ["Suspend", "Suspended"] : ["Enable", "Enabled"];
+  const change = () =>
+    confirmAction({
+      title: `${verb} versioning?`,
+      message: isEnabled
+        ? "Existing versions are kept. Objects written from now on can be overwritten permanently."
+        : "Every version takes space until you delete it. Versioning can later be suspended, but not removed.",
+      submitLabel: verb,
+      danger: isEnabled,
+      command: command("version", verb.toLowerCase(), `${ALIAS}/${bucket}`),
+      onSubmit: () =>
+        saveSetting(
+          bucket,
+          "versioning",
+          "s3:PutBucketVersioning",
+          `<VersioningConfiguration><Status>${next}</Status></VersioningConfiguration>`,
+        ),
+    });
+  return (
+    <div class="intro">
+      <Status tone={isEnabled ? "ok" : "neutral"}>{status || "Off"}</Status>
+      <Button onClick={change}>{verb} versioning</Button>
+    </div>
+  );
+}
+
+function QuotaForm({ bucket, size }: { bucket: string; size: number }) {
+  const initialUnit = (
+    QUOTA_UNITS.findLast(({ value }) => Number(value) <= (size || 2 ** 30)) ?? QUOTA_UNITS[0]!
+  ).value;
+  const [{ amount, unit }, bind] = useFields({
+    amount: size ? String(size / Number(initialUnit)) : "",
+    unit: initialUnit,
+  });
+  const bytes = Math.ceil(Number(amount) * Number(unit));
+  const target = `${ALIAS}/${bucket}`;
+  return (
+    <Form
+      submitLabel="Save quota"
+      success="Quota saved"
+      disabled={bytes === size}
+      command={
+        bytes
+          ? command("quota", "set", target, "--size", String(bytes))
+          : command("quota", "clear", target)
+      }
+      onSubmit={() =>
+        admin("PUT", "set-bucket-quota", {
+          query: { bucket },
+          json: { size: bytes, quotatype: "hard" },
+        })
+      }
+    >
+      <div class="field-columns">
+        <TextField
+          label="Size limit"
+          type="number"
+          min={0}
+          step="any"
+          placeholder="No limit"
+          {...bind("amount")}
+        />
+        <Select label="Unit" options={QUOTA_UNITS} {...bind("unit")} />
+      </div>
+    </Form>
+  );
+}
+
+function EncryptionForm({ bucket, xml }: { bucket: string; xml?: Element | null }) {
+  const rule = xml?.querySelector("ApplyServerSideEncryptionByDefault");
+  const stored = {
+    algorithm: childText(rule, "SSEAlgorithm"),
+    key: childText(rule, "KMSMasterKeyID"),
+  };
+  const [fields, bind] = useFields(stored);
+  const { algorithm } = fields;
+  const isKms = algorithm === "aws:kms";
+  const key = isKms ? fields.key : "";
+  const body =
+    algorithm &&
+    "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>" +
+      `<SSEAlgorithm>${algorithm}</SSEAlgorithm>` +
+      (key && `<KMSMasterKeyID>${escapeXml(key)}</KMSMasterKeyID>`) +
+      "</ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+  const words = !algorithm ? ["clear"] : isKms ? ["set", "sse-kms", key] : ["set", "sse-s3"];
+  return (
+    <Form
+      submitLabel="Save encryption"
+      success="Encryption saved"
+      disabled={algorithm === stored.algorithm && key === stored.key}
+      command={command("encrypt", ...words, `${ALIAS}/${bucket}`)}
+      onSubmit={() => saveSetting(bucket, "encryption", "s3:PutEncryptionConfiguration", body)}
+    >
+      <div class="field-columns">
+        <Select label="Encryption" options={ALGORITHMS} {...bind("algorithm")} />
+        {isKms && (
+          <SuggestField label="Master key" required load={listMasterKeys} {...bind("key")} />
+        )}
+      </div>
+    </Form>
+  );
+}
+
+function TagsForm({ bucket, stored }: { bucket: string; stored: Pair[] }) {
+  const [tags, setTags] = useState(stored);
+  const target = `${ALIAS}/${bucket}`;
+  return (
+    <Form
+      submitLabel="Save tags"
+      success="Tags saved"
+      disabled={encodeTags(tags) === encodeTags(stored)}
+      command={
+        tags.length
+          ? command("tag", "set", target, encodeTags(tags))
+          : command("tag", "remove", target)
+      }
+      onSubmit={() => putTags({ bucket }, tags)}
+    >
+      <PairsEditor noun="tag" pairs={tags} onChange={setTags} />
+    </Form>
+  );
+}
+
+function DeleteDialog({ bucket }: { bucket: string }) {
+  const [typed, setTyped] = useState("");
+  const [force, setForce] = useState(false);
+  const remove = async () => {
+    await s3("DELETE", {
+      bucket,
+      headers: force ? { "x-minio-force-delete": "true" } : {},
+      action: force ? "s3:ForceDeleteBucket" : "s3:DeleteBucket",
+    });
+    navigate(href(""));
+  };
+  return (
+    <FormDialog
+      danger
+      title={`Delete ${bucket}?`}
+      submitLabel="Delete"
+      success="Bucket deleted"
+      disabled={typed !== bucket}
+      command={command("rb", force && "--force", `${ALIAS}/${bucket}`)}
+      onSubmit={remove}
+    >
+      <Checkbox
+        label="Also delete all objects and versions"
+        hint="Otherwise the bucket must be empty."
+        checked={force}
+        onChange={setForce}
+      />
+      {force && (
+        <Notice tone="danger">All data in this bucket will be lost. This cannot be undone.</Notice>
+      )}
+      <TextField label={`Type ${bucket} to confirm`} value={typed} onChange={setTyped} />
+    </FormDialog>
+  );
+}

@@ -1,0 +1,83 @@
+import { Wrench } from "lucide-preact";
+import { admin } from "../../api/client";
+import { formatCount, plural } from "../../format";
+import { Async, Button, Card, Meter, Notice, Status, openDialog, useQuery } from "../../ui";
+import { Intro } from "../common/layout";
+import { DamagedVersions } from "./damage";
+import { HealDialog, HealJobCard, healJob } from "./heal-job";
+import { POLLING } from "./status";
+
+interface BackgroundStatus {
+  damaged_versions: number;
+  sets: {
+    disks: {
+      endpoint: string;
+      state: string;
+      healing?: boolean;
+      heal_info?: { objects_total_count: number; items_healed: number };
+    }[];
+  }[];
+}
+
+export function Heal() {
+  const query = useQuery(
+    () => admin<BackgroundStatus>("POST", "background-heal/status"),
+    [],
+    POLLING,
+  );
+  return (
+    <>
+      <Intro text="Healing runs automatically. Start a job to check objects now.">
+        <Button
+          variant="primary"
+          icon={Wrench}
+          disabled={healJob.value?.state === "running"}
+          onClick={() => openDialog(<HealDialog />)}
+        >
+          Start heal job
+        </Button>
+      </Intro>
+      {healJob.value && <HealJobCard job={healJob.value} />}
+      <Card title="Drive rebuilds">
+        <Async query={query}>{(status) => <Rebuilds status={status} />}</Async>
+      </Card>
+      <DamagedVersions key={query.data?.damaged_versions ?? 0} />
+    </>
+  );
+}
+
+function Rebuilds({ status }: { status: BackgroundStatus }) {
+  const drives = status.sets.flatMap((set) => set.disks);
+  const healing = drives.filter((drive) => drive.healing);
+  const failed = drives.filter((drive) => drive.state !== "ok").length;
+  return (
+    <div class="stack">
+      {failed > 0 && (
+        <Notice tone="warning">
+          {plural(failed, "drive")} cannot be healed until reattached or replaced.
+        </Notice>
+      )}
+      {healing.length === 0 && (
+        <Status tone={failed ? "neutral" : "ok"}>No drive is being rebuilt</Status>
+      )}
+      {healing.map(({ endpoint, heal_info: progress }) => (
+        <div key={endpoint}>
+          <div class="intro">
+            <span class="mono">{endpoint}</span>
+            {progress && (
+              <span class="muted">
+                {formatCount(progress.items_healed)} of{" "}
+                {plural(progress.objects_total_count, "object")}
+              </span>
+            )}
+          </div>
+          <Meter
+            label={`Rebuild of ${endpoint}`}
+            value={progress?.items_healed ?? 0}
+            max={progress?.objects_total_count || 1}
+          />
+        </div>
+      ))}
+    </div>
+  );
+}

@@ -1,0 +1,136 @@
+import { Ban, HardDrive, TriangleAlert, X } from "lucide-preact";
+import { type FaultToleranceMap, type MapDrive, type MapSet, driveStone } from "../../api/health";
+import { Badge, Checkbox, Status, StoneRing } from "../../ui";
+import { toggle } from "../common/fields";
+import { DRIVE_STATES, formatTolerance } from "./status";
+
+/** Above this number of erasure sets, drives are drawn without their names. */
+const LABELLED_SETS_MAX = 2;
+
+/** The node addresses and drive IDs that are assumed to have failed. */
+export type Failures = Record<"node" | "drive", string[]>;
+
+interface Props {
+  map: FaultToleranceMap;
+  failures: Failures;
+  onChange: (failures: Failures) => void;
+}
+
+/** A table of nodes by erasure sets, in which each node and drive can be marked as failed. */
+export function DriveMap({ map, failures, onChange }: Props) {
+  const select = (kind: keyof Failures, name: string) =>
+    onChange({ ...failures, [kind]: toggle(failures[kind], name) });
+  return (
+    <div class="drive-map">
+      <table aria-label="Fault-tolerance map">
+        <thead>
+          <tr>
+            <th scope="col" class="muted">
+              Node
+            </th>
+            {map.sets.map((set) => (
+              <th scope="col">
+                <SetHeading set={set} />
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {map.nodes.map(({ address, online, leader }) => (
+            <tr key={address}>
+              <th scope="row">
+                <div class="row">
+                  <Checkbox
+                    label={address}
+                    checked={failures.node.includes(address)}
+                    onChange={() => select("node", address)}
+                  />
+                  {!online ? (
+                    <Status tone="danger">Offline</Status>
+                  ) : (
+                    leader && <Badge>Leader</Badge>
+                  )}
+                </div>
+              </th>
+              {map.sets.map((set) => (
+                <td>
+                  <div class="row">
+                    {set.drives
+                      .filter((drive) => drive.node === address)
+                      .map((drive) => (
+                        <DriveButton
+                          key={drive.id}
+                          drive={drive}
+                          showName={map.sets.length <= LABELLED_SETS_MAX}
+                          isSelected={failures.drive.includes(drive.id)}
+                          onClick={() => select("drive", drive.id)}
+                        />
+                      ))}
+                  </div>
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
+
+function SetHeading({ set }: { set: MapSet }) {
+  return (
+    <div class="set-heading">
+      <StoneRing stones={set.drives.map(driveStone)} size={72} />
+      <div>
+        <strong>
+          Pool {set.pool}, set {set.set}
+        </strong>
+        <div class="muted">
+          {set.data} data + {set.parity} parity
+        </div>
+        {!set.inUse ? (
+          <Status tone="neutral">Not in use</Status>
+        ) : set.write ? (
+          <Status tone={set.write.drives ? "ok" : "warning"}>
+            Can lose {formatTolerance(set.write)}
+          </Status>
+        ) : (
+          <Status tone="danger">{set.read ? "Read-only" : "Unavailable"}</Status>
+        )}
+      </div>
+    </div>
+  );
+}
+
+function DriveButton({
+  drive,
+  showName,
+  isSelected,
+  onClick,
+}: {
+  drive: MapDrive;
+  showName: boolean;
+  isSelected: boolean;
+  onClick: () => void;
+}) {
+  const { tone, label } = drive.assumedFailed
+    ? { tone: "assumed", label: "Assumed failed" }
+    : DRIVE_STATES[drive.state];
+  const Icon = { assumed: Ban, danger: X, warning: TriangleAlert }[tone] ?? HardDrive;
+  const description = `${drive.path}: ${label}${drive.holdsObject ? ", stores the object" : ""}`;
+  return (
+    <button
+      type="button"
+      class={`map-drive map-drive-${tone}`}
+      data-holds-object={drive.holdsObject}
+      title={description}
+      aria-label={description}
+      aria-pressed={isSelected}
+      onClick={onClick}
+    >
+      <Icon />
+      {showName && drive.path.split("/").at(-1)}
+      {drive.state !== "online" && <span class="small">{DRIVE_STATES[drive.state].label}</span>}
+    </button>
+  );
+}

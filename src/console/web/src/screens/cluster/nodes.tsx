@@ -1,0 +1,198 @@
+import { RotateCw } from "lucide-preact";
+import { admin } from "../../api/client";
+import { ALIAS, command, formatDuration } from "../../format";
+import { may } from "../../session";
+import {
+  Async,
+  Badge,
+  Button,
+  Menu,
+  Status,
+  Table,
+  confirmAction,
+  runAction,
+  useQuery,
+} from "../../ui";
+import { Intro, capitalize } from "../common/layout";
+import {
+  RolloutCard,
+  type UpdateStatus,
+  confirmRollout,
+  isUnfinished,
+  useUpdateStatus,
+} from "./rollout";
+import { POLLING, Usage } from "./status";
+
+interface NodeInfo {
+  endpoint: string;
+  state: "online" | "initializing" | "offline";
+  version?: string;
+  uptime?: number;
+  drives: { state: string; totalspace?: number; availspace?: number }[];
+}
+
+const NODE_TONES = { online: "ok", initializing: "warning", offline: "danger" } as const;
+
+const sumSpace = (node: NodeInfo, field: "totalspace" | "availspace") =>
+  node.drives.reduce((sum, drive) => sum + (drive[field] ?? 0), 0);
+
+export function Nodes() {
+  const info = useQuery(
+    (signal) => admin<{ servers: NodeInfo[] }>("GET", "info", { signal }),
+    [],
+    POLLING,
+  );
+  const status = useUpdateStatus().data;
+  const roleOf = (node: NodeInfo) => status?.nodes.find(({ address }) => address === node.endpoint);
+  const mayRestart = may("admin:ServiceRestart");
+  return (
+    <>
+      <Intro text="Every node serves S3, the admin API and this console.">
+        {mayRestart && (
+          <Button icon={RotateCw} onClick={() => confirmRestart(status)}>
+            Restart all nodes
+          </Button>
+        )}
+        {may("admin:ServiceFreeze") && (
+          <Menu
+            label="More actions"
+            items={[
+              { label: "Freeze S3 requests", danger: true, onSelect: confirmFreeze },
+              {
+                label: "Unfreeze S3 requests",
+                onSelect: () => runAction(() => controlService("unfreeze"), "S3 requests resumed"),
+              },
+            ]}
+          />
+        )}
+      </Intro>
+      {status?.rollout && isUnfinished(status.rollout) && (
+        <RolloutCard rollout={status.rollout} nodes={status.nodes} />
+      )}
+      <Async query={info}>
+        {({ servers }) => (
+          <Table
+            label="Nodes"
+            rows={servers}
+            rowKey={(node) => node.endpoint}
+            columns={[
+              {
+                header: "Node",
+                cell: (node) => (
+                  <>
+                    {node.endpoint} {roleOf(node)?.leader && <Badge>Leader</Badge>}{" "}
+                    {roleOf(node)?.drained && <Badge>Drained</Badge>}
+                  </>
+                ),
+                sort: (node) => node.endpoint,
+              },
+              {
+                header: "Status",
+                cell: ({ state }) => <Status tone={NODE_TONES[state]}>{capitalize(state)}</Status>,
+                sort: (node) => node.state,
+              },
+              {
+                header: "Drives",
+                cell: ({ drives }) =>
+                  `${drives.filter((drive) => drive.state === "ok").length} of ${drives.length}`,
+              },
+              {
+                header: "Used",
+                cell: (node) => (
+                  <Usage total={sumSpace(node, "totalspace")} free={sumSpace(node, "availspace")} />
+                ),
+                optional: true,
+              },
+              {
+                header: "Uptime",
+                cell: ({ uptime }) => uptime != null && formatDuration(uptime),
+                sort: (node) => node.uptime ?? 0,
+                optional: true,
+              },
+              { header: "Version", cell: (node) => node.version, optional: true },
+              {
+                header: "",
+                cell: (node) =>
+                  mayRestart &&
+                  status &&
+                  servers.length > 1 && (
+                    <DrainMenu
+                      node={node.endpoint}
+                      isDrained={roleOf(node)?.drained}
+                      status={status}
+                    />
+                  ),
+              },
+            ]}
+          />
+        )}
+      </Async>
+    </>
+  );
+}
+
+/** Sends a service action to all nodes. Rejects if any of them failed. */
+async function controlService(action: string, confirm?: boolean) {
+  const { results } = await admin<{ results: { host: string; err?: string }[] }>(
+    "POST",
+    "service",
+    { query: { action, type: 2, confirm } },
+  );
+  const failures = results.filter(({ err }) => err).map(({ host, err }) => `${host}: ${err}`);
+  if (failures.length)
+    throw new Error(`The ${action} failed on some nodes. ${failures.join("; ")}`);
+}
+
+function confirmRestart(status?: UpdateStatus) {
+  confirmRollout(status, {
+    title: "Restart all nodes?",
+    message:
+      "Each node restarts after the previous one is back. This page reconnects automatically.",
+    submitLabel: "Restart",
+    success: "Restart started",
+    command: command("admin", "service", "restart", ALIAS),
+    start: (confirm) => controlService("restart", confirm),
+  });
+}
+
+function confirmFreeze() {
+  confirmAction({
+    title: "Freeze S3 requests?",
+    message: "The requests of all clients wait until you unfreeze the cluster.",
+    submitLabel: "Freeze",
+    success: "S3 requests frozen",
+    command: command("admin", "service", "freeze", ALIAS),
+    onSubmit: () => controlService("freeze"),
+  });
+}
+
+function DrainMenu({
+  node,
+  isDrained,
+  status,
+}: {
+  node: string;
+  isDrained?: boolean;
+  status: UpdateStatus;
+}) {
+  const undrain = () =>
+    runAction(() => admin("POST", "node/undrain", { query: { node } }), "Node returned to service");
+  const drain = () =>
+    confirmRollout(status, {
+      title: `Drain ${node}?`,
+      message:
+        "The node hands over its leases and fails its readiness probe, so that you can stop it for maintenance.",
+      submitLabel: "Drain",
+      success: "Drain started",
+      command: command("admin", "node", "drain", ALIAS, node),
+      start: (confirm) => admin("POST", "node/drain", { query: { node, confirm } }),
+    });
+  return (
+    <Menu
+      label={`Actions for ${node}`}
+      items={[
+        isDrained ? { label: "Undrain", onSelect: undrain } : { label: "Drain", onSelect: drain },
+      ]}
+    />
+  );
+}

@@ -1,0 +1,138 @@
+import { Crosshair } from "lucide-preact";
+import { useRef, useState } from "preact/hooks";
+import { type FaultToleranceMap, describeHealth, fetchFaultTolerance } from "../../api/health";
+import { formatBytes, formatDuration, plural, visible } from "../../format";
+import { href, navigate, route } from "../../router";
+import { may } from "../../session";
+import {
+  Async,
+  Button,
+  Card,
+  FormDialog,
+  Notice,
+  Stat,
+  TextField,
+  openDialog,
+  useQuery,
+} from "../../ui";
+import { BucketField, useFields } from "../common/fields";
+import { DriveMap, type Failures } from "./map";
+import { POLLING, formatTolerance } from "./status";
+
+const NO_FAILURES: Failures = { node: [], drive: [] };
+const STALE_STATE_SECS = 10;
+
+export function Overview() {
+  const { bucket, key } = route.value.query;
+  const [failures, setFailures] = useState(NO_FAILURES);
+  const query = useQuery(
+    (signal) => fetchFaultTolerance(signal, { ...failures, bucket, key }),
+    [failures],
+    POLLING,
+  );
+  // The map stays on the screen, and keeps the focus, while a new selection is evaluated.
+  const loaded = useRef(query);
+  if (query.data) loaded.current = query;
+  const actions = (
+    <>
+      {failures.node.length + failures.drive.length > 0 && (
+        <Button variant="primary" onClick={() => setFailures(NO_FAILURES)}>
+          End simulation
+        </Button>
+      )}
+      {may("admin:InspectData") && (
+        <Button icon={Crosshair} onClick={() => openDialog(<LocateDialog />)}>
+          Locate object
+        </Button>
+      )}
+    </>
+  );
+  return (
+    <Async query={{ ...loaded.current, ...query }}>
+      {(map) => (
+        <>
+          <Summary map={map} />
+          <Card
+            flush
+            title="Drives by node and erasure set"
+            description="Select nodes or drives to see what happens if they fail. The cluster is not affected."
+            actions={actions}
+          >
+            <DriveMap map={map} failures={failures} onChange={setFailures} />
+          </Card>
+          {key && (
+            <Notice tone="info">
+              {visible(`${bucket}/${key}`)} is stored on{" "}
+              {plural(
+                map.sets.flatMap((set) => set.drives).filter((drive) => drive.holdsObject).length,
+                "reachable drive",
+              )}
+              , outlined above.
+            </Notice>
+          )}
+          {map.warnings.map((warning) => (
+            <Notice key={warning} tone="warning">
+              {warning}
+            </Notice>
+          ))}
+          {map.stateAgeSecs > STALE_STATE_SECS && (
+            <Notice tone="warning">
+              This node last confirmed the cluster state {formatDuration(map.stateAgeSecs)} ago.
+            </Notice>
+          )}
+        </>
+      )}
+    </Async>
+  );
+}
+
+function Summary({ map }: { map: FaultToleranceMap }) {
+  const { tone, label } = describeHealth(map);
+  const isSimulated = [...map.nodes, ...map.sets.flatMap((set) => set.drives)].some(
+    (item) => item.assumedFailed,
+  );
+  const services = [
+    ["Writes", map.tolerance.write],
+    ["Reads", map.tolerance.read],
+    ["Cluster state", map.tolerance.clusterState],
+  ] as const;
+  return (
+    <section class="stack" aria-label="Fault tolerance">
+      <div aria-live="polite">
+        <Notice tone={tone} title={isSimulated ? `Simulation: ${label}` : label}>
+          {map.summary}
+        </Notice>
+      </div>
+      <div class="stats">
+        {services.map(([name, tolerance]) => (
+          <Stat
+            key={name}
+            label={name}
+            value={formatTolerance(tolerance)}
+            hint={tolerance ? "can still fail" : "no quorum"}
+          />
+        ))}
+        <Stat
+          label="Usable space"
+          value={`${formatBytes(map.usableFreeBytes)} free`}
+          hint={`of ${formatBytes(map.usableBytes)}`}
+        />
+      </div>
+    </section>
+  );
+}
+
+function LocateDialog() {
+  const [object, bind] = useFields({ bucket: "", key: "" });
+  const locate = async () => {
+    // Reports a wrong name here, where it can be corrected.
+    await fetchFaultTolerance(undefined, object);
+    navigate(href("cluster/map", object));
+  };
+  return (
+    <FormDialog title="Locate object" submitLabel="Show drives" onSubmit={locate}>
+      <BucketField required {...bind("bucket")} />
+      <TextField label="Object key" required {...bind("key")} />
+    </FormDialog>
+  );
+}

@@ -1,0 +1,163 @@
+/** The progress and controls of a rollout: an update, rollback, restart or drain. */
+
+import { Pause, Play } from "lucide-preact";
+import { admin } from "../../api/client";
+import { ALIAS, command, formatDate, plural } from "../../format";
+import {
+  Button,
+  Card,
+  Meter,
+  Notice,
+  Status,
+  type Tone,
+  confirmAction,
+  runAction,
+  useQuery,
+} from "../../ui";
+import { capitalize } from "../common/layout";
+
+export interface Rollout {
+  kind: string;
+  state: string;
+  inProgress: boolean;
+  version?: string;
+  dryRun: boolean;
+  startedAt: string;
+  /** What the rollout is waiting for, or why it halted. */
+  message: string;
+}
+
+export interface RolloutNode {
+  address: string;
+  online: boolean;
+  version: string;
+  leader: boolean;
+  drained: boolean;
+  /** Whether a new image or package replaces the node's binary. */
+  external: boolean;
+  phase: string;
+  error?: string;
+}
+
+export interface UpdateStatus {
+  enabled: boolean;
+  formatLevel: number;
+  canFinalize: boolean;
+  rollbackVersion?: string;
+  availableVersion?: string;
+  downtimeWarning?: string;
+  rollout?: Rollout;
+  nodes: RolloutNode[];
+}
+
+/** The tones of rollout states and node phases. All others are in progress. */
+const TONES: Record<string, Tone> = {
+  done: "ok",
+  staged: "neutral",
+  cancelled: "neutral",
+  paused: "warning",
+  "waiting-for-image": "warning",
+  "rolled-back": "warning",
+  halted: "danger",
+  failed: "danger",
+};
+
+export function useUpdateStatus() {
+  return useQuery((signal) => admin<UpdateStatus>("GET", "update/status", { signal }), [], {
+    refreshMs: 1500,
+  });
+}
+
+export const isUnfinished = ({ state }: Rollout) =>
+  ["staging", "running", "paused", "halted"].includes(state);
+
+export function Phase({ name }: { name: string }) {
+  return <Status tone={TONES[name] ?? "info"}>{capitalize(name.replaceAll("-", " "))}</Status>;
+}
+
+export function DowntimeNotice({ warning }: { warning?: string }) {
+  return warning ? (
+    <Notice tone="warning" title="This interrupts service">
+      {capitalize(warning)}
+    </Notice>
+  ) : null;
+}
+
+interface RolloutConfirmation {
+  title: string;
+  message: string;
+  submitLabel: string;
+  success: string;
+  command: string;
+  /** `confirm` is true only if the dialog showed a downtime warning. */
+  start: (confirm: boolean) => Promise<unknown>;
+}
+
+export function confirmRollout(
+  status: UpdateStatus | undefined,
+  { message, start, ...dialog }: RolloutConfirmation,
+) {
+  const warning = status?.downtimeWarning;
+  confirmAction({
+    ...dialog,
+    message: (
+      <div class="stack">
+        <p>{message}</p>
+        <DowntimeNotice warning={warning} />
+      </div>
+    ),
+    danger: Boolean(warning),
+    onSubmit: () => start(Boolean(warning)),
+  });
+}
+
+export function RolloutCard({ rollout, nodes }: { rollout: Rollout; nodes: RolloutNode[] }) {
+  const { kind, state, version, dryRun, message } = rollout;
+  const total = nodes.filter((node) => node.phase).length;
+  const done = nodes.filter(
+    ({ phase }) => phase === "done" || (dryRun && phase === "staged"),
+  ).length;
+  const control = (verb: string) => () => admin("POST", `update/${verb}`);
+  const cancel = () =>
+    confirmAction({
+      title: `Cancel the ${kind}?`,
+      message:
+        "A node that is restarting finishes. All other nodes keep the version that they run now.",
+      submitLabel: `Cancel ${kind}`,
+      command: command("admin", "update", "cancel", ALIAS),
+      onSubmit: control("cancel"),
+    });
+  const actions = (
+    <>
+      {state === "running" && (
+        <Button icon={Pause} onClick={() => runAction(control("pause"))}>
+          Pause
+        </Button>
+      )}
+      {["paused", "halted"].includes(state) && (
+        <Button icon={Play} onClick={() => runAction(control("resume"))}>
+          Resume
+        </Button>
+      )}
+      {isUnfinished(rollout) && <Button onClick={cancel}>Cancel {kind}</Button>}
+    </>
+  );
+  return (
+    <Card
+      title={capitalize(kind) + (version ? ` to ${version}` : "") + (dryRun ? " (dry run)" : "")}
+      description={`Started ${formatDate(rollout.startedAt)}`}
+      actions={actions}
+    >
+      <div class="stack" role="status" aria-label="Rollout">
+        <div class="spread">
+          <Phase name={state} />
+          <span class="muted">
+            {done} of {plural(total, "node")}
+          </span>
+        </div>
+        <Meter label="Finished nodes" value={done} max={total} />
+        {message && <Notice tone={TONES[state] ?? "info"}>{capitalize(message)}</Notice>}
+      </div>
+    </Card>
+  );
+}

@@ -1,0 +1,139 @@
+/** Shows and edits the relations between users, groups and policies. */
+
+import { useState } from "preact/hooks";
+import { ALIAS, command, visible } from "../../format";
+import { href } from "../../router";
+import { Async, Button, Card, FormDialog, openDialog, useQuery } from "../../ui";
+import { Checklist } from "../common/fields";
+import { listPolicyNames, setPolicies } from "./api";
+
+type Kind = "users" | "groups" | "policies";
+
+export function NameLink({ kind, name }: { kind: Kind; name: string }) {
+  return <a href={href(`identity/${kind}`, { name })}>{visible(name)}</a>;
+}
+
+export function NameLinks({
+  kind,
+  names = [],
+  limit = 4,
+}: {
+  kind: Kind;
+  names?: string[];
+  limit?: number;
+}) {
+  if (names.length === 0) return <span class="muted">None</span>;
+  return (
+    <span class="name-links">
+      {names.slice(0, limit).map((name) => (
+        <NameLink key={name} kind={kind} name={name} />
+      ))}
+      {names.length > limit && <span class="muted">and {names.length - limit} more</span>}
+    </span>
+  );
+}
+
+interface PickerProps {
+  label: string;
+  load: () => Promise<string[]>;
+  value: string[];
+  onChange: (names: string[]) => void;
+}
+
+/** A checklist of names that are loaded from the server. */
+export function NamePicker({ load, ...checklist }: PickerProps) {
+  return (
+    <Async query={useQuery(load, [])}>
+      {(names) => <Checklist options={names} {...checklist} />}
+    </Async>
+  );
+}
+
+interface Change {
+  selected: string[];
+  added: string[];
+  removed: string[];
+}
+
+interface AssignmentProps {
+  title: string;
+  kind: Kind;
+  names: string[];
+  load: () => Promise<string[]>;
+  save: (change: Change) => Promise<unknown>;
+  commands: (change: Change) => string[];
+  readOnly?: boolean;
+}
+
+export function AssignmentCard(props: AssignmentProps) {
+  const edit = (
+    <Button onClick={() => openDialog(<AssignmentDialog {...props} />)}>
+      Edit {props.title.toLowerCase()}
+    </Button>
+  );
+  return (
+    <Card title={props.title} actions={!props.readOnly && edit}>
+      <NameLinks kind={props.kind} names={props.names} limit={200} />
+    </Card>
+  );
+}
+
+function AssignmentDialog({ title, names, load, save, commands }: AssignmentProps) {
+  const [selected, setSelected] = useState(names);
+  const added = selected.filter((name) => !names.includes(name));
+  const removed = names.filter((name) => !selected.includes(name));
+  const change = { selected, added, removed };
+  return (
+    <FormDialog
+      title={`Edit ${title.toLowerCase()}`}
+      submitLabel="Save"
+      success={`${title} saved`}
+      disabled={added.length + removed.length === 0}
+      command={commands(change).join("\n")}
+      onSubmit={() => save(change)}
+    >
+      <NamePicker
+        label={title}
+        load={async () => [...new Set([...names, ...(await load())])]}
+        value={selected}
+        onChange={setSelected}
+      />
+    </FormDialog>
+  );
+}
+
+/** Returns the command that attaches or detaches policies, or no command for an empty list. */
+export function policyCommands(
+  verb: "attach" | "detach",
+  kind: string,
+  name: string,
+  policies: string[],
+) {
+  return policies.length
+    ? [command("admin", "policy", verb, ALIAS, ...policies, `--${kind}`, name)]
+    : [];
+}
+
+export function PoliciesCard({
+  kind,
+  name,
+  policies,
+}: {
+  kind: "user" | "group";
+  name: string;
+  policies: string[];
+}) {
+  return (
+    <AssignmentCard
+      title="Policies"
+      kind="policies"
+      names={policies}
+      load={listPolicyNames}
+      save={({ selected }) => setPolicies(kind, name, selected)}
+      commands={({ added, removed }) => [
+        ...policyCommands("attach", kind, name, added),
+        ...policyCommands("detach", kind, name, removed),
+      ]}
+    />
+  );
+}

@@ -1,0 +1,199 @@
+import { Plus, UsersRound } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { admin } from "../../api/client";
+import { ALIAS, command, visible } from "../../format";
+import { href, navigate, route } from "../../router";
+import {
+  Async,
+  Button,
+  Empty,
+  FormDialog,
+  Table,
+  TextField,
+  confirmAction,
+  openDialog,
+  useQuery,
+} from "../../ui";
+import { DetailHeading, EnabledStatus, Intro, capitalize } from "../common/layout";
+import {
+  addMembers,
+  listAttachments,
+  listGroups,
+  listPolicyNames,
+  listUserNames,
+  realmOf,
+  removeMembers,
+  setPolicies,
+  splitNames,
+} from "./api";
+import {
+  AssignmentCard,
+  NameLink,
+  NameLinks,
+  NamePicker,
+  PoliciesCard,
+  policyCommands,
+} from "./assignments";
+
+interface GroupInfo {
+  name: string;
+  status: string;
+  members: string[];
+  policy: string;
+}
+
+const listBuiltinUsers = async () =>
+  (await listUserNames()).filter((name) => realmOf(name) === "builtin");
+
+export function Groups() {
+  const { name } = route.value.query;
+  return name ? <GroupDetails name={name} /> : <GroupList />;
+}
+
+async function loadGroups() {
+  const [names, { groupMappings }] = await Promise.all([listGroups(), listAttachments()]);
+  const policies = new Map(groupMappings.map((mapping) => [mapping.group, mapping.policies]));
+  return names.map((name) => ({ name, policies: policies.get(name) }));
+}
+
+function GroupList() {
+  return (
+    <>
+      <Intro text="Members have the policies of their groups in addition to their own.">
+        <Button variant="primary" icon={Plus} onClick={() => openDialog(<CreateGroupDialog />)}>
+          Create group
+        </Button>
+      </Intro>
+      <Async query={useQuery(loadGroups, [])}>
+        {(groups) => (
+          <Table
+            label="Groups"
+            rows={groups}
+            rowKey={(group) => group.name}
+            search={(group) => group.name}
+            empty={
+              <Empty icon={UsersRound} title="No groups yet">
+                Create a group to give several users the same policies.
+              </Empty>
+            }
+            columns={[
+              {
+                header: "Name",
+                cell: ({ name }) => <NameLink kind="groups" name={name} />,
+                sort: (group) => group.name,
+              },
+              {
+                header: "Policies",
+                cell: (group) => <NameLinks kind="policies" names={group.policies} />,
+              },
+            ]}
+          />
+        )}
+      </Async>
+    </>
+  );
+}
+
+function GroupDetails({ name }: { name: string }) {
+  const query = useQuery(
+    () => admin<GroupInfo>("GET", "group", { query: { group: name } }),
+    [name],
+  );
+  return (
+    <Async query={query}>
+      {(group) => (
+        <>
+          <DetailHeading title={name} back={href("identity/groups")}>
+            <EnabledStatus enabled={group.status === "enabled"} />
+            <Button onClick={() => confirmStatusChange(group)}>
+              {group.status === "enabled" ? "Disable" : "Enable"}
+            </Button>
+            <Button onClick={() => confirmDelete(group)}>Delete</Button>
+          </DetailHeading>
+          <PoliciesCard kind="group" name={name} policies={splitNames(group.policy)} />
+          <AssignmentCard
+            title="Members"
+            kind="users"
+            names={group.members}
+            load={listBuiltinUsers}
+            readOnly={realmOf(name) !== "builtin"}
+            save={async ({ added, removed }) => {
+              if (added.length) await addMembers(name, added);
+              if (removed.length) await removeMembers(name, removed);
+            }}
+            commands={({ added, removed }) => [
+              ...added.map((user) => command("admin", "group", "add", ALIAS, name, user)),
+              ...removed.map((user) => command("admin", "group", "remove", ALIAS, name, user)),
+            ]}
+          />
+        </>
+      )}
+    </Async>
+  );
+}
+
+function confirmStatusChange({ name, status }: GroupInfo) {
+  const verb = status === "enabled" ? "disable" : "enable";
+  confirmAction({
+    title: `${capitalize(verb)} ${visible(name)}?`,
+    message: "A disabled group grants nothing to its members. Its Deny statements still apply.",
+    submitLabel: capitalize(verb),
+    success: `Group ${verb}d`,
+    danger: verb === "disable",
+    command: command("admin", "group", verb, ALIAS, name),
+    onSubmit: () =>
+      admin("PUT", "set-group-status", { query: { group: name, status: `${verb}d` } }),
+  });
+}
+
+function confirmDelete({ name, members }: GroupInfo) {
+  // Only an empty group can be deleted.
+  const steps = members.length ? [members, []] : [[]];
+  confirmAction({
+    title: `Delete ${visible(name)}?`,
+    message: "The members keep their accounts, but the group's policies no longer apply to them.",
+    submitLabel: "Delete",
+    success: "Group deleted",
+    command: steps
+      .map((users) => command("admin", "group", "remove", ALIAS, name, ...users))
+      .join("\n"),
+    onSubmit: async () => {
+      for (const users of steps) await removeMembers(name, users);
+      navigate(href("identity/groups"));
+    },
+  });
+}
+
+function CreateGroupDialog() {
+  const [name, setName] = useState("");
+  const [members, setMembers] = useState<string[]>([]);
+  const [selectedPolicies, selectPolicies] = useState<string[]>([]);
+  const create = async () => {
+    if ((await listGroups()).includes(name))
+      throw new Error("A group with this name already exists. Edit it, or choose another name.");
+    await addMembers(name, members);
+    if (selectedPolicies.length) await setPolicies("group", name, selectedPolicies);
+  };
+  const commands = [
+    command("admin", "group", "add", ALIAS, name, ...members),
+    ...policyCommands("attach", "group", name, selectedPolicies),
+  ];
+  return (
+    <FormDialog
+      title="Create group"
+      submitLabel="Create"
+      success="Group created"
+      command={commands.join("\n")}
+      onSubmit={create}
+    >
+      <TextField label="Group name" required value={name} onChange={setName} />
+      <NamePicker label="Members" load={listBuiltinUsers} value={members} onChange={setMembers} />
+      <NamePicker
+        label="Policies"
+        load={listPolicyNames}
+        value={selectedPolicies}
+        onChange={selectPolicies}
+      />
+    </FormDialog>
+  );
+}

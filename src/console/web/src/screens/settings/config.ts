@@ -1,0 +1,88 @@
+/** Reads and writes runtime settings in the text format of `admin config`. */
+
+import { admin, adminText } from "../../api/client";
+import { ALIAS, command } from "../../format";
+
+export interface KeyHelp {
+  key: string;
+  type: string;
+  description: string;
+}
+
+export interface Help {
+  multipleTargets: boolean;
+  keysHelp: KeyHelp[];
+}
+
+export type Values = Record<string, string>;
+
+export interface Section {
+  /** `SUBSYSTEM` or `SUBSYSTEM:TARGET`. */
+  name: string;
+  /** The values in effect, with secrets redacted. */
+  values: Values;
+  /** The names of the environment variables that override settings, by key. */
+  overrides: Values;
+}
+
+/** Describes the keys of a subsystem, or lists the subsystems. */
+export const fetchHelp = (subSys?: string) =>
+  admin<Help>("GET", "help-config-kv", { query: { subSys } });
+
+/** Parses one section per line. Comments before a section name its overriding variables. */
+function parseSections(text: string): Section[] {
+  const sections: Section[] = [];
+  let comments: string[] = [];
+  for (const line of text.split("\n").filter(Boolean)) {
+    if (line.startsWith("#")) {
+      comments.push(line);
+      continue;
+    }
+    const section: Section = { name: line.split(" ")[0]!, values: {}, overrides: {} };
+    for (const [, key, quoted, plain] of line.matchAll(/ (\w+)=(?:"([^"]*)"|(\S*))/g)) {
+      section.values[key!] = quoted ?? plain ?? "";
+    }
+    const [subsystem, target] = section.name.split(":");
+    const override = new RegExp(
+      `^# ([A-Z]+_${subsystem}_(\\w+?)${target ? `_${target}` : ""}(?:_FILE)?)=(.*)`,
+      "i",
+    );
+    for (const comment of comments) {
+      const [, variable, key, value = ""] = override.exec(comment) ?? [];
+      if (!variable || !key) continue;
+      section.overrides[key.toLowerCase()] = variable;
+      section.values[key.toLowerCase()] = value;
+    }
+    sections.push(section);
+    comments = [];
+  }
+  return sections;
+}
+
+export async function fetchSubsystem(name: string) {
+  const [help, text] = await Promise.all([
+    fetchHelp(name),
+    adminText("GET", "get-config-kv", { query: { key: name } }),
+  ]);
+  return { help, sections: parseSections(text) };
+}
+
+/** Changes some keys of a section. An empty value restores the default. */
+export async function saveSection(name: string, changes: Values) {
+  const pairs = Object.entries(changes).map(([key, value]) => {
+    if (value.includes('"')) throw new Error(`${key} cannot contain a double quote. Remove it.`);
+    return `${key}="${value}"`;
+  });
+  await admin("PUT", "set-config-kv", { body: [name, ...pairs].join(" ") });
+}
+
+/** Returns the command that equals `saveSection`, with a placeholder for each secret. */
+export function saveCommand(name: string, changes: Values, help: Help): string {
+  const changed = help.keysHelp.filter(({ key }) => key in changes);
+  const pairs = changed.map(
+    ({ key, type }) => `${key}=${type === "secret" ? "SECRET" : changes[key]}`,
+  );
+  return command("admin", "config", "set", ALIAS, name, ...pairs);
+}
+
+export const isOff = (value = "") => /^(off|false|0|no|disabled?)$/i.test(value);

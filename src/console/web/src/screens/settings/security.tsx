@@ -1,0 +1,90 @@
+import { useState } from "preact/hooks";
+import type { VNode } from "preact";
+import { admin } from "../../api/client";
+import { ALIAS, command } from "../../format";
+import { session } from "../../session";
+import { Async, Button, Checkbox, Facts, Notice, Status, openDialog, useQuery } from "../../ui";
+import { ChangePasswordDialog } from "../account/password";
+import { Panel, capitalize } from "../common/layout";
+import { PasswordDialog } from "../common/secrets";
+
+export function Security() {
+  const ca = useQuery(
+    () => admin<{ generation: number; phase: string }>("GET", "node-ca/status"),
+    [],
+    { refreshMs: 3000 },
+  );
+  return (
+    <>
+      <Panel
+        title="Root password"
+        description="Changes on all nodes without a restart, and ends root's sessions."
+      >
+        <RootButton label="Change root password" dialog={<ChangePasswordDialog />} />
+      </Panel>
+      <Panel
+        title="Node CA"
+        description="The internal certificate authority with which nodes authenticate each other. Rotating it does not affect clients."
+      >
+        <Async query={ca}>
+          {({ generation, phase }) => (
+            <Facts
+              items={[
+                ["Certificate", `Generation ${generation}`],
+                [
+                  "Rotation",
+                  <Status tone={phase === "complete" ? "ok" : "info"}>{capitalize(phase)}</Status>,
+                ],
+              ]}
+            />
+          )}
+        </Async>
+        <RootButton label="Rotate node CA" dialog={<RotateCaDialog />} />
+      </Panel>
+    </>
+  );
+}
+
+function RootButton({ label, dialog }: { label: string; dialog: VNode }) {
+  const isRoot = session.value?.provider === "root";
+  return (
+    <div class="row">
+      <Button disabled={!isRoot} onClick={() => openDialog(dialog)}>
+        {label}
+      </Button>
+      {!isRoot && <span class="muted">Sign in as root to do this.</span>}
+    </div>
+  );
+}
+
+function RotateCaDialog() {
+  const [revoke, setRevoke] = useState(false);
+  return (
+    <PasswordDialog
+      title="Rotate node CA"
+      submitLabel="Rotate"
+      success="Rotation started"
+      command={command(
+        "admin",
+        "node-ca",
+        "rotate",
+        ALIAS,
+        ...(revoke ? ["--revoke-sessions"] : []),
+      )}
+      onSubmit={(headers) =>
+        admin("POST", "node-ca/rotate", { headers, query: { revokeSessions: String(revoke) } })
+      }
+    >
+      <Notice tone="warning" title="After a leak, change the root password first">
+        The root password yields the new CA. Backup jobs and the nodes' environment files must have
+        the current one.
+      </Notice>
+      <Checkbox
+        label="Also end all sessions"
+        hint="Including this one."
+        checked={revoke}
+        onChange={setRevoke}
+      />
+    </PasswordDialog>
+  );
+}
