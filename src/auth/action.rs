@@ -74,6 +74,28 @@ impl Action {
             && (name.contains("Object") || name.contains("Multipart"))
     }
 
+    /// Returns the actions whose Deny also denies this one.
+    ///
+    /// Denying an object also denies its versions, which MinIO policies rely on, and its
+    /// attributes, which reveal much about its content.
+    pub fn denied_with(self) -> &'static [Self] {
+        match self {
+            Self::GetObjectVersion | Self::GetObjectAttributes => &[Self::GetObject],
+            Self::DeleteObjectVersion => &[Self::DeleteObject],
+            Self::GetObjectVersionAttributes => &[
+                Self::GetObjectAttributes,
+                Self::GetObjectVersion,
+                Self::GetObject,
+            ],
+            Self::GetObjectVersionTagging => &[Self::GetObjectTagging],
+            Self::PutObjectVersionTagging => &[Self::PutObjectTagging],
+            Self::DeleteObjectVersionTagging => &[Self::DeleteObjectTagging],
+            Self::GetObjectVersionAcl => &[Self::GetObjectAcl],
+            Self::PutObjectVersionAcl => &[Self::PutObjectAcl],
+            _ => &[],
+        }
+    }
+
     /// Returns whether it is an admin action that policies can limit to buckets.
     pub(crate) fn is_admin_on_bucket(self) -> bool {
         matches!(

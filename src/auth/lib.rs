@@ -47,11 +47,12 @@ pub use error::Error;
 pub use key::{AccessKey, SecretKey};
 pub use metrics_token::verify_metrics_token;
 pub use permit::{
-    Denied, Identity, Owner, Permit, PolicySet, Resource, authorize, authorize_self_service,
+    BUCKET_POLICY_ACTIONS, Denied, Identity, Owner, Permit, PolicySet, Resource, authorize,
+    authorize_self_service,
 };
 pub use policy::{
-    BUILT_IN, ConditionValues, Effect, JWT_CLAIMS, MalformedPolicy, Network, Policy, built_in,
-    wildcard_match,
+    BUILT_IN, ConditionTrace, ConditionValues, Effect, JWT_CLAIMS, MalformedPolicy, Mismatch,
+    Network, Policy, StatementTrace, built_in, is_condition_key, wildcard_match,
 };
 pub use session::{Session, SessionKey};
 pub use sigv2::ClaimV2;

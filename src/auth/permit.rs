@@ -36,6 +36,16 @@ pub enum Owner {
     Federated(String, BTreeSet<String>),
 }
 
+impl Owner {
+    /// Returns the user name that policies match; `None` for root.
+    pub fn user(&self) -> Option<&str> {
+        match self {
+            Self::Root => None,
+            Self::User(name) | Self::Federated(name, _) => Some(name),
+        }
+    }
+}
+
 /// Proof that a request was signed with this access key, and the key's session if it has one. Only
 /// [`Identity::from_verified`] creates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -138,7 +148,7 @@ pub struct Denied;
 
 /// Actions that a bucket policy cannot grant, even with `s3:*` (S3 API Reference,
 /// "PutBucketPolicy"). Otherwise a grantee could rewrite the policy to keep their access.
-const BUCKET_POLICY_ACTIONS: [Action; 3] = [
+pub const BUCKET_POLICY_ACTIONS: [Action; 3] = [
     Action::DeleteBucketPolicy,
     Action::GetBucketPolicy,
     Action::PutBucketPolicy,
@@ -161,6 +171,46 @@ impl PolicySet {
     pub fn uses_object_tags(&self) -> bool {
         let mut all = self.user.iter().chain(&self.bucket).chain(&self.inline);
         all.any(|policy| policy.uses_object_tags())
+    }
+
+    /// Returns the decision of [`authorize`] for a hypothetical caller, without issuing a permit.
+    /// `owner` is `None` for an anonymous caller.
+    pub fn would_allow(
+        &self,
+        owner: Option<&Owner>,
+        action: Action,
+        resource: &Resource,
+        context: &ConditionValues,
+    ) -> bool {
+        let caller = (owner == Some(&Owner::Root), owner.and_then(Owner::user));
+        self.decide(caller, action, resource, context, None)
+    }
+
+    fn decide(
+        &self,
+        (is_root, user): (bool, Option<&str>),
+        action: Action,
+        resource: &Resource,
+        context: &ConditionValues,
+        default_effect: Option<Effect>,
+    ) -> bool {
+        // Only an inline policy can restrict root.
+        if is_root && self.inline.is_none() {
+            return true;
+        }
+        let request = AccessRequest::new(user, action, resource, context);
+        let user_effect = evaluate_all(self.user.iter().map(Arc::as_ref), &request);
+        let bucket_effect = evaluate_all(self.bucket.as_deref(), &request);
+        let bucket_effect = bucket_effect
+            .filter(|effect| *effect == Effect::Deny || !BUCKET_POLICY_ACTIONS.contains(&action));
+        let owner_allowed = match (user_effect, bucket_effect) {
+            _ if is_root => true,
+            (Some(Effect::Deny), _) | (_, Some(Effect::Deny)) => false,
+            (None, None) => default_effect == Some(Effect::Allow),
+            _ => true,
+        };
+        let allows = |key: &Arc<Policy>| evaluate_all([&**key], &request) == Some(Effect::Allow);
+        owner_allowed && self.inline.as_ref().is_none_or(allows)
     }
 }
 
@@ -216,24 +266,8 @@ fn authorize_with_default(
     default_effect: Option<Effect>,
 ) -> Result<Permit, Denied> {
     let is_root = matches!(identity, Identity::Root(_));
-    let allowed = || {
-        let request = AccessRequest::new(identity.user(), action, &resource, context);
-        let user_effect = evaluate_all(policy_set.user.iter().map(Arc::as_ref), &request);
-        let bucket_effect = evaluate_all(policy_set.bucket.as_deref(), &request);
-        let bucket_effect = bucket_effect
-            .filter(|effect| *effect == Effect::Deny || !BUCKET_POLICY_ACTIONS.contains(&action));
-        let owner_allowed = match (user_effect, bucket_effect) {
-            _ if is_root => true,
-            (Some(Effect::Deny), _) | (_, Some(Effect::Deny)) => false,
-            (None, None) => default_effect == Some(Effect::Allow),
-            _ => true,
-        };
-        let allows = |key: &Arc<Policy>| evaluate_all([&**key], &request) == Some(Effect::Allow);
-        owner_allowed && policy_set.inline.as_ref().is_none_or(allows)
-    };
-    // Only an inline policy can restrict root.
-    let unrestricted = is_root && policy_set.inline.is_none();
-    if !unrestricted && !allowed() {
+    let caller = (is_root, identity.user());
+    if !policy_set.decide(caller, action, &resource, context, default_effect) {
         return Err(Denied);
     }
     Ok(Permit {

@@ -14,6 +14,7 @@ mod keys;
 mod network;
 mod pattern;
 mod statement;
+mod trace;
 mod validate;
 
 use types::BucketName;
@@ -28,6 +29,7 @@ pub use self::network::Network;
 use self::pattern::Pattern;
 pub use self::pattern::wildcard_match;
 use self::statement::{Element, Principal, Statement};
+pub use self::trace::{ConditionTrace, Mismatch, StatementTrace};
 use crate::action::Action;
 use crate::permit::Resource;
 
@@ -205,17 +207,7 @@ impl Policy {
             };
             MalformedPolicy(reason)
         })?;
-        let variables = match document.version.as_deref() {
-            Some("2012-10-17") => true,
-            // MinIO expands variables in identity policies even without a version.
-            None => kind == PolicyKind::Identity,
-            Some("2008-10-17") => false,
-            Some(_) => {
-                return Err(MalformedPolicy::new(
-                    "The policy must contain a valid version string",
-                ));
-            }
-        };
+        let variables = expands_variables(&document, kind)?;
         let OneOrMany(raw) = document.statement;
         if raw.is_empty() {
             return Err(MalformedPolicy::new(
@@ -363,6 +355,24 @@ impl Policy {
                 && !statement.conditions.iter().any(restricts_caller)
         })
     }
+}
+
+/// Returns whether the version of a document supports policy variables.
+fn expands_variables(document: &Document, kind: PolicyKind) -> Result<bool, MalformedPolicy> {
+    match document.version.as_deref() {
+        Some("2012-10-17") => Ok(true),
+        // MinIO expands variables in identity policies even without a version.
+        None => Ok(kind == PolicyKind::Identity),
+        Some("2008-10-17") => Ok(false),
+        Some(_) => Err(MalformedPolicy::new(
+            "The policy must contain a valid version string",
+        )),
+    }
+}
+
+/// Returns whether policies can use this condition key.
+pub fn is_condition_key(key: &str) -> bool {
+    keys::is_known(&key.to_ascii_lowercase())
 }
 
 /// Condition keys that restrict a wildcard principal to specific callers.

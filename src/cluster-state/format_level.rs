@@ -138,6 +138,7 @@ impl Command {
 impl IdentityChange {
     fn required_level(&self) -> FormatLevel {
         match self {
+            Self::SetServiceAccount { key, .. } if key.federated.is_some() => FormatLevel(2),
             Self::SetUser { .. }
             | Self::SetSecret { .. }
             | Self::SyncLdapUser { .. }

@@ -12,7 +12,7 @@ use crate::credential::Credential;
 use crate::indexed_map::{IndexKey, IndexedMap, IndexedRecord, RecordGuard};
 use crate::limits::ROOT_PRINCIPAL;
 use crate::policy_text::PolicyText;
-pub use federated::FederatedRevocations;
+pub use federated::{FederatedGrant, FederatedRevocations};
 pub use ldap::is_distinguished_name;
 use sessions::KindRevocations;
 pub use sessions::RevocationTarget;
@@ -112,6 +112,9 @@ pub struct ServiceAccount {
     pub name: String,
     /// A free-form description.
     pub description: String,
+    /// Set if the owner is a federated user, who has no record. Requires format level 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub federated: Option<Box<FederatedGrant>>,
     /// The epoch of the last write. The value in a proposed command is ignored.
     #[serde(rename = "entry")]
     pub revision: u64,
@@ -459,7 +462,7 @@ impl Identities {
         if key
             .owner
             .as_ref()
-            .is_some_and(|owner| !self.users.contains_key(owner))
+            .is_some_and(|owner| key.federated.is_none() && !self.users.contains_key(owner))
         {
             return Err(CommandError::NoSuchUser);
         }

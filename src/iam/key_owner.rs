@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use auth::{AccessKey, Owner, Policy, Scope, SecretKey, Session, SigningKey};
-use cluster_state::{ChangeToken, Credential, Identities, State};
+use cluster_state::{ChangeToken, Credential, FederatedGrant, Identities, State};
 use parking_lot::Mutex;
 use types::Timestamp;
 
@@ -21,6 +21,8 @@ pub(crate) struct AccessKeyOwner {
     pub(crate) owner: Owner,
     pub(crate) secret: SecretKey,
     pub(crate) session: Option<Session>,
+    /// Set for a service account of a federated user.
+    pub(crate) grant: Option<Box<FederatedGrant>>,
     /// The ID of the key that signed the session's token.
     pub(crate) token_key_id: u64,
     /// The owner's login name, for an LDAP user.
@@ -54,6 +56,7 @@ impl AccessKeyOwner {
             owner,
             secret,
             session: None,
+            grant: None,
             token_key_id: 0,
             enabled,
             expires_ms: None,
@@ -78,12 +81,21 @@ impl AccessKeyOwner {
             return Some(new(Owner::User(name.to_owned()), &user.credential));
         }
         let key = state.identities.service_accounts.get(name)?;
-        let owner = key.owner.clone().map_or(Owner::Root, Owner::User);
-        let key_owner = new(owner, &key.credential);
+        let key_owner = new(key.to_owner(), &key.credential);
         Some(Self {
-            enabled: key_owner.enabled && key.enabled,
+            enabled: key_owner.enabled && key.enabled && !state.identities.is_key_revoked(key),
+            grant: key.federated.clone(),
             expires_ms: key.expires_ms,
             ..key_owner
+        })
+    }
+
+    /// Resolves an access key or the name of an LDAP user. The result must not verify signatures.
+    pub(crate) fn for_simulation(name: &str, state: &State) -> Option<Self> {
+        Self::for_access_key(name, state).or_else(|| {
+            state.identities.users.get(name)?;
+            let owner = Owner::User(name.to_owned());
+            Some(Self::new(owner, SecretKey::new(String::new()), state))
         })
     }
 

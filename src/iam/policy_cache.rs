@@ -134,26 +134,31 @@ impl PolicyCache {
             policy_set.user =
                 key_owner.policies(state, || self.attached_to(state, &key_owner.owner))?;
         }
-        let bucket = bucket.and_then(|name| Some((name, state.buckets.get(name.as_str())?)));
-        if let Some((name, bucket)) = bucket
-            && let Some(text) = &bucket.policy
+        if let Some(name) = bucket
+            && let Some(policy) = self.for_bucket(state, name)
         {
-            let parse = || Policy::parse_for_bucket(text, name);
-            let policy = self
-                .buckets
-                .get_or_parse(&bucket.id(), (text, text.len()), parse);
             policy_set.bucket = Some(ok_or_log(name.as_str(), policy)?);
         }
         Some(policy_set)
     }
 
+    /// Returns the policy of a bucket, or `None` if it has none.
+    pub(crate) fn for_bucket(
+        &self,
+        state: &State,
+        name: &BucketName,
+    ) -> Option<Result<Arc<Policy>, MalformedPolicy>> {
+        let bucket = state.buckets.get(name.as_str())?;
+        let text = bucket.policy.as_ref()?;
+        let parse = || Policy::parse_for_bucket(text, name);
+        Some(
+            self.buckets
+                .get_or_parse(&bucket.id(), (text, text.len()), parse),
+        )
+    }
+
     fn attached_to(&self, state: &State, owner: &Owner) -> AttachedPolicies {
-        let identities = &state.identities;
-        let names = match owner {
-            Owner::Root => BTreeSet::new(),
-            Owner::User(name) => identities.effective_policies(identities.users.get(name)?),
-            Owner::Federated(_, names) => names.iter().map(String::as_str).collect(),
-        };
+        let names = attached_policy_names(state, owner)?;
         // Disabling a group must not grant access, so its Deny statements stay in force.
         let denials = disabled_group_policies(state, owner)
             .map(|name| Some(Arc::new(self.by_name(state, name)?.only_denials())));
@@ -180,8 +185,21 @@ impl PolicyCache {
     }
 }
 
+/// Returns the names of the policies of an account and its enabled groups; `None` if it is unknown.
+pub(crate) fn attached_policy_names<'a>(
+    state: &'a State,
+    owner: &'a Owner,
+) -> Option<BTreeSet<&'a str>> {
+    let identities = &state.identities;
+    Some(match owner {
+        Owner::Root => BTreeSet::new(),
+        Owner::User(name) => identities.effective_policies(identities.users.get(name)?),
+        Owner::Federated(_, names) => names.iter().map(String::as_str).collect(),
+    })
+}
+
 /// Returns the names of the policies attached to the disabled groups of a user.
-fn disabled_group_policies<'a>(
+pub(crate) fn disabled_group_policies<'a>(
     state: &'a State,
     owner: &Owner,
 ) -> impl Iterator<Item = &'a String> {

@@ -19,6 +19,7 @@ use types::{BucketName, Timestamp};
 use crate::authenticator::AuthenticatedRequest;
 use crate::key_owner::AccessKeyOwner;
 use crate::policy_cache::PolicyCache;
+use crate::simulator::AccessSimulator;
 
 /// How long a loop over buckets or keys may evaluate policies before it yields.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -61,37 +62,13 @@ impl RequestContext {
             .map(|root| root.access_key.as_str());
         let key = identity.access_key().map(|key| key.as_str());
         let mut conditions = ConditionValues::default();
+        let mut is_overlong = false;
         // No policy applies to the root credential, only to root's service accounts and sessions.
         if key.is_none() || key != root {
             conditions = context();
             conditions.limit_work();
-            conditions.set(
-                "aws:PrincipalType",
-                match (key, identity.session()) {
-                    (None, _) => "Anonymous",
-                    (_, None) => "User",
-                    (_, Some(_)) => "AssumedRole",
-                },
-            );
-        }
-        let is_overlong = conditions.is_overlong();
-        for (key, values) in identity
-            .session()
-            .into_iter()
-            .flat_map(|session| &session.claims)
-        {
-            values.iter().for_each(|value| conditions.set(key, value));
-        }
-        if let Some((name, key_owner)) = identity.user().zip(request.key_owner.as_ref()) {
-            set_name(&mut conditions, name);
-            set_groups(&mut conditions, key_owner);
-            if let Some(login) = key_owner.login.as_deref() {
-                conditions.set("ldap:user", name);
-                // Leave an empty login unset, so that the policy variable does not resolve.
-                if !login.is_empty() {
-                    conditions.set("ldap:username", login);
-                }
-            }
+            is_overlong = conditions.is_overlong();
+            set_owner_keys(&mut conditions, request.key_owner.as_deref());
         }
         Self {
             identity,
@@ -122,6 +99,35 @@ impl RequestContext {
             Identity::Root(_) => ROOT_PRINCIPAL,
         };
         Principal::Tenant(name.to_owned())
+    }
+
+    /// Returns a simulator for this caller. `context` holds the request's [`base_conditions`].
+    pub fn simulate_caller(
+        &self,
+        state: &State,
+        context: ConditionValues,
+        now: Timestamp,
+    ) -> AccessSimulator {
+        let key = self.identity.access_key().map(|key| key.as_str());
+        let credential = key.zip(self.key_owner());
+        AccessSimulator::new(state, Arc::clone(&self.policies), credential, context, now)
+    }
+
+    /// Returns a simulator for the user or service account `name`, or else for an anonymous caller.
+    /// Returns `None` if the name is unknown.
+    pub fn simulate_other(
+        &self,
+        state: &State,
+        name: Option<&str>,
+        context: ConditionValues,
+        now: Timestamp,
+    ) -> Option<AccessSimulator> {
+        let key_owner = match name {
+            Some(name) => Some(AccessKeyOwner::for_simulation(name, state)?),
+            None => None,
+        };
+        let (cache, credential) = (Arc::clone(&self.policies), name.zip(key_owner.as_ref()));
+        Some(AccessSimulator::new(state, cache, credential, context, now))
     }
 
     pub(crate) fn key_owner(&self) -> Option<&AccessKeyOwner> {
@@ -358,6 +364,33 @@ fn over_budget() -> S3Error {
     let reason = "Access denied: the policies are too expensive to evaluate for this request. \
                Use fewer or simpler wildcards.";
     S3Error::new(ErrorCode::AccessDenied, reason)
+}
+
+/// Sets the condition keys that describe the caller. `key_owner` is `None` for an anonymous one.
+pub(crate) fn set_owner_keys(context: &mut ConditionValues, key_owner: Option<&AccessKeyOwner>) {
+    let Some(key_owner) = key_owner else {
+        context.set("aws:PrincipalType", "Anonymous");
+        return;
+    };
+    let (principal_type, claims) = match &key_owner.session {
+        Some(session) => ("AssumedRole", Some(&session.claims)),
+        None => ("User", key_owner.grant.as_ref().map(|grant| &grant.claims)),
+    };
+    context.set("aws:PrincipalType", principal_type);
+    for (key, values) in claims.into_iter().flatten() {
+        values.iter().for_each(|value| context.set(key, value));
+    }
+    if let Some(name) = key_owner.owner.user() {
+        set_name(context, name);
+        set_groups(context, key_owner);
+        if let Some(login) = key_owner.login.as_deref() {
+            context.set("ldap:user", name);
+            // Leave an empty login unset, so that the policy variable does not resolve.
+            if !login.is_empty() {
+                context.set("ldap:username", login);
+            }
+        }
+    }
 }
 
 /// Sets the condition keys that hold the user's name.

@@ -136,6 +136,14 @@ impl Condition {
         &self.key
     }
 
+    /// Returns the values of a string operator, and none for other operators.
+    pub(super) fn string_patterns(&self) -> &[Pattern] {
+        match &self.predicate {
+            Predicate::Text(patterns) => patterns,
+            _ => &[],
+        }
+    }
+
     /// Returns whether the condition is true only if the request has one of the listed values.
     pub(super) fn is_allowlist(&self) -> bool {
         !self.negated && !self.if_exists && self.quantifier != Quantifier::All

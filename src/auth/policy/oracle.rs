@@ -14,7 +14,7 @@ use types::{BucketName, ObjectKey};
 
 use self::generator::Rng;
 use self::naive::{TestCaller, TestRequest, is_authorized};
-use super::{ConditionValues, Policy};
+use super::{AccessRequest, ConditionValues, Effect, Policy};
 use crate::action::Action;
 use crate::key::AccessKey;
 use crate::permit::{Identity, Owner, PolicySet, Resource, authorize};
@@ -150,4 +150,50 @@ fn decisions_match_reference_implementation() {
         (10..90).contains(&percent),
         "{percent}% of requests are allowed; the sample is too one-sided"
     );
+}
+
+#[test]
+fn traced_statements_add_up_to_the_effect_of_their_policy() {
+    let bucket = BucketName::parse("abc").unwrap();
+    let mut effects = Vec::new();
+    for seed in 1..200 {
+        let mut rng = Rng::new(seed);
+        let documents = rng.policies();
+        let Some(policy_set) = parse(&documents, &bucket) else {
+            continue;
+        };
+        let texts = documents.user.iter().chain(&documents.bucket);
+        let policies = policy_set.user.iter().chain(&policy_set.bucket);
+        for (policy, text) in policies.zip(texts).flat_map(|pair| [pair; 10]) {
+            let request = rng.request();
+            let mut context = ConditionValues::default();
+            for (key, values) in &request.values {
+                values.iter().for_each(|value| context.set(key, *value));
+            }
+            let mut actions = Action::ALL.iter();
+            let action = *actions.find(|it| it.as_str() == request.action).unwrap();
+            let (caller, target) = (identity(request.caller), resource(request.resource));
+            let traces = policy.trace(&text.to_string(), caller.user(), action, &target, &context);
+            let matched = traces
+                .unwrap()
+                .into_iter()
+                .filter(|it| it.mismatch.is_none());
+            let effect = matched
+                .map(|it| it.effect)
+                .max_by_key(|it| *it == Effect::Deny);
+            let access = AccessRequest::new(caller.user(), action, &target, &context);
+            assert_eq!(
+                effect,
+                policy.evaluate(None, &access),
+                "{request:?}\n{text}"
+            );
+            effects.push(effect);
+        }
+    }
+    for effect in [None, Some(Effect::Allow), Some(Effect::Deny)] {
+        assert!(
+            effects.contains(&effect),
+            "no case had the effect {effect:?}"
+        );
+    }
 }

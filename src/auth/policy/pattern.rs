@@ -112,6 +112,14 @@ impl Pattern {
         }
     }
 
+    /// Returns the text before the first wildcard, with variables expanded. `None` if a variable
+    /// has no value.
+    pub(super) fn expand_prefix(&self, context: &ConditionValues) -> Option<String> {
+        let pieces = self.pieces.iter();
+        let fixed = pieces.take_while(|piece| !matches!(piece, Piece::Any | Piece::One));
+        fixed.map(|piece| self.literal(piece, context)).collect()
+    }
+
     /// Returns whether the pattern is exactly `prefix` followed by `*`.
     pub(super) fn is_prefix_wildcard(&self, prefix: &str) -> bool {
         matches!(&self.pieces[..], [Piece::Text(text), Piece::Any] if text == prefix)

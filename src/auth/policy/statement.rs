@@ -195,17 +195,24 @@ impl Statement {
     /// Returns whether principal, resource and conditions match. The caller has checked the action.
     pub(super) fn applies_to(&self, policy_kind: PolicyKind, request: &AccessRequest<'_>) -> bool {
         let context = request.context;
-        let is_match = |principal: &Principal| match principal {
-            Principal::Anyone => true,
-            Principal::User(name) => request.user == Some(name),
-        };
         let mut conditions = self.conditions.iter();
-        self.principals.matches(is_match)
+        self.matches_principal(request.user)
             && self.matches_resource(policy_kind, request)
             && conditions.all(|condition| condition.evaluate(context))
     }
 
-    fn matches_resource(&self, policy_kind: PolicyKind, request: &AccessRequest<'_>) -> bool {
+    pub(super) fn matches_principal(&self, user: Option<&str>) -> bool {
+        self.principals.matches(|principal| match principal {
+            Principal::Anyone => true,
+            Principal::User(name) => user == Some(name),
+        })
+    }
+
+    pub(super) fn matches_resource(
+        &self,
+        policy_kind: PolicyKind,
+        request: &AccessRequest<'_>,
+    ) -> bool {
         let (action, context) = (request.action, request.context);
         // For an admin, KMS or STS request that the resources cannot describe, fail closed.
         let applies_anyway = self.effect == Effect::Deny || self.covers_all_resources;

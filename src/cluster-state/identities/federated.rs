@@ -1,13 +1,45 @@
-//! Session revocation for federated users, who have no record in the cluster state.
+//! Service accounts and session revocation of federated users, who have no user record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use auth::Owner;
 use serde::{Deserialize, Serialize};
 
+use super::{Identities, ServiceAccount};
 use crate::shared::Shared;
 
 /// Maximum number of individual revocations. Beyond it, all federated sessions are revoked.
 const NAMES_MAX: usize = 1000;
+
+/// The permissions of a federated user, copied from the session that created a service account.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FederatedGrant {
+    /// The names of the user's policies.
+    pub policies: BTreeSet<String>,
+    /// The identity provider's claims by condition key.
+    pub claims: BTreeMap<String, Vec<String>>,
+    /// The user's revocation epoch. Revoking all of the user's sessions also ends the grant.
+    pub generation: u64,
+}
+
+impl ServiceAccount {
+    /// Returns the account whose permissions the service account has.
+    pub fn to_owner(&self) -> Owner {
+        match (self.owner.clone(), &self.federated) {
+            (None, _) => Owner::Root,
+            (Some(name), None) => Owner::User(name),
+            (Some(name), Some(grant)) => Owner::Federated(name, grant.policies.clone()),
+        }
+    }
+}
+
+impl Identities {
+    /// Whether a service account belongs to a federated user who was revoked after its creation.
+    pub fn is_key_revoked(&self, key: &ServiceAccount) -> bool {
+        let grant = key.owner.as_ref().zip(key.federated.as_ref());
+        grant.is_some_and(|(name, grant)| self.federated.sessions_since(name) != grant.generation)
+    }
+}
 
 /// The epochs at which sessions of federated users were revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]

@@ -46,6 +46,7 @@ fn set_key(name: &str, owner: Option<&str>, replaces: Option<u64>) -> IdentityCh
         expires_ms: None,
         name: String::new(),
         description: String::new(),
+        federated: None,
         revision: 0,
     });
     IdentityChange::SetServiceAccount { key, replaces }

@@ -91,6 +91,7 @@ fn key(number: u64, owner: &str, policy: &str) -> ServiceAccount {
         expires_ms: None,
         name: String::new(),
         description: String::new(),
+        federated: None,
         revision: 0,
     }
 }

@@ -150,6 +150,7 @@ async fn service_account_is_rejected_after_expiry() {
         expires_ms: Some(NOW + 1000),
         name: String::new(),
         description: String::new(),
+        federated: None,
         revision: 0,
     };
     for (name, owner) in [("of-eve", Some("eve")), ("of-root", None)] {

@@ -194,7 +194,7 @@ pub(crate) async fn authorize_version(
         tags = found.map_or(tags, |found| found.metadata.tags);
     }
     let extra = version_conditions(version, &tags);
-    for related in denied_with(action) {
+    for related in action.denied_with() {
         ctx.check_not_denied_by(&policy_set, *related, &resource, &extra)?;
     }
     let permit = match ctx.authorize_with(&policy_set, action, resource.clone(), &extra) {
@@ -229,28 +229,6 @@ pub(crate) async fn look_up(
         Ok(found) => Ok(Some(found)),
         Err(NoSuchKey | NoSuchVersion | DeleteMarker { .. }) => Ok(None),
         Err(error) => Err(map_store_error(&error)),
-    }
-}
-
-/// Returns the actions whose Deny also denies `action`.
-///
-/// Denying an object also denies its versions, which MinIO policies rely on, and its attributes,
-/// which reveal much about its content.
-fn denied_with(action: Action) -> &'static [Action] {
-    match action {
-        Action::GetObjectVersion | Action::GetObjectAttributes => &[Action::GetObject],
-        Action::DeleteObjectVersion => &[Action::DeleteObject],
-        Action::GetObjectVersionAttributes => &[
-            Action::GetObjectAttributes,
-            Action::GetObjectVersion,
-            Action::GetObject,
-        ],
-        Action::GetObjectVersionTagging => &[Action::GetObjectTagging],
-        Action::PutObjectVersionTagging => &[Action::PutObjectTagging],
-        Action::DeleteObjectVersionTagging => &[Action::DeleteObjectTagging],
-        Action::GetObjectVersionAcl => &[Action::GetObjectAcl],
-        Action::PutObjectVersionAcl => &[Action::PutObjectAcl],
-        _ => &[],
     }
 }
 

@@ -111,6 +111,7 @@ async fn create_service_account(iam: &Iam, policy: Option<&str>) -> DerivedCrede
         expires_ms: None,
         name: String::new(),
         description: String::new(),
+        federated: None,
         revision: 0,
     });
     let replaces = None;
