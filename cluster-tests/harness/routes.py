@@ -67,6 +67,8 @@ S3 = [
 # - `own`: a self-service route, allowed unless a policy denies it.
 # - `person`: denied to STS sessions even if their policy allows the action.
 # - `root`: for root only.
+# - `any`: for every authenticated caller, even if a policy denies the action.
+# - `link`: only for the credential of a share link.
 ADMIN = [
     ("PUT", "add-user", "accessKey=somebody", "CreateUser"),
     ("DELETE", "remove-user", "accessKey=nobody", "DeleteUser"),
@@ -104,6 +106,21 @@ ADMIN = [
     ("POST", "revoke-tokens/builtin", "tokenRevokeType=any&user=nobody", "RemoveServiceAccount"),
     ("GET", "temporary-account-info", "accessKey=none", "ListTemporaryAccounts"),
     ("GET", "idp/openid/list-access-keys-bulk", "all=true", "ListUsers +ListServiceAccounts"),
+    ("GET", "whoami", "", "any GetUser"),
+    ("POST", "access/check", "", "any GetUser"),
+    ("GET", "access/actions", "", "any GetUser"),
+    ("POST", "access/explain", "", "any GetUser"),
+    ("POST", "validate-policy", "", "any GetUser"),
+    ("GET", "access/bucket", "bucket=none", "ListUsers +GetUser +GetPolicy"),
+    ("POST", "share-links", "", "own CreateServiceAccount"),
+    ("GET", "share-links", "", "own ListServiceAccounts"),
+    ("GET", "share-links", "user=nobody", "ListServiceAccounts"),
+    ("GET", "share-links", "all=true", "ListUsers +ListServiceAccounts"),
+    ("DELETE", "share-links", "id=none", "RemoveServiceAccount"),
+    ("GET", "share-links/self", "", "link ListServiceAccounts"),
+    ("GET", "fault-tolerance", "", "ServerInfo"),
+    ("GET", "fault-tolerance", "bucket=none&key=none", "InspectData +ServerInfo"),
+    ("GET", "metrics-history", "", "ServerInfo Prometheus"),
     ("PUT", "rotate-root", "", "root CreateUser"),
     ("POST", "node-ca/rotate", "", "root ConfigUpdate"),
     ("GET", "node-ca/status", "", "ServerInfo"),

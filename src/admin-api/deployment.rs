@@ -8,6 +8,7 @@ pub(crate) mod damage;
 pub(crate) mod diagnostics;
 pub(crate) mod heal;
 pub(crate) mod host_metrics;
+pub(crate) mod monitoring;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -20,13 +21,14 @@ use types::{BucketId, BucketUsage, Geometry, Timestamp};
 use self::damage::DamageControl;
 use self::diagnostics::Diagnostics;
 use self::heal::{HealJobError, HealReport, HealRequest};
+use self::monitoring::Monitoring;
 use crate::settings::Settings;
 
 /// The boxed future returned by [`Deployment`] methods.
 pub type AdminFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Cluster-wide status and control, available through any node.
-pub trait Deployment: DamageControl + Diagnostics {
+pub trait Deployment: DamageControl + Diagnostics + Monitoring {
     /// Returns the pools in order.
     fn pools(&self) -> Vec<Pool>;
 

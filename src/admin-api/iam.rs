@@ -1,9 +1,12 @@
 //! Handlers for users, groups, policies and credentials, and the query parameters that they share.
 
+pub(crate) mod access;
 pub(crate) mod account;
 pub(crate) mod export;
+pub(crate) mod federated_keys;
 pub(crate) mod groups;
 pub(crate) mod import;
+pub(crate) mod links;
 pub(crate) mod policies;
 pub(crate) mod root;
 pub(crate) mod service_accounts;

@@ -22,6 +22,7 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 
+pub mod access;
 pub mod access_keys;
 pub mod batch;
 pub mod buckets;
@@ -29,11 +30,14 @@ pub mod config;
 pub mod damage;
 pub mod diagnostics;
 pub mod error;
+pub mod fault_map;
 pub mod heal;
+pub mod history;
 pub mod iam;
 pub mod iam_archive;
 pub mod info;
 pub mod kms;
+pub mod links;
 pub mod node_ca;
 pub mod pools;
 pub mod service;

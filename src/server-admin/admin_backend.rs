@@ -3,6 +3,7 @@
 
 mod damage;
 mod diagnostics;
+mod monitoring;
 mod providers;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -66,6 +66,9 @@ async fn execute(node: &LocalNode, request: Request) -> Result<Response, String>
         Request::GetHostMetrics(_) => {
             Response::GetHostMetrics(to_document(&node.host_metrics().await)?)
         }
+        Request::GetMetricsHistory(pb::MetricsHistoryRequest { since_s, step_s }) => {
+            Response::GetMetricsHistory(to_document(&node.samples.downsample(since_s, step_s))?)
+        }
         Request::Profile(request) => Response::Profile(pb::ProfileResponse {
             reports: node.profiler.run(decode(request)?).await?,
         }),

@@ -52,6 +52,51 @@ pub fn remaining(node: &LocalNode) -> FaultTolerance {
     }
 }
 
+/// The tolerance of one erasure set, apart from Raft. `None` if such requests fail.
+pub struct SetTolerance {
+    /// Reads of objects with the current `STANDARD` parity.
+    pub read: Option<Tolerance>,
+    /// Writes of objects.
+    pub write: Option<Tolerance>,
+}
+
+/// Returns the tolerance that would remain without the drives selected by `is_failed`, in total and
+/// for each set of the topology. `stops_node` is whether a running process would fail with them.
+pub fn simulate(
+    node: &LocalNode,
+    is_failed: &dyn Fn(&DriveHandle) -> bool,
+    stops_node: bool,
+) -> (FaultTolerance, Vec<SetTolerance>) {
+    let status = |handle: &DriveHandle| match is_failed(handle) {
+        true => Status::Offline("assumed failure".into()),
+        false => handle.status(),
+    };
+    let sets = set_statuses(node, |pool| node.store.is_pool_in_use(pool), status);
+    let (current, simulated) = (remaining(node), compute(&sets, &voters(node)));
+    let cluster_state = current.cluster_state.and(simulated.cluster_state);
+    // Only Raft can reassign the leases of a stopped node.
+    let has_leaseholders = cluster_state.is_some() || !stops_node;
+    let total = FaultTolerance {
+        read: current.read.and(simulated.read),
+        write: current
+            .write
+            .and(simulated.write)
+            .filter(|_| has_leaseholders),
+        cluster_state,
+    };
+    let by_set = sets.iter().map(|set| SetTolerance {
+        read: set
+            .health()
+            .read_tolerance()
+            .map(|spare| set.tolerance(spare)),
+        write: set
+            .health()
+            .write_tolerance()
+            .map(|spare| set.tolerance(spare)),
+    });
+    (total, by_set.collect())
+}
+
 /// Whether enough voters can write the Raft log. Raft itself notices only at the next change.
 pub(crate) fn has_raft_drives(node: &LocalNode) -> bool {
     raft_tolerance(
@@ -95,7 +140,7 @@ fn voters(node: &LocalNode) -> BTreeSet<u64> {
 fn set_statuses(
     node: &LocalNode,
     in_use: impl Fn(u16) -> bool,
-    status: fn(&DriveHandle) -> Status,
+    status: impl Fn(&DriveHandle) -> Status,
 ) -> Vec<SetStatus> {
     let drive = |handle: &Arc<DriveHandle>| (handle.node().as_u64(), status(handle));
     let layout = |set: &SetLayout<Arc<DriveHandle>>| SetStatus {

@@ -24,6 +24,7 @@ pub mod heal_jobs;
 pub mod keyring;
 pub mod local_node;
 pub mod maintenance_context;
+pub mod metrics_sampler;
 pub mod node_admin_client;
 pub mod rebalance;
 pub mod rebuild;

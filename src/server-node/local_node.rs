@@ -29,7 +29,7 @@ use server_http::listen::{Caller, to_client_connection};
 use server_http::tls::Certificates;
 use server_telemetry::health::{HealthView, Phase, RaftMargin, SetHealth, WriteBlocker};
 use server_telemetry::metrics::{
-    DriveSnapshot, HealSnapshot, MetricsSnapshot, ScanProgress, StateUsage,
+    DriveSnapshot, HealSnapshot, MetricsSnapshot, SampleBuffer, ScanProgress, StateUsage,
 };
 use server_telemetry::router::MonitoredNode;
 use store::Store;
@@ -83,6 +83,8 @@ pub struct LocalNode {
     pub configured_root: Option<Credential>,
     /// Takes CPU and memory profiles.
     pub profiler: Profiler,
+    /// The metrics of the last day.
+    pub samples: SampleBuffer,
     /// The heal jobs started through this node.
     pub heal_jobs: HealJobs,
     /// The sources of logs, traces and audit records.
@@ -239,7 +241,7 @@ impl LocalNode {
 
     /// Returns the metrics of either the local or the remote drives. `peers` supplies remote
     /// capacities.
-    fn drive_metrics(&self, is_local: bool, peers: &[Member]) -> Vec<DriveSnapshot> {
+    pub(crate) fn drive_metrics(&self, is_local: bool, peers: &[Member]) -> Vec<DriveSnapshot> {
         let reported = peers.iter().flat_map(|peer| &peer.status.drives);
         let reported: BTreeMap<_, _> = reported
             .map(|it| ((it.pool, it.set, it.index), (it.total, it.free)))

@@ -3,6 +3,7 @@
 //! Metrics use MinIO's version 2 names where the meaning is the same, so that existing dashboards
 //! keep working.
 
+mod history;
 mod page;
 mod process;
 mod render;
@@ -11,6 +12,7 @@ mod state_usage;
 mod usage;
 mod v3;
 
+pub use history::{MetricsReading, SampleBuffer};
 pub(crate) use render::render;
 pub(crate) use snapshot::Section;
 pub use snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, ScanProgress};

@@ -57,7 +57,8 @@ def test_oidc_claims_determine_permissions():
             True,
             "the user list includes the built-in user of the same name",
         )
-        assert_admin_error("XMinioAdminNoSuchUser", admin_user.add_service_account)
+        # The service account would outlive the session.
+        assert_admin_error("AccessDenied", admin_user.add_service_account)
         # The server fetches a new signing key and stops accepting a withdrawn one.
         old = provider.token()
         provider.keys = {"second": RSA.generate(2048)}

@@ -142,6 +142,8 @@ def test_every_admin_route_requires_its_action(server):
             "own": {"root", "full", "key", "session", "one", "powerless"},
             "person": {"root", "full", "key", "one"},
             "root": {"root"},
+            "any": {"root", "full", "key", "session", "one", "powerless", "others"},
+            "link": set(),
         }[kind]
         assert_equal(
             identities.allowed_identities(method, f"/minio/admin/v3/{path}", query, {}),

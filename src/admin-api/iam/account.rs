@@ -77,6 +77,9 @@ fn effective_policy(ctx: &AdminContext) -> Value {
     if let Some(inline_policy) = key.and_then(|key| key.policy.as_deref()) {
         return policy_json(inline_policy);
     }
+    if let Some(key) = key {
+        return merged_policy(&key.to_owner(), identities);
+    }
     let identity = ctx.requester.identity();
     match (identity.session(), identity.user()) {
         (Some(session), _) => merged_policy(&session.owner, identities),

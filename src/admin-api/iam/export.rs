@@ -12,7 +12,9 @@ use crate::archive::{Files, pack};
 use crate::context::AdminContext;
 use crate::context::delegation::may_export;
 use crate::iam::Realm;
+use crate::iam::links::is_link;
 use crate::iam::policies::policy_json;
+use crate::iam::service_accounts::has_ended;
 use crate::iam::users::status_label;
 use crate::response::{AdminResponse, format_time, zip_response};
 
@@ -95,7 +97,9 @@ fn groups(identities: &Identities) -> Value {
 fn service_accounts(ctx: &AdminContext) -> Value {
     let keys = ctx.state.identities.service_accounts.iter();
     let keys = keys
-        .filter(|(_, key)| may_export(key, ctx))
+        // The archive cannot express the permissions of a federated user's key.
+        .filter(|(_, key)| may_export(key, ctx) && key.federated.is_none())
+        .filter(|(_, key)| !(has_ended(key, ctx) && is_link(key)))
         .map(|(name, key)| {
             let document = ExportedServiceAccount {
                 parent: ctx.owner_of(key).to_owned(),

@@ -6,7 +6,7 @@ use admin_types::access_keys::{
     AccessKeyInfo, AddServiceAccountRequest, AddServiceAccountResponse, Credentials,
     ServiceAccountAttributes, ServiceAccountList, UpdateServiceAccountRequest, UserKeys,
 };
-use auth::{Action, Owner, Policy, Resource};
+use auth::{Action, Policy, Resource};
 use cluster_state::{Credential, IdentityChange, IndexKey, ServiceAccount};
 use iam::RequestContext;
 use s3_types::{ErrorCode, S3Error, parse_iso8601};
@@ -15,13 +15,16 @@ use serde_json::{Value, json};
 use crate::context::{AdminContext, delegation};
 use crate::iam::account::merged_policy;
 use crate::iam::users::check_credential;
-use crate::iam::{KeyTypes, Realm, UserFilter, sessions};
+use crate::iam::{KeyTypes, Realm, UserFilter, federated_keys, links, sessions};
+use crate::request::invalid_argument;
 use crate::response::{AdminResponse, format_time, no_content_response};
 
 const POLICY_MAX: usize = 4096;
 const NAME_LEN_MAX: usize = 256;
 /// Allowed lifetime of an expiring service account, in milliseconds: 15 minutes to 365 days.
-const LIFETIME_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
+pub(crate) const LIFETIME_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
+/// Maximum number of ended keys that the creation of a key removes.
+const PURGED_KEYS_MAX: usize = 8;
 /// The policy condition key for that lifetime, in seconds.
 const LIFETIME_CONDITION_KEY: &str = "svc:DurationSeconds";
 
@@ -94,6 +97,7 @@ pub(crate) fn new_account(credential: Credential, owner: Option<String>) -> Serv
         expires_ms: None,
         name: String::new(),
         description: String::new(),
+        federated: None,
         revision: 0,
     }
 }
@@ -110,14 +114,35 @@ pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let mut key = new_account(credential, None);
     apply_attributes(new.attributes, &mut key, ctx.now.as_millis())?;
     let owner = non_empty(new.target_user).unwrap_or_else(|| ctx.parent_user().to_owned());
+    let key = create(key, owner, ctx).await?;
+    let credentials = Credentials {
+        access_key: key.credential.access_key.clone(),
+        secret_key: key.credential.secret_key.clone(),
+        expiration: key.expires_ms.map(format_time),
+    };
+    ctx.encrypted_json_response(&AddServiceAccountResponse { credentials })
+        .await
+}
+
+/// Authorizes and stores a new service account of `owner`, and returns it as stored.
+pub(crate) async fn create(
+    mut key: ServiceAccount,
+    owner: String,
+    ctx: &AdminContext,
+) -> Result<ServiceAccount, S3Error> {
+    let is_federated = federated_keys::grant_for(&owner, ctx).is_some();
+    if is_federated {
+        federated_keys::apply_grant(&mut key, &owner, ctx)?;
+    }
     authorize_with_lifetime(
         Action::CreateServiceAccount,
         &key,
         owner == ctx.account_name(),
         ctx,
     )?;
-    let is_known =
-        owner == ctx.root_access_key() || ctx.state.identities.users.contains_key(&owner);
+    let is_known = is_federated
+        || owner == ctx.root_access_key()
+        || ctx.state.identities.users.contains_key(&owner);
     let owner = match ctx.ldap {
         Some(_) if !is_known => ctx.sync_ldap_user(&owner).await?,
         _ => is_known.then_some(owner),
@@ -126,14 +151,35 @@ pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     check_credential(&key.credential)?;
     key.owner = Some(owner).filter(|owner| owner != ctx.root_access_key());
     delegation::check_key(None, &key, ctx)?;
-    let credentials = Credentials {
-        access_key: key.credential.access_key.clone(),
-        secret_key: key.credential.secret_key.clone(),
-        expiration: key.expires_ms.map(format_time),
-    };
-    set(key, None, ctx).await?;
-    ctx.encrypted_json_response(&AddServiceAccountResponse { credentials })
-        .await
+    purge_ended(ctx.owner_of(&key), ctx).await?;
+    set(key.clone(), None, ctx).await?;
+    Ok(key)
+}
+
+/// Returns whether a service account has expired, or was revoked with its federated owner.
+pub(crate) fn has_ended(key: &ServiceAccount, ctx: &AdminContext) -> bool {
+    key.expires_ms.is_some_and(|end| end <= ctx.now.as_millis())
+        || ctx.state.identities.is_key_revoked(key)
+}
+
+/// Removes some of a user's ended links and federated keys, so that they do not accumulate. Other
+/// expired service accounts are kept, because their owner may extend them.
+async fn purge_ended(user: &str, ctx: &AdminContext) -> Result<(), S3Error> {
+    let mut keys = owned_by(user, ctx);
+    keys.retain(|key| has_ended(key, ctx) && (key.federated.is_some() || links::is_link(key)));
+    keys.truncate(PURGED_KEYS_MAX);
+    for key in keys {
+        let name = key.credential.access_key.clone();
+        match ctx
+            .change_iam(IdentityChange::RemoveServiceAccount { name })
+            .await
+        {
+            // A concurrent request removed it.
+            Err(error) if error.code == ErrorCode::XMinioAdminNoSuchAccessKey => {}
+            result => result?,
+        }
+    }
+    Ok(())
 }
 
 /// Authorizes an action on a service account, with its lifetime as a condition key.
@@ -189,6 +235,14 @@ pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminRespon
         key.policy = None;
     }
     apply_attributes(changes.attributes, &mut key, ctx.now.as_millis())?;
+    if key.federated.is_some() && delegation::adds_access(existing, &key) {
+        if ctx.state.identities.is_key_revoked(existing) {
+            return Err(invalid_argument(
+                "The access key was revoked. Create a new one.",
+            ));
+        }
+        federated_keys::apply_grant(&mut key, ctx.owner_of(existing), ctx)?;
+    }
     if key.expires_ms != existing.expires_ms {
         let (requester, action) = (with_lifetime(&key, ctx), Action::CreateServiceAccount);
         requester.check_not_denied(&ctx.state, action, &Resource::Service)?;
@@ -218,10 +272,11 @@ pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResp
 }
 
 fn key_info(key: &ServiceAccount, ctx: &AdminContext) -> AccessKeyInfo {
+    let is_enabled = key.enabled && !ctx.state.identities.is_key_revoked(key);
     AccessKeyInfo {
         access_key: key.credential.access_key.clone(),
         parent_user: ctx.owner_of(key).to_owned(),
-        account_status: if key.enabled { "on" } else { "off" }.to_owned(),
+        account_status: if is_enabled { "on" } else { "off" }.to_owned(),
         implied_policy: key.policy.is_none(),
         policy: key.policy.clone(),
         name: key.name.clone(),
@@ -235,11 +290,12 @@ pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse
     let key = find(name, ctx)?;
     let mut info = key_info(key, ctx);
     if key.policy.is_none() {
-        let owner = key.owner.clone().map_or(Owner::Root, Owner::User);
+        let owner = key.to_owner();
         info.policy = Some(merged_policy(&owner, &ctx.state.identities).to_string());
     }
     info.user_type = Some("Service Account".to_owned());
     info.user_provider = Some(match Realm::Ldap.contains(ctx.owner_of(key)) {
+        _ if key.federated.is_some() => ctx.owner_of(key).split(['-', '=']).take(1).collect(),
         true => "ldap".to_owned(),
         false => "builtin".to_owned(),
     });
@@ -317,19 +373,31 @@ async fn keys_by_user<'a>(
     users.into_iter().map(user_entry).collect()
 }
 
-fn accounts_of_user(user: &str, ctx: &AdminContext) -> Vec<AccessKeyInfo> {
+/// Returns the service accounts of a user, including those of share links.
+pub(crate) fn owned_by<'a>(user: &str, ctx: &'a AdminContext) -> Vec<&'a ServiceAccount> {
     let owner = (user != ctx.root_access_key()).then(|| user.to_owned());
     let keys = ctx
         .state
         .identities
         .service_accounts
         .find(IndexKey::Owner(owner));
+    keys.map(|(_, key)| key).collect()
+}
+
+/// Describes the service accounts of a user.
+///
+/// The console lists share links separately. For other clients they are included, so that a review
+/// with `mc` finds every credential.
+pub(crate) fn accounts_of_user(user: &str, ctx: &AdminContext) -> Vec<AccessKeyInfo> {
+    let keys = owned_by(user, ctx).into_iter();
     // `mc` crashes if a listed key has no expiration, so the Unix epoch stands for none.
     let to_info = |key: &ServiceAccount| AccessKeyInfo {
         expiration: Some(format_time(key.expires_ms.unwrap_or(0))),
         ..key_info(key, ctx)
     };
-    keys.map(|(_, key)| to_info(key)).collect()
+    keys.filter(|key| !(ctx.is_console && links::is_link(key)))
+        .map(to_info)
+        .collect()
 }
 
 fn find<'a>(name: &str, ctx: &'a AdminContext) -> Result<&'a ServiceAccount, S3Error> {

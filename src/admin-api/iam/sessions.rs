@@ -10,6 +10,7 @@ use s3_types::{ErrorCode, Query, S3Error};
 
 use crate::context::AdminContext;
 use crate::iam::account::merged_policy;
+use crate::iam::service_accounts::accounts_of_user;
 use crate::iam::{KeyTypes, Realm, UserFilter};
 use crate::providers::ldap::normalize_name;
 use crate::response::{AdminResponse, format_time, no_content_response};
@@ -190,7 +191,7 @@ pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse
     ctx.encrypted_json_response(&info).await
 }
 
-/// Lists the sessions of the users of one OIDC provider, or of all.
+/// Lists the sessions and service accounts of the users of one OIDC provider, or of all.
 pub(crate) async fn list_oidc(
     only: Option<&str>,
     user_filter: &UserFilter,
@@ -199,7 +200,12 @@ pub(crate) async fn list_oidc(
 ) -> Result<AdminResponse, S3Error> {
     ctx.authorize(Action::ListServiceAccounts)?;
     let mut providers: BTreeMap<String, Vec<OidcUserKeys>> = BTreeMap::new();
-    for (name, sessions) in list_by_owner(key_types, None, ctx).await {
+    let mut by_owner = list_by_owner(key_types, None, ctx).await;
+    let keys = ctx.state.identities.service_accounts.values();
+    for key in keys.filter(|key| key_types.service_accounts && key.federated.is_some()) {
+        by_owner.entry(ctx.owner_of(key).to_owned()).or_default();
+    }
+    for (name, sessions) in by_owner {
         let Some((provider, subject)) = name
             .strip_prefix("openid")
             .and_then(|rest| rest.split_once('='))
@@ -217,7 +223,10 @@ pub(crate) async fn list_oidc(
                 user: name.clone(),
                 subject: subject.to_owned(),
                 keys: UserKeys {
-                    service_accounts: Vec::new(),
+                    service_accounts: match key_types.service_accounts {
+                        true => accounts_of_user(&name, ctx),
+                        false => Vec::new(),
+                    },
                     sts_keys: sessions,
                 },
             };

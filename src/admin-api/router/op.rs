@@ -10,6 +10,10 @@ use s3_types::{ErrorCode, Query, S3Error};
 use types::BucketName;
 
 use crate::cluster::damage::DamageRequest;
+use crate::cluster::fault_map::FaultMapRequest;
+use crate::cluster::history::HistoryRequest;
+use crate::iam::access::AccessOp;
+use crate::iam::links::LinkOp;
 use crate::iam::sessions::RevokeRequest;
 use crate::iam::{
     AccountStatus, EntityFilter, KeyTypes, PolicyDetail, Realm, UserFilter, name_params,
@@ -69,6 +73,10 @@ pub(crate) enum Op {
     ListOidcKeys(Option<String>, UserFilter, KeyTypes),
     /// Lists the access keys of an LDAP user.
     ListLdapKeys(String, KeyTypes),
+    Access(AccessOp),
+    Links(LinkOp),
+    FaultMap(FaultMapRequest),
+    MetricsHistory(HistoryRequest),
     MasterKeys(KmsOp),
     Jobs(JobOp),
     /// An operation on the deployment as a whole.
@@ -93,6 +101,12 @@ impl Op {
         }
         if let Some(provider) = path.strip_prefix("revoke-tokens/") {
             return Ok(RevokeRequest::parse(method, provider, &query)?.map(Self::RevokeSessions));
+        }
+        if let Some(op) = AccessOp::parse(method, path, &query)? {
+            return Ok(Some(Self::Access(op)));
+        }
+        if let Some(op) = LinkOp::parse(method, path, &query) {
+            return Ok(Some(Self::Links(op)));
         }
         let required = |name: &str| {
             let value = query.value(name).filter(|value| !value.is_empty());
@@ -149,6 +163,8 @@ impl Op {
                 UserFilter::parse(&query, "users"),
                 KeyTypes::parse(&query)?,
             ),
+            ("GET", "fault-tolerance") => Self::FaultMap(FaultMapRequest::parse(&query)?),
+            ("GET", "metrics-history") => Self::MetricsHistory(HistoryRequest::parse(&query)?),
             ("PUT", "rotate-root") => Self::RotateRoot,
             ("PUT", "set-group-status") => Self::SetGroupStatus(required("group")?, status()?),
             _ => return Self::parse_cluster_route(method, path, &query),
@@ -300,13 +316,26 @@ impl Op {
             | Self::ListKeysBulk(_, UserFilter::Only(_), _)
             | Self::ListOidcKeys(_, UserFilter::Only(_), _) => &[Action::ListServiceAccounts],
             Self::ListKeysBulk(..) | Self::ListOidcKeys(..) => &[Action::ListUsers],
+            Self::Access(AccessOp::ListBucketAccess(_)) => &[Action::ListUsers],
+            Self::Access(_) => &[Action::GetUser],
+            Self::Links(op) => op.required_actions(),
+            Self::FaultMap(_) => &[Action::ServerInfo],
+            Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::MasterKeys(op) => op.actions,
             Self::Jobs(op) => op.required_actions(),
             Self::Cluster(task) => return task.required_access(),
         };
         RequiredAccess {
             any_of,
-            is_self_service: self.is_self_service(state, account),
+            is_self_service: self.needs_no_permission() || self.is_self_service(state, account),
+        }
+    }
+
+    /// Returns whether every authenticated caller may send the request, whatever policies deny.
+    pub(crate) fn needs_no_permission(&self) -> bool {
+        match self {
+            Self::Access(op) => !matches!(op, AccessOp::ListBucketAccess(_)),
+            _ => *self == Self::Links(LinkOp::DescribeSelf),
         }
     }
 
@@ -325,16 +354,20 @@ impl Op {
                 Self::UpdateServiceAccount(name)
                 | Self::RemoveServiceAccount(name)
                 | Self::ServiceAccountInfo(name)
+                | Self::Links(LinkOp::Revoke(name))
                 | Self::AccessKeyInfo(name) => is_own_key(name),
                 Self::ListServiceAccounts(user)
                 | Self::RevokeSessions(RevokeRequest::User(user, _)) => {
                     user.as_deref().is_none_or(|user| user == account)
                 }
                 Self::ListLdapKeys(user, _) => user == account,
-                Self::ListKeysBulk(_, UserFilter::Only(users), _) => {
+                Self::ListKeysBulk(_, UserFilter::Only(users), _)
+                | Self::Links(LinkOp::List(UserFilter::Only(users))) => {
                     users.iter().all(|user| user == account)
                 }
-                Self::AddServiceAccount | Self::RevokeSessions(RevokeRequest::OwnType) => true,
+                Self::Links(LinkOp::Create)
+                | Self::AddServiceAccount
+                | Self::RevokeSessions(RevokeRequest::OwnType) => true,
                 _ => false,
             }
     }

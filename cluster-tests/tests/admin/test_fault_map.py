@@ -1,0 +1,97 @@
+"""The fault-tolerance map, the metrics history, and the routes that work without a Raft quorum."""
+
+import time
+import urllib.parse
+
+import pytest
+
+from harness import MIB, Server, wait_until
+from harness.admin_api import admin_request
+from harness.cluster.lab import Lab
+
+
+def fault_map(server, code=200, **parameters):
+    query = urllib.parse.urlencode(parameters, doseq=True)
+    return admin_request(server, "GET", "fault-tolerance", query=query, code=code)
+
+
+def history(server, query="seconds=600", code=200):
+    return admin_request(server, "GET", "metrics-history", query=query, code=code)
+
+
+def test_map_simulates_drive_failures_and_locates_an_object(server):
+    drives = [drive["id"] for drive in fault_map(server)["sets"][0]["drives"]]
+    statuses = [fault_map(server, drive=drives[:count])["status"] for count in range(5)]
+    assert statuses == ["healthy", "degraded", "readOnly", "unavailable", "unavailable"]
+    assert fault_map(server)["summary"] == "Can lose 1 more drive."
+    for parameter in "node", "drive", "bucket":
+        fault_map(server, code=400, **{parameter: "typo"})
+    bucket = server.bucket()
+
+    def holders():
+        return [drive["holdsObject"] for drive in fault_map(server, bucket=bucket, key="k")["sets"][0]["drives"]]
+
+    assert holders() == [False] * 4
+    server.client().put_object(Bucket=bucket, Key="k")
+    wait_until("all drives hold the object", lambda: all(holders()))
+
+
+def test_map_predicts_real_node_failures_and_responds_without_quorum():
+    with Lab(nodes=4, drives=1) as lab:
+        lab.start()
+        survivor, *others = lab.nodes
+        survivor.timeout_seconds = 60
+        wait_until("all nodes vote", lambda: fault_map(survivor)["summary"] == "Can lose 1 more drive or 1 node.", 120)
+        bucket = survivor.bucket()
+        survivor.s3.put_object(Bucket=bucket, Key="k", Body=b"data")
+        wait_until("all nodes report samples", lambda: 4 in history(survivor)["series"]["onlineDrives"], 120)
+        addresses = [node.address for node in others]
+        predictions = [fault_map(survivor, node=addresses[:count]) for count in (1, 2, 3)]
+        assert [one["status"] for one in predictions] == ["degraded", "readOnly", "unavailable"]
+
+        def matches(tolerance):
+            return (
+                fault_map(survivor)["tolerance"] == tolerance
+                and (survivor.signed_request("GET", f"/{bucket}/k")[0] == 200) == bool(tolerance["read"])
+                and (survivor.signed_request("PUT", f"/{bucket}/new")[0] == 200) == bool(tolerance["write"])
+            )
+
+        for node, prediction in zip(others, predictions, strict=True):
+            node.kill()
+            wait_until(prediction["summary"], lambda expected=prediction["tolerance"]: matches(expected), 120)
+
+        wait_until("the lost quorum is reported", lambda: not admin_request(survivor, "GET", "whoami")["hasQuorum"], 60)
+        assert history(survivor)["unreachable"] == sorted(addresses)
+
+        def responds_quickly():
+            started = time.monotonic()
+            for route in "whoami", "info", "storageinfo", "accountinfo", "datausageinfo", "fault-tolerance", "metrics":
+                admin_request(survivor, "GET", route, query="n=1")
+            admin_request(survivor, "POST", "access/check", b"{}")
+            return time.monotonic() - started < 4
+
+        wait_until("no status route waits for the Raft leader", responds_quickly, 60)
+
+
+@pytest.mark.slow
+def test_history_accounts_for_requests_and_traffic():
+    with Server(drives=1) as server:
+        bucket = server.bucket()
+        for _ in range(20):
+            server.signed_request("PUT", f"/{bucket}/k", bytes(MIB))
+            server.signed_request("GET", f"/{bucket}/missing")
+
+        def total(name):
+            return 10 * sum(filter(None, history(server)["series"][name]))
+
+        # A late sample covers more than 10 seconds.
+        wait_until("the requests are sampled", lambda: total("clientErrors") > 19, 60)
+        assert total("requests") == pytest.approx(41, rel=0.1)
+        assert total("receivedBytes") == pytest.approx(20 * MIB, rel=0.1)
+
+
+def test_history_has_at_most_360_points_and_rejects_invalid_parameters(server):
+    day = history(server, "seconds=86400")
+    assert (day["stepSecs"], len(day["times"]), day["series"]["requests"][0]) == (240, 360, None)
+    for query in "seconds=0", "seconds=86401", "seconds=x", "node=typo":
+        history(server, query, code=400)

@@ -1,0 +1,254 @@
+//! Routes that describe the caller and simulate access decisions (decision 0052).
+
+mod caller;
+mod explain;
+mod locations;
+
+use admin_types::access::{AccessCheck, AccessCheckRequest, AccessCheckResponse, PolicyValidation};
+use auth::{Action, ConditionValues, Policy, Resource, is_condition_key};
+use http::Method;
+use iam::AccessSimulator;
+use s3_types::{ErrorCode, Query, S3Error};
+use serde::de::IgnoredAny;
+use types::{BucketName, ObjectKey};
+
+use crate::context::AdminContext;
+use crate::iam::links;
+use crate::request::{invalid_argument, parse_bucket};
+use crate::response::{AdminResponse, json_response};
+
+/// Maximum number of checks in one request.
+const CHECKS_MAX: usize = 200;
+/// Maximum number of values that a check gives for one condition key.
+const CONDITION_VALUES_MAX: usize = 64;
+
+/// A read-only question about permissions.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum AccessOp {
+    DescribeCaller,
+    Check,
+    ListActions,
+    Explain,
+    /// Validates a policy of this bucket, or else an identity policy.
+    ValidatePolicy(Option<BucketName>),
+    ListBucketAccess(BucketName),
+}
+
+impl AccessOp {
+    pub(crate) fn parse(
+        method: &Method,
+        path: &str,
+        query: &Query,
+    ) -> Result<Option<Self>, S3Error> {
+        let bucket = query.value("bucket").filter(|name| !name.is_empty());
+        Ok(Some(match (method.as_str(), path) {
+            ("GET", "whoami") => Self::DescribeCaller,
+            ("POST", "access/check") => Self::Check,
+            ("GET", "access/actions") => Self::ListActions,
+            ("POST", "access/explain") => Self::Explain,
+            ("GET", "access/bucket") => {
+                Self::ListBucketAccess(parse_bucket(bucket.unwrap_or_default())?)
+            }
+            ("POST", "validate-policy") => {
+                Self::ValidatePolicy(bucket.map(parse_bucket).transpose()?)
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        // The holder of a link must not learn the owner's name or policies.
+        if links::signing_link(ctx).is_some() {
+            return Err(ErrorCode::AccessDenied.into());
+        }
+        match self {
+            Self::DescribeCaller => json_response(&caller::describe(ctx).await?),
+            Self::Check => json_response(&check_all(ctx).await?),
+            Self::ListActions => {
+                json_response(&Vec::from_iter(Action::ALL.iter().map(|it| it.as_str())))
+            }
+            Self::Explain => json_response(&explain::explain(ctx).await?),
+            Self::ValidatePolicy(bucket) => json_response(&validate(bucket.as_ref(), &ctx.body)),
+            Self::ListBucketAccess(bucket) => {
+                json_response(&locations::list_for_bucket(&bucket, ctx).await?)
+            }
+        }
+    }
+}
+
+/// A validated hypothetical request.
+struct SimulatedRequest {
+    action: Action,
+    resource: Resource,
+    context: ConditionValues,
+}
+
+impl SimulatedRequest {
+    /// Builds a request. For a listing, `key` is the prefix.
+    fn new(
+        simulator: &AccessSimulator,
+        action: Action,
+        bucket: Option<BucketName>,
+        key: &str,
+    ) -> Result<Self, S3Error> {
+        let mut context = simulator.context.clone();
+        if action.is_s3() && simulator.owner.is_some() {
+            context.set("s3:authType", "REST-HEADER");
+            context.set("s3:signatureversion", "AWS4-HMAC-SHA256");
+            context.set("s3:signatureAge", "0");
+        }
+        if action.as_str().starts_with("s3:ListBucket") {
+            context.set("s3:prefix", key);
+            context.set("s3:delimiter", "/");
+            context.set("s3:max-keys", "1000");
+        }
+        let resource = match bucket {
+            _ if action == Action::ListAllMyBuckets => Resource::Service,
+            _ if action.as_str().starts_with("kms:") && !key.is_empty() => {
+                Resource::Key(key.to_owned())
+            }
+            None => Resource::Service,
+            Some(bucket) if action.is_on_object() => {
+                // A policy that covers all objects also matches an object named `*`.
+                let key = ObjectKey::parse(if key.is_empty() { "*" } else { key });
+                let key = key.map_err(|_| invalid_argument("The object key is not valid."))?;
+                Resource::Object(bucket, key)
+            }
+            Some(bucket) => Resource::Bucket(bucket),
+        };
+        Ok(Self {
+            action,
+            resource,
+            context,
+        })
+    }
+
+    fn parse(simulator: &AccessSimulator, check: &AccessCheck) -> Result<Self, S3Error> {
+        let mut actions = Action::ALL.iter();
+        let Some(action) = actions.find(|it| it.as_str().eq_ignore_ascii_case(&check.action))
+        else {
+            return Err(invalid_argument(
+                "The action is unknown. Name one action, such as s3:GetObject.",
+            ));
+        };
+        let bucket = check.bucket.as_deref().filter(|name| !name.is_empty());
+        let bucket = bucket.map(parse_bucket).transpose()?;
+        let key = check.key.as_deref().unwrap_or_default();
+        let mut request = Self::new(simulator, *action, bucket, key)?;
+        request.replace_conditions(check)?;
+        Ok(request)
+    }
+
+    fn replace_conditions(&mut self, check: &AccessCheck) -> Result<(), S3Error> {
+        for key in check.context.keys() {
+            if !is_condition_key(key) {
+                return Err(invalid_argument(format!(
+                    "The condition key {key} is unknown."
+                )));
+            }
+            self.context.remove(key);
+        }
+        for (key, values) in &check.context {
+            // Each value is stored with a copy of its key.
+            if values.len() > CONDITION_VALUES_MAX {
+                return Err(invalid_argument(format!(
+                    "A condition key can have at most {CONDITION_VALUES_MAX} values."
+                )));
+            }
+            values.iter().for_each(|value| self.context.set(key, value));
+        }
+        match self.context.is_overlong() {
+            true => Err(invalid_argument(
+                "The value of a condition key is too long.",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn is_allowed(&self, simulator: &AccessSimulator) -> bool {
+        simulator.is_allowed(self.action, &self.resource, &self.context)
+    }
+}
+
+fn simulate_caller(ctx: &AdminContext) -> AccessSimulator {
+    ctx.requester
+        .simulate_caller(&ctx.state, ctx.base_conditions.clone(), ctx.now)
+}
+
+/// Returns a simulator for a user or service account, or else for an anonymous caller.
+fn simulate_other(name: Option<&str>, ctx: &AdminContext) -> Result<AccessSimulator, S3Error> {
+    let context = ctx.base_conditions.clone();
+    let simulator = ctx
+        .requester
+        .simulate_other(&ctx.state, name, context, ctx.now);
+    simulator.ok_or_else(|| ErrorCode::XMinioAdminNoSuchUser.into())
+}
+
+/// Checks that the caller may learn the permissions of other users.
+fn authorize_other_users(ctx: &AdminContext) -> Result<(), S3Error> {
+    ctx.authorize(Action::GetUser)?;
+    ctx.authorize(Action::GetPolicy).map(drop)
+}
+
+/// Returns whether the caller's policies allow a hypothetical request.
+pub(crate) fn is_caller_allowed(check: &AccessCheck, ctx: &AdminContext) -> Result<bool, S3Error> {
+    evaluate(&mut simulate_caller(ctx), check, ctx)
+}
+
+fn evaluate(
+    simulator: &mut AccessSimulator,
+    check: &AccessCheck,
+    ctx: &AdminContext,
+) -> Result<bool, S3Error> {
+    let request = SimulatedRequest::parse(simulator, check)?;
+    simulator.select_bucket(&ctx.state, request.resource.bucket());
+    Ok(request.is_allowed(simulator))
+}
+
+async fn check_all(ctx: &AdminContext) -> Result<AccessCheckResponse, S3Error> {
+    let AccessCheckRequest { checks } = ctx.json_body()?;
+    if checks.len() > CHECKS_MAX {
+        return Err(invalid_argument(format!(
+            "A request can have at most {CHECKS_MAX} checks."
+        )));
+    }
+    let (mut simulator, mut allowed) = (simulate_caller(ctx), Vec::new());
+    for check in &checks {
+        ctx.requester.yield_if_busy().await;
+        allowed.push(evaluate(&mut simulator, check, ctx)?);
+    }
+    Ok(AccessCheckResponse { allowed })
+}
+
+/// Applies the checks that storing the policy would.
+fn validate(bucket: Option<&BucketName>, body: &[u8]) -> PolicyValidation {
+    let invalid = |error: String| PolicyValidation {
+        error: Some(error),
+        ..PolicyValidation::default()
+    };
+    let text = String::from_utf8_lossy(body);
+    if text.len() > Policy::LEN_MAX {
+        return invalid(format!("The policy exceeds {} bytes.", Policy::LEN_MAX));
+    }
+    if let Err(error) = serde_json::from_str::<IgnoredAny>(&text) {
+        return PolicyValidation {
+            line: Some(error.line()),
+            column: Some(error.column()),
+            ..invalid(format!("The policy is not valid JSON: {error}"))
+        };
+    }
+    let is_public = match bucket {
+        Some(bucket) => Policy::validate_for_bucket(&text, bucket)
+            .and_then(|()| Policy::parse_for_bucket(&text, bucket))
+            .map(|policy| policy.is_public()),
+        None => Policy::validate_for_identity(&text).map(|()| false),
+    };
+    match is_public {
+        Ok(public) => PolicyValidation {
+            valid: true,
+            public,
+            ..PolicyValidation::default()
+        },
+        Err(error) => invalid(error.to_string()),
+    }
+}

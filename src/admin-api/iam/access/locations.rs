@@ -1,0 +1,109 @@
+//! Finds the buckets and prefixes that a user can access.
+//!
+//! The policies supply candidate prefixes, and simulated requests confirm each of them.
+
+use std::collections::BTreeSet;
+
+use admin_types::access::{BucketAccessList, LocationAccess, UserAccess};
+use auth::Action;
+use iam::AccessSimulator;
+use s3_types::{ErrorCode, S3Error};
+use types::BucketName;
+
+use super::{SimulatedRequest, authorize_other_users, simulate_caller, simulate_other};
+use crate::context::AdminContext;
+use crate::request::parse_bucket;
+
+/// Maximum number of locations in a response.
+const LOCATIONS_MAX: usize = 1000;
+/// Maximum number of prefixes that are tested for one user and bucket.
+const CANDIDATES_MAX: usize = 100;
+const ACTIONS: [Action; 4] = [
+    Action::ListBucket,
+    Action::GetObject,
+    Action::PutObject,
+    Action::DeleteObject,
+];
+
+/// Returns the caller's locations in all buckets, and whether there are more.
+pub(super) async fn list_for_caller(
+    ctx: &AdminContext,
+) -> Result<(Vec<LocationAccess>, bool), S3Error> {
+    let (mut simulator, mut all) = (simulate_caller(ctx), Vec::new());
+    for (name, _) in &ctx.state.buckets {
+        all.extend(find(&mut simulator, &parse_bucket(name)?, ctx).await);
+        if all.len() > LOCATIONS_MAX {
+            all.truncate(LOCATIONS_MAX);
+            return Ok((all, true));
+        }
+    }
+    Ok((all, false))
+}
+
+/// Returns the locations of anonymous callers and of all local and LDAP users in one bucket.
+pub(super) async fn list_for_bucket(
+    bucket: &BucketName,
+    ctx: &AdminContext,
+) -> Result<BucketAccessList, S3Error> {
+    authorize_other_users(ctx)?;
+    if !ctx.state.buckets.contains_key(bucket.as_str()) {
+        return Err(ErrorCode::NoSuchBucket.into());
+    }
+    let mut list = BucketAccessList::default();
+    let mut users = vec![None];
+    users.extend(ctx.state.identities.users.keys().map(Some));
+    for user in users {
+        let mut simulator = simulate_other(user.map(String::as_str), ctx)?;
+        for access in find(&mut simulator, bucket, ctx).await {
+            if list.entries.len() == LOCATIONS_MAX {
+                list.truncated = true;
+                return Ok(list);
+            }
+            let user = user.cloned();
+            list.entries.push(UserAccess { user, access });
+        }
+    }
+    Ok(list)
+}
+
+/// Returns the accessible prefixes of a bucket, omitting those with the same permissions as the
+/// prefix that encloses them.
+async fn find(
+    simulator: &mut AccessSimulator,
+    bucket: &BucketName,
+    ctx: &AdminContext,
+) -> Vec<LocationAccess> {
+    simulator.select_bucket(&ctx.state, Some(bucket));
+    let mut candidates = BTreeSet::from([String::new()]);
+    for policy in simulator.policies().iter().flat_map(|it| &it.parsed) {
+        candidates.extend(policy.named_prefixes(bucket, &simulator.context));
+    }
+    let mut found: Vec<LocationAccess> = Vec::new();
+    for prefix in candidates.into_iter().take(CANDIDATES_MAX) {
+        ctx.requester.yield_if_busy().await;
+        let any_key = format!("{prefix}*");
+        let allowed = ACTIONS.map(|action| {
+            let key = if action.is_on_object() {
+                &any_key
+            } else {
+                &prefix
+            };
+            SimulatedRequest::new(simulator, action, Some(bucket.clone()), key)
+                .is_ok_and(|request| request.is_allowed(simulator))
+        });
+        let enclosing = found.iter().rfind(|it| prefix.starts_with(&it.prefix));
+        let inherited = enclosing.map(|it| [it.list, it.read, it.write, it.delete]);
+        if allowed.contains(&true) && inherited != Some(allowed) {
+            let [list, read, write, delete] = allowed;
+            found.push(LocationAccess {
+                bucket: bucket.to_string(),
+                prefix,
+                list,
+                read,
+                write,
+                delete,
+            });
+        }
+    }
+    found
+}

@@ -1,0 +1,223 @@
+//! Share links: expiring service accounts whose policy covers one object or prefix (decision 0052).
+
+mod policy;
+
+use admin_types::access::AccessCheck;
+use admin_types::access_keys::ServiceAccountAttributes;
+use admin_types::links::{
+    CreateLinkRequest, CreatedLink, LinkInfo, LinkKind, LinkList, LinkTarget, SharedResource,
+};
+use auth::Action;
+use cluster_state::{Credential, ServiceAccount};
+use http::Method;
+use s3_types::{ErrorCode, Query, S3Error};
+use types::VersionId;
+
+use crate::context::AdminContext;
+use crate::iam::service_accounts::{self, LIFETIME_MS};
+use crate::iam::{UserFilter, access, federated_keys};
+use crate::request::invalid_argument;
+use crate::response::{AdminResponse, format_time, json_response};
+
+/// The display name of the service account of every link.
+const ACCOUNT_NAME: &str = "share-link";
+/// Maximum number of unexpired links of one user.
+const USER_LINKS_MAX: usize = 500;
+
+/// An operation on share links.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum LinkOp {
+    Create,
+    List(UserFilter),
+    Revoke(String),
+    /// Describes the link whose credential signed the request.
+    DescribeSelf,
+}
+
+impl LinkOp {
+    pub(crate) fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
+        Some(match (method.as_str(), path) {
+            ("POST", "share-links") => Self::Create,
+            ("GET", "share-links") => Self::List(UserFilter::parse(query, "user")),
+            ("DELETE", "share-links") => {
+                Self::Revoke(query.value("id").unwrap_or_default().to_owned())
+            }
+            ("GET", "share-links/self") => Self::DescribeSelf,
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn required_actions(&self) -> &'static [Action] {
+        match self {
+            Self::Create => &[Action::CreateServiceAccount],
+            Self::List(_) | Self::DescribeSelf => &[Action::ListServiceAccounts],
+            Self::Revoke(_) => &[Action::RemoveServiceAccount],
+        }
+    }
+
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        match self {
+            Self::Create => ctx.encrypted_json_response(&create(ctx).await?).await,
+            Self::List(users) => json_response(&list(&users, ctx).await?),
+            Self::Revoke(id) => {
+                if !ctx
+                    .state
+                    .identities
+                    .service_accounts
+                    .get(&id)
+                    .is_some_and(is_link)
+                {
+                    let message = "The share link does not exist.";
+                    return Err(S3Error::new(ErrorCode::XMinioAdminNoSuchAccessKey, message));
+                }
+                service_accounts::remove(id, ctx).await
+            }
+            Self::DescribeSelf => json_response(&signing_link(ctx).ok_or(ErrorCode::AccessDenied)?),
+        }
+    }
+}
+
+/// Returns whether a service account is that of a share link.
+pub(crate) fn is_link(key: &ServiceAccount) -> bool {
+    shared_resource(key).is_some()
+}
+
+/// Returns the link whose credential signed the request, if any.
+pub(crate) fn signing_link(ctx: &AdminContext) -> Option<SharedResource> {
+    shared_resource(
+        ctx.state
+            .identities
+            .service_accounts
+            .get(ctx.access_key())?,
+    )
+}
+
+fn shared_resource(key: &ServiceAccount) -> Option<SharedResource> {
+    let text = key.policy.as_ref().filter(|_| key.name == ACCOUNT_NAME)?;
+    Some(SharedResource {
+        target: policy::parse(text)?,
+        expiration: format_time(key.expires_ms?),
+        description: key.description.clone(),
+    })
+}
+
+/// Describes a service account if it is a link that has neither expired nor been revoked.
+fn describe(key: &ServiceAccount, ctx: &AdminContext) -> Option<LinkInfo> {
+    let resource = shared_resource(key).filter(|_| !service_accounts::has_ended(key, ctx))?;
+    let owner = ctx.owner_of(key);
+    let user = ctx.state.identities.users.get(owner);
+    Some(LinkInfo {
+        id: key.credential.access_key.clone(),
+        owner: owner.to_owned(),
+        enabled: key.enabled && user.is_none_or(|user| user.enabled),
+        resource,
+    })
+}
+
+async fn list(users: &UserFilter, ctx: &AdminContext) -> Result<LinkList, S3Error> {
+    let keys: Vec<&ServiceAccount> = match users {
+        UserFilter::All => {
+            ctx.authorize(Action::ListUsers)?;
+            ctx.state.identities.service_accounts.values().collect()
+        }
+        UserFilter::Only(names) if names.is_empty() => {
+            service_accounts::owned_by(ctx.parent_user(), ctx)
+        }
+        UserFilter::Only(names) => names
+            .iter()
+            .flat_map(|name| service_accounts::owned_by(name, ctx))
+            .collect(),
+    };
+    let mut links = Vec::new();
+    for key in keys {
+        ctx.requester.yield_if_busy().await;
+        links.extend(describe(key, ctx));
+    }
+    Ok(LinkList { links })
+}
+
+async fn create(ctx: &AdminContext) -> Result<CreatedLink, S3Error> {
+    let mut request: CreateLinkRequest = ctx.json_body()?;
+    normalize_target(&mut request.target)?;
+    check_access(&request.target, ctx)?;
+    let lifetime_ms = request.expires_secs.saturating_mul(1000);
+    let max_ms = federated_keys::lifetime_max_ms(ctx);
+    if !(*LIFETIME_MS.start()..=max_ms).contains(&lifetime_ms) {
+        let days = max_ms / (24 * 3_600_000);
+        return Err(invalid_argument(format!(
+            "The link must expire in between 15 minutes and {days} days."
+        )));
+    }
+    if list(&UserFilter::Only([].into()), ctx).await?.links.len() >= USER_LINKS_MAX {
+        return Err(invalid_argument(format!(
+            "A user can have at most {USER_LINKS_MAX} share links. Revoke some first."
+        )));
+    }
+    let credential = Credential::random().map_err(|_| ErrorCode::InternalError)?;
+    let token = format!("{}{}", credential.access_key, credential.secret_key);
+    let mut key = service_accounts::new_account(credential, None);
+    let attributes = ServiceAccountAttributes {
+        policy: Some(policy::build(&request.target)),
+        name: Some(ACCOUNT_NAME.to_owned()),
+        description: request.description,
+        ..ServiceAccountAttributes::default()
+    };
+    service_accounts::apply_attributes(attributes, &mut key, ctx.now.as_millis())?;
+    key.expires_ms = Some(ctx.now.as_millis() + lifetime_ms);
+    let key = service_accounts::create(key, ctx.parent_user().to_owned(), ctx).await?;
+    let link = describe(&key, ctx).ok_or(ErrorCode::InternalError)?;
+    Ok(CreatedLink { link, token })
+}
+
+/// Validates the key, and gives the version ID the form that policy conditions compare.
+fn normalize_target(target: &mut LinkTarget) -> Result<(), S3Error> {
+    let is_object = target.kind == LinkKind::Object;
+    if is_object && target.key.is_empty() {
+        return Err(invalid_argument("A link to an object requires its key."));
+    }
+    if !is_object && !target.key.is_empty() && !target.key.ends_with('/') {
+        return Err(invalid_argument(
+            "The prefix of a link must end with a slash.",
+        ));
+    }
+    if let Some(version) = &mut target.version_id {
+        let parsed = VersionId::parse(version).ok().filter(|_| is_object);
+        let message = "The version ID must be valid, and requires a link to an object.";
+        *version = parsed.ok_or_else(|| invalid_argument(message))?.to_string();
+    }
+    Ok(())
+}
+
+/// Rejects a link that would not work. Each use of a link is authorized again.
+fn check_access(target: &LinkTarget, ctx: &AdminContext) -> Result<(), S3Error> {
+    let (key, any_key) = (&target.key, &format!("{}*", target.key));
+    let required = match (target.kind, &target.version_id) {
+        (LinkKind::Object, None) => vec![(Action::GetObject, key)],
+        (LinkKind::Object, Some(_)) => vec![(Action::GetObjectVersion, key)],
+        (LinkKind::Folder, _) => vec![(Action::ListBucket, key), (Action::GetObject, any_key)],
+        (LinkKind::Upload, _) => vec![(Action::PutObject, any_key)],
+    };
+    let version = (
+        "s3:VersionId".to_owned(),
+        Vec::from_iter(target.version_id.clone()),
+    );
+    for (action, key) in required {
+        let check = AccessCheck {
+            action: action.as_str().to_owned(),
+            bucket: Some(target.bucket.clone()),
+            key: Some(key.clone()),
+            context: [version.clone()].into(),
+        };
+        if !access::is_caller_allowed(&check, ctx)? {
+            let message = format!(
+                "The link needs {}, which you are not allowed there.",
+                check.action
+            );
+            return Err(S3Error::new(ErrorCode::AccessDenied, message));
+        }
+    }
+    match ctx.state.buckets.contains_key(&target.bucket) {
+        true => Ok(()),
+        false => Err(ErrorCode::NoSuchBucket.into()),
+    }
+}

@@ -1,0 +1,89 @@
+//! The fault-tolerance map. This route is a Sarsen extension.
+
+use serde::{Deserialize, Serialize};
+
+use crate::info::{FaultTolerance, Tolerance};
+
+/// The response of `GET fault-tolerance`. Status and tolerances include the assumed failures.
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct FaultMap {
+    /// The status as a sentence.
+    pub summary: String,
+    /// `healthy`, `degraded`, `readOnly` or `unavailable`.
+    pub status: String,
+    /// How many more failures the deployment tolerates.
+    pub tolerance: FaultTolerance,
+    /// Current conditions that need an operator's attention.
+    pub warnings: Vec<String>,
+    /// How long the responding node may have been missing cluster state changes.
+    pub state_age_secs: u64,
+    /// The size of the online drives, excluding `STANDARD` parity.
+    pub usable_bytes: u64,
+    /// Their free space, excluding `STANDARD` parity.
+    pub usable_free_bytes: u64,
+    /// All nodes.
+    pub nodes: Vec<MapNode>,
+    /// All erasure sets.
+    pub sets: Vec<MapSet>,
+}
+
+/// A node in the map.
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MapNode {
+    /// The client address, which the `node` parameter accepts.
+    pub address: String,
+    /// Whether the node is reachable.
+    pub online: bool,
+    /// Whether it is a Raft voter.
+    pub voter: bool,
+    /// Whether it is the Raft leader.
+    pub leader: bool,
+    /// Whether the request assumes its failure.
+    pub assumed_failed: bool,
+}
+
+/// An erasure set in the map.
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MapSet {
+    /// The pool number, from 0.
+    pub pool: u16,
+    /// The number of the set in its pool, from 0.
+    pub set: u16,
+    /// Data shards of the `STANDARD` storage class.
+    pub data: usize,
+    /// Parity shards of the `STANDARD` storage class.
+    pub parity: usize,
+    /// Whether the pool holds or receives objects.
+    pub in_use: bool,
+    /// The further failures that reads tolerate. `None` if they fail.
+    pub read: Option<Tolerance>,
+    /// The further failures that writes tolerate, apart from Raft. `None` if they fail.
+    pub write: Option<Tolerance>,
+    /// The drives in order.
+    pub drives: Vec<MapDrive>,
+}
+
+/// A drive in the map.
+#[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MapDrive {
+    /// The node address followed by the path, which the `drive` parameter accepts.
+    pub id: String,
+    /// The address of its node.
+    pub node: String,
+    /// The data directory.
+    pub path: String,
+    /// The actual state: `online`, `healing`, `readOnly`, `full` or `offline`.
+    pub state: String,
+    /// Whether the request assumes the failure of the drive or its node.
+    pub assumed_failed: bool,
+    /// The size of its file system, or 0 if unknown.
+    pub total_bytes: u64,
+    /// The free space of its file system.
+    pub free_bytes: u64,
+    /// Whether it has a record of the requested key. `None` if it is offline or in another set.
+    pub holds_object: Option<bool>,
+}

@@ -1,0 +1,40 @@
+//! Samples this node's metrics for the metrics history.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::MetricsSample;
+use server_host::clock_ms;
+use server_http::counters::Metrics;
+use server_telemetry::metrics::MetricsReading;
+use tokio::time::timeout;
+
+use crate::local_node::LocalNode;
+
+const INTERVAL_MS: u64 = MetricsSample::INTERVAL_SECS * 1000;
+
+/// Starts a task that records a sample per interval until shutdown begins.
+///
+/// Intervals are aligned to the wall clock, so that the samples of all nodes can be summed.
+pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
+    let (node, metrics) = (Arc::clone(node), Arc::clone(metrics));
+    tokio::spawn(async move {
+        let read = || MetricsReading::take(&metrics, &node.drive_metrics(true, &[]));
+        let (mut earlier, mut draining) = (read(), node.draining.clone());
+        loop {
+            let now_ms = clock_ms();
+            let elapsed_ms = now_ms % INTERVAL_MS;
+            let remaining = Duration::from_millis(INTERVAL_MS - elapsed_ms);
+            if timeout(remaining, draining.wait_for(|draining| *draining))
+                .await
+                .is_ok()
+            {
+                return;
+            }
+            let later = read();
+            node.samples
+                .record((now_ms - elapsed_ms) / 1000, &earlier, &later);
+            earlier = later;
+        }
+    });
+}

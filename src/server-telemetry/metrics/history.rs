@@ -1,0 +1,125 @@
+//! Keeps the last day of this node's main metrics in memory, for charts without Prometheus.
+
+use std::array;
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+use std::time::Instant;
+
+use admin_api::MetricsSample;
+use parking_lot::Mutex;
+use prometheus::IntCounterVec;
+use prometheus::core::Collector;
+use server_http::counters::Metrics;
+
+use crate::metrics::DriveSnapshot;
+use crate::metrics::process::ProcessStats;
+
+/// Values in the order of [`MetricsSample::NAMES`].
+type Values = [f64; MetricsSample::NAMES.len()];
+
+/// How many of the first values are counters. The others are gauges.
+const COUNTERS: usize = 7;
+/// Maximum number of samples, which take 96 bytes each.
+const SAMPLES_MAX: usize = (MetricsSample::RETENTION_SECS / MetricsSample::INTERVAL_SECS) as usize;
+
+/// The values of the counters and gauges at one moment.
+pub struct MetricsReading {
+    taken_at: Instant,
+    values: Values,
+}
+
+impl MetricsReading {
+    /// Reads the request counters, the process statistics and the local `drives`.
+    pub fn take(metrics: &Metrics, drives: &[DriveSnapshot]) -> Self {
+        let (mut requests, mut ttfb_secs) = (0, 0.0);
+        for metric in metrics.ttfb.collect().iter().flat_map(|it| it.get_metric()) {
+            requests += metric.get_histogram().get_sample_count();
+            ttfb_secs += metric.get_histogram().get_sample_sum();
+        }
+        let total = |counters: &IntCounterVec| {
+            let families = counters.collect();
+            let all = families.iter().flat_map(|it| it.get_metric());
+            all.fold(0.0, |sum, it| sum + it.get_counter().get_value())
+        };
+        let sum = |value: fn(&DriveSnapshot) -> u64| drives.iter().map(value).sum::<u64>() as f64;
+        let process = ProcessStats::read(Path::new("/proc/self"));
+        Self {
+            taken_at: Instant::now(),
+            values: [
+                requests as f64,
+                ttfb_secs * 1000.0,
+                total(&metrics.client_errors),
+                total(&metrics.server_errors),
+                metrics.received.get() as f64,
+                metrics.sent.get() as f64,
+                process.cpu_seconds,
+                process.resident_bytes as f64,
+                sum(|drive| drive.total_bytes.saturating_sub(drive.free_bytes)),
+                sum(|drive| drive.total_bytes),
+                sum(|drive| drive.online.into()),
+            ],
+        }
+    }
+}
+
+/// A ring buffer of samples, each with its start in Unix seconds.
+#[derive(Default)]
+pub struct SampleBuffer(Mutex<VecDeque<(u64, Values)>>);
+
+impl SampleBuffer {
+    /// Stores the rates between two readings, and the gauges of the later one.
+    pub fn record(&self, time_secs: u64, earlier: &MetricsReading, later: &MetricsReading) {
+        // The first interval after startup is shorter. The node served nothing in the rest of it.
+        let elapsed = (later.taken_at - earlier.taken_at).as_secs_f64();
+        let elapsed = elapsed.max(MetricsSample::INTERVAL_SECS as f64);
+        let values = array::from_fn(|index| match index < COUNTERS {
+            true => (later.values[index] - earlier.values[index]).max(0.0) / elapsed,
+            false => later.values[index],
+        });
+        let mut samples = self.0.lock();
+        if samples.len() == SAMPLES_MAX {
+            samples.pop_front();
+        }
+        samples.push_back((time_secs, values));
+    }
+
+    /// Returns the means over intervals of `step_secs`, starting at Unix time `since_secs`.
+    pub fn downsample(&self, since_secs: u64, step_secs: u64) -> Vec<MetricsSample> {
+        let mut intervals: BTreeMap<u64, (f64, Values)> = BTreeMap::new();
+        for (time, values) in self.0.lock().iter().filter(|(time, _)| *time >= since_secs) {
+            let (count, sums) = intervals.entry(time - time % step_secs.max(1)).or_default();
+            *count += 1.0;
+            *sums = array::from_fn(|index| sums[index] + values[index]);
+        }
+        let to_sample = |(time_secs, (count, sums)): (u64, (f64, Values))| {
+            let names = MetricsSample::NAMES.map(str::to_owned).into_iter();
+            let values = names.zip(sums.map(|sum| sum / count)).collect();
+            MetricsSample { time_secs, values }
+        };
+        intervals.into_iter().map(to_sample).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn keeps_one_day_of_rates_and_gauges_within_two_mebibytes() {
+        let (buffer, start) = (SampleBuffer::default(), Instant::now());
+        let reading = |secs: u64| MetricsReading {
+            taken_at: start + Duration::from_secs(secs),
+            values: [3.0 * secs as f64; _],
+        };
+        for secs in (0..86_400 + 100).step_by(10) {
+            buffer.record(secs, &reading(secs), &reading(secs + 10));
+        }
+        let samples = buffer.downsample(0, 20);
+        assert_eq!((samples.len(), samples[0].time_secs), (4320, 100));
+        assert_eq!(samples[0].values["cpuCores"], 3.0);
+        assert_eq!(samples[0].values["memoryBytes"], 345.0);
+        assert!(buffer.0.lock().capacity() * size_of::<(u64, Values)>() <= 2 << 20);
+    }
+}
