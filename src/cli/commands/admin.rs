@@ -1,9 +1,12 @@
 //! `admin`: deployment and IAM administration.
 
+mod access;
 pub(super) mod config;
 mod damage;
+mod fault_map;
 mod groups;
 mod heal;
+mod history;
 mod info;
 pub(crate) mod key_info;
 pub(crate) mod keys;
@@ -39,6 +42,15 @@ pub(crate) enum AdminCommand {
     /// Manage access keys (service accounts).
     #[command(subcommand)]
     Accesskey(keys::AccessKeyCommand),
+    /// Show the identity and permissions of an alias.
+    Whoami(access::WhoamiArgs),
+    /// Explain and review access decisions.
+    #[command(subcommand)]
+    Access(access::AccessCommand),
+    /// Show how many failures the deployment tolerates, or simulate some.
+    FaultTolerance(fault_map::FaultMapArgs),
+    /// Show request, traffic and resource metrics of up to the last 24 hours.
+    MetricsHistory(history::HistoryArgs),
     /// Manage the root credential.
     #[command(subcommand)]
     Root(root::RootCommand),
@@ -93,6 +105,10 @@ impl AdminCommand {
             Self::Group(subcommand) => subcommand.run(session).await,
             Self::Policy(subcommand) => subcommand.run(session).await,
             Self::Accesskey(subcommand) => subcommand.run(session, "builtin").await,
+            Self::Whoami(command) => command.run(session).await,
+            Self::Access(command) => command.run(session).await,
+            Self::FaultTolerance(command) => command.run(session).await,
+            Self::MetricsHistory(command) => command.run(session).await,
             Self::Root(subcommand) => subcommand.run(session).await,
             Self::NodeCa(command) => command.run(session).await,
             Self::Kms(subcommand) => subcommand.run(session).await,

@@ -1,4 +1,6 @@
-//! `share`: generates presigned URLs and upload forms.
+//! `share`: generates presigned URLs and upload forms, and manages share links.
+
+mod link;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -48,6 +50,9 @@ pub(crate) enum ShareCommand {
         #[arg(short = 'T', long, value_name = "TYPE")]
         content_type: Option<String>,
     },
+    /// Manage short, revocable links, which the web console serves.
+    #[command(subcommand)]
+    Link(link::LinkCommand),
     /// List the unexpired shares that this client generated.
     #[command(visible_alias = "ls")]
     List {
@@ -102,6 +107,7 @@ impl ShareCommand {
                         .await?,
                 )
             }
+            Self::Link(command) => return command.run(session).await,
             Self::List { kind } => return list(session, &kind),
         };
         // The shares are valid even if the history cannot be saved.

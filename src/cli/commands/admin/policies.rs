@@ -10,6 +10,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::admin::AdminRequest;
+use crate::commands::admin::access::ValidateArgs;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -24,6 +25,8 @@ pub(crate) enum PolicyCommand {
         /// JSON policy file.
         file: PathBuf,
     },
+    /// Check a policy file without storing it.
+    Validate(ValidateArgs),
     /// Remove a policy that is not attached to any user or group.
     #[command(visible_alias = "rm")]
     Remove(PolicyArgs),
@@ -161,6 +164,7 @@ impl PolicyCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         match self {
             Self::Create { policy, file } => create(session, &policy, &file).await,
+            Self::Validate(args) => args.run(session).await,
             Self::Remove(policy) => {
                 let client = session.client(&session.parse_remote(&policy.alias)?.alias)?;
                 let remove = AdminRequest::new(&client, Method::DELETE, "remove-canned-policy");

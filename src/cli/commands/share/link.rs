@@ -1,0 +1,140 @@
+//! `share link`: creates, lists and revokes share links.
+
+use std::time::Duration;
+
+use admin_types::links::{
+    CreateLinkRequest, CreatedLink, LinkInfo, LinkKind, LinkList, LinkTarget,
+};
+use clap::{Args, Subcommand};
+use http::Method;
+use serde_json::json;
+
+use crate::admin::AdminRequest;
+use crate::commands::parse_duration;
+use crate::error::Error;
+use crate::session::Session;
+
+/// Subcommands of `share link`.
+#[derive(Subcommand)]
+pub(crate) enum LinkCommand {
+    /// Create a link. Its URL is shown only once.
+    Create(CreateArgs),
+    /// List your unexpired links.
+    #[command(visible_alias = "ls")]
+    List {
+        /// Server alias.
+        alias: String,
+        /// List the links of this user.
+        #[arg(short, long, conflicts_with = "all")]
+        user: Option<String>,
+        /// List the links of all users.
+        #[arg(long)]
+        all: bool,
+    },
+    /// Revoke a link.
+    #[command(visible_alias = "rm")]
+    Revoke {
+        /// Server alias.
+        alias: String,
+        /// The ID from `share link list`.
+        id: String,
+    },
+}
+
+/// Arguments of `share link create`.
+#[derive(Args)]
+pub(crate) struct CreateArgs {
+    /// ALIAS/BUCKET/KEY for an object, or ALIAS/BUCKET/PREFIX/ for a folder.
+    path: String,
+    /// Time until expiry, from 15m to 365d.
+    #[arg(short = 'E', long, value_name = "TIME", value_parser = parse_duration, default_value = "7d")]
+    expire: Duration,
+    /// Allow uploads to the folder instead of downloads.
+    #[arg(long, conflicts_with = "version_id")]
+    upload: bool,
+    /// Share this object version.
+    #[arg(long, value_name = "ID")]
+    version_id: Option<String>,
+    /// A note, which holders of the link can read.
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// The address of the web console. Without it, only the path of the link is printed.
+    #[arg(long, value_name = "URL")]
+    console_url: Option<String>,
+}
+
+impl LinkCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        match self {
+            Self::Create(args) => args.run(session).await,
+            Self::List { alias, user, all } => {
+                let client = session.client(&session.parse_remote(&alias)?.alias)?;
+                let request = AdminRequest::new(&client, Method::GET, "share-links");
+                let request = match user {
+                    Some(user) => request.query("user", &user),
+                    None => request.query("all", &all.to_string()),
+                };
+                let LinkList { links } = request.read_json().await?;
+                links
+                    .iter()
+                    .try_for_each(|link| session.output.print(json!(link), describe(link)))
+            }
+            Self::Revoke { alias, id } => {
+                let client = session.client(&session.parse_remote(&alias)?.alias)?;
+                let request = AdminRequest::new(&client, Method::DELETE, "share-links");
+                request.query("id", &id).send().await?;
+                session
+                    .output
+                    .print(json!({ "id": id }), format!("Revoked link `{id}`."))
+            }
+        }
+    }
+}
+
+impl CreateArgs {
+    async fn run(self, session: &Session) -> Result<(), Error> {
+        let path = session.parse_remote(&self.path)?;
+        let client = session.client(&path.alias)?;
+        let kind = match path.key.is_empty() || path.key.ends_with('/') {
+            _ if self.upload => LinkKind::Upload,
+            true => LinkKind::Folder,
+            false => LinkKind::Object,
+        };
+        let body = CreateLinkRequest {
+            target: LinkTarget {
+                kind,
+                bucket: path.bucket,
+                key: path.key,
+                version_id: self.version_id,
+            },
+            expires_secs: self.expire.as_secs(),
+            description: self.description,
+        };
+        let request = AdminRequest::new(&client, Method::POST, "share-links").json(&body);
+        let created: CreatedLink = request.read_encrypted_json().await?;
+        let base = self.console_url.unwrap_or_default();
+        let url = format!("{}/s/{}", base.trim_end_matches('/'), created.token);
+        let mut record = json!(created);
+        record["url"] = json!(url);
+        session
+            .output
+            .print(record, format!("{}\n{url}", describe(&created.link)))
+    }
+}
+
+fn describe(link: &LinkInfo) -> String {
+    let (target, expiry) = (&link.resource.target, &link.resource.expiration);
+    let kind = match target.kind {
+        LinkKind::Object => "object",
+        LinkKind::Folder => "folder",
+        LinkKind::Upload => "upload",
+    };
+    let path = format!("{}/{}", target.bucket, target.key);
+    let status = if link.enabled { "" } else { "  (disabled)" };
+    format!(
+        "{}  {kind}  {}  by {}  until {expiry}{status}",
+        link.id,
+        path.escape_debug(),
+        link.owner
+    )
+}
