@@ -5,8 +5,8 @@ pub(crate) mod delegation;
 use std::sync::{Arc, Weak};
 
 use auth::{
-    AccessKey, Action, Identity, Permit, Resource, Salt, SecretKey, decrypt_payload,
-    encrypt_payload,
+    AccessKey, Action, ConditionValues, Identity, Permit, Resource, Salt, SecretKey,
+    decrypt_payload, encrypt_payload,
 };
 use bytes::Bytes;
 use cluster_state::{ClusterState, Command, IdentityChange, IndexKey, ServiceAccount, State};
@@ -34,6 +34,8 @@ pub(crate) struct AdminContext {
     /// Proof of authorization.
     pub(crate) permit: Permit,
     pub(crate) requester: Arc<RequestContext>,
+    /// The condition values that do not depend on the caller's identity, for simulated requests.
+    pub(crate) base_conditions: ConditionValues,
     /// When the request arrived.
     pub(crate) now: Timestamp,
     /// Snapshot of the cluster state at the start of the request.
@@ -45,6 +47,8 @@ pub(crate) struct AdminContext {
     pub(crate) ldap: Option<Arc<LdapProvider>>,
     /// The caller's secret key, which encrypts sensitive request and response bodies.
     pub(crate) secret: SecretKey,
+    /// Whether the console gateway built the request. Its bodies are then not encrypted.
+    pub(crate) is_console: bool,
     pub(crate) body: Bytes,
     /// Held by the admin handler until the response starts.
     pub(crate) permits: Weak<ConcurrencyPermits>,
@@ -59,7 +63,12 @@ impl AdminContext {
 
     /// Returns the name that identifies the caller for self-service operations.
     pub(crate) fn account_name(&self) -> &str {
-        account_name(self.requester.identity(), &self.state)
+        account_name(self.requester.identity(), &self.state, self.is_console)
+    }
+
+    /// Returns whether the caller is signed in to the console, and so acts as the user.
+    pub(crate) fn is_console_session(&self) -> bool {
+        self.is_console && self.requester.identity().session().is_some()
     }
 
     /// Returns the LDAP identity provider, or an error if there is none.
@@ -145,6 +154,9 @@ impl AdminContext {
     }
 
     async fn decrypt_body(&self) -> Result<Zeroizing<Vec<u8>>, S3Error> {
+        if self.is_console {
+            return Ok(Zeroizing::new(self.body.to_vec()));
+        }
         let (secret, body) = (self.secret.clone(), self.body.clone());
         let plaintext = self
             .run_key_derivation(move || decrypt_payload(&secret, &body))
@@ -188,6 +200,9 @@ impl AdminContext {
         &self,
         plaintext: Zeroizing<Vec<u8>>,
     ) -> Result<AdminResponse, S3Error> {
+        if self.is_console {
+            return Ok(raw_json_response(plaintext.to_vec()));
+        }
         let mut salt: Salt = [0; _];
         getrandom::fill(&mut salt).map_err(|_| ErrorCode::InternalError)?;
         let secret = self.secret.clone();
@@ -217,8 +232,17 @@ impl AdminContext {
 /// Returns the name that identifies a caller for self-service operations.
 ///
 /// This is normally the signing access key. An LDAP user has no permanent access key, so the user's
-/// sessions act under the user's name, unless a session policy restricts them.
-pub(crate) fn account_name<'a>(identity: &'a Identity, state: &State) -> &'a str {
+/// sessions act under the user's name, unless a session policy restricts them. So do all console
+/// sessions.
+pub(crate) fn account_name<'a>(
+    identity: &'a Identity,
+    state: &'a State,
+    is_console: bool,
+) -> &'a str {
+    if is_console && identity.session().is_some() {
+        let root = state.root.as_ref().map(|root| root.access_key.as_str());
+        return identity.user().or(root).unwrap_or_default();
+    }
     let user = identity.user().filter(|name| {
         let user = state.identities.users.get(name);
         let is_unrestricted = identity

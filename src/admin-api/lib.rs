@@ -50,6 +50,7 @@ pub use deployment::heal::{
     HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey,
 };
 pub use deployment::host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
+pub use deployment::monitoring::{AssumedFailures, MetricsSample, Monitoring, SamplesByNode};
 pub use deployment::{
     AbandonPlan, AdminFuture, Deployment, Drive, DriveState, LockedKey, Node, NodeState, Pool,
     ReportedStatus, ServiceAction, UsageSnapshot,
@@ -58,8 +59,12 @@ pub use kms::batch::notify_finished_jobs;
 pub use providers::IdentityProviders;
 pub use providers::certificate::ClientCertificate;
 pub use providers::ldap::{DistinguishedName, LdapConfig, LdapProvider, LdapSearch, LdapTransport};
+pub use providers::oidc::code_flow::{
+    AuthorizationRequest, CodeFlowConfig, OidcTokens, encode_form,
+};
 pub use providers::oidc::{OidcConfig, OidcProvider};
 pub use providers::plugin::{IdentityPlugin, PluginConfig};
+pub use providers::throttle::{LoginAttempt, LoginThrottle};
 pub use response::ResponseBody;
 pub use response::streaming::StreamingBody;
 pub use router::AdminHandler;

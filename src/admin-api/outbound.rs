@@ -6,6 +6,7 @@ use std::time::Duration;
 use auth::SecretKey;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::request::Builder;
 use http::{Method, Request, StatusCode, Uri};
 use http_client::Client;
 use rustls::ClientConfig;
@@ -34,15 +35,33 @@ pub(crate) async fn send_request(
     body: Bytes,
     tls: &ClientConfig,
 ) -> io::Result<(StatusCode, Bytes)> {
-    let mut request = Request::builder()
-        .method(method)
-        .uri(url)
-        .header(ACCEPT, "application/json");
-    if let Some(authorization) = authorization {
-        request = request.header(AUTHORIZATION, authorization);
-    }
+    let mut request = Request::builder().method(method).uri(url);
     if !body.is_empty() {
         request = request.header(CONTENT_TYPE, "application/json");
+    }
+    send(request, authorization, body, tls).await
+}
+
+/// Posts a URL-encoded form with an optional `Authorization` header, on a new connection.
+pub(crate) async fn post_form(
+    url: &Uri,
+    authorization: Option<String>,
+    form: String,
+    tls: &ClientConfig,
+) -> io::Result<(StatusCode, Bytes)> {
+    let request = Request::post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+    send(request, authorization, form.into(), tls).await
+}
+
+async fn send(
+    request: Builder,
+    authorization: Option<String>,
+    body: Bytes,
+    tls: &ClientConfig,
+) -> io::Result<(StatusCode, Bytes)> {
+    let mut request = request.header(ACCEPT, "application/json");
+    if let Some(authorization) = authorization {
+        request = request.header(AUTHORIZATION, authorization);
     }
     let request = request.body(body).map_err(io::Error::other)?;
     let client = Client::new(tls.clone(), REQUEST_TIMEOUT)?;

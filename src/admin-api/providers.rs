@@ -4,6 +4,7 @@ pub(crate) mod certificate;
 pub(crate) mod ldap;
 pub(crate) mod oidc;
 pub(crate) mod plugin;
+pub(crate) mod throttle;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

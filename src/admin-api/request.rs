@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use iam::IncomingBody;
 use s3_types::{ErrorCode, S3Error};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
+use types::BucketName;
 
 /// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads a whole body of at most `len_max` bytes within `BODY_TIMEOUT`.
-pub(crate) async fn read_body(incoming: Incoming, len_max: usize) -> Result<Bytes, S3Error> {
+pub(crate) async fn read_body(incoming: IncomingBody, len_max: usize) -> Result<Bytes, S3Error> {
     let read = timeout(BODY_TIMEOUT, Limited::new(incoming, len_max).collect()).await;
     let read = read.map_err(|_| ErrorCode::RequestTimeout)?;
     let body = read.map_err(|error| match error.is::<LengthLimitError>() {
@@ -34,4 +35,13 @@ pub(crate) fn split_names(text: &str) -> BTreeSet<String> {
     let names = text.split(',').map(str::trim);
     let names = names.filter(|name| !name.is_empty());
     names.map(str::to_owned).collect()
+}
+
+pub(crate) fn parse_bucket(name: &str) -> Result<BucketName, S3Error> {
+    BucketName::parse(name).map_err(|_| ErrorCode::InvalidBucketName.into())
+}
+
+/// Returns the error for an invalid parameter or field.
+pub(crate) fn invalid_argument(message: impl Into<String>) -> S3Error {
+    S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message.into())
 }

@@ -1,6 +1,7 @@
 //! Entry point of the admin API. A request is authenticated and authorized before its body is read.
 
 mod cluster_op;
+mod freshness;
 pub(crate) mod op;
 mod self_service;
 
@@ -8,17 +9,18 @@ use std::iter::repeat;
 use std::sync::Arc;
 
 use admin_types::error::ErrorResponse;
-use auth::{Endpoint, Identity, PayloadHash, Permit, RequestView, VerifiedSignature};
+use auth::{Action, Endpoint, Identity, PayloadHash, Permit, RequestView, VerifiedSignature};
 use bytes::Bytes;
 use cluster_state::ClusterState;
 use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONNECTION, SERVER};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request};
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use iam::{
-    AuthenticatedRequest, ClientConnection, Iam, REQUEST_ID, RequestContext, RequestInfo,
-    RequestInfoCell, admission_of, new_request_id, request_span, run_to_completion,
+    AuthenticatedRequest, ClientConnection, ConsoleRequest, Iam, IncomingBody, REQUEST_ID,
+    RequestContext, RequestInfo, RequestInfoCell, admission_of, new_request_id, request_span,
+    run_to_completion,
 };
 use kms::Keyring;
 use s3_types::{Domains, ErrorCode, S3Error};
@@ -36,6 +38,7 @@ use crate::context::delegation::CredentialLimits;
 use crate::context::{self, AdminContext, ConcurrencyPermits};
 use crate::deployment::Deployment;
 use crate::diagnostics::{DiagnosticOp, speed_test};
+use crate::iam::links::LinkOp;
 use crate::iam::sessions::{self, RevokeRequest};
 use crate::iam::{groups, policies, root, service_accounts, users};
 use crate::providers::ldap::LdapProvider;
@@ -91,14 +94,18 @@ impl AdminHandler {
     /// Handles one request.
     pub fn call(
         &self,
-        request: Request<Incoming>,
+        request: Request<IncomingBody>,
         caller: ClientConnection,
     ) -> BoxFuture<'_, AdminResponse> {
         // Boxed so that the future is compiled in this crate and not again in the caller's.
         Box::pin(self.serve(request, caller))
     }
 
-    async fn serve(&self, request: Request<Incoming>, caller: ClientConnection) -> AdminResponse {
+    async fn serve(
+        &self,
+        request: Request<IncomingBody>,
+        caller: ClientConnection,
+    ) -> AdminResponse {
         let (parts, incoming) = request.into_parts();
         let has_body = !incoming.is_end_stream();
         let id = new_request_id();
@@ -126,7 +133,7 @@ impl AdminHandler {
     async fn try_serve(
         &self,
         parts: &Parts,
-        incoming: Incoming,
+        incoming: IncomingBody,
         caller: ClientConnection,
         served: &mut RequestInfo,
     ) -> Result<AdminResponse, S3Error> {
@@ -141,16 +148,17 @@ impl AdminHandler {
         let identified = self.authenticate(parts, now).await?;
         let op = Op::parse(&parts.method, path, query)?;
         let op = op.ok_or_else(|| unknown_route_error(path))?;
+        let is_console = parts.extensions.get::<ConsoleRequest>().is_some();
         let mut admit = |identified: &AuthenticatedRequest| {
             let context = || iam::base_conditions(&parts.headers, caller, now);
             let requester = Arc::new(self.iam.request_context(identified, context));
             served.ctx = Some(Arc::clone(&requester));
-            let permit = authorize(&requester, identified, &op, &self.keyring)?;
+            let permit = authorize(&requester, identified, &op, &self.keyring, is_console)?;
             Ok::<_, S3Error>((requester, permit))
         };
         let (requester, _) = admit(&identified)?;
         let (body, permits) = self
-            .receive_body(incoming, &op, &requester, &identified)
+            .receive_body(incoming, &op, &requester, &identified, is_console)
             .await?;
         // Authorize again: access may have been revoked while the client delayed the body.
         let identified = self.authenticate_locally(parts, now).await?;
@@ -161,6 +169,7 @@ impl AdminHandler {
         let ctx = AdminContext {
             permit,
             requester,
+            base_conditions: iam::base_conditions(&parts.headers, caller, now),
             now,
             state: identified.state,
             cluster_state: Arc::clone(&self.cluster_state),
@@ -169,15 +178,17 @@ impl AdminHandler {
             keyring: Arc::clone(&self.keyring),
             streams: self.streams.clone(),
             secret,
+            is_console,
             body,
             permits: Arc::downgrade(&permits),
         };
         let (access_key, action) = (ctx.access_key().to_owned(), ctx.permit.action().as_str());
+        let is_change = parts.method != Method::GET && !matches!(op, Op::Access(_));
         let result = dispatch(op, ctx).await;
         if let Ok(response) = &result {
             hold_until_written(parts, response, permits)?;
         }
-        if parts.method != Method::GET {
+        if is_change {
             let error = result.as_ref().err().map(|error| error.code.as_str());
             tracing::info!(
                 access_key,
@@ -195,10 +206,11 @@ impl AdminHandler {
     /// A small body is read without a permit, so that slow clients cannot block other requests.
     async fn receive_body(
         &self,
-        incoming: Incoming,
+        incoming: IncomingBody,
         op: &Op,
         requester: &RequestContext,
         identified: &AuthenticatedRequest,
+        is_console: bool,
     ) -> Result<(Bytes, Arc<ConcurrencyPermits>), S3Error> {
         let (state, verified) = (&identified.state, identified.verified.as_ref());
         let mut permit = None;
@@ -211,11 +223,18 @@ impl AdminHandler {
                 if op.body_max() > BODY_MAX {
                     permit = Arc::clone(&self.request_limit).acquire_owned().await.ok();
                 }
-                read_signed_body(incoming, verified, op.body_max()).await?
+                match is_console {
+                    // The gateway signs in this process, where a digest would protect nothing.
+                    true => read_body(incoming, op.body_max()).await?,
+                    false => read_signed_body(incoming, verified, op.body_max()).await?,
+                }
             }
         };
         let is_self_service = op
-            .required_access(state, context::account_name(requester.identity(), state))
+            .required_access(
+                state,
+                context::account_name(requester.identity(), state, is_console),
+            )
             .is_self_service;
         // Root has no user name, and needs no self-service permit.
         let [user_permit, shared_permit] =
@@ -241,13 +260,7 @@ impl AdminHandler {
         // Authenticate locally first, so that unauthenticated requests cause no Raft traffic.
         let identity = self.authenticate_locally(parts, now).await?.identity;
         admission_of(parts)?.record_identity(&identity);
-        if let Err(error) = self.cluster_state.barrier().await {
-            tracing::warn!(%error, "failed to confirm that users and policies are up to date");
-            if !works_without_quorum(parts) {
-                let message = format!("Failed to read the cluster state: {error}.");
-                return Err(S3Error::new(ErrorCode::ServiceUnavailable, message));
-            }
-        }
+        freshness::sync_state(&self.cluster_state, parts).await?;
         self.authenticate_locally(parts, now).await
     }
 
@@ -288,22 +301,26 @@ fn hold_until_written(
     Ok(())
 }
 
-/// Returns whether this is a read-only request that operators need to diagnose the loss of the Raft
-/// quorum. The preview of abandoning a pool then fails with the remedy.
-fn works_without_quorum(parts: &Parts) -> bool {
-    let path = parts.uri.path().strip_prefix(API_PREFIX);
-    parts.method == Method::GET && matches!(path, Some("info" | "pools/list" | "pools/abandon"))
-}
-
 /// Checks that the caller may perform `op`, and returns the proof.
 fn authorize(
     requester: &RequestContext,
     identified: &AuthenticatedRequest,
     op: &Op,
     keyring: &Keyring,
+    is_console: bool,
 ) -> Result<Permit, S3Error> {
+    if op.needs_no_permission() {
+        let (no_policies, context) = Default::default();
+        let permit = auth::authorize_self_service(
+            requester.identity(),
+            auth::Action::GetUser,
+            &no_policies,
+            &context,
+        );
+        return permit.map_err(|_| ErrorCode::AccessDenied.into());
+    }
     let state = &identified.state;
-    let account = context::account_name(requester.identity(), state);
+    let account = context::account_name(requester.identity(), state, is_console);
     let mut required = op.required_access(state, account);
     // Like a service account, a session has no self-service rights, except to read its account info
     // and to revoke its own sessions. It must not see any secret key.
@@ -314,8 +331,14 @@ fn authorize(
             op,
             Op::Cluster(_) | Op::RevokeSessions(RevokeRequest::OwnType)
         );
+    if is_console && matches!(op, Op::RevokeSessions(RevokeRequest::OwnType)) {
+        // A user who may sign in may sign out, even if a policy denies all admin actions.
+        required.any_of = &[Action::RemoveServiceAccount, Action::AssumeRole];
+    }
     let is_root = matches!(identified.identity, Identity::Root(_)) && identified.uses_primary_key();
     let is_denied = match op {
+        // Changing one's own password requires the current one.
+        Op::AddUser(name) => is_console && is_session && name == account,
         Op::Cluster(ClusterOp::ExportIam) => {
             CredentialLimits::of(requester.identity(), state).is_limited()
         }
@@ -335,8 +358,11 @@ fn authorize(
     }
     // The requested lifetime of a service account is in the body, which is parsed later. Here it is
     // enough that the shortest lifetime is allowed.
-    let shortest_lived = matches!(op, Op::AddServiceAccount | Op::UpdateServiceAccount(_))
-        .then(|| service_accounts::with_min_lifetime(requester));
+    let shortest_lived = matches!(
+        op,
+        Op::AddServiceAccount | Op::UpdateServiceAccount(_) | Op::Links(LinkOp::Create)
+    )
+    .then(|| service_accounts::with_min_lifetime(requester));
     let candidates = || [requester].into_iter().chain(&shortest_lived);
     let mut last_error = ErrorCode::AccessDenied.into();
     for (action, requester) in required
@@ -358,7 +384,7 @@ fn authorize(
 
 /// Reads the whole body and verifies it against the signed SHA-256 digest.
 async fn read_signed_body(
-    incoming: Incoming,
+    incoming: IncomingBody,
     verified: Option<&VerifiedSignature>,
     len_max: usize,
 ) -> Result<Bytes, S3Error> {
@@ -414,6 +440,10 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
         Op::ListLdapKeys(user, key_types) => {
             service_accounts::list_ldap(&user, key_types, &ctx).await
         }
+        Op::Access(op) => op.handle(&ctx).await,
+        Op::Links(op) => op.handle(&ctx).await,
+        Op::FaultMap(request) => request.handle(&ctx).await,
+        Op::MetricsHistory(request) => request.handle(&ctx).await,
         Op::MasterKeys(op) => op.handle(&ctx).await,
         Op::Jobs(op) => op.handle(&ctx).await,
         Op::Cluster(

@@ -19,10 +19,9 @@ use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderName, SERVER};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response};
 use http_body_util::{Either, Full};
-use hyper::body::Incoming;
 use iam::{
-    ClientConnection, ExternalLogin, Iam, REQUEST_ID, RequestInfo, admission_of, new_request_id,
-    request_span,
+    ClientConnection, ExternalLogin, Iam, IncomingBody, REQUEST_ID, RequestInfo, admission_of,
+    new_request_id, request_span,
 };
 use s3_types::{Domains, ErrorCode, GrantType, NewSession, Query, S3Error, assume_role_result};
 use sha2::{Digest, Sha256};
@@ -97,7 +96,7 @@ impl StsHandler {
     /// Handles one request.
     pub async fn call(
         &self,
-        request: Request<Incoming>,
+        request: Request<IncomingBody>,
         caller: ClientConnection,
     ) -> AdminResponse {
         let (parts, incoming) = request.into_parts();
@@ -128,7 +127,7 @@ impl StsHandler {
     async fn issue_credentials(
         &self,
         parts: &Parts,
-        body: Incoming,
+        body: IncomingBody,
         caller: ClientConnection,
         id: &str,
         served: &mut RequestInfo,

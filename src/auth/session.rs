@@ -53,11 +53,12 @@ pub struct Session {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct SessionKey([u8; 32]);
 
-/// Domain separation for the two uses of the MAC.
+/// Domain separation for the uses of the MAC.
 #[derive(Clone, Copy)]
 enum Purpose {
     Signature,
     Secret,
+    Cookie,
 }
 
 impl fmt::Debug for SessionKey {
@@ -114,6 +115,11 @@ impl SessionKey {
         }
     }
 
+    /// Derives the key that encrypts the console's cookies. It cannot be used to issue a session.
+    pub fn derive_cookie_key(&self) -> Zeroizing<[u8; 32]> {
+        Zeroizing::new(self.mac(Purpose::Cookie, "").finalize().into_bytes().into())
+    }
+
     fn decode(&self, token: &str) -> Option<(Session, SecretKey)> {
         if token.len() > TOKEN_LEN_MAX {
             return None;
@@ -139,6 +145,7 @@ impl SessionKey {
         let purpose = match purpose {
             Purpose::Signature => "signature\0",
             Purpose::Secret => "secret\0",
+            Purpose::Cookie => "cookie\0",
         };
         mac.chain_update(purpose).chain_update(signed)
     }

@@ -27,6 +27,7 @@ mod admission;
 mod authenticator;
 mod encryption;
 mod error;
+mod incoming;
 mod key_owner;
 mod network;
 mod pause;
@@ -35,11 +36,13 @@ mod request;
 mod request_context;
 mod request_info;
 mod session_registry;
+mod simulator;
 
 pub use admission::{Admission, RequestSlotFuture, admission_of};
 pub use authenticator::{AuthenticatedRequest, Iam, ScrapeError};
 pub use encryption::{bucket_encryption, set_encryption_command};
 pub use error::{map_auth_error, map_kms_error};
+pub use incoming::{ConsoleRequest, IncomingBody};
 pub use key_owner::LDAP_PROVIDER;
 pub use network::client_network;
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
@@ -48,3 +51,4 @@ pub use request_info::{
     ExternalLogin, RequestInfo, RequestInfoCell, RequestObjects, claimed_key, run_to_completion,
 };
 pub use session_registry::SessionRegistry;
+pub use simulator::{AccessSimulator, AppliedPolicy, PolicySource};

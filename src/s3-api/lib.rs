@@ -15,14 +15,13 @@
 //! use std::sync::Arc;
 //!
 //! use http::{Request, Response};
-//! use hyper::body::Incoming;
-//! use iam::ClientConnection;
+//! use iam::{ClientConnection, IncomingBody};
 //! use s3_api::{ResponseBody, S3Handler};
 //!
 //! // The listener must have attached an `iam::Admission` to the request.
 //! async fn serve(
 //!     handler: &Arc<S3Handler>,
-//!     request: Request<Incoming>,
+//!     request: Request<IncomingBody>,
 //!     client: ClientConnection,
 //! ) -> Response<ResponseBody> {
 //!     handler.call(request, client).await

@@ -20,8 +20,10 @@ use cluster_state::{Bucket, State};
 use http::Method;
 use http::header::HOST;
 use http::request::Parts;
-use hyper::body::Incoming;
-use iam::{AuthenticatedRequest, ClientConnection, RequestContext, RequestInfo, RequestInfoCell};
+use iam::{
+    AuthenticatedRequest, ClientConnection, IncomingBody, RequestContext, RequestInfo,
+    RequestInfoCell,
+};
 use s3_types::{
     BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Op, S3Error, TagSet,
 };
@@ -62,7 +64,7 @@ pub(crate) struct S3Request {
     pub(crate) keys: CustomerKeys,
     /// The requested SSE-S3 or SSE-KMS encryption.
     pub(crate) encryption: Option<Encryption>,
-    incoming: Option<(Incoming, Result<PayloadAuth, S3Error>)>,
+    incoming: Option<(IncomingBody, Result<PayloadAuth, S3Error>)>,
     body_state: BodyState,
     /// The body of `PutObjectTagging`, which is read before authorization.
     pub(crate) tags: Option<TagSet>,
@@ -210,7 +212,7 @@ impl S3Handler {
         (head, request): (&Parts, s3_types::Request),
         mut authenticated: AuthenticatedRequest,
         (client, now): (ClientConnection, Timestamp),
-        (mut incoming, body_state): (Option<Incoming>, &BodyState),
+        (mut incoming, body_state): (Option<IncomingBody>, &BodyState),
         info: &mut RequestInfo,
     ) -> Result<(Op, S3Request), S3Error> {
         let Some(action) = required_action(&request.op) else {

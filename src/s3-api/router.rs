@@ -10,10 +10,9 @@ use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT, HeaderName, SERVER, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
-use hyper::body::Incoming;
 use iam::{
-    ClientConnection, REQUEST_ID, RequestInfo, admission_of, new_request_id, request_span,
-    run_to_completion,
+    ClientConnection, IncomingBody, REQUEST_ID, RequestInfo, admission_of, new_request_id,
+    request_span, run_to_completion,
 };
 use s3_types::{ErrorCode, Op, S3Error};
 use tracing::Instrument;
@@ -37,7 +36,7 @@ impl S3Handler {
     /// started runs to completion.
     pub fn call<'d>(
         self: &'d Arc<Self>,
-        request: Request<Incoming>,
+        request: Request<IncomingBody>,
         client: ClientConnection,
     ) -> BoxFuture<'d, Response<ResponseBody>> {
         // Boxed so that this future, which contains every operation, is compiled here and not again
@@ -47,7 +46,7 @@ impl S3Handler {
 
     async fn serve(
         self: &Arc<Self>,
-        request: Request<Incoming>,
+        request: Request<IncomingBody>,
         client: ClientConnection,
     ) -> Response<ResponseBody> {
         let (head, incoming) = request.into_parts();
@@ -94,7 +93,7 @@ impl S3Handler {
         self: &Arc<Self>,
         head: &Parts,
         client: ClientConnection,
-        (incoming, body_state): (Incoming, &BodyState),
+        (incoming, body_state): (IncomingBody, &BodyState),
         info: &mut RequestInfo,
     ) -> Result<S3Response, S3Error> {
         let mut now = now();

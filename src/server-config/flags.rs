@@ -132,7 +132,7 @@ pub(crate) struct ServerFlags {
     /// Listen address: HOST:PORT, or :PORT for all interfaces. The default is :9000.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<String>,
-    /// Listen address of the web console. Ignored: the console is not implemented yet.
+    /// Listen address of the web console, such as :9001. Without it, the console is off.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) console_address: Option<String>,
     /// "auto" generates a CA and a server certificate if there are none.

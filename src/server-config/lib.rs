@@ -40,6 +40,7 @@ mod settings;
 mod tls;
 mod trust;
 mod values;
+mod web_console;
 mod webhooks;
 
 use std::collections::BTreeMap;
@@ -71,6 +72,7 @@ pub use runtime::StartupEnv;
 pub use tls::{CertificateFiles, Tls};
 pub use trust::{TrustConfig, TrustedProxies};
 pub use values::{Address, SecretBytes};
+pub use web_console::ConsoleConfig;
 pub use webhooks::{Webhook, Webhooks};
 
 /// The configuration of a server process.
@@ -78,6 +80,8 @@ pub use webhooks::{Webhook, Webhooks};
 pub struct Config {
     /// The listen address.
     pub address: Address,
+    /// The web console.
+    pub console: ConsoleConfig,
     /// TLS for client connections.
     pub tls: Tls,
     /// The pools and their drives.
@@ -187,10 +191,6 @@ pub enum MetricsAccess {
 fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
     reject_unsupported_flags(flags)?;
     let mut warnings = settings.check_names()?;
-    if flags.server.console_address.is_some() || settings.value("CONSOLE_ADDRESS").is_some() {
-        warnings
-            .push("--console-address is ignored: the console is not implemented yet".to_owned());
-    }
     for flag in &flags.ignored {
         warnings.push(format!(
             "--{flag} is ignored: Sarsen has no equivalent option"
@@ -224,6 +224,7 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
     let drives = drives::read(settings, configured, address.port, &tls, &mut warnings)?;
     Ok(Config {
         address,
+        console: web_console::read(settings, flags.server.console_address.as_deref(), dev)?,
         tls,
         pools: drives.pools,
         allow_weaker_pool: flags.server.allow_weaker_pool || is_on("ALLOW_WEAKER_POOL")?,

@@ -1,6 +1,7 @@
 //! Configuration of OIDC providers.
 
-use admin_api::OidcConfig;
+use admin_api::{CodeFlowConfig, OidcConfig};
+use auth::SecretKey;
 
 use crate::error::Error;
 use crate::settings::Setting;
@@ -43,6 +44,14 @@ pub(crate) fn read(
         policy_claim: text("CLAIM_PREFIX").unwrap_or_default() + &claim,
         use_userinfo: is_on("CLAIM_USERINFO", false)?,
         role_policies: value("ROLE_POLICY").map(|role| parse_names(&role.value)),
+        code_flow: CodeFlowConfig {
+            display_name: text("DISPLAY_NAME"),
+            client_secret: text("CLIENT_SECRET").map(SecretKey::new),
+            scopes: text("SCOPES").map(|scopes| parse_names(&scopes).into_iter().collect()),
+            redirect_uri: text("REDIRECT_URI"),
+            // Earlier builds stored any value, so an invalid one must not invalidate the settings.
+            is_redirect_dynamic: is_on("REDIRECT_URI_DYNAMIC", false).unwrap_or(false),
+        },
     }))
 }
 

@@ -195,10 +195,10 @@ fn flags_and_variables_are_applied() {
     assert_eq!(config.output.format, LogFormat::Json);
     assert_eq!(config.output.banner, Banner::Anonymous);
     assert_eq!(config.output.filter, "debug");
+    assert_eq!(config.console.address, Address::parse(":9001"));
     assert_eq!(
         config.warnings,
         [
-            "--console-address is ignored: the console is not implemented yet",
             "--memlimit is ignored: Sarsen has no equivalent option",
             "/proc does not contain public.crt and private.key",
         ]

@@ -11,7 +11,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{Either, Empty};
-use hyper::body::Incoming;
+use iam::IncomingBody;
 use server_config::CorsOrigins;
 
 use crate::listen::{Caller, Service};
@@ -57,7 +57,7 @@ fn preflight(request_headers: &HeaderMap, is_allowed: bool) -> Response<Empty<By
 impl<S: Service> Service for Cors<S> {
     type Body = Either<Empty<Bytes>, S::Body>;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
         let request_headers = request.headers();
         let allowed = self.allowed_origin(request_headers);
         let is_preflight = request.method() == Method::OPTIONS

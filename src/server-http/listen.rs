@@ -25,7 +25,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use iam::Admission;
+use iam::{Admission, IncomingBody};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use server_config::{Address, Limits};
@@ -95,7 +95,7 @@ pub trait Service: Send + Sync + 'static {
     /// Handles one request. A panic results in a 500 response to that request.
     fn call(
         &self,
-        request: Request<Incoming>,
+        request: Request<IncomingBody>,
         caller: Caller,
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 }
@@ -105,7 +105,7 @@ impl<S: Service> Service for Arc<S> {
 
     fn call(
         &self,
-        request: Request<Incoming>,
+        request: Request<IncomingBody>,
         caller: Caller,
     ) -> impl Future<Output = Response<Self::Body>> + Send {
         S::call(self, request, caller)
@@ -232,6 +232,22 @@ impl<S: Service> HttpServer<S> {
             shutdown_timeout: limits.shutdown_timeout,
             connections: Arc::new(Semaphore::new(connections_max as usize)),
             connections_max,
+        }
+    }
+
+    /// Creates a server for another port that serves only HTTP(S).
+    ///
+    /// Both servers share one connection limit, and at shutdown each waits for all connections.
+    pub fn with_service<T>(&self, service: T) -> HttpServer<T> {
+        HttpServer {
+            service: Arc::new(service),
+            tls: self.tls.clone(),
+            alpn_handlers: Vec::new(),
+            metrics: Arc::clone(&self.metrics),
+            timeouts: self.timeouts,
+            shutdown_timeout: self.shutdown_timeout,
+            connections: Arc::clone(&self.connections),
+            connections_max: self.connections_max,
         }
     }
 
@@ -395,7 +411,8 @@ impl<S: Service> HttpServer<S> {
             self.current_timeouts(),
         );
         let verified = VerifiedClient::default();
-        let service = service_fn(|mut request: Request<Incoming>| {
+        let service = service_fn(|request: Request<Incoming>| {
+            let mut request = request.map(IncomingBody::Connection);
             request.extensions_mut().insert(verified.clone());
             if let Some(client_cert) = &client_cert {
                 request.extensions_mut().insert(client_cert.clone());

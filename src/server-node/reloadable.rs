@@ -6,7 +6,7 @@ use admin_api::Settings;
 use cluster_state::{ClusterState, Revision};
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
-use hyper::body::Incoming;
+use iam::IncomingBody;
 use parking_lot::RwLock;
 use server_config::Config;
 use server_http::listen::{Caller, Service};
@@ -98,7 +98,7 @@ impl<S: Service> Reloadable<S> {
 impl<S: Service> Service for Reloadable<S> {
     type Body = S::Body;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
         self.current().call(request, caller).await
     }
 }

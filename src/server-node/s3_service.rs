@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
+use iam::IncomingBody;
 use s3_api::{ResponseBody, S3Handler};
 use server_config::Limits;
 use server_http::client_load::ClientLoadGuard;
@@ -60,7 +60,7 @@ impl S3Service {
 impl Service for S3Service {
     type Body = TrackedBody;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<TrackedBody> {
+    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<TrackedBody> {
         let caller = to_client_connection(caller);
         if *self.frozen.borrow() {
             // The sender lives as long as the process.

@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
+use iam::IncomingBody;
 use server_config::TrustedProxies;
 use server_delivery::Outbox;
 use server_http::listen::{Caller, Service};
@@ -80,7 +80,11 @@ impl Drop for PendingRecord {
 impl<S: Service<Body: Unpin>> Service for RequestLogger<S> {
     type Body = RecordedBody<S::Body>;
 
-    async fn call(&self, mut request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+    async fn call(
+        &self,
+        mut request: Request<IncomingBody>,
+        caller: Caller,
+    ) -> Response<Self::Body> {
         let caller = resolve_caller(&self.proxies, caller, request.headers());
         // Before admission control: a delayed request holds only its connection.
         let failures = &self.sinks.auth_failures;

@@ -8,8 +8,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
 use http_body_util::{Either, Full};
-use hyper::body::Incoming;
-use iam::{Admission, RequestInfo, ScrapeError};
+use iam::{Admission, IncomingBody, RequestInfo, ScrapeError};
 use server_config::MetricsAccess;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, Service};
@@ -133,7 +132,7 @@ impl<N: MonitoredNode, S: Service> Router<N, S> {
 impl<N: MonitoredNode, S: Service> Service for Router<N, S> {
     type Body = Either<Full<Bytes>, S::Body>;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
         let uri = request.uri();
         let headers = request.headers();
         if let Some(mut handled) =
@@ -273,7 +272,11 @@ mod tests {
     impl Service for UnreachableService {
         type Body = Full<Bytes>;
 
-        async fn call(&self, _request: Request<Incoming>, _caller: Caller) -> Response<Self::Body> {
+        async fn call(
+            &self,
+            _request: Request<IncomingBody>,
+            _caller: Caller,
+        ) -> Response<Self::Body> {
             panic!("not reached by these tests")
         }
     }

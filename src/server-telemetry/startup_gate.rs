@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{Either, Full};
-use hyper::body::Incoming;
+use iam::IncomingBody;
 use server_http::listen::{Caller, Service};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -66,7 +66,7 @@ impl<S> StartupGate<S> {
 impl<S: Service> Service for StartupGate<S> {
     type Body = Either<Full<Bytes>, S::Body>;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
         let service = match self.service.get() {
             None if request.uri().path().starts_with("/minio/") => None,
             None => self.wait_until_open().await,

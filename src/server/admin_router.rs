@@ -3,7 +3,7 @@
 use admin_api::{ResponseBody, StsHandler};
 use http::{Request, Response};
 use http_body_util::Either;
-use hyper::body::Incoming;
+use iam::IncomingBody;
 use server_http::listen::{Caller, Service, to_client_connection};
 use tokio::task::JoinSet;
 
@@ -35,7 +35,7 @@ impl<S> AdminRouter<S> {
 impl<S: Service> Service for AdminRouter<S> {
     type Body = Either<ResponseBody, S::Body>;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
         if admin_api::AdminHandler::handles_path(request.uri().path()) {
             let response = self.admin.call(request, to_client_connection(caller)).await;
             response.map(Either::Left)

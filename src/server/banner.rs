@@ -15,6 +15,8 @@ pub(crate) struct BannerInfo {
     pub(crate) release_build: bool,
     /// Where the server listens.
     pub(crate) listening: Vec<SocketAddr>,
+    /// Where the web console listens; empty if it is off.
+    pub(crate) console: Vec<SocketAddr>,
     /// The addresses of this machine, for a listener on every interface.
     pub(crate) interfaces: Vec<IpAddr>,
     /// How clients connect.
@@ -90,7 +92,10 @@ fn describe(text: &mut String, info: &BannerInfo) {
         "development (unoptimised; build with --release for production)"
     };
     line(text, "Build", build);
-    line(text, "S3 API", &endpoints(info).join("  "));
+    line(text, "S3 API", &endpoints(info, &info.listening).join("  "));
+    if !info.console.is_empty() {
+        line(text, "Console", &endpoints(info, &info.console).join("  "));
+    }
     if let ClientTransport::GeneratedCa(path) = &info.transport {
         line(text, "Trust", &path.display().to_string());
     }
@@ -134,7 +139,10 @@ fn describe_tolerance(text: &mut String, info: &BannerInfo) {
 }
 
 fn next_steps(text: &mut String, info: &BannerInfo) {
-    let endpoint = endpoints(info).into_iter().next().unwrap_or_default();
+    let endpoint = endpoints(info, &info.listening)
+        .into_iter()
+        .next()
+        .unwrap_or_default();
     let trust = match &info.transport {
         ClientTransport::GeneratedCa(path) => format!(" --ca-bundle {}", path.display()),
         ClientTransport::Http | ClientTransport::Https => String::new(),
@@ -153,15 +161,15 @@ fn line(text: &mut String, name: &str, value: &str) {
     writeln!(text, "{name:<13} {value}").expect("writing to a String cannot fail");
 }
 
-/// Returns the server's URLs, with IPv4 and loopback addresses first.
-fn endpoints(info: &BannerInfo) -> Vec<String> {
+/// Returns the URLs of `listeners`, with IPv4 and loopback addresses first.
+fn endpoints(info: &BannerInfo, listeners: &[SocketAddr]) -> Vec<String> {
     let scheme = if info.transport == ClientTransport::Http {
         "http"
     } else {
         "https"
     };
     let mut addresses: Vec<SocketAddr> = Vec::new();
-    for listening in &info.listening {
+    for listening in listeners {
         if listening.ip().is_unspecified() {
             let with_port = |ip: &IpAddr| SocketAddr::new(*ip, listening.port());
             addresses.extend(info.interfaces.iter().map(with_port));
@@ -186,6 +194,7 @@ mod tests {
         BannerInfo {
             release_build: true,
             listening: vec!["[::]:9000".parse().unwrap()],
+            console: Vec::new(),
             interfaces: ["10.0.0.5", "::1", "127.0.0.1"]
                 .map(|ip| ip.parse().unwrap())
                 .to_vec(),

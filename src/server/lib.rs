@@ -8,6 +8,7 @@ mod admin_router;
 mod banner;
 mod commands;
 mod startup;
+mod web_console;
 
 pub use commands::{CommandError, run};
 pub use startup::Error as StartError;

@@ -63,6 +63,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::admin_router::AdminRouter;
 use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
+use crate::web_console::ConsoleListener;
 
 /// An error that prevented the server from starting.
 #[derive(Debug, thiserror::Error)]
@@ -149,6 +150,7 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
         &config.limits,
     );
     let (stop_tx, stop_rx) = watch::channel(false);
+    let console = ConsoleListener::start(&config, &server, &stop_rx).await?;
     let mut serving = tokio::spawn(server.serve(listeners, stop_rx));
     let (mut started, keyring) = tokio::select! {
         started = start_node(&config, acceptor.as_ref(), control) => started?,
@@ -169,13 +171,21 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     let node = build_node(&config, &started, &background, events, port, control);
     let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
     admin_server.open(Arc::clone(&node), host);
+    server_node::metrics_sampler::spawn(&node, &metrics);
     let (service, reloadable) = build_service(&config, &started, &node, metrics, rate_tx);
     tokio::spawn(reloadable.watch_settings());
     spawn_reporters(&node, acceptor, started.previous_root.take());
-    startup_gate.open(service);
+    startup_gate.open(console.open(&config, &node, service));
     let transport = client_transport(certificates.as_deref());
     let generated_root = started.generated_root.take();
-    announce(&config, transport, &node, generated_root, interfaces)?;
+    announce(
+        &config,
+        transport,
+        &node,
+        generated_root,
+        interfaces,
+        console.addresses,
+    )?;
     if let Some(certificates) = certificates {
         tokio::spawn(certificates.run_reload_loop(hangups));
     }
@@ -287,6 +297,7 @@ fn build_node(
         control: Arc::clone(control),
         configured_root: configured_root(config),
         profiler: Profiler::default(),
+        samples: Default::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store),
         sources,
         admin_client: started.cluster_handle.as_ref().map(NodeAdminClient::new),
@@ -661,6 +672,7 @@ fn announce(
     node: &LocalNode,
     generated_root: Option<Credential>,
     interfaces: Vec<IpAddr>,
+    console: Vec<SocketAddr>,
 ) -> io::Result<()> {
     let warnings = [
         transport_warning(&transport),
@@ -677,6 +689,7 @@ fn announce(
     let info = BannerInfo {
         release_build: env!("BUILD_PROFILE") == "release",
         listening: node.listening.clone(),
+        console,
         interfaces,
         transport,
         root_user: root.map_or_else(String::new, |root| root.access_key),

@@ -33,6 +33,14 @@ impl CredentialLimits {
         })
     }
 
+    /// Returns the limits on what the caller may delegate. The expiry of a console session is not
+    /// one, because its credential never leaves the server (decision 0051).
+    fn of_caller(ctx: &AdminContext) -> Self {
+        let mut limits = Self::of(ctx.requester.identity(), &ctx.state);
+        limits.expires_ms.take_if(|_| ctx.is_console_session());
+        limits
+    }
+
     pub(crate) fn is_limited(self) -> bool {
         self.has_policy || self.expires_ms.is_some()
     }
@@ -44,12 +52,13 @@ pub(crate) fn may_export(key: &ServiceAccount, ctx: &AdminContext) -> bool {
     key.owner.is_some() || matches!(ctx.requester.identity(), Identity::Root(_))
 }
 
-/// Fails if the service account is root's and the request is not signed with the root credential.
+/// Fails if the service account is root's and the request comes from neither the root credential
+/// nor root's console session.
 ///
 /// Otherwise a leaked session or service account of root could create a successor.
 pub(crate) fn check_owner(key: &ServiceAccount, ctx: &AdminContext) -> Result<(), S3Error> {
-    let signer = ctx.requester.identity().access_key();
-    match key.owner.is_some() || signer.is_some_and(|it| it.as_str() == ctx.root_access_key()) {
+    let is_root = matches!(ctx.requester.identity(), Identity::Root(_));
+    match key.owner.is_some() || is_root && ctx.account_name() == ctx.root_access_key() {
         true => Ok(()),
         false => Err(denied(
             "Only root can manage root's service accounts. Sign with the root credential.",
@@ -69,7 +78,7 @@ pub(crate) fn check_key(
     if old.is_some_and(|old| !adds_access(old, new)) {
         return Ok(());
     }
-    let limits = CredentialLimits::of(ctx.requester.identity(), &ctx.state);
+    let limits = CredentialLimits::of_caller(ctx);
     // Whether one policy includes another cannot be decided in general.
     if limits.has_policy {
         return Err(denied(
@@ -118,7 +127,7 @@ pub(crate) fn check_change(change: &IdentityChange, ctx: &AdminContext) -> Resul
 /// Checks that the caller may give users access, which has neither its policy nor its expiry.
 pub(crate) fn check_may_grant(ctx: &AdminContext) -> Result<(), S3Error> {
     let identity = ctx.requester.identity();
-    let limits = CredentialLimits::of(identity, &ctx.state);
+    let limits = CredentialLimits::of_caller(ctx);
     // Users of an identity provider have no credential other than a session.
     let is_external = identity.session().is_some_and(|it| match &it.owner {
         Owner::Federated(..) => true,
@@ -138,7 +147,7 @@ pub(crate) fn check_may_grant(ctx: &AdminContext) -> Result<(), S3Error> {
 }
 
 /// Returns whether a change may give anyone access that they did not have through `old`.
-fn adds_access(old: &ServiceAccount, new: &ServiceAccount) -> bool {
+pub(crate) fn adds_access(old: &ServiceAccount, new: &ServiceAccount) -> bool {
     new.credential != old.credential
         || new.owner != old.owner
         || new.enabled && !old.enabled

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use iam::IncomingBody;
 use s3_types::{ErrorCode, Query, S3Error};
 use tokio::time::timeout;
 use types::parse_duration;
@@ -72,7 +72,7 @@ impl SpeedTestRequest {
 }
 
 /// Discards the body of a client upload test. The payload is not used, so it need not be signed.
-pub(crate) async fn discard_body(mut body: Incoming) -> Result<(), S3Error> {
+pub(crate) async fn discard_body(mut body: IncomingBody) -> Result<(), S3Error> {
     let drain = async { while let Some(Ok(_)) = body.frame().await {} };
     timeout(*DURATION_RANGE.end(), drain)
         .await

@@ -5,7 +5,6 @@
 
 mod dn;
 mod sync;
-mod throttle;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,6 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::providers::throttle::LoginThrottle;
 use auth::SecretKey;
 use cluster_state::{Identities, IdentityChange, is_distinguished_name};
 use ldap3::{
@@ -20,7 +20,6 @@ use ldap3::{
 };
 use rustls::ClientConfig;
 use s3_types::{ErrorCode, S3Error};
-use throttle::LoginThrottle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -183,7 +182,7 @@ impl LdapProvider {
             config,
             tls: Arc::new(tls),
             connections: Semaphore::new(CONNECTIONS_MAX),
-            throttle: LoginThrottle::new(),
+            throttle: LoginThrottle::default(),
             sync_requested: Notify::new(),
         }
     }

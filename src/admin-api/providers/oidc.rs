@@ -2,6 +2,7 @@
 //!
 //! A token signed by the provider states a federated user's identity and policies.
 
+pub(crate) mod code_flow;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod token;
@@ -23,6 +24,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use types::Timestamp;
 
+use self::code_flow::{CodeFlowConfig, CodeFlowMetadata};
 use self::token::{Jwk, Token};
 use crate::outbound::fetch;
 use crate::providers::ROLE_ARN_PREFIX;
@@ -47,6 +49,8 @@ pub struct OidcConfig {
     pub use_userinfo: bool,
     /// If set, every user gets these policies and the policy claim is ignored.
     pub role_policies: Option<BTreeSet<String>>,
+    /// The settings for console sign-in.
+    pub code_flow: CodeFlowConfig,
 }
 
 /// An authenticated OIDC user, with the claims that policy conditions can use.
@@ -140,6 +144,7 @@ struct ProviderCache {
     keys: Vec<Jwk>,
     /// The userinfo endpoint.
     userinfo: Option<Uri>,
+    code_flow: CodeFlowMetadata,
     /// Time of the last successful refresh.
     fetched_at: Option<Instant>,
     /// Time of the last refresh attempt.
@@ -151,6 +156,8 @@ struct DiscoveryDocument {
     issuer: String,
     jwks_uri: String,
     userinfo_endpoint: Option<String>,
+    #[serde(flatten)]
+    code_flow: CodeFlowMetadata,
 }
 
 #[derive(Deserialize)]
@@ -286,15 +293,7 @@ impl OidcProvider {
     async fn discover(&self) -> io::Result<ProviderCache> {
         let url = &self.config.discovery_url;
         let discovery: DiscoveryDocument = self.fetch_json(url, None).await?;
-        let parse_url = |text: &str| {
-            let uri: Uri = text.parse().map_err(io::Error::other)?;
-            match url.scheme() == Some(&Scheme::HTTPS) && uri.scheme() != Some(&Scheme::HTTPS) {
-                true => Err(io::Error::other(
-                    "the discovery document refers to a URL without HTTPS",
-                )),
-                false => Ok(uri),
-            }
-        };
+        let parse_url = |text: &str| self.parse_endpoint(text);
         let set: KeySet = self
             .fetch_json(&parse_url(&discovery.jwks_uri)?, None)
             .await?;
@@ -303,8 +302,21 @@ impl OidcProvider {
             issuer: discovery.issuer,
             keys: set.keys,
             userinfo: userinfo.transpose()?,
+            code_flow: discovery.code_flow,
             ..ProviderCache::default()
         })
+    }
+
+    /// Parses a URL of the discovery document, which must not downgrade from HTTPS.
+    fn parse_endpoint(&self, text: &str) -> io::Result<Uri> {
+        let url: Uri = text.parse().map_err(io::Error::other)?;
+        let is_https = |url: &Uri| url.scheme() == Some(&Scheme::HTTPS);
+        match is_https(&self.config.discovery_url) && !is_https(&url) {
+            true => Err(io::Error::other(
+                "the discovery document refers to a URL without HTTPS",
+            )),
+            false => Ok(url),
+        }
     }
 
     async fn fetch_json<T: DeserializeOwned>(

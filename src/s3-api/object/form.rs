@@ -7,8 +7,7 @@ use bytes::{Buf, BytesMut};
 use http::header::LOCATION;
 use http::request::Parts;
 use http::{Method, StatusCode, Uri};
-use hyper::body::Incoming;
-use iam::{ClientConnection, RequestInfo};
+use iam::{ClientConnection, IncomingBody, RequestInfo};
 use s3_types::{
     BodyHeaders, Document, ErrorCode, Form, FormFile, Op, Request, S3Error, TagTarget,
     parse_tagging,
@@ -32,7 +31,7 @@ pub(crate) async fn post(
     handler: &S3Handler,
     (head, bucket, body_headers): (&Parts, &BucketName, &BodyHeaders),
     client: ClientConnection,
-    (incoming, body_state): (Incoming, &BodyState),
+    (incoming, body_state): (IncomingBody, &BodyState),
     info: &mut RequestInfo,
 ) -> Result<S3Response, S3Error> {
     let mut body = RequestBody::new(

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
-use iam::{Admission, map_auth_error};
+use iam::{Admission, IncomingBody, map_auth_error};
 use s3_types::{
     BodyChecksum, BodyHeaders, Checksum, ChecksumAlgorithm, Checksummer, ChunkEvent,
     ChunkedDecoder, ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, TagSet, TagTarget,
@@ -55,7 +54,7 @@ pub(crate) struct BodyState {
 
 impl BodyState {
     pub(crate) fn new(
-        incoming: &Incoming,
+        incoming: &IncomingBody,
         idle_timeout: Duration,
         admission: &Arc<dyn Admission>,
     ) -> Self {
@@ -133,7 +132,7 @@ impl PayloadAuth {
 
 /// The decoded body of one request.
 pub(crate) struct RequestBody {
-    incoming: Incoming,
+    incoming: IncomingBody,
     body_state: BodyState,
     /// The idle deadline, which is reset once `bytes_until_reset` more bytes have arrived.
     deadline: Instant,
@@ -156,7 +155,7 @@ pub(crate) struct RequestBody {
 impl RequestBody {
     /// Wraps the body of a request whose headers have been authenticated.
     pub(crate) fn new(
-        incoming: Incoming,
+        incoming: IncomingBody,
         headers: &BodyHeaders,
         PayloadAuth { payload, signer }: PayloadAuth,
         body_state: BodyState,
@@ -504,7 +503,7 @@ impl store::Body for RequestBody {
 /// Reads the body of `PutObjectTagging`. Policies can test the tags, so this runs before
 /// authorization and needs a tight size limit.
 pub(crate) async fn read_tags(
-    incoming: Incoming,
+    incoming: IncomingBody,
     headers: &BodyHeaders,
     payload_auth: Result<PayloadAuth, S3Error>,
     body_state: BodyState,

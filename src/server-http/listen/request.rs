@@ -13,7 +13,7 @@ use http::{HeaderValue, Request, Response, StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
+use iam::IncomingBody;
 
 use crate::counters::Metrics;
 use crate::listen::timeouts::Activity;
@@ -43,7 +43,7 @@ impl Drop for InFlightGuard {
 /// Calls `service`, and converts a panic into a 500 response.
 pub(super) async fn respond<S: Service>(
     service: &S,
-    request: Request<Incoming>,
+    request: Request<IncomingBody>,
     caller: Caller,
     guard: InFlightGuard,
 ) -> Result<Response<GuardedBody>, Infallible> {
@@ -73,7 +73,7 @@ pub(super) async fn respond<S: Service>(
 
 /// Returns whether the request has the single `Host` header that HTTP/1.1 requires (RFC 9112,
 /// section 3.2). With several, a proxy and this server could disagree about the target.
-fn has_single_host(request: &Request<Incoming>) -> bool {
+fn has_single_host(request: &Request<IncomingBody>) -> bool {
     request.version() < Version::HTTP_11 || request.headers().get_all(HOST).iter().count() == 1
 }
 

@@ -20,7 +20,7 @@ struct EchoService(Arc<Echo>);
 impl Service for EchoService {
     type Body = UnsyncBoxBody<Bytes, BodyError>;
 
-    async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
+    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
         let text = match request.uri().path() {
             "/panic" => panic!("test panic"),
             "/torn" => {

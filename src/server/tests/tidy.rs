@@ -30,12 +30,12 @@ const LAYERS: [&[&str]; 20] = [
     &["rpc"],
     &["cluster-state", "store"],
     &["maintenance", "iam"],
-    &["s3-api", "admin-api", "console"],
+    &["s3-api", "admin-api"],
     &["server-host"],
     &["server-certs"],
     &["server-config"],
     &["server-delivery", "server-http"],
-    &["server-telemetry"],
+    &["server-telemetry", "console"],
     &["server-drives"],
     &["server-cluster"],
     &["server-node"],
@@ -87,6 +87,8 @@ const TEST_FEATURES: [&str; 6] = [
     "\"suite\"",
     "\"mutants\"",
 ];
+/// Crates through which the console could reach data without authorization (decision 0051).
+const CONSOLE_FORBIDDEN_CRATES: [&str; 5] = ["cluster-state", "drive", "kms", "rpc", "store"];
 /// Dependencies that are forbidden in pure crates.
 const IMPURE_CRATES: [&str; 9] = [
     "tokio",
@@ -166,6 +168,9 @@ fn layer_violations(files: &[Source]) -> Vec<String> {
         for other in table(&file.text, "dependencies") {
             if layer <= PURE_LAYER_MAX && IMPURE_CRATES.contains(&other) {
                 found.push(format!("{name} is pure and depends on {other}"));
+            }
+            if name == "console" && CONSOLE_FORBIDDEN_CRATES.contains(&other) {
+                found.push(format!("console depends on {other}, bypassing the APIs"));
             }
         }
     }

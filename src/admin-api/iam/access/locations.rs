@@ -3,6 +3,7 @@
 //! The policies supply candidate prefixes, and simulated requests confirm each of them.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use admin_types::access::{BucketAccessList, LocationAccess, UserAccess};
 use auth::Action;
@@ -18,6 +19,8 @@ use crate::request::parse_bucket;
 const LOCATIONS_MAX: usize = 1000;
 /// Maximum number of prefixes that are tested for one user and bucket.
 const CANDIDATES_MAX: usize = 100;
+/// How long the search for the caller's locations may take. It grows with buckets times prefixes.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 const ACTIONS: [Action; 4] = [
     Action::ListBucket,
     Action::GetObject,
@@ -25,14 +28,15 @@ const ACTIONS: [Action; 4] = [
     Action::DeleteObject,
 ];
 
-/// Returns the caller's locations in all buckets, and whether there are more.
+/// Returns the caller's locations in all buckets, and whether there may be more.
 pub(super) async fn list_for_caller(
     ctx: &AdminContext,
 ) -> Result<(Vec<LocationAccess>, bool), S3Error> {
     let (mut simulator, mut all) = (simulate_caller(ctx), Vec::new());
+    let started = Instant::now();
     for (name, _) in &ctx.state.buckets {
         all.extend(find(&mut simulator, &parse_bucket(name)?, ctx).await);
-        if all.len() > LOCATIONS_MAX {
+        if all.len() > LOCATIONS_MAX || started.elapsed() > SEARCH_TIME_MAX {
             all.truncate(LOCATIONS_MAX);
             return Ok((all, true));
         }

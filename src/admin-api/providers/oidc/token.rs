@@ -123,6 +123,11 @@ impl<'a> Token<'a> {
         &self.claims.iss
     }
 
+    /// Returns the unverified `nonce` claim.
+    pub(super) fn nonce(&self) -> Option<&str> {
+        self.claims.others.get("nonce")?.as_str()
+    }
+
     /// Returns whether `key` is a signing key that matches the header's key ID and algorithm.
     pub(super) fn matches_key(&self, key: &Jwk) -> bool {
         let Header { alg, kid, .. } = &self.header;

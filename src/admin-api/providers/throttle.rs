@@ -1,4 +1,4 @@
-//! Limits wrong LDAP passwords per client address and login (decision 0042).
+//! Limits wrong LDAP and console passwords per client address and login (decision 0042).
 //!
 //! Each attempt needs a permit. A success returns it at once, and any other outcome only after a
 //! penalty. The limit therefore holds for any number of connections.
@@ -28,7 +28,7 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 const KNOWN_MAX: usize = 65_536;
 
 /// The recent wrong passwords of all clients.
-pub(super) struct LoginThrottle {
+pub struct LoginThrottle {
     hasher: RandomState,
     /// By the hash of address and login, as is `known`.
     by_login: KeyedSemaphore<u64>,
@@ -37,14 +37,14 @@ pub(super) struct LoginThrottle {
 }
 
 /// Permission to check one password. Dropping it counts as a wrong password.
-pub(super) struct LoginAttempt<'a> {
+pub struct LoginAttempt<'a> {
     limiter: &'a LoginThrottle,
     key: u64,
     refunds: Vec<oneshot::Sender<()>>,
 }
 
-impl LoginThrottle {
-    pub(super) fn new() -> Self {
+impl Default for LoginThrottle {
+    fn default() -> Self {
         Self {
             hasher: RandomState::new(),
             by_login: KeyedSemaphore::new(LOGIN_FAILURES_MAX),
@@ -52,13 +52,15 @@ impl LoginThrottle {
             known: Mutex::default(),
         }
     }
+}
 
-    /// Waits until a password may be checked, or fails with `SlowDown`.
-    pub(super) async fn admit(
-        &self,
-        from: IpAddr,
-        login: &str,
-    ) -> Result<LoginAttempt<'_>, S3Error> {
+impl LoginThrottle {
+    /// Waits until a password may be checked.
+    ///
+    /// # Errors
+    ///
+    /// `SlowDown` if the wait would be too long.
+    pub async fn admit(&self, from: IpAddr, login: &str) -> Result<LoginAttempt<'_>, S3Error> {
         // LDAP servers ignore case and repeated spaces (RFC 4518).
         let login = login.to_lowercase().replace(char::is_whitespace, "");
         let network = client_network(from);
@@ -84,7 +86,7 @@ impl LoginThrottle {
 
 impl LoginAttempt<'_> {
     /// Records that the password was right.
-    pub(super) fn succeed(self) {
+    pub fn succeed(self) {
         let mut known = self.limiter.known.lock();
         if known.len() >= KNOWN_MAX {
             known.clear();
@@ -94,7 +96,7 @@ impl LoginAttempt<'_> {
     }
 
     /// Returns the permits without a penalty.
-    pub(super) fn refund(self) {
+    pub fn refund(self) {
         for refund in self.refunds {
             // The receiver is gone only at shutdown.
             let _ = refund.send(());
@@ -132,7 +134,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn parallel_guesses_are_bounded_per_login_and_per_address() {
         for (logins, limit) in [(1, LOGIN_FAILURES_MAX), (1000, ADDRESS_FAILURES_MAX)] {
-            let (limiter, started, mut guesses) = (&LoginThrottle::new(), Instant::now(), 0);
+            let (limiter, started, mut guesses) = (&LoginThrottle::default(), Instant::now(), 0);
             while started.elapsed() < 5 * WINDOW {
                 let guess = |number: usize| async move {
                     let login = format!("{}ann{}", " ".repeat(number % 50), number % logins);
@@ -147,7 +149,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn guesses_do_not_delay_other_addresses_or_known_logins() {
-        let limiter = LoginThrottle::new();
+        let limiter = LoginThrottle::default();
         limiter.admit(FROM, "bob").await.unwrap().succeed();
         for number in 0..ADDRESS_FAILURES_MAX {
             limiter.admit(FROM, &number.to_string()).await.unwrap();
@@ -162,7 +164,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn right_passwords_are_not_limited() {
-        let (limiter, started) = (LoginThrottle::new(), Instant::now());
+        let (limiter, started) = (LoginThrottle::default(), Instant::now());
         let login = |_| async { limiter.admit(FROM, "ann").await.unwrap().succeed() };
         join_all((0..500).map(login)).await;
         assert_eq!(started.elapsed(), Duration::ZERO);

@@ -1,0 +1,252 @@
+//! Downloads folders and selections as ZIP archives. Objects are streamed one at a time.
+
+mod encoder;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+
+use auth::url_decode;
+use bytes::Bytes;
+use futures_util::stream::try_unfold;
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, LAST_MODIFIED};
+use http::{HeaderValue, Response};
+use http_body::{Body, Frame};
+use http_body_util::{BodyExt, StreamBody};
+use s3_types::{Element, ErrorCode, S3Error, parse_http_date};
+use server_host::clock_ms;
+use server_http::listen::BodyError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use types::Timestamp;
+
+use self::encoder::ZipEncoder;
+use crate::api_client::{ApiClient, ApiRequest, check_status, find_text, read_document};
+use crate::context::RequestContext;
+use crate::error::Error;
+use crate::objects::{content_disposition, safe_file_name};
+use crate::response::{ConsoleBody, ConsoleResponse, bytes_response};
+
+/// Memory for the entry list of one archive, in bytes: about 100,000 keys of 100 bytes.
+const MEMORY_MAX: usize = 32 << 20;
+/// Memory per entry besides two copies of its name, in bytes.
+const ENTRY_OVERHEAD: usize = 128;
+/// The entry that lists the objects that could not be read.
+const SKIPPED_LIST: &str = "SKIPPED-OBJECTS.txt";
+
+/// Streams the objects under `prefix`, or the objects and folders that `name` selects there.
+///
+/// The keys are listed first, so that a denied or oversized folder gets an error response.
+pub(crate) async fn download(
+    ctx: &RequestContext<'_>,
+    client: ApiClient,
+) -> Result<ConsoleResponse, Error> {
+    let bucket = ctx.required("bucket")?;
+    let prefix = ctx.query.value("prefix").unwrap_or_default();
+    let names = ctx.query.pairs().filter(|(name, _)| *name == "name");
+    let mut selected: BTreeSet<_> = names.map(|(_, name)| format!("{prefix}{name}")).collect();
+    if selected.is_empty() {
+        selected.insert(prefix.to_owned());
+    }
+    let mut keys = KeyList::default();
+    let memory = &ctx.console.archive_memory;
+    for key in selected {
+        match key == prefix || key.ends_with('/') {
+            true => keys.add_folder(&client, bucket, &key, memory).await?,
+            false => keys.add(key, memory)?,
+        }
+    }
+    let mut archive = Archive {
+        client,
+        bucket: bucket.to_owned(),
+        folder: prefix.trim_end_matches(|c| c != '/').to_owned(),
+        keys,
+        names: EntryNames::default(),
+        encoder: ZipEncoder::default(),
+        body: None,
+        skipped: String::new(),
+        is_finished: false,
+    };
+    // Opening the first object now lets a revoked session get an error response as well.
+    let first = archive.next_chunk().await?;
+    let stream = try_unfold((first, archive), |(first, mut archive)| async move {
+        let chunk = match first {
+            Some(chunk) => Some(chunk),
+            None => archive.next_chunk().await.map_err(|error| error.message)?,
+        };
+        Ok::<_, BodyError>(chunk.map(|chunk| (Frame::data(chunk), (None, archive))))
+    });
+    let mut response = Response::new(StreamBody::new(stream).boxed_unsync());
+    let path = format!("{bucket}/{prefix}");
+    let file_name = format!("{}.zip", path.trim_end_matches('/'));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/zip"));
+    headers.insert(
+        CONTENT_DISPOSITION,
+        content_disposition("attachment", &file_name),
+    );
+    Ok(response)
+}
+
+/// The keys that remain to be archived, and the memory reserved for all entries.
+#[derive(Default)]
+struct KeyList {
+    keys: BTreeSet<String>,
+    reserved: Option<OwnedSemaphorePermit>,
+}
+
+impl KeyList {
+    fn add(&mut self, key: String, memory: &Arc<Semaphore>) -> Result<(), Error> {
+        let cost = u32::try_from(ENTRY_OVERHEAD + 2 * key.len()).unwrap_or(u32::MAX);
+        let busy = "Too many large folders are being downloaded. Try again later.";
+        let permit = Arc::clone(memory).try_acquire_many_owned(cost);
+        let mut permit = permit.map_err(|_| S3Error::new(ErrorCode::SlowDown, busy))?;
+        if let Some(reserved) = self.reserved.take() {
+            permit.merge(reserved);
+        }
+        if self.reserved.insert(permit).num_permits() > MEMORY_MAX {
+            return Err(Error::invalid(
+                "The selection has too many objects for one ZIP archive. Download its subfolders \
+                 separately, or use `sarsen mirror`.",
+            ));
+        }
+        self.keys.insert(key);
+        Ok(())
+    }
+
+    async fn add_folder(
+        &mut self,
+        client: &ApiClient,
+        bucket: &str,
+        prefix: &str,
+        memory: &Arc<Semaphore>,
+    ) -> Result<(), Error> {
+        let mut token: Option<String> = None;
+        loop {
+            let mut query = vec![
+                ("list-type", "2"),
+                ("encoding-type", "url"),
+                ("prefix", prefix),
+            ];
+            query.extend(token.as_deref().map(|token| ("continuation-token", token)));
+            let response = client.send(ApiRequest::s3(bucket, "", &query)?).await?;
+            let body = read_document(response).await?;
+            let page = Element::parse(&body, "ListBucketResult", body.len())?;
+            for key in page
+                .children
+                .iter()
+                .filter_map(|entry| find_text(entry, "Key"))
+            {
+                let key =
+                    url_decode(key).ok_or_else(|| Error::internal("invalid key in listing"))?;
+                self.add(key, memory)?;
+            }
+            token = find_text(&page, "NextContinuationToken").map(str::to_owned);
+            if token.is_none() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The names in an archive. Different keys can have the same safe name.
+#[derive(Default)]
+struct EntryNames(HashSet<String>);
+
+impl EntryNames {
+    /// Returns an unused name that stays within the extraction directory.
+    fn allocate(&mut self, path: &str) -> String {
+        let mut name = safe_path(path);
+        while !self.0.insert(name.clone()) {
+            name = format!("{name}~{}", self.0.len());
+        }
+        name
+    }
+}
+
+fn safe_path(path: &str) -> String {
+    path.split('/')
+        .map(safe_file_name)
+        .collect::<Vec<_>>()
+        .join("/")
+}
+
+/// An archive that is being sent.
+struct Archive {
+    client: ApiClient,
+    bucket: String,
+    /// The prefix that entry names omit.
+    folder: String,
+    keys: KeyList,
+    names: EntryNames,
+    encoder: ZipEncoder,
+    /// The remaining data of the current entry.
+    body: Option<ConsoleBody>,
+    /// The contents of `SKIPPED_LIST`.
+    skipped: String,
+    is_finished: bool,
+}
+
+impl Archive {
+    /// Returns the next bytes. An error aborts the response, so the download fails visibly.
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>, Error> {
+        if let Some(body) = &mut self.body {
+            let Some(frame) = body.frame().await else {
+                self.body = None;
+                return Ok(Some(self.encoder.end_entry()));
+            };
+            let data = frame
+                .map_err(Error::internal)?
+                .into_data()
+                .unwrap_or_default();
+            self.encoder.record_data(&data);
+            return Ok(Some(data));
+        }
+        while let Some(key) = self.keys.keys.pop_first() {
+            if let Some(header) = self.begin_object(&key).await? {
+                return Ok(Some(header));
+            }
+        }
+        if !self.skipped.is_empty() {
+            let text = std::mem::take(&mut self.skipped);
+            let (name, now) = (
+                self.names.allocate(SKIPPED_LIST),
+                Timestamp::from_millis(clock_ms()),
+            );
+            let header = self.encoder.begin_entry(name, text.len() as u64, now);
+            self.body = Some(bytes_response("text/plain", text.into()).into_body());
+            return Ok(Some(header));
+        }
+        let was_finished = std::mem::replace(&mut self.is_finished, true);
+        Ok((!was_finished).then(|| std::mem::take(&mut self.encoder).finish()))
+    }
+
+    /// Opens an object and returns the header of its entry, or `None` if it gets no entry.
+    async fn begin_object(&mut self, key: &str) -> Result<Option<Bytes>, Error> {
+        let response = self
+            .client
+            .send(ApiRequest::s3(&self.bucket, key, &[])?)
+            .await?;
+        let (head, body) = match check_status(response).await {
+            Ok(response) => response.into_parts(),
+            Err(error) if error.status.is_client_error() => {
+                self.skipped += &format!("{}: {}\n", safe_path(key), error.code);
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        let size = body.size_hint().exact();
+        let modified = head.headers.get(LAST_MODIFIED);
+        let modified = modified.and_then(|time| parse_http_date(time.to_str().ok()?));
+        let (size, modified) = size
+            .zip(modified)
+            .ok_or_else(|| Error::internal("GetObject returned no size or time"))?;
+        let path = key.strip_prefix(&self.folder).unwrap_or(key);
+        let name = match path.strip_suffix('/') {
+            // The marker of the archived folder itself.
+            None if path.is_empty() && size == 0 => return Ok(None),
+            Some(folder) if size == 0 => safe_path(folder) + "/",
+            _ => self.names.allocate(path),
+        };
+        self.body = Some(body);
+        Ok(Some(self.encoder.begin_entry(name, size, modified)))
+    }
+}

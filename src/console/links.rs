@@ -1,0 +1,55 @@
+//! Serves share links. A link's token is a service account, whose policy decides what it can reach.
+
+use admin_types::links::{LinkKind, SharedResource, split_token};
+use auth::url_encode;
+use http::{Method, StatusCode};
+
+use crate::api_client::{ApiClient, ApiRequest, Credentials, read_document};
+use crate::context::{RequestContext, accepts_html};
+use crate::error::Error;
+use crate::gateway;
+use crate::response::{ConsoleResponse, redirect};
+
+/// A valid share link.
+pub(crate) struct Link {
+    pub(crate) client: ApiClient,
+    pub(crate) resource: SharedResource,
+}
+
+impl Link {
+    /// Verifies a token. An access key that is not a link is rejected.
+    pub(crate) async fn resolve(ctx: &RequestContext<'_>, token: &str) -> Result<Self, Error> {
+        let unknown = || {
+            let message = "This link has expired or was revoked. Ask its sender for a new one.";
+            Error::new(StatusCode::NOT_FOUND, "NoSuchLink", message)
+        };
+        let (access_key, secret_key) = split_token(token).ok_or_else(unknown)?;
+        let client = ctx.client(Some(Credentials::long_term(access_key, secret_key)));
+        let request = ApiRequest::admin(Method::GET, "share-links/self");
+        let fetch = async { read_document(client.send(request).await?).await };
+        let document = fetch
+            .await
+            .map_err(|error| match error.status.is_client_error() {
+                true => unknown(),
+                false => error,
+            })?;
+        let resource = serde_json::from_slice(&document).map_err(Error::internal)?;
+        Ok(Self { client, resource })
+    }
+}
+
+/// Downloads a shared object. Other links open a page, which also explains errors to browsers.
+pub(crate) async fn open(ctx: &RequestContext<'_>, token: &str) -> Result<ConsoleResponse, Error> {
+    match Link::resolve(ctx, token).await {
+        Ok(Link { client, resource }) if resource.target.kind == LinkKind::Object => {
+            let target = resource.target;
+            let object = (target.bucket.as_str(), target.key.as_str());
+            gateway::download(ctx, &client, object, target.version_id.as_deref()).await
+        }
+        Err(error) if !accepts_html(&ctx.head.headers) => Err(error),
+        _ => Ok(redirect(&format!(
+            "../#/shared?token={}",
+            url_encode(token)
+        ))),
+    }
+}

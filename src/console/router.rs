@@ -1,0 +1,183 @@
+//! Routes the requests on the console port.
+
+use futures_util::future::BoxFuture;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+use http::{Method, Request, StatusCode};
+use iam::IncomingBody;
+use s3_types::{Query, S3Error};
+use serde_json::json;
+use server_http::listen::{Caller, Service};
+use server_http::proxies::resolve_caller;
+
+use crate::api_client::ApiClient;
+use crate::context::{Console, RequestContext, url_of_port};
+use crate::error::Error;
+use crate::links::{self, Link};
+use crate::response::{
+    ConsoleBody, ConsoleResponse, add_default_headers, bytes_response, json_response, redirect,
+};
+use crate::session::{self, Session};
+use crate::{archive, assets, gateway, oidc};
+
+/// Proves that a request comes from the console's origin. Another origin would need a CORS
+/// preflight to set it, and the console grants none.
+const CSRF_HEADER: &str = "x-sarsen-console";
+
+impl Service for Console {
+    type Body = ConsoleBody;
+
+    fn call(
+        &self,
+        request: Request<IncomingBody>,
+        caller: Caller,
+    ) -> impl Future<Output = ConsoleResponse> + Send {
+        // Boxed so that the future is compiled in this crate and not again in the caller's.
+        let response: BoxFuture<'_, ConsoleResponse> = Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let result = route(self, &head, body, caller).await;
+            let mut response = result.unwrap_or_else(Error::into_response);
+            add_default_headers(response.headers_mut());
+            response
+        });
+        response
+    }
+}
+
+async fn route(
+    console: &Console,
+    head: &Parts,
+    body: IncomingBody,
+    caller: Caller,
+) -> Result<ConsoleResponse, Error> {
+    let authorization = head.headers.get(AUTHORIZATION);
+    if authorization.is_some_and(|value| value.as_bytes().starts_with(b"AWS")) {
+        return Ok(reject_s3_client(console.options.s3_port));
+    }
+    let ctx = &RequestContext {
+        console,
+        head,
+        query: Query::parse(head.uri.query().unwrap_or_default())?,
+        caller: resolve_caller(&console.options.proxies, caller, &head.headers),
+    };
+    // A proxy may or may not have removed the sub-path.
+    let (path, sub_path) = (head.uri.path(), console.options.config.sub_path());
+    let path = match sub_path.and_then(|sub_path| path.strip_prefix(sub_path)) {
+        Some("") => return Ok(redirect(&format!("{path}/"))),
+        Some(rest) if rest.starts_with('/') => rest,
+        _ => path,
+    };
+    let path = path.trim_start_matches('/');
+    match path.split_once('/') {
+        Some(("api", route)) => route_api(ctx, route, body).await,
+        Some(("s", route)) => route_link(ctx, route, body).await,
+        _ if !is_read(ctx) => Err(Error::not_found()),
+        _ if path == oidc::CALLBACK_PATH => Ok(oidc::callback(ctx).await),
+        _ => assets::serve(ctx, path).await,
+    }
+}
+
+async fn route_api(
+    ctx: &RequestContext<'_>,
+    route: &str,
+    body: IncomingBody,
+) -> Result<ConsoleResponse, Error> {
+    // Links and media elements cannot set headers.
+    let is_download = is_read(ctx) && matches!(route, "download" | "zip");
+    if !is_download && !ctx.head.headers.contains_key(CSRF_HEADER) {
+        let message = "The request has no X-Sarsen-Console header. Check that proxies forward it.";
+        return Err(Error::new(
+            StatusCode::FORBIDDEN,
+            "CrossSiteRequest",
+            message,
+        ));
+    }
+    for (prefix, api) in [("admin/", "/minio/admin/v3/"), ("kms/", "/minio/kms/v1/")] {
+        if let Some(route) = route.strip_prefix(prefix) {
+            return gateway::forward_admin(ctx, format!("{api}{route}"), body).await;
+        }
+    }
+    match (&ctx.head.method, route) {
+        (&Method::GET, "config") => Ok(describe_config(ctx)),
+        (&Method::GET, "session") => Ok(Session::from_request(ctx)?.describe()),
+        (&Method::POST, "session") => session::sign_in(ctx, body).await,
+        (&Method::DELETE, "session") => Ok(session::sign_out(ctx).await),
+        (&Method::POST, "oidc") => oidc::start(ctx, body).await,
+        _ => {
+            let client = ctx.client(Some(Session::from_request(ctx)?.credentials));
+            route_objects(ctx, client, route, body).await
+        }
+    }
+}
+
+async fn route_link(
+    ctx: &RequestContext<'_>,
+    route: &str,
+    body: IncomingBody,
+) -> Result<ConsoleResponse, Error> {
+    match route.split_once('/') {
+        None if is_read(ctx) => links::open(ctx, route).await,
+        None => Err(Error::not_found()),
+        Some((token, route)) => {
+            let link = Link::resolve(ctx, token).await?;
+            match route {
+                "info" if is_read(ctx) => Ok(json_response(&json!(link.resource))),
+                _ => route_objects(ctx, link.client, route, body).await,
+            }
+        }
+    }
+}
+
+/// Handles the routes that sessions and share links have in common.
+async fn route_objects(
+    ctx: &RequestContext<'_>,
+    client: ApiClient,
+    route: &str,
+    body: IncomingBody,
+) -> Result<ConsoleResponse, Error> {
+    match route {
+        "s3" => gateway::forward_s3(ctx, &client, body).await,
+        "download" if is_read(ctx) => {
+            let object = (ctx.required("bucket")?, ctx.required("key")?);
+            gateway::download(ctx, &client, object, ctx.query.value("versionId")).await
+        }
+        "zip" if is_read(ctx) => archive::download(ctx, client).await,
+        _ => Err(Error::not_found()),
+    }
+}
+
+/// Builds the response for an S3 client that was configured with the console's port.
+fn reject_s3_client(s3_port: u16) -> ConsoleResponse {
+    let message = format!("This is the console port. Send S3 requests to the API port, {s3_port}.");
+    let document = S3Error::invalid_request(message).to_xml("/", "", "");
+    let mut response = bytes_response("application/xml", document.into());
+    *response.status_mut() = StatusCode::BAD_REQUEST;
+    response
+}
+
+fn is_read(ctx: &RequestContext<'_>) -> bool {
+    matches!(ctx.head.method, Method::GET | Method::HEAD)
+}
+
+/// Returns what the page needs before sign-in. Any caller can read it.
+fn describe_config(ctx: &RequestContext<'_>) -> ConsoleResponse {
+    let (options, settings) = (&ctx.console.options, ctx.console.backend.settings());
+    let providers = settings.oidc.iter().map(|provider| {
+        let config = provider.config();
+        let name = config.name.as_str();
+        let default = if name.is_empty() { "SSO" } else { name };
+        let label = config.code_flow.display_name.as_deref().unwrap_or(default);
+        json!({"name": name, "displayName": label})
+    });
+    let server_url = match &options.config.server_url {
+        Some(url) => Some(url.to_string().trim_end_matches('/').to_owned()),
+        None => url_of_port(&ctx.head.headers, ctx.caller.scheme, options.s3_port),
+    };
+    json_response(&json!({
+        "ldap": settings.has_ldap,
+        "oidc": providers.collect::<Vec<_>>(),
+        "consoleUrl": options.config.public_url.as_ref().map(ToString::to_string),
+        "serverUrl": server_url,
+        "region": settings.region,
+    }))
+}
