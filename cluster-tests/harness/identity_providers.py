@@ -4,6 +4,7 @@ import base64
 import contextlib
 import json
 import re
+import secrets
 import shutil
 import ssl
 import threading
@@ -18,6 +19,8 @@ from Crypto.Signature import pkcs1_15
 from harness import Server, free_port
 from harness.certificates import create_ca
 from harness.sts import ROLE, sts_client
+
+CLIENT_SECRET = "secret-of-the-client"
 
 
 def trust_ca(server, ca_file, name):
@@ -54,6 +57,8 @@ class OidcHandler(JsonHandler):
                 "issuer": provider.issuer,
                 "jwks_uri": f"{provider.issuer}/keys",
                 "userinfo_endpoint": f"{provider.issuer}/told",
+                "authorization_endpoint": f"{provider.issuer}/authorize",
+                "token_endpoint": f"{provider.issuer}/token",
             },
             "/told": {"sub": subject, "policy": ["readwrite"]},
             "/keys": {
@@ -70,6 +75,19 @@ class OidcHandler(JsonHandler):
             },
         }[self.path]
         self.send_json(page)
+
+    def do_POST(self):
+        """Redeems an authorization code once, if the client, redirect URI and PKCE verifier match."""
+        form = dict(urllib.parse.parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        request, claims = self.server.codes.pop(form["code"], ({}, {}))
+        if (
+            self.headers["Authorization"] == "Basic " + base64.b64encode(f"sarsen:{CLIENT_SECRET}".encode()).decode()
+            and request.get("redirect_uri") == form["redirect_uri"]
+            and request["code_challenge"] == encode(SHA256.new(form["code_verifier"].encode()).digest())
+        ):
+            self.send_json({"id_token": self.server.token(**{"nonce": request["nonce"], **claims})})
+        else:
+            self.send_json({"error": "invalid_grant"}, 400)
 
 
 class Plugin(JsonHandler):
@@ -89,11 +107,17 @@ class Provider(ThreadingHTTPServer):
     def __init__(self, home):
         super().__init__(("127.0.0.1", free_port()), OidcHandler)
         self.issuer, self.keys = f"https://127.0.0.1:{self.server_port}", {"first": RSA.generate(2048)}
-        self.ca_file = create_ca(home)
+        self.ca_file, self.codes = create_ca(home), {}
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(home / "own.crt", home / "own.key")
         self.socket = context.wrap_socket(self.socket, server_side=True)
         threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def authorize(self, url, **claims):
+        """Approves the authorization request at `url`. Returns the parameters of the callback."""
+        request, code = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(url).query)), secrets.token_hex()
+        self.codes[code] = request, claims
+        return {"code": code, "state": request["state"]}
 
     def token(self, key="first", signer=None, **claims):
         claims = {
