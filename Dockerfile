@@ -1,7 +1,7 @@
 # A drop-in replacement for MinIO's container image:
 #
 #     docker build -t sarsen .
-#     docker run -p 9000:9000 -v data:/data sarsen
+#     docker run -p 9000:9000 -p 9001:9001 -v data:/data sarsen
 #
 # BASE is any image of Debian 12 or later, and no older than the Debian of BUILDER.
 ARG BASE=debian:12-slim
@@ -11,8 +11,9 @@ FROM ${BUILDER} AS builder
 WORKDIR /source
 COPY . .
 # scripts/lab supplies a prebuilt binary instead of the source. Building jemalloc requires make.
-RUN test -x sarsen || { apt-get update -q && apt-get install -q -y --no-install-recommends make \
-    && cargo build --release --locked -p server && mv target/release/sarsen . && rm -r target; }
+RUN test -x sarsen || { apt-get update -q && apt-get install -q -y --no-install-recommends make nodejs npm \
+    && scripts/console && SARSEN_REQUIRE_CONSOLE=1 cargo build --release --locked -p server \
+    && mv target/release/sarsen . && rm -r target; }
 
 FROM ${BASE}
 RUN apt-get update -q \
@@ -30,4 +31,4 @@ VOLUME /data
 EXPOSE 9000 9001
 HEALTHCHECK --interval=5s --timeout=5s --start-period=1m CMD ["sarsen-health"]
 ENTRYPOINT ["docker-entrypoint.sh"]
-CMD ["server", "/data"]
+CMD ["server", "/data", "--console-address", ":9001"]

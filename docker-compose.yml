@@ -5,6 +5,7 @@
 #
 # It serves https://localhost:9000 for the user `admin` and that password, with a certificate that
 # is in /lab/certs/public.crt of the same container. LAB_ADDRESS=0.0.0.0:9000 opens it to others.
+# The web console is at https://localhost:9001, or at LAB_CONSOLE_ADDRESS.
 # scripts/lab starts it without pulling images, and can kill and partition nodes.
 # See docs/getting-started/test-cluster.md.
 
@@ -12,7 +13,7 @@ x-node: &node
   image: sarsen
   build: .
   # All nodes use the same command; each identifies itself by its address.
-  command: server https://node{1...4}:9000/data{1...4}
+  command: server --console-address :9001 https://node{1...4}:9000/data{1...4}
   environment:
     MINIO_ROOT_USER: ${MINIO_ROOT_USER:-admin}
     MINIO_ROOT_PASSWORD_FILE: /lab/password
@@ -44,7 +45,7 @@ services:
   balancer:
     image: sarsen-lab
     build: docker/lab
-    ports: ["${LAB_ADDRESS:-127.0.0.1:9000}:9000"]
+    ports: ["${LAB_ADDRESS:-127.0.0.1:9000}:9000", "${LAB_CONSOLE_ADDRESS:-127.0.0.1:9001}:9001"]
     volumes: ["lab:/lab:ro"]
     depends_on:
       prepare:

@@ -33,8 +33,17 @@ require_build_tools() {
     require 'cc --version && make --version && test -e /usr/include/stdlib.h' gcc make libc6-dev
 }
 
-# Installs pytest, ruff and the S3 clients into .venv.
+# Installs pytest, ruff, the S3 clients and Playwright into .venv.
 require_test_tools() {
+    local pins=cluster-tests/requirements-browser.txt
+    require_venv
+    if cmp -s "$pins" .venv/installed-browser.txt; then return; fi
+    .venv/bin/pip install --quiet --retries 10 --no-deps --no-compile -r "$pins"
+    .venv/bin/pip check
+    cp "$pins" .venv/installed-browser.txt
+}
+
+require_venv() {
     local pins=cluster-tests/requirements.txt python
     require 'curl --version' curl ca-certificates
     require 'openssl version' openssl
@@ -64,6 +73,7 @@ require_full_test_tools() {
     require 'command -v fuse-overlayfs' fuse-overlayfs
     require 'command -v slapd && command -v ldapmodify' slapd ldap-utils
     require 'command -v pebble && command -v pebble-challtestsrv' pebble
+    require 'command -v chromium && command -v nginx' chromium fonts-liberation nginx-light
 }
 
 require_release_tools() {

@@ -135,6 +135,7 @@ def images():
     with open(ROOT / "scripts/lab") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         ENVIRONMENT["LAB_ADDRESS"] = f"127.0.0.1:{free_port()}"
+        ENVIRONMENT["LAB_CONSOLE_ADDRESS"] = f"127.0.0.1:{free_port()}"
         try:
             lab("images")
             yield
@@ -191,6 +192,8 @@ def test_server_starts_from_a_shell():
     command = "mkdir -p /data/drives && minio server --address ':9200' --console-address ':9300' /data/drives/{1...4}"
     with Container("sh", "-c", command, options=["--user", "54321:0"]) as container:
         container.check_round_trip("http://127.0.0.1:9200")
+        page = run("docker", "exec", container.id, "curl", "--fail", "--silent", "http://127.0.0.1:9300/")
+        assert "<script" in page, "the image does not serve the console"
 
 
 def test_precreated_directories_become_buckets():

@@ -42,14 +42,18 @@ def helm(*arguments, values):
     return subprocess.run(command, input=yaml.safe_dump({**REQUIRED, **values}), capture_output=True, text=True)
 
 
+def role(manifest):
+    """Returns the kind, with a prefix for the console's resources, or `Headless` for that Service."""
+    if manifest.get("spec", {}).get("clusterIP") == "None":
+        return "Headless"
+    return ("Console" if manifest["metadata"]["name"].endswith("-console") else "") + manifest["kind"]
+
+
 def render(values):
-    """Returns the manifests by kind. The kind of the headless Service is `Headless`."""
+    """Returns the manifests by their `role`."""
     result = helm("template", "sarsen", values=values)
     assert result.returncode == 0, result.stderr
-    return {
-        "Headless" if manifest.get("spec", {}).get("clusterIP") == "None" else manifest["kind"]: manifest
-        for manifest in yaml.safe_load_all(result.stdout)
-    }
+    return {role(manifest): manifest for manifest in yaml.safe_load_all(result.stdout)}
 
 
 def pod_spec(manifests):
@@ -124,6 +128,15 @@ def test_common_minio_values_reach_the_manifests():
     ]
     (rule,) = manifests["Ingress"]["spec"]["rules"]
     assert rule["http"]["paths"][0]["backend"]["service"] == {"name": "sarsen", "port": {"number": 80}}
+
+
+def test_console_has_its_own_service_and_ingress():
+    manifests = render({"consoleService": {"port": 81}, "consoleIngress": {"enabled": True, "hosts": ["ui.example"]}})
+    assert "Ingress" not in manifests
+    assert "--console-address=:9001" in pod_spec(manifests)["containers"][0]["args"]
+    assert manifests["ConsoleService"]["spec"]["ports"] == [{"name": "http", "port": 81, "targetPort": 9001}]
+    (rule,) = manifests["ConsoleIngress"]["spec"]["rules"]
+    assert rule["http"]["paths"][0]["backend"]["service"] == {"name": "sarsen-console", "port": {"number": 81}}
 
 
 def test_existing_secret_replaces_the_charts_secret():

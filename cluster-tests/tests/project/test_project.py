@@ -14,9 +14,10 @@ from harness import BINARY, ROOT, assert_equal, free_port
 
 def test_demo_stores_fetches_and_stops():
     home = tempfile.mkdtemp(prefix="sarsen-demo-")
+    addresses = ["--address", f"127.0.0.1:{free_port()}", "--console", f"127.0.0.1:{free_port()}"]
     try:
         result = subprocess.run(
-            [ROOT / "scripts/run", "--demo", "--address", f"127.0.0.1:{free_port()}", "--data", f"{home}/data"],
+            [ROOT / "scripts/run", "--demo", *addresses, "--data", f"{home}/data"],
             env={**os.environ, "SARSEN_BINARY": str(BINARY)},
             timeout=900,
             stdout=subprocess.PIPE,

@@ -63,6 +63,22 @@ ingress:
   hosts: []
   tls: []
 
+# The same for the web console.
+consoleService:
+  type: ClusterIP
+  port: 9001
+  annotations: {}
+  # Also accepted: clusterIP, nodePort
+
+consoleIngress:
+  enabled: false
+  ingressClassName: ""
+  labels: {}
+  annotations: {}
+  path: /
+  hosts: []
+  tls: []
+
 # Further variables of the server, as NAME: VALUE.
 environment: {}
 extraVolumes: []

@@ -83,6 +83,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if and .Values.ingress.enabled (not .Values.ingress.hosts) }}
   {{- fail "the ingress has no host: set ingress.hosts" }}
 {{- end }}
+{{- if and .Values.consoleIngress.enabled (not .Values.consoleIngress.hosts) }}
+  {{- fail "the consoleIngress has no host: set consoleIngress.hosts" }}
+{{- end }}
 {{- range $name, $_ := .Values.environment }}
   {{- if regexMatch "^(SARSEN|MINIO)_(ADDRESS|ARGS|CERTS_DIR|ENDPOINTS|STATE_DIR|VOLUMES|ROOT_(USER|PASSWORD)(_FILE)?)$" $name }}
     {{- fail (printf "environment.%s conflicts with a setting of the chart: remove it" $name) }}

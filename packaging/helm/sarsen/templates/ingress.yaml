@@ -1,32 +1,36 @@
-{{- if .Values.ingress.enabled }}
+{{- range $suffix, $ingress := dict "" .Values.ingress "-console" .Values.consoleIngress }}
+{{- $service := ternary $.Values.service $.Values.consoleService (empty $suffix) }}
+{{- if $ingress.enabled }}
+---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  name: {{ include "sarsen.fullname" . }}
-  namespace: {{ .Release.Namespace | quote }}
+  name: {{ include "sarsen.fullname" $ }}{{ $suffix }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
-    {{- merge (include "sarsen.labels" . | fromYaml) .Values.ingress.labels | toYaml | nindent 4 }}
-  {{- with .Values.ingress.annotations }}
+    {{- merge (include "sarsen.labels" $ | fromYaml) $ingress.labels | toYaml | nindent 4 }}
+  {{- with $ingress.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- with .Values.ingress.ingressClassName }}
+  {{- with $ingress.ingressClassName }}
   ingressClassName: {{ quote . }}
   {{- end }}
-  {{- with .Values.ingress.tls }}
+  {{- with $ingress.tls }}
   tls: {{- toYaml . | nindent 4 }}
   {{- end }}
   rules:
-    {{- range .Values.ingress.hosts }}
+    {{- range $ingress.hosts }}
     - host: {{ quote . }}
       http:
         paths:
-          - path: {{ $.Values.ingress.path | quote }}
+          - path: {{ $ingress.path | quote }}
             pathType: Prefix
             backend:
               service:
-                name: {{ include "sarsen.fullname" $ }}
+                name: {{ include "sarsen.fullname" $ }}{{ $suffix }}
                 port:
-                  number: {{ int $.Values.service.port }}
+                  number: {{ int $service.port }}
     {{- end }}
+{{- end }}
 {{- end }}

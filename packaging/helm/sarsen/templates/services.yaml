@@ -1,26 +1,28 @@
+{{- range $suffix, $service := dict "" .Values.service "-console" .Values.consoleService }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "sarsen.fullname" . }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "sarsen.labels" . | nindent 4 }}
-  {{- with .Values.service.annotations }}
+  name: {{ include "sarsen.fullname" $ }}{{ $suffix }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "sarsen.labels" $ | nindent 4 }}
+  {{- with $service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ .Values.service.type }}
-  {{- with .Values.service.clusterIP }}
+  type: {{ $service.type }}
+  {{- with $service.clusterIP }}
   clusterIP: {{ quote . }}
   {{- end }}
-  selector: {{- include "sarsen.selectorLabels" . | nindent 4 }}
+  selector: {{- include "sarsen.selectorLabels" $ | nindent 4 }}
   ports:
-    - name: {{ include "sarsen.scheme" . }}
-      port: {{ int .Values.service.port }}
-      targetPort: 9000
-      {{- if and .Values.service.nodePort (ne .Values.service.type "ClusterIP") }}
-      nodePort: {{ int .Values.service.nodePort }}
+    - name: {{ include "sarsen.scheme" $ }}
+      port: {{ int $service.port }}
+      targetPort: {{ ternary 9000 9001 (empty $suffix) }}
+      {{- if and $service.nodePort (ne $service.type "ClusterIP") }}
+      nodePort: {{ int $service.nodePort }}
       {{- end }}
 ---
+{{- end }}
 apiVersion: v1
 kind: Service
 metadata:

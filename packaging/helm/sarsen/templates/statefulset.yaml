@@ -61,6 +61,7 @@ spec:
           args:
             - server
             - {{ include "sarsen.drives" . | quote }}
+            - --console-address=:9001
           env:
             - name: SARSEN_ROOT_USER
               valueFrom:
@@ -83,6 +84,8 @@ spec:
             # Clients and other nodes share this port.
             - name: {{ $scheme }}
               containerPort: 9000
+            - name: {{ $scheme }}-console
+              containerPort: 9001
           # Only the readiness probe depends on other pods: a pod that waits for its peers must not
           # be restarted.
           startupProbe:
