@@ -127,6 +127,9 @@ export async function copySelection(
         }
         onProgress(1);
       } catch (error) {
+        // When a move is repeated, some of its sources are already gone.
+        if (plan.deleteSource && hasStatus(error, 404) && error.attempt?.action === "s3:GetObject")
+          return;
         if (!hasStatus(error, 412)) throw error;
         skipped++;
       }

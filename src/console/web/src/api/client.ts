@@ -8,6 +8,12 @@ export { ApiError };
 /** Other origins cannot send a custom header, so the gateway requires one against CSRF. */
 const CSRF_HEADER = { "X-Sarsen-Console": "1" };
 
+/** The code and message for errors without a body, such as those of HEAD requests. */
+const BARE_ERRORS: Record<number, [string, string]> = {
+  403: ["AccessDenied", "Access denied."],
+  404: ["NotFound", "The item was not found."],
+};
+
 /** Dispatches `expired` when the server rejects the session. */
 export const sessionEvents = new EventTarget();
 
@@ -33,10 +39,10 @@ function responseError(status: number, text: string, xml?: Element | null): ApiE
     // S3 handlers and proxies do not send JSON.
   }
   const field = (name: string) => json?.[name] ?? childText(xml, name);
-  const [code, message] =
-    status === 403
-      ? ["AccessDenied", "Access denied."]
-      : [`HTTP ${status}`, `The server returned status ${status}.`];
+  const [code, message] = BARE_ERRORS[status] ?? [
+    `HTTP ${status}`,
+    `The server returned status ${status}.`,
+  ];
   return new ApiError(
     status,
     field("Code") || code,
@@ -164,7 +170,8 @@ export async function s3(method: string, options: S3Request = {}): Promise<S3Res
   signal?.throwIfAborted();
   if (xhr.status === 0) throw networkError();
 
-  const xml = xhr.responseXML?.documentElement ?? null;
+  // Parsing an empty body would create an error document whose inline styles violate the CSP.
+  const xml = xhr.responseText ? (xhr.responseXML?.documentElement ?? null) : null;
   // A long copy or completion sends status 200 early, and reports a failure in the body.
   const status = xhr.status === 200 && xml?.localName === "Error" ? 500 : xhr.status;
   if (status >= 300) {

@@ -44,9 +44,11 @@ const REMEDIES: Record<string, string> = {
   BucketAlreadyExists: "Choose another name.",
   BucketAlreadyOwnedByYou: "Choose another name, or open the existing bucket.",
   BucketNotEmpty: "Delete all its objects and versions first.",
+  InvalidBucketName: "Use 3 to 63 lower-case letters, digits, hyphens and dots.",
   NetworkError: "Check your connection and that the node is running, then retry.",
   NoSuchBucket: "Check its name in the list of buckets.",
   NoSuchKey: "It may have been deleted or moved.",
+  NotFound: "It may have been deleted or moved.",
   SlowDown: "Wait a moment, then retry.",
 };
 

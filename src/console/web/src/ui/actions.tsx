@@ -31,17 +31,21 @@ export function confirmAction(confirmation: Confirmation): void {
   openDialog(<ConfirmDialog {...confirmation} />);
 }
 
+export function showError(error: unknown): void {
+  openDialog(
+    <Dialog title="The action failed">
+      <ErrorNotice error={error} />
+    </Dialog>,
+  );
+}
+
 /** Runs an action at once and reloads all queries. Shows a failure in a dialog. */
 export async function runAction(action: () => unknown, success?: string): Promise<void> {
   try {
     await action();
     if (success) toast(success);
   } catch (error) {
-    openDialog(
-      <Dialog title="The action failed">
-        <ErrorNotice error={error} />
-      </Dialog>,
-    );
+    showError(error);
   }
   refreshQueries();
 }

@@ -10,7 +10,7 @@ import {
 } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { ApiError, errorMessage, suggestRemedy } from "../api/error";
-import { href } from "../router";
+import { href, route } from "../router";
 import { Button } from "./button";
 import { closeAllDialogs } from "./dialog";
 
@@ -71,13 +71,15 @@ export function ErrorNotice({
 }) {
   const response = error instanceof ApiError ? error : undefined;
   const denied = response?.code === "AccessDenied";
-  const action = denied ? (
-    <Button href={href("identity/explain", { ...response.attempt })} onClick={closeAllDialogs}>
-      Explain
-    </Button>
-  ) : (
-    retry && <Button onClick={retry}>Retry</Button>
-  );
+  // The recipient of a share link has no session, which Explain needs.
+  const action =
+    denied && route.value.path[0] !== "shared" ? (
+      <Button href={href("identity/explain", { ...response.attempt })} onClick={closeAllDialogs}>
+        Explain
+      </Button>
+    ) : (
+      retry && <Button onClick={retry}>Retry</Button>
+    );
   return (
     <div role="alert">
       <Notice tone={denied ? "warning" : "danger"} title={title} actions={action}>

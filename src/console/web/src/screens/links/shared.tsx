@@ -4,7 +4,7 @@ import { useLayoutEffect } from "preact/hooks";
 import { gatewayUrl, requestJson } from "../../api/client";
 import { hasStatus } from "../../api/error";
 import { type Entry, listObjects } from "../../api/listing";
-import { downloadUrl, type FolderRef, zipUrl } from "../../api/objects";
+import { downloadUrl, type FolderRef } from "../../api/objects";
 import { formatDate, visible } from "../../format";
 import { route } from "../../router";
 import { DropTarget, pickAndUpload } from "../../transfers/drop-target";
@@ -22,6 +22,7 @@ import {
   useDocumentTitle,
   useQuery,
 } from "../../ui";
+import { downloadArchive, downloadObject } from "../objects/downloads";
 import { EntryList } from "../objects/entry-list";
 import { Breadcrumbs } from "../objects/path-bar";
 import { displayName, folderHref } from "../objects/paths";
@@ -96,8 +97,10 @@ function SharedFolder({ link, resource: { bucket, key: root, description } }: Vi
     ({ key }) => key !== prefix,
   );
   useDocumentTitle(displayName(prefix) || bucket);
-  const contentUrl = ({ kind, key }: Entry) =>
-    kind === "folder" ? zipUrl({ ...folder, prefix: key }) : downloadUrl({ ...folder, key });
+  const download = ({ kind, key }: Entry) =>
+    kind === "folder"
+      ? downloadArchive({ ...folder, prefix: key })
+      : downloadObject({ bucket, link, key });
   return (
     <div class="page objects-page stack">
       <header class="page-header">
@@ -105,7 +108,7 @@ function SharedFolder({ link, resource: { bucket, key: root, description } }: Vi
           <Breadcrumbs folder={folder} root={root} />
           <p class="muted">{visible(description)}</p>
         </div>
-        <Button variant="primary" icon={Download} href={zipUrl(folder)} download>
+        <Button variant="primary" icon={Download} onClick={() => downloadArchive(folder)}>
           Download as ZIP
         </Button>
       </header>
@@ -119,14 +122,13 @@ function SharedFolder({ link, resource: { bucket, key: root, description } }: Vi
               entryHref={(entry) =>
                 entry.kind === "folder"
                   ? folderHref({ ...folder, prefix: entry.key })
-                  : contentUrl(entry)
+                  : downloadUrl({ bucket, link, key: entry.key })
               }
               renderActions={(entry) => (
                 <IconButton
                   icon={Download}
                   label={`Download ${displayName(entry.key)}`}
-                  href={contentUrl(entry)}
-                  download
+                  onClick={() => download(entry)}
                 />
               )}
             />

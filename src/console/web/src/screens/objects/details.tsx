@@ -3,7 +3,6 @@ import { Download, Link, X } from "lucide-preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { hasStatus } from "../../api/error";
 import {
-  downloadUrl,
   encodeTags,
   getTags,
   headObject,
@@ -30,6 +29,7 @@ import {
   useQuery,
 } from "../../ui";
 import { ShareDialog } from "../links/share-dialog";
+import { downloadObject } from "./downloads";
 import { cliPath, displayName, viewHref } from "./paths";
 import { Preview } from "./preview";
 import { Versions } from "./versions";
@@ -65,7 +65,7 @@ export function DetailsPanel({ object }: { object: ObjectRef }) {
         <IconButton icon={X} label="Close details" onClick={close} />
       </div>
       <div class="row">
-        <Button icon={Download} href={downloadUrl(object)} download>
+        <Button icon={Download} onClick={() => downloadObject(object)}>
           Download
         </Button>
         <Button icon={Link} onClick={() => openDialog(<ShareDialog target={object} />)}>

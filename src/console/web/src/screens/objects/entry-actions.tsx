@@ -11,30 +11,20 @@ import {
   X,
 } from "lucide-preact";
 import type { Entry } from "../../api/listing";
-import { downloadUrl, type FolderRef, zipUrl } from "../../api/objects";
+import type { FolderRef } from "../../api/objects";
 import { formatCount } from "../../format";
-import {
-  Button,
-  IconButton,
-  Menu,
-  type MenuItem,
-  openDialog,
-  runAction,
-  startDownload,
-} from "../../ui";
+import { Button, IconButton, Menu, type MenuItem, openDialog, runAction } from "../../ui";
 import { ShareDialog } from "../links/share-dialog";
 import { CopyDialog, DeleteDialog, RenameDialog } from "./bulk-dialogs";
+import { downloadArchive, downloadObject } from "./downloads";
 import { FolderSizeDialog } from "./folder-dialogs";
 import { displayName } from "./paths";
 import { undelete } from "./versions";
 
-/** Proxies commonly reject request lines of more than 8 KiB. */
-const MAX_URL_LENGTH = 7500;
-
 export function folderMenuItems(folder: FolderRef): MenuItem[] {
   const { bucket, prefix } = folder;
   return [
-    { label: "Download as ZIP", icon: Download, onSelect: () => startDownload(zipUrl(folder)) },
+    { label: "Download as ZIP", icon: Download, onSelect: () => downloadArchive(folder) },
     {
       label: "Share folder",
       icon: Link,
@@ -106,8 +96,7 @@ export function EntryActions({ folder, entry, historical }: EntryActionsProps) {
         <IconButton
           icon={Download}
           label={`Download ${name}`}
-          href={subfolder ? zipUrl(subfolder) : downloadUrl(target)}
-          download
+          onClick={() => (subfolder ? downloadArchive(subfolder) : downloadObject(target))}
         />
         <IconButton
           icon={Link}
@@ -147,23 +136,16 @@ export function SelectionBar({
   onClear: () => void;
 }) {
   const existing = entries.filter(({ kind }) => kind !== "deleteMarker");
-  const download = () => {
-    const url = zipUrl(
+  const download = () =>
+    downloadArchive(
       folder,
       existing.map(({ key }) => key),
     );
-    if (url.length > MAX_URL_LENGTH) {
-      throw new Error(
-        "Too many items for one archive. Select fewer, or download the whole folder.",
-      );
-    }
-    startDownload(url);
-  };
   return (
     <div class="table-bar selection-bar">
       <IconButton icon={X} label="Clear selection" onClick={onClear} />
       <strong>{formatCount(entries.length)} selected</strong>
-      <Button icon={Download} disabled={existing.length === 0} onClick={() => runAction(download)}>
+      <Button icon={Download} disabled={existing.length === 0} onClick={download}>
         Download as ZIP
       </Button>
       {bulkMenuItems(folder, entries).map(({ label, icon, onSelect }) => (

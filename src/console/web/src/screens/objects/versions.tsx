@@ -3,20 +3,10 @@ import { useState } from "preact/hooks";
 import { s3 } from "../../api/client";
 import { copyObject } from "../../api/copy";
 import { type Entry, listVersionsOfKey } from "../../api/listing";
-import { downloadUrl, isVersioningEnabled, type ObjectRef } from "../../api/objects";
+import { isVersioningEnabled, type ObjectRef } from "../../api/objects";
 import { command, formatBytes, formatDate } from "../../format";
-import {
-  Async,
-  Badge,
-  Button,
-  confirmAction,
-  Empty,
-  Menu,
-  runAction,
-  startDownload,
-  Time,
-  toast,
-} from "../../ui";
+import { Async, Badge, Button, confirmAction, Empty, Menu, runAction, Time, toast } from "../../ui";
+import { downloadObject } from "./downloads";
 import { cliPath, displayName, viewHref } from "./paths";
 import { useListing } from "./use-listing";
 
@@ -131,7 +121,7 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
           !isMarker && {
             label: "Download",
             icon: Download,
-            onSelect: () => startDownload(downloadUrl(version)),
+            onSelect: () => downloadObject(version),
           },
           { label: "Delete version", icon: Trash2, danger: true, onSelect: confirmDelete },
         ]}

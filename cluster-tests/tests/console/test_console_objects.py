@@ -1,0 +1,218 @@
+"""The object browser: listing, search, previews, versions and bulk operations."""
+
+import base64
+
+import pytest
+from playwright.sync_api import expect
+
+from harness import MIB, SECRET, body
+from harness.browser import VIEWPORTS
+from harness.iam import new_policy, new_user, statement
+from harness.object_browser import (
+    Bucket,
+    browse,
+    choose,
+    download,
+    expect_listing,
+    listed_names,
+    record_requests,
+    unzip,
+)
+
+ONE_PIXEL_GIF = base64.b64decode("R0lGODlhAQABAIAAAAAAAP///yH5BAEAAAAALAAAAAABAAEAAAIBRAA7")
+
+
+def confirm_delete(console, bucket):
+    expect(console.dialog.get_by_role("button", name="Delete", exact=True)).to_be_disabled()
+    console.fill(f"Type {bucket.name} to confirm", bucket.name)
+    console.submit("Delete")
+
+
+def test_large_folder_is_listed_searched_and_deleted_page_by_page(server, console):
+    keys = [f"logs/access-log-{number:05}.txt" for number in range(1030)]
+    bucket = Bucket(server, dict.fromkeys([*keys, "logs2"], b""), versioned=True)
+    requests = record_requests(console, "list-type=2")
+    browse(console, bucket, prefix="logs/")
+    console.expect_text("First 1,000 items")
+    expect(listed_names(console).nth(17)).to_be_in_viewport(ratio=1)
+    assert len(requests) == 1
+    assert listed_names(console).count() < 60
+
+    console.page.set_viewport_size(VIEWPORTS["phone"])
+    assert listed_names(console).first.evaluate("name => name.scrollWidth <= name.clientWidth")
+    console.page.set_viewport_size(VIEWPORTS["desktop"])
+
+    console.click("Size")
+    console.expect_text("Only the loaded items are sorted")
+    console.page.locator(".entry-list").evaluate("list => list.scrollTo(0, list.scrollHeight)")
+    console.expect_text("1,030 items")
+
+    console.fill("Search by prefix", "access-log-01029")
+    expect_listing(console, "access-log-01029.txt")
+    assert requests[-1]["prefix"] == "logs/access-log-01029"
+    browse(console, bucket, search="LOG-01028")
+    console.expect_text("No matches")
+    console.field("Deep search").click()
+    expect_listing(console, "logs/access-log-01028.txt")
+
+    browse(console, bucket)
+    choose(console, "Actions for logs", "Calculate size")
+    console.expect_text("1,030")
+    console.submit("Close")
+    choose(console, "Actions for logs", "Delete")
+    console.field("Also delete all earlier versions").check()
+    confirm_delete(console, bucket)
+    assert bucket.version_keys() == ["logs2"]
+
+
+def test_unusual_keys_survive_download_rename_and_delete(server, console):
+    names = ["../up", "/empty", " a+b %2F#?&=*<'\".txt ", "line\nbreak\x01", "photo\u202egpj.exe", "日本"]
+    bucket = Bucket(server, {f"old/{name}": name.encode() for name in names})
+    browse(console, bucket, prefix="old/")
+    expect_listing(console, "..", "/", names[2], r"line\u000abreak\u0001", r"photo\u202egpj.exe", "日本")
+    assert download(console, f"Download {names[2]}") == names[2].encode()
+    console.click("..", "link")
+    assert download(console, "Download up") == b"../up"
+
+    console.click(bucket.name, "link")
+    choose(console, "Actions for old", "Rename")
+    console.fill("New name", "new")
+    console.submit("Rename")
+    assert bucket.contents() == {f"new/{name}": name.encode() for name in names}
+    choose(console, "Folder actions", "Empty bucket")
+    confirm_delete(console, bucket)
+    assert bucket.contents() == {}
+
+
+def test_details_show_previews_and_tags_without_running_markup(server, console):
+    script = "<script>throw new Error('the object ran')</script>"
+    bucket = Bucket(server, {"table.csv": b'city,note\r\nOslo,"cold, ""very"""\r\n', "pixel.gif": ONE_PIXEL_GIF})
+    bucket.put("page.html", f"<h1>{script}</h1>", ContentType="text/html", Metadata={"author": "Grace"})
+    bucket.put("logo.png", f"<svg>{script}</svg>", ContentType="image/svg+xml")
+    browse(console, bucket, key="table.csv")
+    expect(console.page.get_by_role("table", name="Preview").get_by_role("cell")).to_have_text(["Oslo", 'cold, "very"'])
+    console.audit("objects")
+    console.click("pixel.gif", "link")
+    expect(console.page.get_by_alt_text("Preview of pixel.gif")).to_have_js_property("naturalWidth", 1)
+    console.click("logo.png", "link")
+    console.expect_text(f"<svg>{script}</svg>")
+    console.click("page.html", "link")
+    console.expect_text(f"<h1>{script}</h1>")
+    console.expect_text("Grace")
+
+    console.click("Tags", "link")
+    console.click("Add tag")
+    console.fill("Key of tag 1", "team")
+    console.fill("Value of tag 1", "web design")
+    console.click("Save tags")
+    console.expect_text("Tags saved")
+    tags = bucket.s3.get_object_tagging(Bucket=bucket.name, Key="page.html")["TagSet"]
+    assert tags == [{"Key": "team", "Value": "web design"}]
+
+
+def test_versions_are_restored_undeleted_and_viewed_as_of_a_date(server, open_console):
+    bucket = Bucket(server, {"plan": b"first"}, versioned=True)
+    first_written = bucket.s3.list_object_versions(Bucket=bucket.name)["Versions"][0]["LastModified"]
+    bucket.put("plan-b", b"other")
+    bucket.put("plan", b"second")
+    console = open_console(server.console_url).sign_in()
+    for link in (bucket.name, "plan", "Versions"):
+        console.click(link, "link")
+    console.click("Restore")
+    console.expect_text("Version restored")
+    assert bucket.get("plan") == b"first"
+    console.audit("versions")
+
+    bucket.put("plan", b"third")
+    choose(console, "Actions for plan", "Delete")
+    console.submit("Delete")
+    expect_listing(console, "plan-b")
+    console.click("Show deleted")
+    console.click("Undelete plan")
+    console.expect_text("Undeleted plan")
+    assert bucket.get("plan") == b"third"
+
+    browse(console, bucket, asOf=first_written.isoformat())
+    expect_listing(console, "plan")
+    assert download(console, "Download plan") == b"first"
+
+    browse(console, bucket)
+    choose(console, "Actions for plan", "Delete")
+    console.field("Also delete all earlier versions").check()
+    confirm_delete(console, bucket)
+    assert bucket.version_keys() == ["plan-b"]
+
+
+def test_move_keeps_a_source_that_it_could_not_copy(server, console):
+    objects = {"docs/a": b"new a", "docs/b": b"new b", "readme": b"text"}
+    source, target = Bucket(server, {**objects, "unselected": b""}), Bucket(server, {"docs/a": b"old a"})
+    browse(console, source)
+    console.field("Select docs").check()
+    console.field("Select readme").check()
+    assert unzip(download(console, "Download as ZIP")) == objects
+
+    console.click("Move to…")
+    console.fill("Destination folder", "docs/inner")
+    console.click("Move")
+    console.expect_text("The destination overlaps the source")
+    console.fill("Destination folder", "")
+    console.fill("Destination bucket", target.name)
+    console.click("Move")
+    console.expect_text("Skipped 1 object")
+    assert source.contents() == {"docs/a": b"new a", "unselected": b""}
+    assert target.contents() == {**objects, "docs/a": b"old a"}
+
+    console.field("Replace existing objects").check()
+    console.submit("Move")
+    assert (source.contents(), target.contents()) == ({"unselected": b""}, objects)
+
+
+def test_prefix_user_starts_at_the_prefix_and_sees_denials(server, open_console):
+    bucket = Bucket(server, {"team/notes": b"ours", "private": b"theirs"})
+    only_team = {"StringLike": {"s3:prefix": "team/*"}}
+    policy = new_policy(
+        server,
+        statement("Allow", "s3:ListBucket", bucket.name, Condition=only_team),
+        statement("Allow", "s3:GetObject", f"{bucket.name}/team/*"),
+    )
+    console = open_console(server.console_url).sign_in(new_user(server, policy)[0], SECRET)
+    expect(console.page.get_by_role("link", name="Cluster")).to_have_count(0)
+    console.click(f"{bucket.name}/team/", "link")
+    choose(console, "Actions for notes", "Delete")
+    console.click("Delete")
+    expect(console.dialog.get_by_role("alert")).to_contain_text("AccessDenied")
+    console.submit("Cancel")
+    bucket.s3.delete_object(Bucket=bucket.name, Key="team/notes")
+    console.click("Download notes")
+    console.expect_text("The action failed")
+    console.submit("Close")
+
+    console.click(bucket.name, "link")
+    expect(console.page.get_by_role("alert")).to_contain_text("Request ID")
+    console.audit("denied")
+    console.click("Explain", "link")
+    console.expect_text("s3:prefix")
+
+
+@pytest.mark.slow
+def test_object_above_the_copy_limit_is_renamed_with_its_metadata(server, console):
+    part, count = body("part", 65 * MIB), 80
+    bucket = Bucket(server, {"part": part})
+    s3, source = bucket.s3, {"Bucket": bucket.name, "Key": "large"}
+    attributes = {"ContentType": "application/x-tar", "Metadata": {"author": "Grace"}}
+    source["UploadId"] = s3.create_multipart_upload(**source, **attributes, Tagging="a=b")["UploadId"]
+    parts = []
+    for number in range(1, count + 1):
+        copied = s3.upload_part_copy(**source, PartNumber=number, CopySource=f"{bucket.name}/part")
+        parts.append({"PartNumber": number, "ETag": copied["CopyPartResult"]["ETag"]})
+    s3.complete_multipart_upload(**source, MultipartUpload={"Parts": parts})
+
+    browse(console, bucket)
+    choose(console, "Actions for large", "Rename")
+    console.fill("New name", "renamed")
+    console.click("Rename")
+    expect(console.dialog).to_have_count(0, timeout=600_000)
+    expect_listing(console, "part", "renamed")
+    renamed = s3.get_object(Bucket=bucket.name, Key="renamed")
+    assert {**attributes, "TagCount": 1, "ContentLength": count * len(part)}.items() <= renamed.items()
+    assert all(chunk == part for chunk in renamed["Body"].iter_chunks(len(part)))

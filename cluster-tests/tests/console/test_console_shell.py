@@ -1,0 +1,75 @@
+"""Sign-in, the first page, keyboard use and the size of the console."""
+
+from playwright.sync_api import expect
+
+from harness import PASSWORD, USER
+from harness.object_browser import Bucket, browse, choose, expect_listing
+
+TRANSFER_SIZES = """[...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
+    .map((entry) => [entry.name, entry.transferSize])"""
+
+
+def test_first_page_shows_health_within_the_byte_budget(console):
+    expect(console.page.get_by_role("region", name="Cluster health")).to_contain_text("4 of 4")
+    console.audit("home")
+    sizes = console.page.evaluate(TRANSFER_SIZES)
+    assert 10_000 < sum(size for url, size in sizes if url.endswith(".js")) <= 100_000
+    assert sum(size for _, size in sizes) <= 150_000
+    assert console.page.evaluate("[document.cookie, localStorage.length, sessionStorage.length]") == ["", 0, 0]
+
+
+def test_sign_in_keeps_the_input_and_returns_to_the_requested_view(server, open_console):
+    console = open_console(server.console_url)
+    browse(console, Bucket(server, {"docs/a": b""}), prefix="docs/")
+    console.submit_credentials(USER, "wrong password")
+    expect(console.page.get_by_role("alert")).to_be_visible()
+    console.audit("sign-in")
+    console.fill("Password", PASSWORD)
+    console.click("Sign in")
+    expect_listing(console, "a")
+
+    console.context.set_offline(True)
+    console.click("Refresh")
+    console.expect_text("The server did not respond")
+    expect_listing(console, "a")
+    console.context.set_offline(False)
+    console.context.clear_cookies()
+    console.click("Retry")
+    console.expect_text("Your session has expired")
+
+
+def test_bucket_is_created_and_browsed_by_keyboard(server, console):
+    keyboard = console.page.keyboard
+
+    def type_and_enter(label, text):
+        expect(console.field(label)).to_be_focused()
+        keyboard.insert_text(text)
+        keyboard.press("Enter")
+
+    keyboard.press("Control+k")
+    console.audit("palette")
+    type_and_enter("Page, bucket or path", "create b")
+    type_and_enter("Bucket name", "ke")
+    expect(console.dialog.get_by_role("alert")).to_contain_text("Use 3 to 63")
+    type_and_enter("Bucket name", "yboard")
+    console.expect_text("No objects")
+    for name in ("a", "b"):
+        server.client().put_object(Bucket="keyboard", Key=f"docs/{name}", Body=f"text of {name}")
+
+    keyboard.press("Control+k")
+    type_and_enter("Page, bucket or path", "s3://keyboard/docs/")
+    console.page.get_by_role("link", name="a", exact=True).press("ArrowDown")
+    keyboard.press("Enter")
+    console.expect_text("text of b")
+    keyboard.press("Escape")
+    expect(console.page.get_by_role("link", name="b", exact=True)).to_be_focused()
+
+
+def test_copied_command_quotes_the_key_on_plain_http(server, console):
+    bucket = Bucket(server, {"it's $(id)": b""})
+    browse(console, bucket)
+    choose(console, "Actions for it's $(id)", "Delete")
+    console.click("Copy as command")
+    console.submit("Cancel")
+    console.field("Search by prefix").press("Control+v")
+    expect(console.field("Search by prefix")).to_have_value(rf"sarsen rm 'mystore/{bucket.name}/it'\''s $(id)'")
