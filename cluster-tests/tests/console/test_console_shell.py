@@ -1,8 +1,10 @@
 """Sign-in, the first page, keyboard use and the size of the console."""
 
+import pytest
 from playwright.sync_api import expect
 
 from harness import PASSWORD, USER
+from harness.browser import run_shell
 from harness.object_browser import Bucket, browse, choose, expect_listing
 
 TRANSFER_SIZES = """[...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
@@ -73,3 +75,32 @@ def test_copied_command_quotes_the_key_on_plain_http(server, console):
     console.submit("Cancel")
     console.field("Search by prefix").press("Control+v")
     expect(console.field("Search by prefix")).to_have_value(rf"sarsen rm 'mystore/{bucket.name}/it'\''s $(id)'")
+
+
+@pytest.mark.slow
+def test_copied_commands_have_the_effect_of_their_dialogs(server, console):
+    bucket = Bucket(server, {"my docs/a\nb": b"1", "my docs2": b"2", "it's\t$(id)": b"3"}, versioned=True)
+
+    def run_command(menu, item, fields=()):
+        choose(console, menu, item)
+        for label, value in dict(fields).items():
+            console.fill(label, value)
+        output = run_shell(server, console.copy_command())
+        console.submit("Cancel")
+        return output
+
+    browse(console, bucket, key="my docs2", tab="tags")
+    console.click("Add tag")
+    console.fill("Key of tag 1", "a b")
+    console.fill("Value of tag 1", "c=+d")
+    run_shell(server, console.copy_command())
+    assert bucket.s3.get_object_tagging(Bucket=bucket.name, Key="my docs2")["TagSet"] == [
+        {"Key": "a b", "Value": "c=+d"}
+    ]
+
+    assert f"{server.console_url}s/" in run_command("Actions for my docs", "Share", {"Note": "-x y"})
+    run_command("Actions for my docs", "Copy to…", {"Destination folder": "copy"})
+    run_command("Actions for my docs", "Delete")
+    run_command(r"Actions for it's\u0009$(id)", "Rename", {"New name": "plain"})
+    run_command("Folder actions", "New folder", {"Folder name": "new"})
+    assert bucket.contents() == {"copy/my docs/a\nb": b"1", "my docs2": b"2", "plain": b"3", "new/": b""}

@@ -67,6 +67,7 @@ def test_write_only_user_is_asked_before_an_overwrite(server, open_console):
     user, _ = new_user(server, new_policy(server, statement("Allow", "s3:PutObject", f"{bucket.name}/*")))
     console = open_console(server.console_url).sign_in(user, SECRET)
     console.click(bucket.name, "link")
+    console.expect_text("You can still upload")
     upload(console, {"keep": bytes(8 * MIB), "replace": b"new", "add": b"new"})
     console.expect_text("2 objects already exist")
     console.click("Show transfers", "link")

@@ -57,3 +57,11 @@ export function shellQuote(word: string): string {
 export function command(...words: (string | false | undefined)[]): string {
   return ["sarsen", ...words.filter((word) => typeof word === "string").map(shellQuote)].join(" ");
 }
+
+/** Capitalizes a message from the server and ends it with a full stop. */
+export function formatSentence(text: string): string {
+  return text
+    .trim()
+    .replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase())
+    .replace(/[^.!?]$/, "$&.");
+}

@@ -1,4 +1,5 @@
 /** The error of a failed request, and advice for the user. */
+import { formatSentence } from "../format";
 
 export class ApiError extends Error {
   /** The S3 action and resource of the request, for the link to Explain. */
@@ -33,10 +34,7 @@ export function ignoreStatus(...statuses: number[]): (error: unknown) => undefin
 
 /** Returns the message of an error as a sentence. */
 export function errorMessage(error: unknown): string {
-  const text = (error instanceof Error ? error.message : String(error)).trim();
-  return text
-    .replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase())
-    .replace(/[^.!?]$/, "$&.");
+  return formatSentence(error instanceof Error ? error.message : String(error));
 }
 
 const REMEDIES: Record<string, string> = {

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { formatDate } from "../format";
 
 export function useDocumentTitle(title: string): void {
@@ -41,8 +41,13 @@ export function Tabs({
   label: string;
   items: { label: string; href: string; active: boolean }[];
 }) {
+  const nav = useRef<HTMLElement>(null);
+  const active = items.findIndex((item) => item.active);
+  useEffect(() => {
+    nav.current?.children[active]?.scrollIntoView({ block: "nearest", inline: "center" });
+  }, [active]);
   return (
-    <nav class="tabs" aria-label={label}>
+    <nav ref={nav} class="tabs" aria-label={label}>
       {items.map((item) => (
         <a key={item.label} href={item.href} aria-current={item.active ? "page" : undefined}>
           {item.label}

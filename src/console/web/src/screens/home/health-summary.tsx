@@ -5,7 +5,7 @@ import {
   fetchFaultTolerance,
   type MapSet,
 } from "../../api/health";
-import { formatBytes } from "../../format";
+import { formatBytes, formatSentence } from "../../format";
 import { href } from "../../router";
 import { Async, Meter, Notice, Stat, Status, StoneRing, useQuery } from "../../ui";
 
@@ -69,7 +69,7 @@ function HealthCard({ map }: { map: FaultToleranceMap }) {
       {warnings.length > 0 && (
         <Notice tone="warning">
           {warnings.slice(0, MAX_WARNINGS).map((warning) => (
-            <p key={warning}>{warning}</p>
+            <p key={warning}>{formatSentence(warning)}</p>
           ))}
           {warnings.length > MAX_WARNINGS && (
             <a href={href("cluster")}>Show all {warnings.length} warnings</a>

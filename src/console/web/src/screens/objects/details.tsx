@@ -3,7 +3,6 @@ import { Download, Link, X } from "lucide-preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { hasStatus } from "../../api/error";
 import {
-  encodeTags,
   getTags,
   headObject,
   type ObjectHead,
@@ -163,13 +162,16 @@ function TagsForm({ object, initial }: { object: ObjectRef; initial: Pair[] }) {
     object.versionId && `--version-id=${object.versionId}`,
     cliPath(object.bucket, object.key),
   ];
-  const words = tags.length > 0 ? ["set", ...target, encodeTags(tags)] : ["remove", ...target];
+  const assignments = tags.map(({ key, value }) => `${key}=${value}`).join("&");
+  // The CLI has no way to escape its separators.
+  const expressible = tags.every(({ key, value }) => !/[=&]/.test(key) && !value.includes("&"));
+  const words = tags.length > 0 ? ["set", ...target, assignments] : ["remove", ...target];
   return (
     <Form
       submitLabel="Save tags"
       success="Tags saved"
       onSubmit={() => putTags(object, tags)}
-      command={command("tag", ...words)}
+      command={expressible ? command("tag", ...words) : undefined}
     >
       {tags.length === 0 && <p class="muted">No tags. An object can have up to 10.</p>}
       <PairsEditor noun="tag" pairs={tags} onChange={setTags} />

@@ -90,24 +90,20 @@ export function EntryActions({ folder, entry, historical }: EntryActionsProps) {
 
   const target = { bucket, key, versionId: historical ? entry.versionId : undefined };
   const subfolder = kind === "folder" && { bucket, prefix: key };
+  const download = () => (subfolder ? downloadArchive(subfolder) : downloadObject(target));
+  const share = () => openDialog(<ShareDialog target={target} />);
   return (
     <>
       <span class="entry-shortcuts">
-        <IconButton
-          icon={Download}
-          label={`Download ${name}`}
-          onClick={() => (subfolder ? downloadArchive(subfolder) : downloadObject(target))}
-        />
-        <IconButton
-          icon={Link}
-          label={`Share ${name}`}
-          onClick={() => openDialog(<ShareDialog target={target} />)}
-        />
+        <IconButton icon={Download} label={`Download ${name}`} onClick={download} />
+        <IconButton icon={Link} label={`Share ${name}`} onClick={share} />
       </span>
       {!historical && (
         <Menu
           label={`Actions for ${name}`}
           items={[
+            { label: "Download", icon: Download, onSelect: download },
+            { label: "Share", icon: Link, onSelect: share },
             subfolder && {
               label: "Calculate size",
               icon: Calculator,

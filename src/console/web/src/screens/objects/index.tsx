@@ -6,10 +6,12 @@
  */
 import { FolderOpen, FolderPlus, FolderUp, Plug, SearchX, Settings, Upload } from "lucide-preact";
 import { useState } from "preact/hooks";
+import { hasStatus } from "../../api/error";
 import { type Entry, listAsOf, listObjects } from "../../api/listing";
 import type { FolderRef } from "../../api/objects";
 import { visible } from "../../format";
 import { href, route } from "../../router";
+import { session } from "../../session";
 import { DropTarget, pickAndUpload } from "../../transfers/drop-target";
 import {
   Async,
@@ -91,6 +93,13 @@ function FolderActions({ folder }: { folder: FolderRef }) {
   );
 }
 
+function isWritable({ bucket, prefix }: FolderRef): boolean {
+  const locations = session.value?.locations ?? [];
+  return locations.some(
+    (access) => access.write && access.bucket === bucket && prefix.startsWith(access.prefix),
+  );
+}
+
 function FolderContents({ folder }: { folder: FolderRef }) {
   const { bucket, prefix } = folder;
   const { search = "", deep, deleted, asOf, key: activeKey } = route.value.query;
@@ -155,6 +164,11 @@ function FolderContents({ folder }: { folder: FolderRef }) {
           />
         )}
       </Async>
+      {hasStatus(query.error, 403) && isWritable(folder) && (
+        <Empty icon={Upload} title="You can still upload">
+          Drop files or folders here. Your policies do not allow this listing.
+        </Empty>
+      )}
     </div>
   );
 }

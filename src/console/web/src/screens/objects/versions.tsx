@@ -101,7 +101,8 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
           </a>
         )}
         <div class="small muted truncate" title={versionId}>
-          {isMarker ? "Delete marker" : formatBytes(entry.size)} · {versionId}
+          {isMarker ? "Delete marker" : formatBytes(entry.size)} ·{" "}
+          {versionId?.replace(/^.+(.{8})$/, "…$1")}
         </div>
       </div>
       {latest && !isMarker && <Badge>Current</Badge>}
