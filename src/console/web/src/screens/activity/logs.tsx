@@ -14,7 +14,7 @@ interface LogEntry {
 }
 
 const PAST_LINES = 200;
-const LEVEL_TONES: Record<string, Tone> = { ERROR: "danger", WARN: "warning" };
+const LEVEL_TONES: Record<string, Tone> = { ERROR: "danger", WARN: "warning", INFO: "info" };
 const LEVEL_FILTERS: Record<string, string[] | undefined> = {
   All: undefined,
   "Warnings and errors": ["WARN", "ERROR"],
@@ -44,8 +44,8 @@ export function Logs() {
         rowKey={(entry) => entry.id}
         search={(entry) => `${entry.node} ${entry.message}`}
         empty={
-          <Empty icon={ScrollText} title="No log entries">
-            New entries of all nodes appear here.
+          <Empty icon={ScrollText} title="Waiting for log entries">
+            Recent and new entries of all nodes appear here.
           </Empty>
         }
         columns={[

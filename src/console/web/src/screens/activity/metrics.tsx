@@ -8,6 +8,8 @@ import { Intro } from "../common/layout";
 import { Segmented } from "../common/segmented";
 import { Chart, type ChartSpec, type History } from "./chart";
 
+const POINTS_MIN = 13;
+
 const RANGES: Record<string, number> = {
   "15 min": 900,
   "1 hour": 3600,
@@ -53,6 +55,17 @@ const CHARTS: ChartSpec[] = [
   { title: "Memory", format: formatBytes, lines: [{ name: "memoryBytes", label: "In use" }] },
 ];
 
+/** Omits the time before the first sample, so that the charts of a new node use their full width. */
+function trimHistory(history: History): History {
+  const first = history.series.requests?.findIndex((value) => value !== null) ?? 0;
+  const start = Math.max(0, Math.min(first, history.times.length - POINTS_MIN));
+  const series = Object.entries(history.series).map(([name, values]) => [
+    name,
+    values.slice(start),
+  ]);
+  return { ...history, times: history.times.slice(start), series: Object.fromEntries(series) };
+}
+
 export function Metrics() {
   const [range, setRange] = useState("15 min");
   const [node, setNode] = useState("");
@@ -62,7 +75,7 @@ export function Metrics() {
       admin<History>("GET", "metrics-history", {
         query: { seconds: RANGES[range], node: node || undefined },
         signal,
-      }),
+      }).then(trimHistory),
     [range, node],
     { refreshMs: 10_000 },
   );

@@ -1,17 +1,13 @@
 import { useState } from "preact/hooks";
-import { admin, s3 } from "../../api/client";
+import { admin } from "../../api/client";
 import { type Pair, encodeTags, getTags, putTags } from "../../api/objects";
 import { childText, escapeXml } from "../../api/xml";
 import { ALIAS, command } from "../../format";
-import { href, navigate } from "../../router";
 import { useMay } from "../../session";
 import {
   Async,
   Button,
-  Checkbox,
   Form,
-  FormDialog,
-  Notice,
   PairsEditor,
   Select,
   Status,
@@ -24,6 +20,7 @@ import { SuggestField, useFields } from "../common/fields";
 import { Panel } from "../common/layout";
 import { listMasterKeys } from "../settings/kms";
 import { fetchSetting, saveSetting } from "./api";
+import { DeleteDialog } from "./delete";
 
 const QUOTA_UNITS = ["MiB", "GiB", "TiB", "PiB"].map((label, index) => ({
   label,
@@ -31,7 +28,7 @@ const QUOTA_UNITS = ["MiB", "GiB", "TiB", "PiB"].map((label, index) => ({
 }));
 
 const ALGORITHMS = [
-  { value: "", label: "None" },
+  { value: "", label: "Server default" },
   { value: "AES256", label: "SSE-S3 (default master key)" },
   { value: "aws:kms", label: "SSE-KMS (selected master key)" },
 ];
@@ -74,7 +71,9 @@ export function General({ bucket }: { bucket: string }) {
         description="Applies to new objects whose upload does not request an encryption."
       >
         <Async query={encryption}>
-          {(response) => <EncryptionForm bucket={bucket} xml={response?.xml} />}
+          {(response) => (
+            <EncryptionForm key={response?.text} bucket={bucket} xml={response?.xml} />
+          )}
         </Async>
       </Panel>
       <Panel title="Tags" description="Labels of the bucket, such as its team or cost centre.">
@@ -213,40 +212,5 @@ function TagsForm({ bucket, stored }: { bucket: string; stored: Pair[] }) {
     >
       <PairsEditor noun="tag" pairs={tags} onChange={setTags} />
     </Form>
-  );
-}
-
-function DeleteDialog({ bucket }: { bucket: string }) {
-  const [typed, setTyped] = useState("");
-  const [force, setForce] = useState(false);
-  const remove = async () => {
-    await s3("DELETE", {
-      bucket,
-      headers: force ? { "x-minio-force-delete": "true" } : {},
-      action: force ? "s3:ForceDeleteBucket" : "s3:DeleteBucket",
-    });
-    navigate(href(""));
-  };
-  return (
-    <FormDialog
-      danger
-      title={`Delete ${bucket}?`}
-      submitLabel="Delete"
-      success="Bucket deleted"
-      disabled={typed !== bucket}
-      command={command("rb", force && "--force", `${ALIAS}/${bucket}`)}
-      onSubmit={remove}
-    >
-      <Checkbox
-        label="Also delete all objects and versions"
-        hint="Otherwise the bucket must be empty."
-        checked={force}
-        onChange={setForce}
-      />
-      {force && (
-        <Notice tone="danger">All data in this bucket will be lost. This cannot be undone.</Notice>
-      )}
-      <TextField label={`Type ${bucket} to confirm`} value={typed} onChange={setTyped} />
-    </FormDialog>
   );
 }

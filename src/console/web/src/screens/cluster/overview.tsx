@@ -1,7 +1,7 @@
 import { Crosshair } from "lucide-preact";
 import { useRef, useState } from "preact/hooks";
 import { type FaultToleranceMap, describeHealth, fetchFaultTolerance } from "../../api/health";
-import { formatBytes, formatDuration, plural, visible } from "../../format";
+import { formatBytes, formatDuration, formatSentence, plural, visible } from "../../format";
 import { href, navigate, route } from "../../router";
 import { may } from "../../session";
 import {
@@ -72,7 +72,7 @@ export function Overview() {
           )}
           {map.warnings.map((warning) => (
             <Notice key={warning} tone="warning">
-              {warning}
+              {formatSentence(warning)}
             </Notice>
           ))}
           {map.stateAgeSecs > STALE_STATE_SECS && (

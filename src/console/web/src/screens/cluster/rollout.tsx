@@ -2,7 +2,7 @@
 
 import { Pause, Play } from "lucide-preact";
 import { admin } from "../../api/client";
-import { ALIAS, command, formatDate, plural } from "../../format";
+import { ALIAS, command, formatDate, formatSentence, plural } from "../../format";
 import {
   Button,
   Card,
@@ -78,7 +78,7 @@ export function Phase({ name }: { name: string }) {
 export function DowntimeNotice({ warning }: { warning?: string }) {
   return warning ? (
     <Notice tone="warning" title="This interrupts service">
-      {capitalize(warning)}
+      {formatSentence(warning)}
     </Notice>
   ) : null;
 }
@@ -156,7 +156,7 @@ export function RolloutCard({ rollout, nodes }: { rollout: Rollout; nodes: Rollo
           </span>
         </div>
         <Meter label="Finished nodes" value={done} max={total} />
-        {message && <Notice tone={TONES[state] ?? "info"}>{capitalize(message)}</Notice>}
+        {message && <Notice tone={TONES[state] ?? "info"}>{formatSentence(message)}</Notice>}
       </div>
     </Card>
   );

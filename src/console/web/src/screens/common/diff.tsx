@@ -1,6 +1,9 @@
 import { visible } from "../../format";
 import "./common.css";
 
+/** How many unchanged lines are shown on each side of a change. */
+const CONTEXT_LINES = 6;
+
 interface DiffLine {
   sign: " " | "-" | "+";
   text: string;
@@ -33,13 +36,26 @@ function diffLines(before: string[], after: string[]): DiffLine[] {
   return lines;
 }
 
+/** Replaces each long run of unchanged lines with an ellipsis. */
+function collapseUnchanged(lines: DiffLine[]): DiffLine[] {
+  const isShown = lines.map((_, index) =>
+    lines
+      .slice(Math.max(0, index - CONTEXT_LINES), index + CONTEXT_LINES + 1)
+      .some(({ sign }) => sign !== " "),
+  );
+  return lines.flatMap((line, index) => {
+    if (isShown[index]) return [line];
+    return index === 0 || isShown[index - 1] ? [{ ...line, text: "…" }] : [];
+  });
+}
+
 /** Shows the lines that a change adds and removes. */
 export function Diff({ before, after }: { before: string; after: string }) {
   if (before === after) return <p class="muted">No changes.</p>;
   const split = (text: string) => (text ? text.split("\n") : []);
   return (
     <pre class="diff" role="group" aria-label="Changes" tabIndex={0}>
-      {diffLines(split(before), split(after)).map(({ sign, text }) => {
+      {collapseUnchanged(diffLines(split(before), split(after))).map(({ sign, text }) => {
         const Line = sign === "+" ? "ins" : sign === "-" ? "del" : "span";
         return <Line>{`${sign} ${visible(text)}`}</Line>;
       })}

@@ -28,7 +28,7 @@ export function generateSecret(): string {
   return Array.from(bytes, (byte) => alphabet[byte % alphabet.length]).join("");
 }
 
-function CopyField({ label, value }: { label: string; value: string }) {
+export function CopyField({ label, value }: { label: string; value: string }) {
   return (
     <div class="copy-field">
       <TextField label={label} value={value} readOnly />

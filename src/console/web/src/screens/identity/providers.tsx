@@ -1,22 +1,22 @@
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { ALIAS, command } from "../../format";
+import { config } from "../../session";
 import { Button, FormDialog, Select, TextField, openDialog } from "../../ui";
 import { useFields } from "../common/fields";
 import { Panel } from "../common/layout";
+import { CopyField } from "../common/secrets";
 import { Targets } from "../settings/targets";
 import { listPolicyNames } from "./api";
 import { NamePicker } from "./assignments";
 
 export function Providers() {
-  const callback = new URL("oauth_callback", location.href);
+  const callback = new URL("oauth_callback", config.value?.consoleUrl ?? location.href);
   return (
     <>
-      <Panel
-        title="OpenID Connect"
-        description={`Each provider gets a button on the sign-in page. Register ${callback} as its redirect URI.`}
-      >
+      <Panel title="OpenID Connect" description="Each provider gets a button on the sign-in page.">
         <Targets subsystem="identity_openid" noun="OIDC provider" addressKey="config_url" />
+        <CopyField label="Redirect URI to register with the provider" value={callback.href} />
       </Panel>
       <Panel
         title="LDAP"

@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { ALIAS, command, visible } from "../../format";
 import { href, navigate, route } from "../../router";
+import { session } from "../../session";
 import {
   Async,
   Button,
@@ -178,10 +179,12 @@ function UserMenu({ name, status }: { name: string; status: string }) {
       ? { label: "Disable", onSelect: disable }
       : { label: "Enable", onSelect: () => runAction(() => setStatus("enabled"), "User enabled") },
   ];
+  // Users cannot disable or delete themselves, and change their password on the account page.
+  const isSelf = name === session.value?.user;
   const items = [
-    ...(realmOf(name) === "builtin" ? builtinItems : []),
+    ...(realmOf(name) === "builtin" && !isSelf ? builtinItems : []),
     { label: "Revoke sessions", onSelect: () => confirmRevokeSessions(name) },
-    { label: "Delete", danger: true, onSelect: remove },
+    !isSelf && { label: "Delete", danger: true, onSelect: remove },
   ];
   return <Menu label={`Actions for ${visible(name)}`} items={items} />;
 }

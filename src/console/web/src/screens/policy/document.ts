@@ -27,14 +27,14 @@ export function createPolicy(statements: Statement[] = []): Policy {
   return { Version: "2012-10-17", Statement: statements };
 }
 
-/** Returns `undefined` if the text does not have the shape of a policy. Blank text is an empty one. */
+/** Returns `undefined` unless the text has the shape of a policy. Blank text is an empty one. */
 export function parsePolicy(text: string): Policy | undefined {
   if (!text.trim()) return createPolicy();
   const isObject = (value: unknown) => typeof value === "object" && value && !Array.isArray(value);
   try {
     const policy = JSON.parse(text);
     const statements = asList<Statement>(policy.Statement);
-    return isObject(policy) && statements.every(isObject)
+    return policy.Statement && statements.every(isObject)
       ? { ...policy, Statement: statements }
       : undefined;
   } catch {

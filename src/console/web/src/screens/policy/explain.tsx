@@ -1,7 +1,7 @@
 import { ShieldQuestion } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
-import { visible } from "../../format";
+import { ALIAS, command, visible } from "../../format";
 import {
   Async,
   Badge,
@@ -16,6 +16,7 @@ import {
   TextField,
   useQuery,
 } from "../../ui";
+import { option } from "../common/commands";
 import { BucketField, SuggestField, useFields } from "../common/fields";
 import { listUserNames } from "../identity/api";
 import { type Statement, formatPolicy } from "./document";
@@ -91,10 +92,24 @@ export function Explainer({ initial, drafts }: Props) {
     ...drafts,
   };
   const [submitted, setSubmitted] = useState(initial.action ? request : undefined);
+  const line = command(
+    "admin",
+    "access",
+    "explain",
+    [ALIAS, fields.bucket, fields.key].filter(Boolean).join("/"),
+    fields.action,
+    anonymous && "--anonymous",
+    ...option("user", request.user),
+    ...pairs.flatMap(({ key, value }) => option("context", `${key}=${value}`)),
+  );
   return (
     <>
       <Card>
-        <Form submitLabel="Explain" onSubmit={async () => setSubmitted(request)}>
+        <Form
+          submitLabel="Explain"
+          command={drafts ? undefined : line}
+          onSubmit={async () => setSubmitted(request)}
+        >
           <Checkbox label="Anonymous request" checked={anonymous} onChange={setAnonymous} />
           <div class="field-columns">
             {!anonymous && (

@@ -42,7 +42,7 @@ export function DraftActions({ draft, drafts, bucket, disabled, command, load, s
       </Dialog>,
     );
   return (
-    <div class="row">
+    <div class="row draft-actions">
       <Button variant="primary" disabled={disabled} onClick={() => runAction(review)}>
         Review and save
       </Button>

@@ -78,7 +78,7 @@ const ARCHIVES: Archive[] = [
   {
     title: "Bucket settings",
     description:
-      "Policies, tags, versioning, default encryption and quotas. Objects are not included.",
+      "Policies, tags, versioning, default encryption and quotas. Objects, and buckets without such settings, are not included.",
     importWarning: MERGE_WARNING,
     importCommand: command("admin", "cluster", "bucket", "import", ALIAS, "buckets.zip"),
     startExport: () => runAction(() => download("export-bucket-metadata", "buckets.zip")),

@@ -21,11 +21,11 @@ export function History() {
   );
   return (
     <>
-      <Intro text="Earlier revisions of the settings, newest first. Defaults are omitted." />
+      <Intro text="Revisions of the settings, newest first. Defaults are omitted." />
       <Async query={query}>
         {(revisions) =>
           revisions.length === 0 ? (
-            <Empty icon={HistoryIcon} title="No earlier revisions">
+            <Empty icon={HistoryIcon} title="No revisions yet">
               Each change of the settings adds one.
             </Empty>
           ) : (

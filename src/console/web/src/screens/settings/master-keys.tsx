@@ -47,13 +47,14 @@ export function MasterKeys() {
                 ["Key source", name],
                 [
                   "Endpoints",
-                  Object.entries(endpoints).map(([address, state]) => (
-                    <div key={address}>
-                      <Status tone={state === "online" ? "ok" : "danger"}>
-                        {address} {state}
-                      </Status>
-                    </div>
-                  )),
+                  Object.keys(endpoints).length > 0 &&
+                    Object.entries(endpoints).map(([address, state]) => (
+                      <div key={address}>
+                        <Status tone={state === "online" ? "ok" : "danger"}>
+                          {address} {state}
+                        </Status>
+                      </div>
+                    )),
                 ],
               ]}
             />
