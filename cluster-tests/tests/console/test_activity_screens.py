@@ -1,0 +1,62 @@
+"""Charts, live streams and diagnostics in the browser."""
+
+import json
+import re
+import zipfile
+
+import pytest
+from playwright.sync_api import expect
+
+from harness import USER, wait_until
+
+
+def test_requests_appear_in_the_trace_and_the_charts(server, console):
+    s3, bucket = server.client(), server.bucket()
+    console.goto("/activity/trace")
+
+    def is_traced():
+        s3.put_object(Bucket=bucket, Key="traced", Body=b"x")
+        return console.row(f"/{bucket}/traced").count()
+
+    wait_until("the request is traced", is_traced, 60)
+    expect(console.row("s3.PutObject").first).to_contain_text(USER)
+    with console.page.expect_event("requestfailed", lambda request: "admin/trace" in request.url):
+        console.click("Pause")
+    console.audit("trace")
+
+    console.click("Metrics", "link")
+    expect(console.region("Traffic per second").get_by_role("img")).to_have_accessible_name(re.compile("Peak: "))
+    expect(console.region("Requests per second").get_by_role("img")).not_to_have_accessible_name("Peak: 0")
+    console.audit("metrics")
+
+
+@pytest.mark.slow
+def test_logs_resume_after_a_restart(server, console):
+    console.goto("/activity/logs")
+    startups = console.row("S3 API: ready")
+    expect(startups.first).to_be_visible()
+    server.kill()
+    console.expect_text("Disconnected")
+    before = startups.count()
+    server.start()
+    expect(startups.nth(before)).to_be_visible()
+    expect(console.page.get_by_role("alert")).to_have_count(0)
+
+
+@pytest.mark.slow
+def test_speed_tests_and_reports(server, console):
+    console.goto("/activity/diagnostics")
+    console.field("Object size").select_option(label="1.0 MiB")
+    console.fill("Duration in seconds", "1")
+    console.click("Run test")
+    expect(console.row("All nodes")).to_contain_text("iB/s")
+    console.field("Test").select_option("drive")
+    console.click("Run test")
+    expect(console.row("iB/s")).to_have_count(len(server.drives))
+
+    with console.page.expect_download() as report:
+        console.click("Download report")
+    assert json.loads(report.value.path().read_text())["sys"]["cpus"][0]["addr"] == "server1"
+    with console.page.expect_download() as profile:
+        console.click("Record profile")
+    assert zipfile.ZipFile(profile.value.path()).namelist()

@@ -1,0 +1,127 @@
+"""Bucket settings in the browser. Effects are checked through S3."""
+
+import json
+
+import pytest
+from playwright.sync_api import expect
+
+from harness import MIB, assert_error
+from harness.browser import run_shell
+from harness.iam import new_user, policy, statement
+
+
+def test_general_settings_take_effect(server, console):
+    s3, bucket = server.client(), server.bucket()
+    console.goto(f"/bucket?bucket={bucket}")
+    console.click("Enable versioning")
+    console.submit("Enable")
+    console.fill("Size limit", "1")
+    console.field("Unit").select_option(label="MiB")
+    console.field("Encryption").select_option("aws:kms")
+    console.fill("Master key", "sarsen-default")
+    console.click("Add tag")
+    console.fill("Key of tag 1", "team")
+    console.fill("Value of tag 1", "design")
+    for setting in ("quota", "encryption", "tags"):
+        console.click(f"Save {setting}")
+        console.expect_text(f"{setting} saved")
+    console.page.reload()
+    expect(console.field("Size limit")).to_have_value("1")
+    expect(console.field("Encryption")).to_have_value("aws:kms")
+    console.audit("bucket-general")
+
+    written = s3.put_object(Bucket=bucket, Key="small", Body=b"x")
+    assert written["ServerSideEncryption"] == "aws:kms" and written["VersionId"] != "null"
+    assert_error("XMinioAdminBucketQuotaExceeded", s3.put_object, Bucket=bucket, Key="large", Body=bytes(MIB + 1))
+    assert s3.get_bucket_tagging(Bucket=bucket)["TagSet"] == [{"Key": "team", "Value": "design"}]
+
+    console.click("Delete bucket")
+    console.fill(f"Type {bucket} to confirm", bucket)
+    console.click("Delete")
+    expect(console.dialog.get_by_role("alert")).to_contain_text("not empty")
+    console.click("Also delete all objects and versions", "checkbox")
+    console.submit("Delete")
+    assert_error("NoSuchBucket", s3.list_objects_v2, Bucket=bucket)
+
+
+def test_public_prefix_exposes_only_that_prefix_and_keeps_other_statements(server, console):
+    s3, bucket = server.client(), server.bucket()
+    user, _ = new_user(server, "readwrite")
+    for key in ("assets/logo", "private"):
+        s3.put_object(Bucket=bucket, Key=key)
+    original = policy(statement("Deny", ["s3:DeleteObject"], f"{bucket}/*", Principal={"AWS": ["*"]}))
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(original))
+
+    def anonymous_statuses():
+        return [server.raw_request("GET", f"/{bucket}{path}")[0] for path in ("/assets/logo", "/private", "")]
+
+    console.page.reload()
+    # Four clicks from the first page.
+    console.row(bucket).get_by_role("link", name="Settings").click()
+    console.click("Access", "link")
+    console.click("Add public prefix")
+    console.fill("Prefix", "assets/")
+    console.submit("Make public")
+    assert anonymous_statuses() == [200, 403, 403]
+    expect(console.row("Anonymous")).to_contain_text("assets/")
+    expect(console.row(user).first).to_contain_text("Whole bucket")
+    console.audit("bucket-access")
+
+    console.click(f"Remove the rule for {bucket}/assets/*")
+    console.submit("Remove")
+    assert anonymous_statuses() == [403, 403, 403]
+    assert json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"]) == original
+    console.click("Policy", "link")
+    console.click("Remove statement 1")
+    console.click("Review and save")
+    console.submit("Save policy")
+    assert_error("NoSuchBucketPolicy", s3.get_bucket_policy, Bucket=bucket)
+
+
+def test_connect_creates_a_key_for_one_bucket(server, console):
+    bucket, other = server.bucket(), server.bucket()
+    console.page.reload()
+    # Three clicks from the first page.
+    console.click(bucket, "link")
+    console.click("Connect")
+    console.click("Create access key")
+    s3 = server.client(secret=console.field("Secret key").input_value(), user=console.field("Access key").input_value())
+    console.audit("connect")
+    s3.put_object(Bucket=bucket, Key="file")
+    assert_error("AccessDenied", s3.put_object, Bucket=other, Key="file")
+    assert_error("AccessDenied", s3.delete_bucket_policy, Bucket=bucket)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("access", ["Read only", "Upload only"])
+def test_connect_snippets_run_unchanged(server, open_console, access):
+    # The snippets use the host of the page, which the clients must be able to resolve.
+    console = open_console(f"http://127.0.0.1:{server.console_port}/").sign_in()
+    s3, bucket = server.client(), server.bucket()
+    target = {"Bucket": bucket, "Key": "my files/file.txt"}
+    s3.put_object(**target)
+    console.goto(f"/bucket?bucket={bucket}")
+    console.click("Connect")
+    console.field("Access").select_option(label=access)
+    console.fill("Prefix", "my files/")
+    console.click("Create access key")
+    for client in ("aws", "sarsen", "rclone", "boto3"):
+        console.click(client)
+        snippet = console.field("Snippet").locator("pre").inner_text()
+        script = f"python <<'END'\n{snippet}\nEND" if client == "boto3" else snippet
+        output = run_shell(server, f"printf {client} > file.txt\n{script}")
+        if access == "Read only":
+            assert "file.txt" in output, client
+        else:
+            assert s3.get_object(**target)["Body"].read() == client.encode()
+
+
+@pytest.mark.slow
+def test_incomplete_upload_is_aborted(server, console):
+    s3, bucket = server.client(), server.bucket()
+    for key in ("a b+c%/../d", "kept"):
+        s3.create_multipart_upload(Bucket=bucket, Key=key)
+    console.goto(f"/bucket/uploads?bucket={bucket}")
+    console.click("Abort a b+c%/../d")
+    console.submit("Abort upload")
+    assert [upload["Key"] for upload in s3.list_multipart_uploads(Bucket=bucket)["Uploads"]] == ["kept"]
