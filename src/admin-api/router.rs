@@ -183,7 +183,8 @@ impl AdminHandler {
             permits: Arc::downgrade(&permits),
         };
         let (access_key, action) = (ctx.access_key().to_owned(), ctx.permit.action().as_str());
-        let is_change = parts.method != Method::GET && !matches!(op, Op::Access(_));
+        let is_change = parts.method != Method::GET && !op.is_read_only_post();
+        let user = ctx.parent_user().to_owned();
         let result = dispatch(op, ctx).await;
         if let Ok(response) = &result {
             hold_until_written(parts, response, permits)?;
@@ -191,6 +192,7 @@ impl AdminHandler {
         if is_change {
             let error = result.as_ref().err().map(|error| error.code.as_str());
             tracing::info!(
+                user,
                 access_key,
                 action,
                 query,

@@ -7,6 +7,7 @@ use s3_types::{ErrorCode, Query, S3Error};
 use types::ObjectKey;
 
 use crate::context::AdminContext;
+use crate::deployment::availability::Availability;
 use crate::deployment::monitoring::AssumedFailures;
 use crate::request::invalid_argument;
 use crate::response::{AdminResponse, json_response};
@@ -67,11 +68,19 @@ impl FaultMapRequest {
         json_response(&FaultMap {
             status: status.to_owned(),
             summary,
-            warnings: ctx.deployment.availability().warnings,
+            warnings: list_warnings(ctx),
             state_age_secs: ctx.cluster_state.staleness().as_secs(),
             ..map
         })
     }
+}
+
+/// Returns the current warnings, with only the cause of a write failure. The summary says which
+/// writes it affects: without Raft, objects can often still be written.
+fn list_warnings(ctx: &AdminContext) -> Vec<String> {
+    let shorten = |text: &String| text.replace(Availability::WRITE_WARNING_PREFIX, "");
+    let warnings = ctx.deployment.availability().warnings;
+    warnings.iter().map(shorten).collect()
 }
 
 /// Rejects unknown names, because a misspelled one would make a failure look harmless.

@@ -10,3 +10,8 @@ pub struct Availability {
     /// Conditions that need an operator's attention, one line each.
     pub warnings: Vec<String>,
 }
+
+impl Availability {
+    /// Precedes the cause in the warning that some or all writes fail.
+    pub const WRITE_WARNING_PREFIX: &str = "writes are unavailable: ";
+}

@@ -11,6 +11,7 @@ use types::BucketName;
 
 use crate::cluster::damage::DamageRequest;
 use crate::cluster::fault_map::FaultMapRequest;
+use crate::cluster::heal::HealOp;
 use crate::cluster::history::HistoryRequest;
 use crate::iam::access::AccessOp;
 use crate::iam::links::LinkOp;
@@ -329,6 +330,16 @@ impl Op {
             any_of,
             is_self_service: self.needs_no_permission() || self.is_self_service(state, account),
         }
+    }
+
+    /// Returns whether the operation changes nothing even if its method is POST.
+    pub(crate) fn is_read_only_post(&self) -> bool {
+        matches!(
+            self,
+            Self::Access(_)
+                | Self::Cluster(ClusterOp::BackgroundHealStatus)
+                | Self::Cluster(ClusterOp::Heal(HealOp::Status(_)))
+        )
     }
 
     /// Returns whether every authenticated caller may send the request, whatever policies deny.

@@ -49,8 +49,8 @@ impl Diagnostics for ClusterAdmin {
     fn availability(&self) -> Availability {
         let node = &self.node;
         let blocker = node.health().write_blocker();
-        let mut warnings =
-            Vec::from_iter(blocker.map(|reason| format!("writes are unavailable: {reason}")));
+        let prefix = Availability::WRITE_WARNING_PREFIX;
+        let mut warnings = Vec::from_iter(blocker.map(|reason| format!("{prefix}{reason}")));
         warnings.extend(fault_tolerance::layout_warning(node).map(str::to_owned));
         let drives = all_drives(&node.topology, node.admin_client.as_ref());
         warnings.extend(drives.iter().filter_map(|drive| self.space_warning(drive)));
