@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use auth::SessionKey;
 use drive::FormatLevel;
+use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
 use types::BucketId;
 
@@ -193,8 +194,10 @@ pub enum Command {
     RevokeSessionKeys,
     /// Replaces the node CA with a newer one.
     SetNodeCa(NodeCa),
-    /// Raises the format level. Only
-    /// [`ClusterState::raise_format_level`](crate::ClusterState::raise_format_level) creates this.
+    /// Replaces the rollout state with its direct successor.
+    SetRollouts(Box<RolloutState>),
+    /// Raises the format level; see
+    /// [`ClusterState::raise_format_level`](crate::ClusterState::raise_format_level).
     #[non_exhaustive]
     RaiseFormatLevel {
         /// The new level.
@@ -260,6 +263,7 @@ impl Command {
             | Self::Keys(_)
             | Self::RevokeSessionKeys
             | Self::SetNodeCa(_)
+            | Self::SetRollouts(_)
             | Self::RaiseFormatLevel { .. }
             | Self::AddSessionKey { .. } => self,
         }

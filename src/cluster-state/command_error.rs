@@ -95,6 +95,8 @@ pub enum CommandError {
     #[error("no such revision of the settings")]
     NoSuchRevision,
     /// The command is newer than the cluster's format level.
-    #[error("the change needs a higher format level: finish the upgrade of all nodes first")]
+    #[error(
+        "the change needs a higher format level: update all nodes, then run `sarsen admin update finalize`"
+    )]
     FormatLevelTooLow,
 }

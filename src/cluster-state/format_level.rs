@@ -8,6 +8,7 @@ use drive::{FormatLevel, TooNew};
 use futures_util::future::BoxFuture;
 use openraft::{Entry, EntryPayload};
 use serde::{Deserialize, Deserializer, Serialize, de};
+use types::Epoch;
 
 use crate::command::{Command, PoolChange};
 use crate::command_error::CommandError;
@@ -68,6 +69,7 @@ impl Command {
             | Self::ForBucket { command, .. }
             | Self::RotateRoot(command) => command.required_level(),
             Self::Identity { change, .. } => change.required_level(),
+            Self::SetRollouts(_) => FormatLevel::ROLLOUTS,
             Self::Pools(
                 PoolChange::Expand { .. }
                 | PoolChange::Drain { .. }
@@ -228,6 +230,23 @@ impl ClusterState {
             tracing::info!(%level, "raised the cluster's format level");
             Ok(())
         })
+    }
+
+    /// Starts a new deployment at the highest level that this node and all live peers support. Call
+    /// this before proposing [`Command::Bootstrap`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the change was not confirmed.
+    pub fn set_initial_format_level(
+        &self,
+        peer_levels: &BTreeMap<u64, RangeInclusive<u8>>,
+    ) -> BoxFuture<'_, Result<Epoch, ProposeError>> {
+        let newest = peer_levels
+            .values()
+            .map(|levels| FormatLevel(*levels.end()));
+        let level = newest.fold(FormatLevel::NEWEST, Ord::min);
+        self.propose(Command::RaiseFormatLevel { level })
     }
 
     /// Waits until a peer sends a log entry or snapshot that this release cannot read. It was not

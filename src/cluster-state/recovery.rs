@@ -292,7 +292,9 @@ impl LocalRaftState {
         // Revocations may have been lost, so revoke all sessions.
         let epoch = Epoch::new(generation, 0).as_u64();
         state.identities.make_mut().revoke_all_sessions(epoch);
-        // Leases and unfinished bucket deletions must not continue in the new generation.
+        // Rollouts, leases and unfinished bucket deletions must not continue in the new generation.
+        state.rollouts.current = None;
+        state.rollouts.drained.clear();
         state.leases.clear();
         state.root_votes.reset_after_recovery();
         state.buckets.update_all(|bucket| bucket.deleting = false);

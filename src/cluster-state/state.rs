@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drive::FormatLevel;
+use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
 use types::{Epoch, Slot};
 
@@ -148,6 +149,9 @@ pub struct State {
     /// The highest level of the formats that nodes may write. It never decreases.
     #[serde(default, skip_serializing_if = "FormatLevel::is_initial")]
     pub format_level: FormatLevel,
+    /// The rolling update or restart, and the drained nodes.
+    #[serde(default, skip_serializing_if = "RolloutState::is_initial")]
+    pub rollouts: RolloutState,
 }
 
 impl State {
@@ -217,6 +221,7 @@ impl State {
             }
             Command::RevokeSessionKeys => self.session_keys.make_mut().revoke_all()?,
             Command::SetNodeCa(next) => self.node_ca.advance_to(next)?,
+            Command::SetRollouts(next) => self.set_rollouts(next)?,
             Command::RaiseFormatLevel { level } => self.raise_level(*level),
             Command::AtFormatLevel(leveled) => self.apply(index, leveled.command()?)?,
             Command::Deduplicated { command, .. } => self.apply(index, command)?,
@@ -226,6 +231,14 @@ impl State {
                 command,
             } => self.apply_within_limits(index, command, principal, limits)?,
         }
+        Ok(())
+    }
+
+    fn set_rollouts(&mut self, next: &RolloutState) -> Result<(), CommandError> {
+        if next.revision.checked_sub(1) != Some(self.rollouts.revision) {
+            return Err(CommandError::Conflict);
+        }
+        self.rollouts.clone_from(next);
         Ok(())
     }
 

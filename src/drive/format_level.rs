@@ -11,8 +11,10 @@ pub struct FormatLevel(pub u8);
 impl FormatLevel {
     /// The level of all data that names no level.
     pub const INITIAL: Self = Self(1);
+    /// Adds rollouts to the cluster state.
+    pub const ROLLOUTS: Self = Self(2);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(1);
+    pub const NEWEST: Self = Self(2);
 
     /// Whether this is [`Self::INITIAL`].
     pub fn is_initial(&self) -> bool {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError};
 use drive::{Drive, RebuildState};
+use futures_util::TryFutureExt;
 use membership::{Membership, NodeDriveStatus};
 use server_drives::discovery::Topology;
 use server_drives::pool_capacity::initial_slot_owners;
@@ -53,7 +54,8 @@ pub(crate) async fn initialize_deployment(
                 drives: drives.clone(),
                 slot_owners: initial_slot_owners(topology, &reports),
             };
-            match cluster_state.propose(command).await {
+            let leveled = cluster_state.set_initial_format_level(&members.format_levels());
+            match leveled.and_then(|_| cluster_state.propose(command)).await {
                 Ok(_) | Err(ProposeError::Rejected(CommandError::AlreadyBootstrapped)) => {}
                 Err(error) => {
                     tracing::warn!(%error, "failed to initialize the deployment; will retry")

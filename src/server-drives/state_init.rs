@@ -211,6 +211,9 @@ pub(crate) async fn register_drives(
             .map(|handle| drive_report(handle))
             .collect();
         cluster_state
+            .set_initial_format_level(&Default::default())
+            .await?;
+        cluster_state
             .propose(Command::Bootstrap {
                 deployment: topology.deployment.to_string(),
                 drives: drives
