@@ -42,6 +42,9 @@ pub struct ServerInfo {
     /// Conditions that need attention. Not in MinIO.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// A newer version at the configured release URL. Not in MinIO.
+    #[serde(rename = "availableVersion", skip_serializing_if = "Option::is_none")]
+    pub available_version: Option<String>,
 }
 
 /// A total in [`ServerInfo`].

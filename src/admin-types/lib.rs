@@ -38,6 +38,7 @@ pub mod node_ca;
 pub mod pools;
 pub mod service;
 pub mod speed_test;
+pub mod update;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;

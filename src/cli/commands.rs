@@ -18,6 +18,7 @@ mod rm;
 mod share;
 mod support;
 mod tag;
+mod update;
 mod version;
 
 use std::path::PathBuf;
@@ -44,7 +45,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 ///
 /// Register a server with `alias set`, then address its objects as ALIAS/BUCKET/KEY.
 #[derive(Parser)]
-#[command(name = "sarsen", version)]
+#[command(name = "sarsen", version = release::VERSION)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -180,6 +181,8 @@ pub(crate) enum Command {
     Ready(health::ReadyArgs),
     /// Measure a server's response time.
     Ping(health::PingArgs),
+    /// Replace this program with a newer, signed release.
+    Update(update::SelfUpdateArgs),
     /// Print a shell completion script: `source <(sarsen completion bash)`.
     Completion {
         /// Shell to generate the script for.
@@ -241,6 +244,7 @@ impl Command {
             Self::Quota(subcommand) => subcommand.run(&session).await,
             Self::Ready(ready) => ready.run(&session).await,
             Self::Ping(ping) => ping.run(&session).await,
+            Self::Update(update) => update.run(&session).await,
             Self::Completion { shell } => {
                 let mut script = Vec::new();
                 generate(

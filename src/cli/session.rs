@@ -75,14 +75,18 @@ impl Session {
         Ok(client)
     }
 
+    /// Returns the directory of the CA certificates that the user trusts.
+    pub(crate) fn ca_dir(&self) -> PathBuf {
+        self.config.directory().join("certs/CAs")
+    }
+
     /// Creates an uncached client for an alias that need not be in the configuration.
     pub(crate) fn new_client(&self, name: &str, alias: &Alias) -> Result<S3Client, Error> {
-        let ca_dir = self.config.directory().join("certs/CAs");
         S3Client::new(
             name,
             alias,
             self.verification,
-            &ca_dir,
+            &self.ca_dir(),
             self.debug,
             self.transport.clone(),
         )

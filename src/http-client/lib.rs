@@ -1,10 +1,10 @@
-//! The server's HTTP client for identity providers, webhooks and ACME.
+//! The server's HTTP client for identity providers, webhooks, ACME and releases.
 //!
 //! These endpoints come from configuration or from another server's response, so the client limits
 //! server-side request forgery:
 //!
 //! - It never connects to a link-local address, where cloud metadata services listen.
-//! - It follows no redirects and uses no proxy.
+//! - It uses no proxy, and only [`download`] follows redirects.
 //! - Every request has a timeout, and a buffered response has a size limit.
 //! - Errors omit the URL, which may contain a token.
 //!
@@ -30,11 +30,18 @@ use std::iter::successors;
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::header::LOCATION;
 use http::{Request, Response, StatusCode};
 use reqwest::redirect::Policy;
 use rustls::ClientConfig;
+use tokio::time::timeout;
 
 pub use self::link_local::{connect, is_link_local_endpoint};
+
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(900);
+/// How long a download may stall.
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const REDIRECTS_MAX: usize = 5;
 
 /// An HTTP/1.1 client. Clones share one connection pool.
 #[derive(Clone)]
@@ -101,6 +108,49 @@ impl Client {
         }
         self.0.execute(request).await.map_err(root_cause)
     }
+}
+
+/// Returns the first `len_max` bytes of a file. Follows redirects, as release hosts use them.
+///
+/// # Errors
+///
+/// Fails if a host is link-local, a request fails or times out, or the status is not 200.
+pub async fn download(tls: ClientConfig, url: &str, len_max: usize) -> io::Result<Bytes> {
+    let client = Client::new(tls, DOWNLOAD_TIMEOUT)?;
+    let mut url = reqwest::Url::parse(url)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https"))
+        .ok_or_else(|| io::Error::other("not an http or https URL"))?;
+    for _ in 0..=REDIRECTS_MAX {
+        let request = Request::get(url.as_str())
+            .body(Bytes::new())
+            .map_err(io::Error::other)?;
+        let mut response = timeout(DOWNLOAD_IDLE_TIMEOUT, client.execute(request)).await??;
+        let (status, location) = (response.status(), response.headers().get(LOCATION));
+        if let Some(location) = location
+            .and_then(|it| it.to_str().ok())
+            .filter(|_| status.is_redirection())
+        {
+            url = url.join(location).map_err(io::Error::other)?;
+            continue;
+        }
+        if status != StatusCode::OK {
+            return Err(io::Error::other(format!("the server returned {status}")));
+        }
+        let declared = response
+            .content_length()
+            .and_then(|len| usize::try_from(len).ok());
+        let mut body = Vec::with_capacity(declared.unwrap_or(0).min(len_max));
+        while body.len() < len_max
+            && let Some(chunk) = timeout(DOWNLOAD_IDLE_TIMEOUT, response.chunk())
+                .await?
+                .map_err(root_cause)?
+        {
+            body.extend_from_slice(&chunk[..chunk.len().min(len_max - body.len())]);
+        }
+        return Ok(body.into());
+    }
+    Err(io::Error::other("too many redirects"))
 }
 
 /// Returns the innermost cause, such as "Connection refused". The outer errors are generic.

@@ -15,6 +15,7 @@ mod pools;
 mod prometheus;
 mod root;
 mod trace;
+mod update;
 mod users;
 
 use clap::Subcommand;
@@ -61,6 +62,14 @@ pub(crate) enum AdminCommand {
     Info(info::InfoArgs),
     /// Restart, stop or freeze all nodes.
     Service(operations::ServiceArgs),
+    /// Update the nodes to a new release, one at a time.
+    ///
+    /// Without a bundle, the server downloads the one at its SARSEN_UPDATE_URL. The update
+    /// continues if this command is interrupted.
+    Update(update::UpdateArgs),
+    /// Take a node out of service for maintenance, or return it.
+    #[command(subcommand)]
+    Node(update::NodeCommand),
     /// Check objects and repair missing or damaged shards.
     Heal(heal::HealArgs),
     /// List, revert or delete object versions that heal cannot repair.
@@ -101,6 +110,8 @@ impl AdminCommand {
             Self::Bucket(subcommand) => subcommand.run(session).await,
             Self::Info(info) => info.run(session).await,
             Self::Service(service) => service.run(session).await,
+            Self::Update(update) => update.run(session).await,
+            Self::Node(command) => command.run(session).await,
             Self::Heal(heal) => heal.run(session).await,
             Self::Damage(command) => command.run(session).await,
             Self::Decommission(decommission) => decommission.run(session).await,

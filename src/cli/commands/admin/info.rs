@@ -76,6 +76,8 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
         format_count(info.backend.offline_disks as u64, "drive"),
         info.backend.standard_parity,
     ));
+    let available = info.available_version.iter();
+    lines.extend(available.map(|it| format!("Version {it} is available: see `admin update`.")));
     let warnings = info.warnings.iter();
     lines.extend(warnings.map(|warning| format!("Warning: {warning}")));
     lines

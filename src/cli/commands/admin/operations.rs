@@ -14,6 +14,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use super::update::{GateArgs, RolloutClient, check_success};
 use crate::admin::{AdminRequest, encrypt_request, parse_document};
 use crate::error::Error;
 use crate::s3_client::S3Client;
@@ -50,6 +51,8 @@ pub(crate) struct ServiceArgs {
     /// After a restart, wait until every node is back online.
     #[arg(short, long, conflicts_with = "dry_run")]
     wait: bool,
+    #[command(flatten)]
+    gates: GateArgs,
 }
 
 /// Actions of `admin service`.
@@ -69,7 +72,9 @@ impl ServiceArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         let action = value_name(&self.action);
-        let mut request = AdminRequest::new(&client, Method::POST, "service");
+        let mut request = self
+            .gates
+            .apply(AdminRequest::new(&client, Method::POST, "service"));
         request = request.query("action", &action).query("type", "2");
         if self.dry_run {
             request = request.query("dry-run", "true");
@@ -101,7 +106,14 @@ impl ServiceArgs {
             lines.push(format!("{}: {}", node.host, reason.unwrap_or(outcome)));
         }
         if self.wait && failed == 0 {
-            wait_for_restart(&client, started).await?;
+            let rollouts = RolloutClient::new(session, &self.alias)?;
+            // A single node, and MinIO, restart without a rollout.
+            match rollouts.status().await {
+                Ok(document) if document.0.nodes.len() > 1 => {
+                    check_success(&rollouts.follow(document, false).await?.0)?
+                }
+                _ => wait_for_restart(&client, started).await?,
+            }
         }
         let total_time = started.elapsed();
         let record = json!({
