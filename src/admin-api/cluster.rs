@@ -6,3 +6,4 @@ pub(crate) mod info;
 pub(crate) mod node_ca;
 pub(crate) mod pools;
 pub(crate) mod service;
+pub(crate) mod update;

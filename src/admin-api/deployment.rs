@@ -8,6 +8,7 @@ pub(crate) mod damage;
 pub(crate) mod diagnostics;
 pub(crate) mod heal;
 pub(crate) mod host_metrics;
+pub(crate) mod rollout;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -20,13 +21,14 @@ use types::{BucketId, BucketUsage, Geometry, Timestamp};
 use self::damage::DamageControl;
 use self::diagnostics::Diagnostics;
 use self::heal::{HealJobError, HealReport, HealRequest};
+use self::rollout::RolloutControl;
 use crate::settings::Settings;
 
 /// The boxed future returned by [`Deployment`] methods.
 pub type AdminFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Cluster-wide status and control, available through any node.
-pub trait Deployment: DamageControl + Diagnostics {
+pub trait Deployment: DamageControl + Diagnostics + RolloutControl {
     /// Returns the pools in order.
     fn pools(&self) -> Vec<Pool>;
 
@@ -61,7 +63,7 @@ pub trait Deployment: DamageControl + Diagnostics {
     /// Returns the keys with a client write in progress or waiting.
     fn locked_keys(&self) -> AdminFuture<Vec<LockedKey>>;
 
-    /// Applies `action` to all nodes, and returns the result by node address.
+    /// Applies `action` to all nodes at once, and returns the result by node address.
     fn service(&self, action: ServiceAction) -> AdminFuture<BTreeMap<String, Result<(), String>>>;
 
     /// Starts, polls or stops a heal job.
@@ -94,7 +96,7 @@ pub trait Deployment: DamageControl + Diagnostics {
 /// An action on all server processes (`mc admin service`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceAction {
-    /// Restarts the nodes one at a time.
+    /// Restarts the nodes. In a cluster, a rollout does that one node at a time.
     Restart,
     /// Stops the nodes.
     Stop,

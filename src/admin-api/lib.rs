@@ -50,6 +50,7 @@ pub use deployment::heal::{
     HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey,
 };
 pub use deployment::host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
+pub use deployment::rollout::{ReleaseSource, RolloutAction, RolloutControl, RolloutOptions};
 pub use deployment::{
     AbandonPlan, AdminFuture, Deployment, Drive, DriveState, LockedKey, Node, NodeState, Pool,
     ReportedStatus, ServiceAction, UsageSnapshot,
@@ -60,8 +61,8 @@ pub use providers::certificate::ClientCertificate;
 pub use providers::ldap::{DistinguishedName, LdapConfig, LdapProvider, LdapSearch, LdapTransport};
 pub use providers::oidc::{OidcConfig, OidcProvider};
 pub use providers::plugin::{IdentityPlugin, PluginConfig};
-pub use response::ResponseBody;
 pub use response::streaming::StreamingBody;
+pub use response::{ResponseBody, map_propose_error};
 pub use router::AdminHandler;
 pub use settings::{SUBSYSTEMS, SettingKey, Settings, Subsystem};
 pub use sts::{SESSION_DURATION_RANGE, StsHandler};

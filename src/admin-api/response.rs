@@ -61,7 +61,7 @@ pub(crate) fn to_json<T: Serialize>(document: &T) -> Result<Vec<u8>, S3Error> {
 }
 
 /// Converts a failed cluster state change into an API error.
-pub(crate) fn map_propose_error(error: &ProposeError) -> S3Error {
+pub fn map_propose_error(error: &ProposeError) -> S3Error {
     let cause = match error {
         ProposeError::Rejected(cause) => cause,
         ProposeError::Unavailable(reason) => {

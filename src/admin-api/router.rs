@@ -31,7 +31,7 @@ use self::cluster_op::ClusterOp;
 use self::op::{BODY_MAX, Op};
 use self::self_service::SelfServiceLimiter;
 use crate::clock::now;
-use crate::cluster::node_ca;
+use crate::cluster::{node_ca, update};
 use crate::context::delegation::CredentialLimits;
 use crate::context::{self, AdminContext, ConcurrencyPermits};
 use crate::deployment::Deployment;
@@ -207,6 +207,10 @@ impl AdminHandler {
                 speed_test::discard_body(incoming).await?;
                 Bytes::new()
             }
+            Op::Cluster(ClusterOp::Update(op)) if op.accepts_bundle() => {
+                permit = Arc::clone(&self.request_limit).acquire_owned().await.ok();
+                update::read_bundle(incoming).await?
+            }
             _ => {
                 if op.body_max() > BODY_MAX {
                     permit = Arc::clone(&self.request_limit).acquire_owned().await.ok();
@@ -292,7 +296,11 @@ fn hold_until_written(
 /// quorum. The preview of abandoning a pool then fails with the remedy.
 fn works_without_quorum(parts: &Parts) -> bool {
     let path = parts.uri.path().strip_prefix(API_PREFIX);
-    parts.method == Method::GET && matches!(path, Some("info" | "pools/list" | "pools/abandon"))
+    parts.method == Method::GET
+        && matches!(
+            path,
+            Some("info" | "pools/list" | "pools/abandon" | "update/status")
+        )
 }
 
 /// Checks that the caller may perform `op`, and returns the proof.
@@ -417,7 +425,10 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
         Op::MasterKeys(op) => op.handle(&ctx).await,
         Op::Jobs(op) => op.handle(&ctx).await,
         Op::Cluster(
-            task @ (ClusterOp::ImportIam(_) | ClusterOp::ImportBuckets(_) | ClusterOp::Service(..)),
+            task @ (ClusterOp::ImportIam(_)
+            | ClusterOp::ImportBuckets(_)
+            | ClusterOp::Service(..)
+            | ClusterOp::Update(_)),
         ) => {
             let permits = ctx.permits.upgrade();
             let work = async move {

@@ -11,11 +11,6 @@ const UNSUPPORTED_ROUTES: &[(&str, &str)] = &[
     ("site-replication/", REPLICATION_MESSAGE),
     ("speedtest/site", REPLICATION_MESSAGE),
     ("tier", "Tiering is not supported yet."),
-    (
-        "update",
-        "In-place updates are not supported. Install the new release on each node, then restart \
-         the service.",
-    ),
 ];
 const REPLICATION_MESSAGE: &str = "Replication is not supported yet.";
 
@@ -56,7 +51,7 @@ mod tests {
     #[test]
     fn only_listed_routes_return_not_implemented() {
         for (path, code) in [
-            ("update", ErrorCode::NotImplemented),
+            ("replication/diff", ErrorCode::NotImplemented),
             ("tier/COLD", ErrorCode::NotImplemented),
             ("generate-job", ErrorCode::XMinioAdminVersionMismatch),
             ("add-user", ErrorCode::MethodNotAllowed),

@@ -303,6 +303,8 @@ actions! {
         ServerTrace
         /// Freeze or unfreeze client requests.
         ServiceFreeze
+        /// Update the nodes to another release.
+        ServerUpdate
         /// Restart the nodes.
         ServiceRestart
         /// Stop the nodes.

@@ -62,6 +62,7 @@ pub use credentials::{
 pub use join::{JoinError, JoinKey, join_server_config};
 pub use mismatch::MismatchLogger;
 pub use peers::{CallError, Peers};
+pub use protocol::PROTOCOL_VERSIONS;
 pub use remote_drive::RemoteDrive;
 pub use server::{RelayRequest, RpcFuture, RpcHandler, RpcServer};
 pub use socket::{Socket, buffered_socket, enlarge_write_buffer};

@@ -1,5 +1,7 @@
 //! Protocol version checks. Two nodes are compatible if their version ranges overlap.
 
+use std::ops::RangeInclusive;
+
 use http::{HeaderMap, HeaderValue};
 use tonic::Status;
 
@@ -10,6 +12,8 @@ const NEWEST_VERSION: u32 = 5;
 /// The oldest supported version. A node of this version must understand every request that is sent
 /// without negotiation.
 const OLDEST_VERSION: u32 = 5;
+/// The versions of the node protocol that this release supports.
+pub const PROTOCOL_VERSIONS: RangeInclusive<u32> = OLDEST_VERSION..=NEWEST_VERSION;
 
 /// Adds this node's version range to a request.
 pub(crate) fn add_version_headers(headers: &mut HeaderMap) {

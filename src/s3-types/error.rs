@@ -147,6 +147,8 @@ codes! {
     XMinioAdminNoSuchPolicy NOT_FOUND "The specified policy does not exist."
     XMinioAdminNoSuchUser NOT_FOUND "The specified user does not exist."
     XMinioAdminPolicyChangeAlreadyApplied BAD_REQUEST "The requested policy change is already in effect."
+    XMinioAdminUpdateApplyFailure BAD_REQUEST "The release cannot be applied."
+    XMinioAdminUpdateURLNotReachable BAD_REQUEST "The release cannot be downloaded."
     XMinioAdminVersionMismatch UPGRADE_REQUIRED "This server supports only version 3 of the admin API."
     XMinioConfigError BAD_REQUEST "The setting is unknown or its value is invalid."
     XMinioHealAlreadyRunning BAD_REQUEST "A heal job is already running on this path. Stop it first, or force a new start."

@@ -12,10 +12,13 @@ use std::time::{Duration, Instant};
 
 use admin_api::{
     AbandonPlan, AdminFuture, Deployment, Drive, DriveState, HealJobError, HealReport, HealRequest,
-    LockedKey, Node, NodeState, Pool, ReportedStatus, ServiceAction, Settings, UsageSnapshot,
+    LockedKey, Node, NodeState, Pool, ReportedStatus, RolloutAction, RolloutControl,
+    RolloutOptions, ServiceAction, Settings, UsageSnapshot,
 };
+use admin_types::update::UpdateStatus;
 use membership::{NodeDriveStatus, NodeStatus};
 use proto::{Convert, admin as pb};
+use s3_types::S3Error;
 use server_cluster::{ClusterHandle, ServingStatus};
 use server_config::Config;
 use server_delivery::Outboxes;
@@ -24,17 +27,18 @@ use server_drives::drive_handle::DriveHandle;
 use server_drives::status::drive_report;
 use server_host::interfaces;
 use server_node::local_node::LocalNode;
-use server_node::node_admin_client::NodeAdminClient;
 use server_node::rebalance;
+use server_update::Updater;
 use tokio::sync::Mutex;
 use types::{BucketId, NodeId, Timestamp};
 
 use crate::node_admin::from_document;
-use crate::{pool_admin, rolling_restart};
+use crate::pool_admin;
 
 /// The backend of the admin API, which gathers data from all nodes.
 pub struct ClusterAdmin {
     node: Arc<LocalNode>,
+    updater: Arc<Updater>,
     /// The startup configuration, without runtime settings.
     config: Config,
     started: Instant,
@@ -50,6 +54,7 @@ impl ClusterAdmin {
     pub fn new(
         config: &Config,
         node: &Arc<LocalNode>,
+        updater: &Arc<Updater>,
         cluster_handle: Option<&ClusterHandle>,
     ) -> Self {
         // Use the permanent node and pool numbers, which may differ from the argument order.
@@ -58,6 +63,7 @@ impl ClusterAdmin {
         });
         Self {
             node: Arc::clone(node),
+            updater: Arc::clone(updater),
             config: config.clone(),
             started: Instant::now(),
             speed_test_lock: Arc::default(),
@@ -85,7 +91,7 @@ impl ClusterAdmin {
         let topology = &self.node.topology;
         let Some(admin_client) = &self.node.admin_client else {
             let status = NodeStatus {
-                version: env!("CARGO_PKG_VERSION").to_owned(),
+                version: release::VERSION.to_owned(),
                 ready: true,
                 uptime_s: self.started.elapsed().as_secs(),
                 live_nodes: BTreeSet::from([topology.node_id.as_u64()]),
@@ -159,6 +165,21 @@ impl ClusterAdmin {
                 .map(|report| (report.total, report.free))
                 .filter(|(total, _)| *total > 0),
         }
+    }
+}
+
+impl RolloutControl for ClusterAdmin {
+    fn rollout(
+        &self,
+        action: RolloutAction,
+        options: RolloutOptions,
+    ) -> AdminFuture<Result<UpdateStatus, S3Error>> {
+        Arc::clone(&self.updater).handle(action, options)
+    }
+
+    fn available_version(&self) -> AdminFuture<Option<String>> {
+        let updater = Arc::clone(&self.updater);
+        Box::pin(async move { updater.available_version().await })
     }
 }
 
@@ -300,15 +321,6 @@ impl Deployment for ClusterAdmin {
         Box::pin(async move {
             let address = |node| addresses.get(&node).cloned().unwrap_or_default();
             let node_id = node.topology.node_id;
-            if action == ServiceAction::Restart {
-                let peers = admin_client.iter().flat_map(NodeAdminClient::live_peers);
-                let all: Vec<NodeId> = peers.map(|other| other.node).chain([node_id]).collect();
-                let outcome = rolling_restart::start(admin_client, node).await;
-                return all
-                    .into_iter()
-                    .map(|node| (address(node), outcome.clone()))
-                    .collect();
-            }
             let mut results = BTreeMap::from([(node_id, Ok(()))]);
             if let Some(admin_client) = &admin_client {
                 let action = action.to_proto();

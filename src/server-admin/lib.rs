@@ -15,9 +15,14 @@
 //! use server_admin::admin_backend::ClusterAdmin;
 //! use server_config::Config;
 //! use server_node::local_node::LocalNode;
+//! use server_update::Updater;
 //!
-//! fn single_node_backend(config: &Config, node: &Arc<LocalNode>) -> impl admin_api::Deployment {
-//!     ClusterAdmin::new(config, node, None)
+//! fn single_node_backend(
+//!     config: &Config,
+//!     node: &Arc<LocalNode>,
+//!     updater: &Arc<Updater>,
+//! ) -> impl admin_api::Deployment {
+//!     ClusterAdmin::new(config, node, updater, None)
 //! }
 //! ```
 
@@ -26,5 +31,4 @@ pub mod backup;
 mod node_admin;
 pub mod operator;
 mod pool_admin;
-mod rolling_restart;
 mod speedtest;

@@ -10,22 +10,31 @@ use rpc::{CallError, RpcFuture, RpcHandler};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server_node::local_node::LocalNode;
+use server_update::Updater;
 use types::NodeId;
 
 use crate::speedtest::{drives, network, objects};
 
 /// Handles the admin requests of other nodes.
-pub(crate) struct NodeAdminService(pub(crate) Arc<LocalNode>);
+pub(crate) struct NodeAdminService(pub(crate) Arc<LocalNode>, pub(crate) Arc<Updater>);
 
 impl RpcHandler<Request> for NodeAdminService {
     fn handle_call(&self, _from: NodeId, request: Request) -> RpcFuture<Response> {
-        let node = Arc::clone(&self.0);
-        Box::pin(async move { execute(&node, request).await.map_err(CallError::Failed) })
+        let (node, updater) = (Arc::clone(&self.0), Arc::clone(&self.1));
+        Box::pin(async move {
+            execute(&node, &updater, request)
+                .await
+                .map_err(CallError::Failed)
+        })
     }
 }
 
 /// Executes a request on this node. An error is a one-line message.
-async fn execute(node: &LocalNode, request: Request) -> Result<Response, String> {
+async fn execute(
+    node: &LocalNode,
+    updater: &Updater,
+    request: Request,
+) -> Result<Response, String> {
     Ok(match request {
         Request::GetBucketUsage(page) => Response::GetBucketUsage(node.usage.borrow().page(page)),
         Request::ControlService(request) => {
@@ -34,12 +43,15 @@ async fn execute(node: &LocalNode, request: Request) -> Result<Response, String>
             node.control.apply(action);
             Response::ControlService(Empty {})
         }
+        Request::GetRolloutReport(request) => Response::GetRolloutReport(updater.report(request)),
+        Request::ReadBinary(request) => Response::ReadBinary(pb::ReadBinaryResponse {
+            data: updater.read_binary(request).await?,
+        }),
         Request::GetHealth(_) => {
             let (online_drives, is_healed) = node.health_summary();
             Response::GetHealth(pb::HealthResponse {
                 online_drives: online_drives.to_proto(),
                 is_healed,
-                coordinates_restart: node.control.rolling_restart.try_lock().is_err(),
             })
         }
         Request::CanSpare(request) => Response::CanSpare(pb::CanSpareResponse {

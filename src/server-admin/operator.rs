@@ -23,6 +23,7 @@ use server_http::listen::{AlpnHandler, ConnectionFuture};
 use server_node::local_node::LocalNode;
 use server_telemetry::request_log::audit::AuditEvent;
 use server_telemetry::request_log::peer_address;
+use server_update::Updater;
 use tokio_rustls::server::TlsStream;
 
 use crate::node_admin::NodeAdminService;
@@ -129,7 +130,7 @@ impl NodeAdminServer {
     }
 
     /// Starts handling requests from operator commands and, through `host`, from peers.
-    pub fn open(&self, node: Arc<LocalNode>, host: Option<&RpcServer>) {
+    pub fn open(&self, node: Arc<LocalNode>, updater: Arc<Updater>, host: Option<&RpcServer>) {
         let key = RootKey::new(
             Arc::clone(&node.cluster_state),
             &node.node_ca,
@@ -142,7 +143,10 @@ impl NodeAdminServer {
             rejected_callers: MismatchLogger::default(),
         });
         if let Some(host) = host {
-            host.register_service(Arc::new(NodeAdminService(Arc::clone(&handler.node))));
+            host.register_service(Arc::new(NodeAdminService(
+                Arc::clone(&handler.node),
+                updater,
+            )));
         }
         // Called once per process.
         let _ = self.handler.set(handler);

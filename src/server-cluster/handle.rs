@@ -97,7 +97,7 @@ impl StatusPublisher {
         };
         self.members.publish(&NodeStatus {
             format_levels: Some(FormatLevel::INITIAL.0..=FormatLevel::NEWEST.0),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: release::VERSION.to_owned(),
             address: address.cloned().unwrap_or_default(),
             ready: self.is_serving.load(Ordering::Relaxed),
             lacks_drives: self.cluster_state.lacks_drives(),

@@ -23,12 +23,13 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
         publisher.members.changes(),
     );
     let candidates = move || {
-        let nodes = active_nodes(&publisher.topology, &publisher.cluster_state.view());
-        eligible_leaseholders(
-            &publisher.members,
-            &nodes,
-            *publisher.cluster_state.watch_applied().borrow(),
-        )
+        let state = publisher.cluster_state.view();
+        let nodes = active_nodes(&publisher.topology, &state);
+        let applied = *publisher.cluster_state.watch_applied().borrow();
+        let eligible = eligible_leaseholders(&publisher.members, &nodes, applied).into_iter();
+        let (drained, others): (Vec<_>, Vec<_>) =
+            eligible.partition(|(node, _)| state.rollouts.drained.contains(&node.as_u64()));
+        if others.is_empty() { drained } else { others }
     };
     maintenance::run_lease_allocator(cluster_state, candidates, changes).await;
 }

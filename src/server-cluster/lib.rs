@@ -62,4 +62,4 @@ pub use peer_acceptor::{PeerAcceptor, audit_joins};
 pub use resolved_config::ResolvedConfig;
 pub(crate) use services::RaftRpcClient;
 pub use single_node::start_single_node;
-pub use startup::{ClusterError, StartedNode, start_node};
+pub use startup::{ClusterError, StartedNode, check_drives, start_node};

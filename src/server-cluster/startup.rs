@@ -220,6 +220,24 @@ pub fn start_node<'a>(
     })
 }
 
+/// Inspects this node's drives as startup does, but writes nothing. `configured_id` is the node's
+/// position in the drive arguments. Blocks.
+///
+/// # Errors
+///
+/// Fails if the drives contradict the configuration or need a newer release.
+pub fn check_drives(config: &Config, configured_id: NodeId) -> Result<(), ClusterError> {
+    if config.nodes.len() < 2 {
+        discover(config, configured_id)?;
+    } else {
+        config.root.as_ref().ok_or(ClusterError::NoCredential)?;
+        let resolved =
+            ResolvedConfig::new(config, configured_id, Layout::load(config, configured_id)?);
+        discover(&resolved.config, resolved.node_id)?;
+    }
+    Ok(())
+}
+
 /// Applies the node and pool numbers that are stored on the local drives to `config`.
 async fn resolve_config(
     config: &Config,

@@ -22,6 +22,10 @@ const SECRETS_DIR: &str = "/run/secrets";
 pub enum Command {
     /// Runs the server until shutdown.
     Serve(Box<Config>),
+    /// Checks that the server could start, without changing anything.
+    Check(Box<Config>),
+    /// Prints the release manifest of this binary.
+    ReleaseManifest,
     /// Writes a backup of the cluster state to a file.
     Backup(RemoteNode, PathBuf),
     /// Restores the cluster state from a backup. This node must be stopped.
@@ -91,6 +95,8 @@ pub fn read(
     };
     Ok(match line {
         ParsedArgs::Server(flags) => Command::Serve(Box::new(build_config(&flags, &settings)?)),
+        ParsedArgs::Check(flags) => Command::Check(Box::new(build_config(&flags, &settings)?)),
+        ParsedArgs::ReleaseManifest => Command::ReleaseManifest,
         ParsedArgs::ClusterState(_, ClusterStateFlags::Backup { node, file }) => {
             Command::Backup(remote_node(&settings, node)?, file)
         }

@@ -34,7 +34,7 @@ Examples:
 /// An erasure-coded, S3-compatible object store.
 #[derive(Debug, Parser)]
 // The last occurrence of a flag wins, because unit files append their flags to those of a variable.
-#[command(name = "sarsen", version, args_override_self = true)]
+#[command(name = "sarsen", version = release::VERSION, args_override_self = true)]
 struct CommandLine {
     #[command(subcommand)]
     command: Command,
@@ -46,7 +46,16 @@ struct CommandLine {
 enum Command {
     /// Serve objects from directories, one per drive.
     #[command(after_help = SERVER_HELP)]
-    Server(ServerFlags),
+    Server {
+        #[command(flatten)]
+        server: ServerFlags,
+        /// Check the configuration and the drives without changing them, then exit.
+        #[arg(long)]
+        check: bool,
+    },
+    /// Print the release manifest of this binary, for signing.
+    #[command(hide = true)]
+    ReleaseManifest,
     /// Back up, restore or recover the cluster state (buckets, settings and credentials).
     #[command(subcommand)]
     ClusterState(ClusterStateFlags),
@@ -187,6 +196,8 @@ const IGNORED_SWITCHES: [&str; 3] = ["compat", "log-compress", "no-compat"];
 #[derive(Debug)]
 pub(crate) enum ParsedArgs {
     Server(Flags),
+    Check(Flags),
+    ReleaseManifest,
     ClusterState(CommonFlags, ClusterStateFlags),
     Certs(CertsAction),
 }
@@ -233,11 +244,18 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Par
     let ignored = ignorable.filter(is_present).collect();
     let line = CommandLine::from_arg_matches(&matches).map_err(map_error)?;
     Ok(match line.command {
-        Command::Server(server) => ParsedArgs::Server(Flags {
-            common: line.common,
-            server,
-            ignored,
-        }),
+        Command::Server { server, check } => {
+            let flags = Flags {
+                common: line.common,
+                server,
+                ignored,
+            };
+            match check {
+                true => ParsedArgs::Check(flags),
+                false => ParsedArgs::Server(flags),
+            }
+        }
+        Command::ReleaseManifest => ParsedArgs::ReleaseManifest,
         Command::ClusterState(flags) => ParsedArgs::ClusterState(line.common, flags),
         Command::Certs(action) => ParsedArgs::Certs(action),
     })

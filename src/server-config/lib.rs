@@ -39,6 +39,7 @@ mod runtime;
 mod settings;
 mod tls;
 mod trust;
+mod update;
 mod values;
 mod webhooks;
 
@@ -70,6 +71,7 @@ pub use origins::CorsOrigins;
 pub use runtime::StartupEnv;
 pub use tls::{CertificateFiles, Tls};
 pub use trust::{TrustConfig, TrustedProxies};
+pub use update::UpdateConfig;
 pub use values::{Address, SecretBytes};
 pub use webhooks::{Webhook, Webhooks};
 
@@ -120,6 +122,8 @@ pub struct Config {
     pub cluster_secret: Option<SecretBytes>,
     /// Key sources for object encryption.
     pub keys: KmsConfig,
+    /// Rolling updates.
+    pub update: UpdateConfig,
     /// Warnings to log at startup, one line each.
     pub warnings: Vec<String>,
     /// The inputs needed to recompute this configuration when runtime settings change.
@@ -249,6 +253,7 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
             settings,
             key_servers::read(settings, certs_dir, &mut warnings)?,
         )?,
+        update: update::read(settings)?,
         warnings: check_storage_class_optimize(settings, warnings)?,
         startup_env: StartupEnv::new(settings, certs_dir),
     })

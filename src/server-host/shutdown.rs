@@ -1,16 +1,17 @@
 //! Stops, restarts and freezes the server on signals and admin requests.
 
-use std::env::args_os;
 use std::io;
-use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use admin_api::ServiceAction;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, watch};
+
+/// A supervised server ignores a second signal for this long. systemd and terminals signal both the
+/// server and its supervisor, which forwards the signal.
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(2);
 
 /// Handle for admin freeze, restart and stop requests.
 #[derive(Default)]
@@ -23,8 +24,6 @@ pub struct ServiceControl {
     recovering: AtomicBool,
     frozen: watch::Sender<bool>,
     abort_reason: watch::Sender<Option<String>>,
-    /// Held while this node restarts the others.
-    pub rolling_restart: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ServiceControl {
@@ -78,17 +77,14 @@ impl ServiceControl {
     }
 }
 
-/// Replaces this process with the current binary at `program`, keeping the arguments. Returns only
-/// on failure.
-pub fn reexec(program: &Path) -> io::Error {
-    Command::new(program).args(args_os().skip(1)).exec()
-}
-
 /// Receives SIGTERM, SIGINT and admin stop requests.
 pub struct StopSignals {
     control: Arc<ServiceControl>,
     terminate: Signal,
     interrupt: Signal,
+    is_supervised: bool,
+    /// When the first signal arrived.
+    signalled_at: Option<Instant>,
 }
 
 impl StopSignals {
@@ -97,11 +93,13 @@ impl StopSignals {
     /// # Errors
     ///
     /// Fails if a handler cannot be registered.
-    pub fn listen(control: &Arc<ServiceControl>) -> io::Result<Self> {
+    pub fn listen(control: &Arc<ServiceControl>, is_supervised: bool) -> io::Result<Self> {
         Ok(Self {
             control: Arc::clone(control),
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
+            is_supervised,
+            signalled_at: None,
         })
     }
 
@@ -129,12 +127,23 @@ impl StopSignals {
 
     /// Waits for a signal.
     pub async fn next(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-            () = self.control.stop.notified() => return,
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => {}
+                _ = self.interrupt.recv() => {}
+                () = self.control.stop.notified() => return,
+            }
+            // A signal during a restart turns it into a stop.
+            self.control.restart.store(false, Ordering::Relaxed);
+            self.control.stopping.store(true, Ordering::Relaxed);
+            let is_recent = self
+                .signalled_at
+                .is_some_and(|at| at.elapsed() < DUPLICATE_SIGNAL_WINDOW);
+            self.signalled_at.get_or_insert_with(Instant::now);
+            if !(self.is_supervised && is_recent) {
+                return;
+            }
         }
-        self.control.stopping.store(true, Ordering::Relaxed);
     }
 }
 

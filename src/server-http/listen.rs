@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use server_config::{Address, Limits};
 use server_host::descriptors_max;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -253,6 +253,23 @@ impl<S: Service> HttpServer<S> {
         .await;
         let open = self.connections_max as usize - self.connections.available_permits();
         if drained.is_ok() { 0 } else { open }
+    }
+
+    /// Returns an HTTP connection that uses no socket, for a client in this process.
+    pub fn connect_in_memory(self) -> DuplexStream {
+        let (client, stream) = duplex(BUFFER_LEN_MAX);
+        let caller = Caller {
+            address: (Ipv4Addr::LOCALHOST, 0).into(),
+            scheme: Scheme::Http,
+        };
+        tokio::spawn(async move {
+            let (_never_stop, stop) = watch::channel(false);
+            let admission_entry = Connection::open(&self.metrics.admission, caller.address.ip());
+            self.serve_http(stream, caller, None, &admission_entry, stop)
+                .await;
+            admission_entry.close();
+        });
+        client
     }
 
     async fn accept(self, listener: TcpListener, mut stop: watch::Receiver<bool>) {

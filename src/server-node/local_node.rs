@@ -374,11 +374,17 @@ impl LocalNode {
     }
 
     /// Returns this node's view of health, counting the drives of `node` as local.
-    fn health_for(&self, node: NodeId) -> HealthView {
+    pub fn health_for(&self, node: NodeId) -> HealthView {
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
         let has_ended =
             self.cluster_state.has_stopped() || members.is_some_and(Membership::has_stopped);
-        let phase = if *self.draining.borrow() {
+        let is_drained = self
+            .cluster_state
+            .view()
+            .rollouts
+            .drained
+            .contains(&self.cluster_state.node());
+        let phase = if *self.draining.borrow() || is_drained {
             Phase::Draining
         } else if self.iam.check_staleness().is_err() || has_ended {
             Phase::Stale

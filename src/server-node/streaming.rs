@@ -41,7 +41,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// This node's sources of traces and log lines.
 pub struct EventSources {
-    pub(crate) node_info: NodeContext,
+    /// The node's address and deployment.
+    pub node_info: NodeContext,
     /// The receivers of request records.
     pub sinks: Arc<RequestSinks>,
     pub(crate) log_buffer: Arc<LogBuffer>,

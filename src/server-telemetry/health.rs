@@ -49,7 +49,7 @@ pub enum Phase {
     /// Rejecting requests, because the cluster state is too stale for authorization or gossip has
     /// stopped.
     Stale,
-    /// Finishing in-flight requests before shutdown.
+    /// Finishing in-flight requests before shutdown, or drained by an operator.
     Draining,
 }
 
@@ -254,6 +254,12 @@ impl HealthView {
         )
     }
 
+    /// Returns whether every set could be read and written without the node whose drives are
+    /// counted as local.
+    pub fn sets_serve_without_node(&self) -> bool {
+        self.sets.iter().all(SetHealth::serves_without_node)
+    }
+
     /// Returns whether enough drives remain without the node whose drives are counted as local.
     ///
     /// Read-only drives count as available: they may belong to other stopping nodes, which must not
@@ -307,8 +313,7 @@ pub(crate) fn evaluate(probe: Probe, view: &HealthView) -> ProbeResponse {
         }
         Probe::Write => with_write_headers(status_response(view.is_writable(), 503), view),
         Probe::Maintenance => {
-            let is_spare =
-                view.raft_margin == RaftMargin::Spare && all(SetHealth::serves_without_node);
+            let is_spare = view.raft_margin == RaftMargin::Spare && view.sets_serve_without_node();
             with_write_headers(status_response(is_spare, 412), view)
         }
     }

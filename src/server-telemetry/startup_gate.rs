@@ -22,11 +22,14 @@ const NOT_INITIALIZED_BODY: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n
 
 /// How long a client request waits for startup, which usually finishes sooner.
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
+/// The same after a restart in place. It is below the read timeout of the common SDKs.
+const RESTART_WAIT: Duration = Duration::from_secs(30);
 
 /// Holds back requests until the real service is installed.
 pub struct StartupGate<S> {
     service: Arc<OnceLock<S>>,
     open: watch::Sender<bool>,
+    is_restart: bool,
 }
 
 impl<S> Clone for StartupGate<S> {
@@ -34,21 +37,26 @@ impl<S> Clone for StartupGate<S> {
         Self {
             service: Arc::clone(&self.service),
             open: self.open.clone(),
-        }
-    }
-}
-
-impl<S> Default for StartupGate<S> {
-    /// Creates a closed gate.
-    fn default() -> Self {
-        Self {
-            service: Arc::default(),
-            open: watch::Sender::new(false),
+            is_restart: self.is_restart,
         }
     }
 }
 
 impl<S> StartupGate<S> {
+    /// Creates a closed gate. After a restart in place, requests wait longer, and so do those to
+    /// the admin API, so that clients see no error.
+    pub fn new(is_restart: bool) -> Self {
+        Self {
+            service: Arc::default(),
+            open: watch::Sender::new(false),
+            is_restart,
+        }
+    }
+
+    fn holds_back(&self, path: &str) -> bool {
+        !path.starts_with("/minio/") || self.is_restart && path.starts_with("/minio/admin/")
+    }
+
     /// Installs `service` and releases the waiting requests.
     pub fn open(&self, service: S) {
         // Called once, at the end of startup.
@@ -58,7 +66,12 @@ impl<S> StartupGate<S> {
 
     async fn wait_until_open(&self) -> Option<&S> {
         let mut open = self.open.subscribe();
-        let _ = timeout(STARTUP_WAIT, open.wait_for(|open| *open)).await;
+        let wait = if self.is_restart {
+            RESTART_WAIT
+        } else {
+            STARTUP_WAIT
+        };
+        let _ = timeout(wait, open.wait_for(|open| *open)).await;
         self.service.get()
     }
 }
@@ -68,7 +81,7 @@ impl<S: Service> Service for StartupGate<S> {
 
     async fn call(&self, request: Request<Incoming>, caller: Caller) -> Response<Self::Body> {
         let service = match self.service.get() {
-            None if request.uri().path().starts_with("/minio/") => None,
+            None if !self.holds_back(request.uri().path()) => None,
             None => self.wait_until_open().await,
             service => service,
         };

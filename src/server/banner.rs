@@ -83,7 +83,7 @@ pub(crate) fn transport_warning(transport: &ClientTransport) -> Option<&'static 
 
 fn describe(text: &mut String, info: &BannerInfo) {
     let (online, total) = info.drives;
-    line(text, "Sarsen", env!("CARGO_PKG_VERSION"));
+    line(text, "Sarsen", release::VERSION);
     let build = if info.release_build {
         "release"
     } else {

@@ -1,11 +1,16 @@
 //! Runs the server-side subcommands.
 
+use std::fs::File;
 use std::io::{self, Write, stdout};
+use std::sync::Arc;
 
+use release::Manifest;
+use serde_json::json;
 use server_admin::backup::{BackupError, back_up};
 use server_cluster::recovery::{self, RecoverError};
 use server_config::Command;
 use server_http::tls;
+use server_update::{Process, RUNNING_BINARY, build_info};
 use tokio::runtime::Runtime;
 
 use crate::startup::{self, serve};
@@ -35,9 +40,17 @@ pub enum CommandError {
 /// # Errors
 ///
 /// Returns a [`CommandError`] to print before exiting with a failure status.
-pub fn run(command: Command) -> Result<(), CommandError> {
+pub fn run(command: Command, process: Process) -> Result<(), CommandError> {
     let output = match command {
-        Command::Serve(config) => return Ok(serve(*config)?),
+        Command::Serve(config) => return Ok(serve(*config, &Arc::new(process))?),
+        Command::Check(config) => {
+            startup::check(&config)?;
+            format!("{}\n", json!(build_info()))
+        }
+        Command::ReleaseManifest => {
+            let manifest = Manifest::describe(build_info(), File::open(RUNNING_BINARY)?)?;
+            format!("{:#}\n", json!(manifest))
+        }
         Command::Certs(certs) => tls::command::run(&certs)?,
         Command::Backup(contact, file) => Runtime::new()?.block_on(back_up(&contact, &file))?,
         Command::Restore(config, file, consent) => {

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use server::run;
 use server_config::{Error as ConfigError, ProcessEnvironment, read};
 use server_host::allocator::ZeroizingAllocator;
+use server_update::Process;
 
 #[global_allocator]
 static ALLOCATOR: ZeroizingAllocator = ZeroizingAllocator::ALLOCATOR;
@@ -20,6 +21,13 @@ fn main() -> ExitCode {
         };
         return cli::run(&arguments, &vars_os().filter_map(text).collect());
     }
+    let process = match Process::inherit() {
+        Ok(process) => process,
+        Err(error) => return fail(&format!("cannot start: {error}"), 1),
+    };
+    if let Some(exit) = process.supervise() {
+        return exit.unwrap_or_else(|error| fail(&format!("cannot restart: {error}"), 1));
+    }
     let command = match read(arguments, &ProcessEnvironment) {
         Ok(command) => command,
         Err(ConfigError::Help(text)) => {
@@ -29,7 +37,7 @@ fn main() -> ExitCode {
         }
         Err(error) => return fail(&error.to_string(), error.exit_code()),
     };
-    match run(command) {
+    match run(command, process) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error.to_string(), 1),
     }

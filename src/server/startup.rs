@@ -21,21 +21,21 @@ use server_admin::operator::NodeAdminServer;
 use server_certs::trust::client_config;
 use server_cluster::initial_buckets::create_initial_buckets;
 use server_cluster::{ClusterError, ClusterHandle, PeerAcceptor, StartedNode, start_single_node};
-use server_config::{Config, IdentityConfig, find_local_node};
+use server_config::{Config, IdentityConfig, Tls, find_local_node};
 use server_delivery::DiskQueue;
 use server_drives::degraded;
 use server_drives::discovery::{Topology, flush_bootstrap_files, maintain_bootstrap_files};
 use server_drives::drive_handle::is_online;
 use server_drives::reattach::{self, DriveMonitor};
-use server_drives::state_init::configured_root;
+use server_drives::state_init::{SINGLE_NODE_ID, configured_root};
 use server_drives::status::drive_report;
 use server_host::profile::Profiler;
 use server_host::secret::Secret;
-use server_host::shutdown::{ServiceControl, StopSignals, hangups, reexec};
+use server_host::shutdown::{ServiceControl, StopSignals, hangups};
 use server_host::{interfaces, keep_blocking_thread_alive, memory_max, raise_file_limit};
 use server_http::cors::Cors;
 use server_http::counters::Metrics;
-use server_http::listen::{AlpnHandler, BindError, HttpServer, bind};
+use server_http::listen::{AlpnHandler, HttpServer};
 use server_http::tls::Certificates;
 use server_node::bucket_usage::{self, UsageSnapshot};
 use server_node::heal_jobs::HealJobs;
@@ -55,11 +55,13 @@ use server_telemetry::request_log::{AuthFailures, RequestLogger, RequestSinks};
 use server_telemetry::router::Router;
 use server_telemetry::startup_gate::StartupGate;
 use server_telemetry::{logging, storage_trace};
+use server_update::{Process, Updater};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
+use types::NodeId;
 
 use crate::admin_router::AdminRouter;
 use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
@@ -75,7 +77,7 @@ pub enum Error {
     Tls(#[from] server_certs::Error),
     /// The listen address could not be bound.
     #[error(transparent)]
-    Bind(#[from] BindError),
+    Bind(io::Error),
     /// This node is not listed in the drive arguments.
     #[error(transparent)]
     Config(#[from] server_config::Error),
@@ -97,9 +99,7 @@ pub enum Error {
 
 /// Runs the server until it is stopped. Blocks.
 // The runtime is created here so that the server's futures are not compiled in the binary crate.
-pub(crate) fn serve(config: Config) -> Result<(), Error> {
-    // Resolve the path now: an update may replace the file before a restart.
-    let program = std::env::current_exe()?;
+pub(crate) fn serve(config: Config, process: &Arc<Process>) -> Result<(), Error> {
     let control = Arc::<ServiceControl>::default();
     let runtime = Runtime::new()?;
     runtime.spawn(keep_blocking_thread_alive());
@@ -107,32 +107,40 @@ pub(crate) fn serve(config: Config) -> Result<(), Error> {
         tokio::select! {
             biased;
             reason = control.wait_aborted() => Err(Error::Aborted(reason)),
-            result = Box::pin(run(config, &control)) => result,
+            result = Box::pin(run(config, &control, process)) => result,
         }
     });
     runtime.shutdown_background();
     match result {
-        Ok(()) if control.should_restart() => Err(reexec(&program).into()),
+        Ok(()) if control.should_restart() => Ok(process.restart()?),
         Err(Error::Cluster(error @ ClusterError::Detached)) => {
             tracing::warn!(%error, "restarting to look for the offline drives again");
-            Err(reexec(&program).into())
+            Ok(process.restart()?)
         }
-        result => result,
+        result => result.map(|()| process.announce_stop()),
     }
 }
 
-async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error> {
+async fn run(
+    config: Config,
+    control: &Arc<ServiceControl>,
+    process: &Arc<Process>,
+) -> Result<(), Error> {
     let log_buffer = start_logging(&config)?;
-    let mut stop = StopSignals::listen(control)?;
+    let mut stop = StopSignals::listen(control, process.is_supervised())?;
     let hangups = hangups()?;
     raise_file_limit();
     disable_core_dumps();
     let interfaces = interfaces();
     let certificates = Certificates::load(&config.tls, &interfaces)?;
     let tls = tls_acceptor(&config, certificates.as_ref())?;
-    let listeners = bind(&config.address).await?;
+    let listeners = process
+        .listen("s3", &config.address)
+        .await
+        .map_err(Error::Bind)?;
     let listening = listeners.iter().map(|listener| listener.local_addr());
     let listening: Vec<SocketAddr> = listening.collect::<Result<_, _>>()?;
+    process.close_unused_sockets();
     erasure::self_test().map_err(|_| Error::SelfTest)?;
 
     // Start listening now: peers must be able to connect during startup.
@@ -140,7 +148,10 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     let acceptor = peer_acceptor(&config, &interfaces, &auth_failures).await?;
     let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
     let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
-    let (metrics, startup_gate) = (Arc::new(Metrics::new()), StartupGate::default());
+    let (metrics, startup_gate) = (
+        Arc::new(Metrics::new()),
+        StartupGate::new(process.is_restarted()),
+    );
     let server = HttpServer::new(
         startup_gate.clone(),
         tls,
@@ -168,8 +179,9 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     let port = (listening, certificates.clone());
     let node = build_node(&config, &started, &background, events, port, control);
     let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
-    admin_server.open(Arc::clone(&node), host);
-    let (service, reloadable) = build_service(&config, &started, &node, metrics, rate_tx);
+    let updater = Updater::spawn(&config, &node, process);
+    admin_server.open(Arc::clone(&node), Arc::clone(&updater), host);
+    let (service, reloadable) = build_service(&config, &started, &node, &updater, metrics, rate_tx);
     tokio::spawn(reloadable.watch_settings());
     spawn_reporters(&node, acceptor, started.previous_root.take());
     startup_gate.open(service);
@@ -179,18 +191,46 @@ async fn run(config: Config, control: &Arc<ServiceControl>) -> Result<(), Error>
     if let Some(certificates) = certificates {
         tokio::spawn(certificates.run_reload_loop(hangups));
     }
+    let leave = async {
+        if !control.should_restart() {
+            process.announce_stop();
+        }
+        leave_cluster(started.cluster_handle.as_ref(), &node, &config).await;
+    };
     tokio::select! {
         abandoned = &mut serving => {
             if let Ok(abandoned @ 1..) = abandoned {
                 tracing::warn!(connections = abandoned, "closed busy connections at shutdown");
             }
         }
-        () = stop.watch(drain, leave_cluster(started.cluster_handle.as_ref(), &node, &config), stop_tx) => {}
+        () = stop.watch(drain, leave, stop_tx) => {}
     }
     node.sources.sinks.audit.flush().await;
     background.stop(&started).await;
     close(started).await;
     Ok(())
+}
+
+/// Runs the steps of startup that change nothing. The server may be running meanwhile. Blocks.
+pub(crate) fn check(config: &Config) -> Result<(), Error> {
+    erasure::self_test().map_err(|_| Error::SelfTest)?;
+    let interfaces = interfaces();
+    // The other modes generate missing files.
+    if let Tls::Files(_) = config.tls {
+        tls_acceptor(
+            config,
+            Certificates::load(&config.tls, &interfaces)?.as_ref(),
+        )?;
+    }
+    let node = match config.nodes.len() {
+        ..2 => NodeId::new(SINGLE_NODE_ID),
+        _ => Runtime::new()?.block_on(find_local_node(
+            &config.nodes,
+            &config.address,
+            &interfaces,
+        ))?,
+    };
+    Ok(server_cluster::check_drives(config, node)?)
 }
 
 fn start_logging(config: &Config) -> Result<Arc<LogBuffer>, Error> {
@@ -386,13 +426,14 @@ fn build_service(
     config: &Config,
     started: &StartedNode,
     node: &Arc<LocalNode>,
+    updater: &Arc<Updater>,
     metrics: Arc<Metrics>,
     rate: watch::Sender<MaintenanceConfig>,
 ) -> (
     RequestLogger<Arc<Reloadable<ApiStack>>>,
     Arc<Reloadable<ApiStack>>,
 ) {
-    let backend = ClusterAdmin::new(config, node, started.cluster_handle.as_ref());
+    let backend = ClusterAdmin::new(config, node, updater, started.cluster_handle.as_ref());
     let backend: Arc<dyn Deployment> = Arc::new(backend);
     let usage = node.usage.clone();
     let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));

@@ -28,6 +28,7 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let availability = ctx.deployment.availability();
     info.fault_tolerance = Some(availability.tolerance);
     info.warnings = availability.warnings;
+    info.available_version = ctx.deployment.available_version().await;
     // Only root sees this warning, because it would help other users to guess the secret key.
     let root = ctx
         .state

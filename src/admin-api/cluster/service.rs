@@ -6,7 +6,9 @@ use admin_types::diagnostics::LockEntry;
 use admin_types::service::{NodeResult, ServiceResponse};
 use s3_types::{ErrorCode, S3Error};
 
+use crate::cluster::update::start_and_stage;
 use crate::context::AdminContext;
+use crate::deployment::rollout::{RolloutAction, RolloutOptions};
 use crate::deployment::{LockedKey, ServiceAction};
 use crate::response::{AdminResponse, empty_response, format_time, json_response};
 
@@ -24,6 +26,7 @@ pub(crate) enum ServiceReply {
 pub(crate) async fn control(
     action: ServiceAction,
     reply: ServiceReply,
+    options: RolloutOptions,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     let node_result = |host, err| NodeResult { host, err };
@@ -32,13 +35,17 @@ pub(crate) async fn control(
             let nodes = ctx.deployment.nodes().into_iter();
             nodes.map(|node| node_result(node.address, None)).collect()
         }
+        // A single node restarts without a rollout, which also works while it is read-only.
+        _ if action == ServiceAction::Restart && ctx.deployment.nodes().len() > 1 => {
+            let nodes = start_and_stage(RolloutAction::Restart, options, ctx)
+                .await?
+                .nodes
+                .into_iter();
+            let nodes = nodes.filter(|node| !node.phase.is_empty());
+            nodes.map(|node| node_result(node.address, None)).collect()
+        }
         ServiceReply::Empty | ServiceReply::PerNode => {
-            let by_node = ctx.deployment.service(action).await;
-            if let Some(Err(reason)) = by_node.values().min_by_key(|result| result.is_err()) {
-                // The action failed on every node.
-                return Err(S3Error::new(ErrorCode::OperationAborted, reason.clone()));
-            }
-            let by_node = by_node.into_iter();
+            let by_node = ctx.deployment.service(action).await.into_iter();
             by_node
                 .map(|(node, result)| node_result(node, result.err()))
                 .collect()

@@ -106,7 +106,7 @@ impl KmsOp {
                 json_response(&routes.map(route).collect::<Vec<_>>())
             }
             KmsOpKind::Version => json_response(&KmsVersion {
-                version: env!("CARGO_PKG_VERSION"),
+                version: release::VERSION,
             }),
             KmsOpKind::List(pattern) => list(pattern, ctx).await,
             KmsOpKind::Create => {

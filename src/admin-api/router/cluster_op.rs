@@ -11,11 +11,13 @@ use crate::buckets::{self, quota};
 use crate::cluster::damage::DamageRequest;
 use crate::cluster::heal::{self, HealOp};
 use crate::cluster::service::{self, ServiceReply};
+use crate::cluster::update::{UpdateOp, parse_options};
 use crate::cluster::{info, pools};
 use crate::config::{self, idp};
 use crate::context::AdminContext;
 use crate::deployment::ServiceAction;
 use crate::deployment::heal::HealScope;
+use crate::deployment::rollout::RolloutOptions;
 use crate::diagnostics::DiagnosticOp;
 use crate::iam::import::{self, ImportResponse};
 use crate::iam::{account, export};
@@ -37,7 +39,7 @@ fn parse_service(query: &Query) -> Result<ClusterOp, S3Error> {
         _ if query.value("type") == Some("2") => ServiceReply::PerNode,
         _ => ServiceReply::Empty,
     };
-    Ok(ClusterOp::Service(action, reply))
+    Ok(ClusterOp::Service(action, reply, parse_options(query)?))
 }
 
 /// Parses a heal request. `path` is a bucket, optionally followed by a key prefix.
@@ -80,7 +82,8 @@ pub(crate) enum ClusterOp {
     Heal(HealOp),
     Damage(DamageRequest),
     BackgroundHealStatus,
-    Service(ServiceAction, ServiceReply),
+    Service(ServiceAction, ServiceReply, RolloutOptions),
+    Update(UpdateOp),
     /// Lists at most this many locked keys.
     TopLocks(usize),
     /// Checks that none of these keys is locked.
@@ -125,6 +128,9 @@ impl ClusterOp {
             .filter(|_| method == Method::POST)
         {
             return Ok(Some(Self::Heal(parse_heal(path, query)?)));
+        }
+        if let Some(op) = UpdateOp::parse(method, path, query)? {
+            return Ok(Some(Self::Update(op)));
         }
         if let Some(path) = path.strip_prefix("idp-config/") {
             return Ok(idp::IdpOp::parse(method, path)?.map(Self::Providers));
@@ -184,7 +190,8 @@ impl ClusterOp {
             Self::ExportBuckets(_) => &[Action::ExportBucketMetadata],
             Self::ImportBuckets(_) => &[Action::ImportBucketMetadata],
             Self::Heal(_) | Self::BackgroundHealStatus | Self::Damage(_) => &[Action::Heal],
-            Self::Service(action, _) => match action {
+            Self::Update(op) => op.required_actions(),
+            Self::Service(action, ..) => match action {
                 ServiceAction::Restart => &[Action::ServiceRestart],
                 ServiceAction::Stop => &[Action::ServiceStop],
                 ServiceAction::Freeze | ServiceAction::Unfreeze => &[Action::ServiceFreeze],
@@ -239,7 +246,10 @@ impl ClusterOp {
             Self::Heal(route) => heal::heal(route, ctx).await,
             Self::Damage(request) => request.handle(ctx).await,
             Self::BackgroundHealStatus => heal::background_status(ctx).await,
-            Self::Service(action, reply) => service::control(action, reply, ctx).await,
+            Self::Service(action, reply, options) => {
+                service::control(action, reply, options, ctx).await
+            }
+            Self::Update(op) => op.handle(ctx).await,
             Self::ForceUnlock(paths) => service::force_unlock(&paths, ctx).await,
             Self::TopLocks(count_max) => service::top_locks(count_max, ctx).await,
             Self::ListPools => pools::list(ctx),
@@ -315,7 +325,11 @@ mod tests {
             ("action=stop&dry-run=true", ServiceReply::DryRun),
             ("action=stop&type=2&dry-run=false", ServiceReply::PerNode),
         ] {
-            let op = ClusterOp::Service(ServiceAction::Stop, reply);
+            let options = RolloutOptions {
+                dry_run: reply == ServiceReply::DryRun,
+                ..RolloutOptions::default()
+            };
+            let op = ClusterOp::Service(ServiceAction::Stop, reply, options);
             assert_eq!(
                 parse(Method::POST, "service", query),
                 Ok(Some(op)),

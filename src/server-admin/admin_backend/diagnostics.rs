@@ -54,6 +54,7 @@ impl Diagnostics for ClusterAdmin {
         warnings.extend(fault_tolerance::layout_warning(node).map(str::to_owned));
         let drives = all_drives(&node.topology, node.admin_client.as_ref());
         warnings.extend(drives.iter().filter_map(|drive| self.space_warning(drive)));
+        warnings.extend(self.updater.warnings());
         Availability {
             tolerance: fault_tolerance::remaining(node),
             warnings,

@@ -69,7 +69,7 @@ pub(super) async fn measure(
     for (node, response) in results.await {
         let drives = response.as_ref().ok().map(|response| &response.drives);
         let speed = NodeDriveSpeed {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: release::VERSION.to_owned(),
             endpoint: test.address(&node),
             drive_perf: drives.map(|drives| drives.iter().map(describe).collect()),
             error: response.err(),

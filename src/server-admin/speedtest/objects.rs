@@ -195,7 +195,7 @@ async fn measure_once(
         return Err(reason.clone());
     }
     Ok(ObjectSpeed {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: release::VERSION.to_owned(),
         servers: test.nodes.len(),
         disks: test.node.topology.handles().count(),
         size: params.size,

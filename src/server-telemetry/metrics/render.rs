@@ -67,7 +67,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
 
 fn software(page: &mut Page) {
     let name = "minio_software_version_info";
-    let samples = [sample(&[("version", env!("CARGO_PKG_VERSION"))], 1.0)];
+    let samples = [sample(&[("version", release::VERSION)], 1.0)];
     page.family(name, GAUGE, "Version of the server.", samples);
 }
 

@@ -1,7 +1,8 @@
-//! Gauges for the size of the cluster state, its limits and its format level.
+//! Gauges for the size of the cluster state, its limits, its format level and rollouts.
 
 use cluster_state::{FormatLevel, Limit, Limits, State};
 use prometheus::proto::MetricType::GAUGE;
+use rollout::Phase;
 
 use crate::metrics::page::{Page, sample};
 
@@ -13,6 +14,8 @@ pub struct StateUsage {
     limits: Vec<(&'static str, u64)>,
     used: Vec<(&'static str, u64)>,
     levels: Vec<(&'static str, u64)>,
+    rollout: Vec<(&'static str, u64)>,
+    rollout_nodes: Vec<(&'static str, u64)>,
 }
 
 impl StateUsage {
@@ -32,6 +35,23 @@ impl StateUsage {
             ("active", state.format_level.0.into()),
             ("supported", FormatLevel::NEWEST.0.into()),
         ];
+        let rollout = state.rollouts.unfinished();
+        let is_in = |name| {
+            (
+                name,
+                rollout.is_some_and(|it| it.status_name() == name).into(),
+            )
+        };
+        gauges.rollout = ["staging", "running", "paused", "halted"].map(is_in).into();
+        let nodes = || rollout.iter().flat_map(|it| it.nodes.values());
+        gauges.rollout_nodes = vec![
+            ("total", nodes().count() as u64),
+            (
+                "done",
+                nodes().filter(|it| it.phase == Phase::Done).count() as u64,
+            ),
+            ("drained", state.rollouts.drained.len() as u64),
+        ];
         gauges
     }
 
@@ -50,5 +70,14 @@ impl StateUsage {
         gauge("sarsen_cluster_state_limit_used", help, "limit", &self.used);
         let help = "The cluster's format level, and the highest that this node supports.";
         gauge("sarsen_cluster_format_level", help, "kind", &self.levels);
+        let help = "1 if a rolling update, restart or drain is in this state.";
+        gauge("sarsen_cluster_rollout_state", help, "state", &self.rollout);
+        let help = "Nodes in the unfinished rollout, and drained nodes.";
+        gauge(
+            "sarsen_cluster_rollout_nodes",
+            help,
+            "kind",
+            &self.rollout_nodes,
+        );
     }
 }

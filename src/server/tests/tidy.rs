@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 20] = [
+const LAYERS: [&[&str]; 21] = [
     &["types"],
     &[
         "erasure",
@@ -23,6 +23,8 @@ const LAYERS: [&[&str]; 20] = [
         "s3-types",
         "crypto",
         "admin-types",
+        "release",
+        "rollout",
     ],
     &["http-client"],
     &["drive", "membership", "kms", "cli"],
@@ -39,6 +41,7 @@ const LAYERS: [&[&str]; 20] = [
     &["server-drives"],
     &["server-cluster"],
     &["server-node"],
+    &["server-update"],
     &["server-admin"],
     &["server"],
     &["dev-features"],
@@ -46,20 +49,22 @@ const LAYERS: [&[&str]; 20] = [
 /// Crates up to this layer are pure: no I/O, clock or randomness.
 const PURE_LAYER_MAX: usize = 1;
 /// Crates with large futures that several other crates await.
-const BOXED_FUTURE_CRATES: [&str; 7] = [
+const BOXED_FUTURE_CRATES: [&str; 8] = [
     "cluster-state",
     "store",
     "maintenance",
     "server-drives",
     "server-cluster",
     "server-node",
+    "server-update",
     "server-admin",
 ];
 /// The files that may contain `unsafe`. Each must justify it.
-const UNSAFE_FILES: [&str; 4] = [
+const UNSAFE_FILES: [&str; 5] = [
     "src/erasure/kernel/x86.rs",
     "src/erasure/md5/x86.rs",
     "src/server-host/allocator.rs",
+    "src/server-update/process/sys.rs",
     "src/maintenance/tests/sim/entropy.rs",
 ];
 /// The files that may use thread-local state: one for the allocator (decision 0022), the others for
