@@ -26,6 +26,8 @@ RUN ln -s sarsen /usr/bin/minio && ln -s sarsen /usr/bin/mc && minio --version &
 # As in MinIO's image: read these files from /run/secrets, and give `mc` a writable config directory.
 ENV MINIO_ROOT_USER_FILE=access_key MINIO_ROOT_PASSWORD_FILE=secret_key MINIO_KMS_SECRET_KEY_FILE=kms_master_key \
     MINIO_CONFIG_ENV_FILE=config.env MC_CONFIG_DIR=/tmp/.mc
+# A replaced binary would be lost with its container, so `admin update` waits for a new image.
+ENV SARSEN_UPDATE_METHOD=external
 VOLUME /data
 EXPOSE 9000 9001
 HEALTHCHECK --interval=5s --timeout=5s --start-period=1m CMD ["sarsen-health"]

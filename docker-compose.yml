@@ -13,6 +13,8 @@ x-node: &node
   build: .
   # All nodes use the same command; each identifies itself by its address.
   command: server https://node{1...4}:9000/data{1...4}
+  # A stopping node finishes its requests first.
+  stop_grace_period: 90s
   environment:
     MINIO_ROOT_USER: ${MINIO_ROOT_USER:-admin}
     MINIO_ROOT_PASSWORD_FILE: /lab/password

@@ -64,6 +64,7 @@ require_full_test_tools() {
     require 'command -v fuse-overlayfs' fuse-overlayfs
     require 'command -v slapd && command -v ldapmodify' slapd ldap-utils
     require 'command -v pebble && command -v pebble-challtestsrv' pebble
+    require 'command -v minisign' minisign
 }
 
 require_release_tools() {
@@ -71,18 +72,23 @@ require_release_tools() {
         dpkg-dev binutils help2man
 }
 
+# Installs a conda-forge package into .tools, unless its program is in PATH.
+require_conda() { # PROGRAM PACKAGE
+    local prefix=$PWD/.tools/$1
+    PATH=$PATH:$prefix/bin
+    if command -v "$1" >/dev/null; then return; fi
+    log "installing $1 into .tools"
+    command -v micromamba >/dev/null &&
+        micromamba create --quiet --yes -p "$prefix" -c conda-forge "$2" ||
+        fail "could not install $1 with micromamba; put it in PATH and retry"
+}
+
 # Installs what the tests in cluster-tests/tests/packaging need. CI does not run them.
 require_packaging_test_tools() {
-    local prefix=$PWD/.tools/helm
     require_release_tools
     require 'command -v systemd-analyze && command -v man && command -v zsh && command -v fish' \
         systemd man-db zsh fish
-    PATH=$PATH:$prefix/bin
-    if command -v helm >/dev/null; then return; fi
-    log "installing helm into .tools"
-    command -v micromamba >/dev/null &&
-        micromamba create --quiet --yes -p "$prefix" -c conda-forge kubernetes-helm=4.2.0 ||
-        fail "could not install helm with micromamba; put helm in PATH and retry"
+    require_conda helm kubernetes-helm=4.2.0
 }
 
 # Builds binaries in the dev profile, sharing every library with `cargo test --workspace`.
