@@ -135,3 +135,13 @@ pub(super) fn envelope(input: &[u8]) -> Option<()> {
     assert!(decoded.is_ok_and(|decoded| decoded.unwrap_key(&outer, &context).is_ok()));
     Some(())
 }
+
+/// The key has signed only the manifest of the seed.
+pub(super) fn release_bundle(input: &[u8]) -> Option<()> {
+    let keys =
+        release::TrustedKeys::parse("RWRKjqwELTNx1ttLh/7nTkcusb5MHbZJuPK3avTXwodK+2aDI49C2QH6")?;
+    let bundle = release::Bundle::parse(input).ok()?;
+    let manifest = keys.verify(bundle.manifest, bundle.signature).ok()?;
+    assert_eq!(manifest.build.version, "1.2.3");
+    Some(())
+}

@@ -65,6 +65,7 @@ pub(crate) const ALL: &[Target] = &[
         heap_bytes_max: 256 << 20,
         ..Target::new("admin_archive", admin_api::fuzz::admin_archive)
     },
+    Target::new("release_bundle", cluster::release_bundle),
     Target::new("batch_job", admin_api::fuzz::batch_job),
     Target::new("sts_request", admin_api::fuzz::sts_request),
     Target::new("oidc_token", admin_api::fuzz::oidc_token),

@@ -5,6 +5,7 @@ import functools
 import http.client
 import os
 import random
+import select
 import shutil
 import signal
 import socket
@@ -83,6 +84,7 @@ class Node(Endpoint):
     def __init__(self, number, host, port, drives, command_prefix=()):
         super().__init__(host, port, drives)
         self.number, self.command_prefix, self.arguments = number, command_prefix, []
+        self.binary = BINARY
         self.root = {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
         # Set by tests that inject disk hangs or clock offsets.
         self.disks, self.clock = [], None
@@ -110,7 +112,7 @@ class Node(Endpoint):
             **self.root,
             **self.variables,
         }
-        command = [*self.command_prefix, BINARY, "server", "--address", self.address, *self.flags, *self.arguments]
+        command = [*self.command_prefix, self.binary, "server", "--address", self.address, *self.flags, *self.arguments]
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
@@ -136,7 +138,19 @@ class Node(Endpoint):
         # A process cannot exit while one of its disk calls hangs.
         for disk in self.disks:
             disk.resume()
+        children = [os.pidfd_open(pid) for pid in self.child_pids()] if self.binary != BINARY else []
         super().kill()
+        # An updated server is the child of a supervisor, and exits just after it.
+        for child in children:
+            assert select.select([child], [], [], READY_SECONDS)[0], f"a child of {self} is still running"
+            os.close(child)
+
+    def child_pids(self):
+        """Returns the child processes, except the short-lived checks of a binary."""
+        if not self.is_alive():
+            return []
+        lines = subprocess.run(["pgrep", "-aP", str(self.process.pid)], capture_output=True, text=True).stdout
+        return [int(line.split()[0]) for line in lines.splitlines() if not line.endswith("--check")]
 
     def pause(self):
         self.process.send_signal(signal.SIGSTOP)

@@ -34,10 +34,12 @@ class Load:
 
     A request succeeds, definitely fails (not recorded), or is indeterminate (a write may still take
     effect). `clients` maps names to S3 clients, `allowed_errors` lists acceptable error codes, and
-    `rereads` is the number of retries for a truncated body.
+    `rereads` is the number of retries for a truncated body. `pause` is the mean time in seconds
+    between the requests of a thread.
     """
 
-    def __init__(self, clients, bucket, seed, allowed_errors=(), rereads=0):
+    def __init__(self, clients, bucket, seed, allowed_errors=(), rereads=0, pause=PAUSE_SECONDS):
+        self.pause = pause
         self.clients, self.bucket, self.seed, self.allowed_errors, self.rereads = (
             clients,
             bucket,
@@ -71,7 +73,7 @@ class Load:
 
     def run_client(self, name, number):
         rng, keys = random.Random(f"{self.seed}/{number}"), [f"key-{key:02}" for key in range(KEYS)]
-        while not self.stop.wait(PAUSE_SECONDS * 2 * rng.random()):
+        while not self.stop.wait(self.pause * 2 * rng.random()):
             key = rng.choice(keys)
             kind = "read" if key in self.unread else rng.choices(list(REQUEST_WEIGHTS), REQUEST_WEIGHTS.values())[0]
             # Bodies are unique, so a digest identifies its write.

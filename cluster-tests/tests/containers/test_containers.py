@@ -11,10 +11,12 @@ import re
 import subprocess
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
 from harness import BINARY, ROOT, free_port
+from harness.releases import next_binary, version_of
 
 pytestmark = [pytest.mark.root, pytest.mark.xdist_group("containers"), pytest.mark.usefixtures("images")]
 
@@ -576,6 +578,22 @@ def test_lab_logs_shows_all_nodes_or_one():
     for number in "1234":
         alone, among_all = len(starts(number)), sum(f"node{number}" in source for source in sources)
         assert alone == among_all > 0, f"starts of node {number}: {alone} in its own log, {among_all} in that of all"
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("compose_lab")
+def test_lab_upgrade_replaces_every_container_while_the_cluster_serves():
+    client = Client()
+    run("curl", "-s", "-K", f"target/{PROJECT}/curl.conf", "-XPUT", f"https://{ENVIRONMENT['LAB_ADDRESS']}/bucket")
+    with ThreadPoolExecutor(1) as pool:
+        upgrade = pool.submit(lab, "upgrade", next_binary())
+        while not wait([upgrade], 1).done:
+            client.put(f"upgrade-{len(client.objects)}", [200_000])
+    print(f"{upgrade.result()}the slowest of {len(client.objects)} uploads took {client.slowest:.1f} s")
+    assert upgrade.result().count("is waiting for image") == 4
+    for number in "1234":
+        assert version_of(next_binary()) in run(*exec_prefix(number), "sarsen", "--version")
+    client.get_all()
 
 
 @pytest.mark.usefixtures("compose_lab")

@@ -25,13 +25,14 @@ import textwrap
 import pytest
 
 from harness import BINARY, ROOT, TOOLS
+from harness.releases import next_binary
 
 README = ROOT / "README.md"
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
 PRELUDE = pathlib.Path(__file__).with_name("prelude.sh")
 SCRIPT_TIMEOUT_SECONDS = 480
-# These procedures move data between pools of several nodes.
-SLOW_PAGES = {"add-capacity.md", "decommission.md", "single-node-to-cluster.md"}
+# These procedures move data between pools of several nodes, or restart them many times.
+SLOW_PAGES = {"add-capacity.md", "decommission.md", "single-node-to-cluster.md", "update.md"}
 
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$|<!-- test-run:(.*?)-->", re.MULTILINE | re.DOTALL)
 # Matches only the hundreds, so that `:900$n` and `:900{1...4}` are mapped too.
@@ -136,6 +137,10 @@ def run_script(script, home, cwd):
 )
 def test_commands_succeed(page, home):
     server = SERVER if "<!-- test: server -->" in page.read_text() else ""
+    if "$NEXT_BINARY" in page.read_text():
+        (home / ".bin/next").symlink_to(next_binary())
+        (home / ".repository").symlink_to(ROOT)
+        server += "NEXT_BINARY=~/.bin/next REPOSITORY=~/.repository"
     run_script("\n".join([PRELUDE.read_text(), server, code(page, "sh")]), home, cwd=home)
 
 

@@ -1,5 +1,6 @@
 """The tarball and the Debian package of `scripts/release`. Run by `scripts/soak packaging`."""
 
+import contextlib
 import filecmp
 import gzip
 import os
@@ -12,6 +13,7 @@ import textwrap
 import pytest
 
 from harness import BINARY, PASSWORD, ROOT, USER, wait_until
+from harness.releases import Releases
 from harness.sandbox import Sandbox
 
 pytestmark = pytest.mark.slow
@@ -210,6 +212,31 @@ def test_upgrade_keeps_the_server_running_and_purge_keeps_the_data(host):
 
     host.shell(f"dpkg --install /mnt/*.deb\n{CONFIGURE}")
     start(host)
+    check_object(host)
+
+
+@pytest.mark.root
+def test_update_waits_for_the_package_until_the_manual_makes_the_binary_writable(host):
+    with contextlib.closing(Releases()) as releases:
+        shutil.copy(releases.next, host.mnt / "next.bundle")
+    key = f"echo SARSEN_UPDATE_MINISIGN_PUBKEY={releases.public_key} >> /etc/default/sarsen"
+    host.shell(f"dpkg --install /mnt/*.deb\n{CONFIGURE}\n{key}")
+    start(host)
+    store_object(host)
+    update = f"{CLIENT} admin update"
+    host.shell(f"{update} store /mnt/next.bundle --yes --no-wait")
+    wait_until("the turn begins", lambda: "waiting for image" in host.shell(f"{update} status store"), 60)
+    host.shell(f"{update} cancel store")
+
+    host.shell(manual_block("../operate/update.md", "shell", "/opt/sarsen"))
+    pid = service_property(host, "MainPID")
+    host.shell(f"{update} store /mnt/next.bundle --yes")
+    assert (service_property(host, "MainPID"), service_property(host, "NRestarts")) == (pid, "0")
+    host.shell("systemctl stop sarsen")
+    assert service_property(host, "Result") == "success"
+    assert "stopping immediately" not in (host.mnt / "server.log").read_text()
+    start(host)
+    assert f"Version: {releases.new}" in host.shell(f"{CLIENT} admin info store")
     check_object(host)
 
 

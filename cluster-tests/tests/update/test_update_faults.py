@@ -1,0 +1,146 @@
+"""Bad releases, and failures of nodes during an update."""
+
+import contextlib
+import os
+import shutil
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from harness import BINARY, MIB, wait_until
+from harness.admin_api import admin_request
+from harness.cli import ALIAS
+from harness.mounts import run
+from harness.releases import Releases, UpdatableLab
+
+
+def test_invalid_release_restarts_nothing(releases):
+    with UpdatableLab(releases, 1) as lab, contextlib.closing(Releases()) as stranger:
+        (node,) = lab.start().nodes
+        truncated, edited = node.home / "truncated.bundle", releases.script("touch ~/ran")
+        with open(releases.next, "rb") as bundle:
+            truncated.write_bytes(bundle.read(MIB))
+        edited.write_bytes(edited.read_bytes().replace(b"linux-", b"Linux-"))
+        future = {"start": 90, "end": 99}
+        for source, error in [
+            (stranger.script("touch ~/ran"), "not made with a trusted key"),
+            (edited, "signature of the bundle is invalid"),
+            (truncated, "truncated"),
+            (releases.script("touch ~/ran", sha256="0" * 64), "does not match the digest"),
+            (releases.script("touch ~/ran", platform="linux-riscv64"), "for the platform linux-riscv64"),
+            (releases.script("touch ~/ran", version="../../x"), "not a semantic version"),
+            (releases.script("touch ~/ran", version="0.0.1"), "is older"),
+            (releases.script("touch ~/ran", protocols=future), "no node protocol in common"),
+            (releases.script("touch ~/ran", formatLevels=future), "supports format levels 90 to 99"),
+            (releases.script('exec $NEXT "$@"', version="99.0.0"), "instead of 99.0.0"),
+            (releases.script('SARSEN_REMOVED=1 exec $NEXT "$@"'), "SARSEN_REMOVED"),
+            (releases.script("kill -SEGV $$"), "SIGSEGV"),
+            (releases.url(releases.directory / "missing"), "404"),
+            (releases.url(releases.directory / "release.pub"), "not a Sarsen release bundle"),
+            ("file:///etc/passwd", "not an http or https URL"),
+            (f"--image={releases.new}", "needs a bundle"),
+        ]:
+            lab.update(source, "--yes", error=error)
+        lab.update("--yes", error="set SARSEN_UPDATE_URL")
+        admin_request(node, "POST", "update/finalize", query="dry-run=true", code=400)
+        assert (lab.versions(), lab.starts()) == ([releases.old], [1])
+        assert not (node.home / "ran").exists()
+
+
+@pytest.mark.root
+def test_staging_shows_the_reason_of_every_node_and_restarts_none(releases):
+    with UpdatableLab(releases) as lab:
+        _, full, untrusting, dead = lab.nodes
+        run(f"mount -t tmpfs -o size={BINARY.stat().st_size + 8 * MIB} none {full.binary.parent}")
+        lab.cleanup.callback(run, f"umount -l {full.binary.parent}")
+        shutil.copy(BINARY, full.binary)
+        del untrusting.variables["SARSEN_UPDATE_MINISIGN_PUBKEY"]
+        lab.start()
+        dead.kill()
+        text = lab.update(releases.next, error="no node was restarted")
+        errors = [node.get("error") for node in lab.status()["nodes"]]
+        assert errors[0] is None
+        for error, cause in zip(errors[1:], ["not enough disk space", "no release signing key", "offline"]):
+            assert cause in error and error in text
+        assert lab.starts() == [1] * 4
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        pytest.param("kill -SEGV $$", "crashed (signal: 11", id="dies_before_main"),
+        pytest.param("exit 0", "crashed (exit status: 0)", id="exits", marks=pytest.mark.slow),
+        pytest.param("exec sleep 600", "did not become ready", id="hangs", marks=pytest.mark.slow),
+        pytest.param('FAIL_GET=1 exec $NEXT "$@"', "GET returned 500", id="fails_probe", marks=pytest.mark.slow),
+    ],
+)
+def test_bad_build_runs_on_one_node_which_returns_to_the_old_binary(releases, script, reason):
+    with UpdatableLab(releases, 3, SARSEN_UPDATE_TIMEOUT="40s") as lab:
+        bundle = releases.faulty(script).read_bytes()
+        lab.start()
+        with ThreadPoolExecutor() as pool:
+            starts = pool.map(lambda it: it.signed_request("POST", "/minio/admin/v3/update/start", bundle), lab.nodes)
+        assert sorted(status for status, *_ in starts) == [200, 409, 409], "only one of concurrent updates starts"
+        rollout = lab.wait_for_end()
+        assert rollout["state"] == "halted" and reason in rollout["message"]
+        lab.control("resume", error=reason)
+        assert lab.versions() == [releases.old] * 3
+        assert [(node.home / "ran").exists() for node in lab.alive()].count(True) == 1
+        assert "update is halted" in lab.admin("info", ALIAS)
+        wait_until("the probe bucket is removed", lambda: not lab.nodes[0].s3.list_buckets()["Buckets"])
+
+
+@pytest.mark.slow
+def test_node_returns_to_the_old_binary_while_all_others_are_down(releases):
+    with UpdatableLab(releases, 3) as lab:
+        lab.start().update(releases.faulty("until [ -e ~/crash ]; do sleep 0.1; done; exit 1"), "--no-wait")
+        node = lab.wait_for_phase("restarting")
+        wait_until("the new build runs", (node.home / "ran").exists, 60)
+        for other in lab.others(node):
+            other.kill()
+        (node.home / "crash").touch()
+        assert node.raw_request("GET", "/minio/health/live")[0] == 200
+        lab.start(*lab.others(node))
+        assert "crashed (exit status: 1)" in lab.wait_for_end()["message"]
+        assert lab.versions() == [releases.old] * 3
+
+
+@pytest.mark.slow
+def test_crash_after_a_successful_probe_reverts_the_node_until_the_rollout_ends(releases):
+    with UpdatableLab(releases) as lab:
+        lab.start().update(releases.next, "--no-wait")
+        node = lab.wait_for_phase("done")
+        os.kill(node.child_pids()[0], signal.SIGKILL)
+        assert f"the node returned to {releases.old}" in lab.wait_for_end()["message"]
+        assert lab.versions()[node.number - 1] == releases.old
+
+        lab.control("resume")
+        lab.control("finalize")
+        os.kill(node.child_pids()[0], signal.SIGKILL)
+        assert node.process.wait(30) == 128 + signal.SIGKILL
+        node.start()
+        assert lab.versions() == [releases.new] * 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("victim", ["updating_node", "leader"])
+@pytest.mark.parametrize("phase", ["staging", "restarting", "verifying", "done"])
+def test_kill_in_any_phase_ends_in_done_or_halted_and_can_be_completed(releases, victim, phase):
+    with UpdatableLab(releases, SARSEN_UPDATE_OBSERVATION_PERIOD="3s" if phase == "verifying" else "0s") as lab:
+        s3, data = lab.start().front.client(retries=None), os.urandom(MIB)
+        target = {"Bucket": lab.front.bucket(s3), "Key": "object"}
+        s3.put_object(**target, Body=data)
+        lab.update(releases.next, "--no-wait")
+        node = lab.wait_for_phase(phase)
+        if victim == "leader":
+            node = lab.wait_for("there is a leader", lambda it: lab.find(it, leader=True))
+        node.kill()
+        node.start()
+        rollout = lab.wait_for_end()
+        print(f"       {rollout['state']} {rollout['message']}")
+        if rollout["state"] != "done":
+            assert rollout["state"] == "halted" and rollout["message"]
+            lab.update(releases.next) if phase == "staging" else lab.control("resume")
+        assert lab.versions() == [releases.new] * 4
+        assert s3.get_object(**target)["Body"].read() == data
