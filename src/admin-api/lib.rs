@@ -51,6 +51,7 @@ pub use deployment::heal::{
 };
 pub use deployment::host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
 pub use deployment::monitoring::{AssumedFailures, MetricsSample, Monitoring, SamplesByNode};
+pub use deployment::rollout::{ReleaseSource, RolloutAction, RolloutControl, RolloutOptions};
 pub use deployment::{
     AbandonPlan, AdminFuture, Deployment, Drive, DriveState, LockedKey, Node, NodeState, Pool,
     ReportedStatus, ServiceAction, UsageSnapshot,
@@ -65,8 +66,8 @@ pub use providers::oidc::code_flow::{
 pub use providers::oidc::{OidcConfig, OidcProvider};
 pub use providers::plugin::{IdentityPlugin, PluginConfig};
 pub use providers::throttle::{LoginAttempt, LoginThrottle};
-pub use response::ResponseBody;
 pub use response::streaming::StreamingBody;
+pub use response::{ResponseBody, map_propose_error};
 pub use router::AdminHandler;
 pub use settings::{SUBSYSTEMS, SettingKey, Settings, Subsystem};
 pub use sts::{SESSION_DURATION_RANGE, StsHandler};
