@@ -1,5 +1,6 @@
 //! Connects the web console to its port, the API stack and the cluster state.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +19,11 @@ use parking_lot::Mutex;
 use server_certs::trust::client_config;
 use server_config::Config;
 use server_host::clock_ms;
-use server_http::listen::{BindError, Caller, HttpServer, Service, bind};
+use server_http::listen::{Caller, HttpServer, Service};
 use server_node::local_node::LocalNode;
 use server_node::reloadable::effective_config;
 use server_telemetry::startup_gate::StartupGate;
+use server_update::Process;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use types::Timestamp;
@@ -34,7 +36,6 @@ const DEFAULT_REGION: &str = "us-east-1";
 const SESSION_KEY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The console port.
-#[derive(Default)]
 pub(crate) struct ConsoleListener {
     gate: StartupGate<Console>,
     /// Empty if the console is off.
@@ -45,12 +46,16 @@ impl ConsoleListener {
     /// Starts listening, if configured, with the TLS settings and limits of `server`.
     pub(crate) async fn start(
         config: &Config,
+        process: &Process,
         server: &HttpServer<impl Service>,
         stop: &watch::Receiver<bool>,
-    ) -> Result<Self, BindError> {
-        let mut console = Self::default();
+    ) -> io::Result<Self> {
+        let mut console = Self {
+            gate: StartupGate::new(process.is_restarted()),
+            addresses: Vec::new(),
+        };
         if let Some(address) = &config.console.address {
-            let listeners = bind(address).await?;
+            let listeners = process.listen("console", address).await?;
             console.addresses = listeners.iter().flat_map(|it| it.local_addr()).collect();
             let server = server.with_service(console.gate.clone());
             tokio::spawn(server.serve(listeners, stop.clone()));

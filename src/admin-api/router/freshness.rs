@@ -51,6 +51,7 @@ fn works_without_quorum(parts: &Parts) -> bool {
             "pools/list",
             "share-links/self",
             "storageinfo",
+            "update/status",
             "whoami",
         ],
         Method::POST => &["access/check", "access/explain", "validate-policy"],
