@@ -120,6 +120,9 @@ async fn scan_loop(
             let soon = Instant::now() + stats.scan_elapsed() * 10;
             schedule.not_before = schedule.not_before.min(soon);
         }
+        if stats.take_scan_awaited() {
+            schedule.not_before = Instant::now();
+        }
         let lost_hints = store.healer().take_scan_due();
         if schedule.should_scan(Instant::now(), store.offline_drive_count(), lost_hints) {
             stats.set_heal_complete(false);

@@ -24,6 +24,7 @@ pub struct MaintenanceStats {
     lost: AtomicU64,
     unhealed: AtomicU64,
     heal_complete: AtomicBool,
+    is_scan_awaited: AtomicBool,
 }
 
 impl MaintenanceStats {
@@ -110,6 +111,15 @@ impl MaintenanceStats {
     /// damage has been reported since.
     pub fn is_heal_complete(&self) -> bool {
         self.heal_complete.load(Ordering::Relaxed)
+    }
+
+    /// Lets the next heal scan start without its backoff, because an operation is waiting for it.
+    pub fn expedite_heal_scan(&self) {
+        self.is_scan_awaited.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_scan_awaited(&self) -> bool {
+        self.is_scan_awaited.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn record_hint(&self) {

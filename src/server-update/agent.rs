@@ -1,7 +1,6 @@
 //! Performs the tasks that a rollout assigns to this node.
 
 use std::future::pending;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use release::VERSION;
@@ -28,11 +27,6 @@ impl Updater {
         }
         loop {
             let state = self.state();
-            let turn = state.current.as_ref().and_then(Rollout::turn);
-            if turn.is_some_and(|(_, it)| it.phase == Phase::Verifying) {
-                self.scans_at_last_turn
-                    .store(self.node.maintenance.heal_scans(), Ordering::Relaxed);
-            }
             self.end_trial(&state);
             self.prune_binaries(&state).await;
             if let Some(rollout) = state.unfinished()

@@ -23,6 +23,7 @@
 
 mod agent;
 mod binaries;
+mod catch_up;
 mod coordinator;
 mod probe;
 mod process;
@@ -32,7 +33,6 @@ mod staging;
 mod status;
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use cluster_state::{Command, FormatLevel, ProposeError};
@@ -46,6 +46,7 @@ use tokio::time::Instant;
 pub use process::{Process, RUNNING_BINARY};
 
 use crate::binaries::BinaryStore;
+use crate::catch_up::CatchUpTracker;
 use crate::staging::Upload;
 
 /// Returns the description of this build.
@@ -68,8 +69,7 @@ pub struct Updater {
     serving_since: Instant,
     /// A random ID of this process.
     incarnation: u64,
-    /// The number of finished heal scans when a node last returned from its restart.
-    scans_at_last_turn: AtomicU64,
+    catch_up: Mutex<CatchUpTracker>,
     /// The result of the last task that this process finished.
     result: Mutex<Option<TaskResult>>,
     /// The binaries that this node received from operators, while peers may fetch them.
@@ -90,7 +90,7 @@ impl Updater {
             binaries: BinaryStore::beside(process.program(), &owner),
             serving_since: Instant::now(),
             incarnation: RandomState::new().hash_one(()),
-            scans_at_last_turn: AtomicU64::new(0),
+            catch_up: Mutex::default(),
             result: Mutex::default(),
             uploads: Mutex::default(),
             latest_release: Mutex::default(),

@@ -1,7 +1,6 @@
 //! Builds this node's report, and collects those of its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -44,19 +43,10 @@ impl Updater {
             task_error: result.and_then(|it| it.error),
             local_drives: self.local_drives(),
             online_drives: online_drives as u64,
-            is_caught_up: is_healed || self.has_healed_what_it_can(),
+            is_caught_up: self.catch_up.lock().check(node, is_healed),
             sets_can_spare,
             raft_can_spare,
         }
-    }
-
-    /// Returns whether healing cannot complete because of a failed drive or a lost object, and a
-    /// whole heal scan has run since the previous node returned.
-    fn has_healed_what_it_can(&self) -> bool {
-        let stats = &self.node.maintenance;
-        let is_damaged = self.node.store.offline_drive_count() > 0 || stats.lost() > 0;
-        // The first of these scans may have started before the node was back.
-        is_damaged && stats.heal_scans() >= self.scans_at_last_turn.load(Ordering::Relaxed) + 2
     }
 
     /// Returns the number of this node's online drives in pools that all nodes have configured.

@@ -38,7 +38,9 @@ def repeating(action, pause):
         future.result()
 
 
+@pytest.mark.timing
 def test_update_rollback_update_and_finalize_fail_no_request(releases, plan):
+    """The retries of an SDK last only a few seconds, so `scripts/test --full` runs this test alone."""
     for number in range(plan.rounds):
         with UpdatableLab(releases, plan.nodes, plan.drives) as lab:
             run_round(lab.start(), releases, f"{plan.seed}/{number}")

@@ -34,7 +34,7 @@ def test_invalid_release_restarts_nothing(releases):
             (releases.script("touch ~/ran", protocols=future), "no node protocol in common"),
             (releases.script("touch ~/ran", formatLevels=future), "supports format levels 90 to 99"),
             (releases.script('exec $NEXT "$@"', version="99.0.0"), "instead of 99.0.0"),
-            (releases.script('SARSEN_REMOVED=1 exec $NEXT "$@"'), "SARSEN_REMOVED"),
+            (releases.script('SARSEN_WORM=on exec $NEXT "$@"'), "SARSEN_WORM"),
             (releases.script("kill -SEGV $$"), "SIGSEGV"),
             (releases.url(releases.directory / "missing"), "404"),
             (releases.url(releases.directory / "release.pub"), "not a Sarsen release bundle"),

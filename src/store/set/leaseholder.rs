@@ -255,6 +255,15 @@ impl Leaseholder {
         });
     }
 
+    /// Marks all held slots as unverified.
+    pub(crate) fn clear_verified(&self) {
+        for state in &self.slots {
+            if let Some(held) = &mut state.lock().held {
+                held.verified_fence = Epoch::default();
+            }
+        }
+    }
+
     /// Returns whether any held slot is unverified under its current fence. The previous
     /// leaseholder may have left queued heals or pending commits there.
     pub(crate) fn is_heal_scan_due(&self) -> bool {

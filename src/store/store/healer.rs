@@ -74,6 +74,14 @@ impl<'a> Healer<'a> {
         used.iter().all(|set| set.leaseholder.all_slots_verified())
     }
 
+    /// Makes [`Self::all_slots_verified`] false until heal scans have found every slot healthy again.
+    pub fn reverify_slots(self) {
+        self.store
+            .sets
+            .iter()
+            .for_each(|set| set.leaseholder.clear_verified());
+    }
+
     /// Heals all versions of one object.
     ///
     /// # Errors
