@@ -36,7 +36,7 @@ export function ChangePasswordDialog() {
           : command("admin", "user", "add", ALIAS, user)
       }
     >
-      <p>Applications that use the old password stop working. Access keys stay valid.</p>
+      <p>The old password and all your sessions stop working. Access keys stay valid.</p>
       {isRoot && (
         <Notice tone="warning" title="All nodes should be online">
           You will be signed out. Afterwards, update SARSEN_ROOT_PASSWORD on every node and in every

@@ -261,7 +261,7 @@ function ResetPasswordDialog({ name, status }: { name: string; status: string })
       command={command("admin", "user", "add", ALIAS, name)}
       onSubmit={() => saveUser(name, password, { status })}
     >
-      <p>Applications that use the old password stop working. Access keys stay valid.</p>
+      <p>The old password and all of the user's sessions stop working. Access keys stay valid.</p>
       <NewPasswordField value={password} onChange={setPassword} />
     </FormDialog>
   );

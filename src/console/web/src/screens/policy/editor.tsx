@@ -180,7 +180,7 @@ function StatementForm({
         {hasPrincipal && (
           <LinesField
             label="Principals"
-            hint="One user per line. * includes anonymous users."
+            hint="One per line: arn:aws:iam:::user/NAME, or * for anyone"
             value={principalsOf(statement)}
             onChange={(AWS) => onChange({ Principal: { AWS } })}
           />
