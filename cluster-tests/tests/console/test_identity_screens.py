@@ -203,6 +203,7 @@ def test_user_manages_own_access_keys_and_password(server, open_console):
     expect(console.dialog.get_by_role("alert")).to_be_visible()
     console.fill("Current password", SECRET)
     console.submit("Change password")
+    console.expect_text("Sign in again")
     server.client(user=user, secret="a-new-password").get_object(**target)
 
 

@@ -61,6 +61,7 @@ export function Update() {
 
 function UpdateView({ status }: { status: UpdateStatus }) {
   const { rollout, nodes, rollbackVersion, availableVersion } = status;
+  const isBusy = rollout && isUnfinished(rollout);
   const versions = new Set(nodes.map((node) => node.version).filter(Boolean));
   return (
     <>
@@ -72,11 +73,11 @@ function UpdateView({ status }: { status: UpdateStatus }) {
                 Roll back
               </Button>
             )}
-            {status.canFinalize && <Button onClick={confirmFinalize}>Finalize</Button>}
+            {status.canFinalize && !isBusy && <Button onClick={confirmFinalize}>Finalize</Button>}
             <Button
               variant="primary"
               icon={CircleArrowUp}
-              disabled={rollout && isUnfinished(rollout)}
+              disabled={isBusy}
               onClick={() => openDialog(<UpdateDialog status={status} />)}
             >
               Start update
@@ -120,7 +121,8 @@ function UpdateView({ status }: { status: UpdateStatus }) {
       />
       {nodes.map(
         ({ address, error }) =>
-          error && (
+          error &&
+          !rollout?.message.includes(error) && (
             <Notice key={address} tone="danger" title={address}>
               {error}
             </Notice>
