@@ -16,7 +16,8 @@ use s3_types::{Element, ErrorCode, S3Error, parse_http_date};
 use server_host::clock_ms;
 use server_http::listen::BodyError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use types::Timestamp;
+use tokio::task::yield_now;
+use types::{ObjectKey, Timestamp};
 
 use self::encoder::ZipEncoder;
 use crate::api_client::{ApiClient, ApiRequest, check_status, find_text, read_document};
@@ -29,6 +30,8 @@ use crate::response::{ConsoleBody, ConsoleResponse, bytes_response};
 const MEMORY_MAX: usize = 32 << 20;
 /// Memory per entry besides two copies of its name, in bytes.
 const ENTRY_OVERHEAD: usize = 128;
+/// Maximum number of objects and folders that one request names.
+const SELECTED_MAX: usize = 1000;
 /// The entry that lists the objects that could not be read.
 const SKIPPED_LIST: &str = "SKIPPED-OBJECTS.txt";
 
@@ -41,14 +44,10 @@ pub(crate) async fn download(
 ) -> Result<ConsoleResponse, Error> {
     let bucket = ctx.required("bucket")?;
     let prefix = ctx.query.value("prefix").unwrap_or_default();
-    let names = ctx.query.pairs().filter(|(name, _)| *name == "name");
-    let mut selected: BTreeSet<_> = names.map(|(_, name)| format!("{prefix}{name}")).collect();
-    if selected.is_empty() {
-        selected.insert(prefix.to_owned());
-    }
     let mut keys = KeyList::default();
     let memory = &ctx.console.archive_memory;
-    for key in selected {
+    for name in selected_names(ctx, prefix)? {
+        let key = format!("{prefix}{name}");
         match key == prefix || key.ends_with('/') {
             true => keys.add_folder(&client, bucket, &key, memory).await?,
             false => keys.add(key, memory)?,
@@ -84,6 +83,30 @@ pub(crate) async fn download(
         content_disposition("attachment", &file_name),
     );
     Ok(response)
+}
+
+/// Returns the selected names relative to `prefix`. An empty one stands for the whole folder.
+///
+/// The caller is not authorized yet, so the limits keep a small request from taking much memory.
+fn selected_names<'a>(
+    ctx: &'a RequestContext<'_>,
+    prefix: &str,
+) -> Result<BTreeSet<&'a str>, Error> {
+    let pairs = ctx.query.pairs().filter(|(name, _)| *name == "name");
+    let mut names: BTreeSet<_> = pairs.map(|(_, name)| name).collect();
+    if names.is_empty() {
+        names.insert("");
+    }
+    if names.len() > SELECTED_MAX {
+        return Err(Error::invalid(format!(
+            "An archive can name at most {SELECTED_MAX} items. Download the whole folder."
+        )));
+    }
+    let is_too_long = |name: &&str| prefix.len() + name.len() > ObjectKey::LEN_MAX;
+    match names.iter().any(is_too_long) {
+        true => Err(S3Error::from(ErrorCode::KeyTooLongError).into()),
+        false => Ok(names),
+    }
 }
 
 /// The keys that remain to be archived, and the memory reserved for all entries.
@@ -204,6 +227,8 @@ impl Archive {
             if let Some(header) = self.begin_object(&key).await? {
                 return Ok(Some(header));
             }
+            // A denied request does no I/O, so a series of them would block this thread.
+            yield_now().await;
         }
         if !self.skipped.is_empty() {
             let text = std::mem::take(&mut self.skipped);

@@ -65,6 +65,13 @@ def test_large_folder_is_listed_searched_and_deleted_page_by_page(server, consol
     assert bucket.version_keys() == ["logs2"]
 
 
+def test_prefix_without_a_slash_is_a_search_and_not_a_folder(server, console):
+    bucket = Bucket(server, dict.fromkeys(["logs/a", "logs-archive/a", "other"], b""))
+    browse(console, bucket, prefix="logs")
+    expect_listing(console, "logs-archive", "logs")
+    expect(console.field("Search by prefix")).to_have_value("logs")
+
+
 def test_unusual_keys_survive_download_rename_and_delete(server, console):
     names = ["../up", "/empty", " a+b %2F#?&=*<'\".txt ", "line\nbreak\x01", "photo\u202egpj.exe", "日本"]
     bucket = Bucket(server, {f"old/{name}": name.encode() for name in names})

@@ -1,5 +1,6 @@
 """Uploads and share links in the browser."""
 
+import os
 import re
 import urllib.parse
 
@@ -88,6 +89,20 @@ def test_upload_resumes_after_a_reload_with_only_the_missing_part(server, consol
     console.expect_text("Uploaded 1 file")
     assert {query["partNumber"] for query in requests} == {"3"}
     assert_same_tree(bucket.contents(), {path.name: path.read_bytes()}, "bucket")
+
+
+def test_resume_resends_a_part_that_changed_without_size_or_time(server, console, tmp_path):
+    bucket, path = Bucket(server), tmp_path / "large.bin"
+    start_stalled_upload(console, bucket, path)
+    console.page.reload()
+    before = path.stat()
+    path.write_bytes(b"changed" + path.read_bytes()[7:])
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+    requests = record_requests(console, "partNumber=")
+    upload(console, path)
+    console.expect_text("Uploaded 1 file")
+    assert_same_tree(bucket.contents(), {path.name: path.read_bytes()}, "bucket")
+    assert {query["partNumber"] for query in requests} == {"1", "3"}
 
 
 def test_changed_file_does_not_reuse_stored_parts(server, console, tmp_path):

@@ -176,3 +176,11 @@ def test_sessions_span_nodes_and_start_without_a_quorum():
         assert all(copy.is_signed_in() for copy in copies)
         wait_until("sign-out succeeds", lambda: Gateway(first, gateway.cookies).delete("api/session").ok, 60)
         wait_until("all nodes reject it", lambda: all(it.get("api/s3").status_code == 401 for it in copies))
+
+
+def test_password_reset_ends_the_users_sessions(server, root):
+    user, _ = new_user(server)
+    intruder = Gateway(server).sign_in(user, SECRET)
+    succeed(root.put(f"api/admin/add-user?accessKey={user}", json={"secretKey": "a-new-password"}))
+    assert not intruder.is_signed_in()
+    assert Gateway(server).sign_in(user, "a-new-password").is_signed_in()

@@ -40,6 +40,28 @@ def test_prefix_only_user_is_shown_their_prefix(server):
     assert [one for one in entries if one["user"] in (user, None)] == [{"user": user, **access}]
 
 
+def test_whoami_does_not_reveal_public_prefixes(server):
+    bucket, (user, _) = server.bucket(), new_user(server)
+    set_bucket_policy(
+        server,
+        bucket,
+        statement("Allow", "s3:GetObject", f"{bucket}/unguessable/*", Principal="*"),
+        statement("Allow", "s3:GetObject", f"{bucket}/granted/*", Principal={"AWS": f"arn:aws:iam:::user/{user}"}),
+    )
+    locations = admin_request(server, "GET", "whoami", user=user, secret=SECRET)["locations"]
+    assert [one["prefix"] for one in locations if one["bucket"] == bucket] == ["granted/"]
+
+
+def test_explain_quotes_a_bounded_number_of_conditions(server):
+    spellings = map("".join, itertools.product(*zip("referer", "REFERER", strict=True)))
+    condition = {"StringEquals": {f"aws:{name}": "" for name in spellings}}
+    draft = json.dumps(policy(*[statement("Allow", "s3:*", "*", Condition=condition)] * 4))
+    request = {"bucket": "any", "draftPolicies": {"draft": draft}, "context": {"aws:Referer": ["x" * 256] * 16}}
+    statements = explain(server, new_user(server)[0], **request)["statements"]
+    assert [one["outcome"] for one in statements] == ["condition"] * 4
+    assert sum(len(one.get("failedConditions", [])) for one in statements) == 32
+
+
 def test_simulated_decisions_match_real_requests_under_random_policies(server):
     rng, root, bucket = random.Random(47), admin(server), server.bucket()
     requests = {

@@ -77,12 +77,19 @@ pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminRespons
         "disabled" => false,
         _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
     };
+    let name = credential.access_key.clone();
     match enabled && ctx.requester.identity().user() == Some(&credential.access_key) {
         true => {
             ctx.change_iam(IdentityChange::SetSecret { credential })
                 .await?
         }
         false => set(credential, enabled, ctx).await?,
+    }
+    // Otherwise an intruder who signed in with the old password could still create access keys.
+    // Other clients keep the sessions, so that a routine rotation does not interrupt applications.
+    if ctx.is_console && ctx.state.identities.users.contains_key(&name) {
+        ctx.change_iam(IdentityChange::RevokeSessions { owner: Some(name) })
+            .await?;
     }
     match requested.is_empty() {
         true => Ok(empty_response()),

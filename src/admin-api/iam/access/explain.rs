@@ -22,6 +22,8 @@ use crate::request::{invalid_argument, parse_bucket};
 
 /// Maximum number of statements in a response.
 const STATEMENTS_MAX: usize = 200;
+/// Maximum number of failed conditions in a response. Each repeats values of the request.
+const FAILED_CONDITIONS_MAX: usize = 32;
 
 /// A policy with the traces of its statements.
 type PolicyTrace<'a> = (&'a AppliedPolicy, Vec<StatementTrace>);
@@ -55,6 +57,11 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
     let mut statements: Vec<_> = traces.into_iter().flat_map(describe).collect();
     statements.sort_by_key(|it| (!it.decisive, it.outcome));
     statements.truncate(STATEMENTS_MAX);
+    let mut remaining = FAILED_CONDITIONS_MAX;
+    for statement in &mut statements {
+        statement.failed_conditions.truncate(remaining);
+        remaining -= statement.failed_conditions.len();
+    }
     let owner = simulator.owner.as_ref();
     let user = owner.map_or("", |owner| owner.user().unwrap_or(ctx.root_access_key()));
     Ok(Explanation {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use admin_types::access::{BucketAccessList, LocationAccess, UserAccess};
 use auth::Action;
-use iam::AccessSimulator;
+use iam::{AccessSimulator, PolicySource};
 use s3_types::{ErrorCode, S3Error};
 use types::BucketName;
 
@@ -29,13 +29,18 @@ const ACTIONS: [Action; 4] = [
 ];
 
 /// Returns the caller's locations in all buckets, and whether there may be more.
+///
+/// Public prefixes are omitted, because an unguessable name may be their only protection.
 pub(super) async fn list_for_caller(
     ctx: &AdminContext,
 ) -> Result<(Vec<LocationAccess>, bool), S3Error> {
     let (mut simulator, mut all) = (simulate_caller(ctx), Vec::new());
+    let mut anonymous = simulate_other(None, ctx)?;
     let started = Instant::now();
     for (name, _) in &ctx.state.buckets {
-        all.extend(find(&mut simulator, &parse_bucket(name)?, ctx).await);
+        let bucket = parse_bucket(name)?;
+        let public = find(&mut anonymous, &bucket, &[], ctx).await;
+        all.extend(find(&mut simulator, &bucket, &public, ctx).await);
         if all.len() > LOCATIONS_MAX || started.elapsed() > SEARCH_TIME_MAX {
             all.truncate(LOCATIONS_MAX);
             return Ok((all, true));
@@ -58,7 +63,7 @@ pub(super) async fn list_for_bucket(
     users.extend(ctx.state.identities.users.keys().map(Some));
     for user in users {
         let mut simulator = simulate_other(user.map(String::as_str), ctx)?;
-        for access in find(&mut simulator, bucket, ctx).await {
+        for access in find(&mut simulator, bucket, &[], ctx).await {
             if list.entries.len() == LOCATIONS_MAX {
                 list.truncated = true;
                 return Ok(list);
@@ -71,16 +76,26 @@ pub(super) async fn list_for_bucket(
 }
 
 /// Returns the accessible prefixes of a bucket, omitting those with the same permissions as the
-/// prefix that encloses them.
+/// prefix that encloses them, and those in `hidden` that only the bucket policy names.
 async fn find(
     simulator: &mut AccessSimulator,
     bucket: &BucketName,
+    hidden: &[LocationAccess],
     ctx: &AdminContext,
 ) -> Vec<LocationAccess> {
     simulator.select_bucket(&ctx.state, Some(bucket));
     let mut candidates = BTreeSet::from([String::new()]);
-    for policy in simulator.policies().iter().flat_map(|it| &it.parsed) {
-        candidates.extend(policy.named_prefixes(bucket, &simulator.context));
+    for policy in simulator.policies() {
+        let Some(parsed) = &policy.parsed else {
+            continue;
+        };
+        let mut prefixes = parsed.named_prefixes(bucket, &simulator.context);
+        if policy.source == PolicySource::Bucket {
+            // The search for `hidden` has tested no more than these.
+            prefixes = prefixes.into_iter().take(CANDIDATES_MAX - 1).collect();
+            prefixes.retain(|prefix| hidden.iter().all(|it| it.prefix != *prefix));
+        }
+        candidates.extend(prefixes);
     }
     let mut found: Vec<LocationAccess> = Vec::new();
     for prefix in candidates.into_iter().take(CANDIDATES_MAX) {

@@ -1,4 +1,4 @@
-/** The upload of one file. The browser streams it from disk; it never enters the script's heap. */
+/** The upload of one file. The browser streams it from disk, so memory use is constant. */
 import { s3, type S3Request } from "../api/client";
 import { ApiError, hasStatus, ignoreStatus } from "../api/error";
 import {
@@ -107,7 +107,7 @@ export class Upload {
         const list = () => findStoredParts({ ...target, signal }, checkpoint.uploadId, this.parts);
         // Without permission to list the parts, all of them are sent again.
         await withRetries(list, signal).catch(ignoreStatus(403));
-        for (const part of this.parts) if (part.etag) this.sentBytes += part.end - part.start;
+        await this.verifyStoredParts(signal);
         return (this.uploadId = checkpoint.uploadId);
       } catch (error) {
         if (!hasStatus(error, 404)) throw error;
@@ -118,6 +118,16 @@ export class Upload {
     this.uploadId = await withRetries(() => createUpload({ ...target, headers, signal }), signal);
     saveCheckpoint(identity, this.uploadId);
     return this.uploadId;
+  }
+
+  /** Counts the stored parts that match the file as sent. The others are sent again. */
+  private async verifyStoredParts(signal: AbortSignal): Promise<void> {
+    const { matchesFile } = await import("./verify");
+    for (const part of this.parts.filter(({ etag }) => etag)) {
+      if (await matchesFile(part, this.file, signal)) this.sentBytes += part.end - part.start;
+      else part.etag = undefined;
+      this.onProgress();
+    }
   }
 
   /** Sends the object or one part, and returns its ETag. */

@@ -8,9 +8,9 @@ import { FolderOpen, FolderPlus, FolderUp, Plug, SearchX, Settings, Upload } fro
 import { useState } from "preact/hooks";
 import { hasStatus } from "../../api/error";
 import { type Entry, listAsOf, listObjects } from "../../api/listing";
-import type { FolderRef } from "../../api/objects";
+import { folderOf, type FolderRef } from "../../api/objects";
 import { visible } from "../../format";
-import { href, route } from "../../router";
+import { href, navigate, route } from "../../router";
 import { session } from "../../session";
 import { DropTarget, pickAndUpload } from "../../transfers/drop-target";
 import {
@@ -37,7 +37,13 @@ export function Objects() {
   const { bucket, prefix = "", key, version, deleted, asOf } = route.value.query;
   useDocumentTitle(visible(`${bucket}/${prefix}`));
   if (!bucket) return <Home />;
-  const folder = { bucket, prefix };
+  const folder = { bucket, prefix: folderOf(prefix) };
+  if (folder.prefix !== prefix) {
+    // Deleting `logs` as a folder would also delete `logs-archive/`, so it becomes a search.
+    const search = prefix.slice(folder.prefix.length);
+    navigate(viewHref({ prefix: folder.prefix, search }), { replace: true });
+    return null;
+  }
   return (
     <div class="page objects-page stack">
       <header class="page-header">

@@ -2,14 +2,15 @@
 
 import io
 import random
+import time
 import urllib.parse
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import SECRET
-from harness.gateway import CROSS_SITE, Gateway, failure, succeed
+from harness import SECRET, Server
+from harness.gateway import CROSS_SITE, Gateway, failure, succeed, with_console
 from harness.iam import admin, new_policy, new_service_account, new_user, statement
 
 
@@ -102,6 +103,29 @@ def test_zip_holds_the_selection_and_lists_denied_objects(server, root):
     assert read_zip(user, bucket=bucket, prefix="dir/sub/") == {
         "SKIPPED-OBJECTS.txt": b"dir/sub/secret: AccessDenied\n"
     }
+
+
+def test_zip_rejects_selections_that_multiply_the_request(server, root):
+    bucket = server.bucket()
+    url = f"{share(root, 'object', bucket, 'a')[0]}/zip?bucket={bucket}"
+    assert failure(root.get(url, params={"prefix": "p" * 1024, "name": "a"})) == (400, "KeyTooLongError")
+    assert failure(root.get(url, params={"name": range(1001)})) == (400, "InvalidRequest")
+
+
+@pytest.mark.slow
+def test_zip_of_denied_objects_does_not_block_other_requests():
+    single_threaded = Server(drives=1, variables={"TOKIO_WORKER_THREADS": "1"})
+    with with_console(single_threaded) as server, ThreadPoolExecutor(1) as pool:
+        bucket = server.bucket()
+        link, _ = share(Gateway(server).sign_in(), "object", bucket, "a")
+        download = pool.submit(read_zip, Gateway(server), link, bucket=bucket, name=range(1000))
+        waits = []
+        while not download.done():
+            started = time.monotonic()
+            server.raw_request("GET", "/minio/health/live")
+            waits.append(time.monotonic() - started)
+        assert list(download.result()) == ["SKIPPED-OBJECTS.txt"]
+        assert max(waits) < sum(waits) / 2
 
 
 @pytest.mark.slow
