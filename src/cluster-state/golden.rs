@@ -132,6 +132,23 @@ fn later_commands_replay_on_the_first_image() {
     assert_eq!(image.state, parse::<StateImage>(expected).state);
 }
 
+#[test]
+fn commands_of_level_2_apply_without_losing_a_field() {
+    let mut state = parse::<StateImage>(IMAGE).state;
+    for (index, line) in (1000..).zip(include_str!("golden/format-3/commands.jsonl").lines()) {
+        let command = parse(line);
+        assert_eq!(state.apply(index, &command), Ok(()));
+        assert_preserves(&command, line);
+        if line.contains("SetRollouts") {
+            assert_eq!(
+                state.apply(index, &command),
+                Err(crate::CommandError::Conflict)
+            );
+        }
+    }
+    assert_preserves(&state, r#"{"format_level":2,"rollouts":{"revision":8}}"#);
+}
+
 /// Real chunks are too large for a golden file, so this spells out their keys and manifest.
 #[tokio::test]
 async fn chunked_snapshot_opens() {

@@ -2,7 +2,6 @@
 
 use semver::Version;
 
-use crate::gates::Blocker;
 use crate::observation::{NodeReport, Observation};
 use crate::state::{Goal, Participant, Phase, Rollout, RolloutState, Status};
 
@@ -28,13 +27,13 @@ impl RolloutState {
         if rollout == *before {
             return None;
         }
-        next.record_effects(before, &rollout);
+        next.record_effects(before, &rollout, observation);
         next.current = Some(rollout);
         Some(next)
     }
 
     /// Updates the parts of the state that outlast the rollout.
-    fn record_effects(&mut self, before: &Rollout, after: &Rollout) {
+    fn record_effects(&mut self, before: &Rollout, after: &Rollout, observation: &Observation) {
         match &after.goal {
             _ if after.dry_run => {}
             Goal::Update(target) if after.is_staged && !before.is_staged => {
@@ -45,7 +44,14 @@ impl RolloutState {
                     self.previous_versions.push(oldest.clone());
                 }
             }
-            Goal::Rollback(target) if after.status == Status::Done => {
+            // A node that was skipped still needs the rollback.
+            Goal::Rollback(target)
+                if after.status == Status::Done
+                    && observation
+                        .nodes
+                        .keys()
+                        .all(|id| after.nodes.contains_key(id)) =>
+            {
                 self.forget_versions_from(&target.version);
             }
             Goal::Drain(node) if after.turn().is_some() => drop(self.drained.insert(*node)),
@@ -180,14 +186,14 @@ impl Rollout {
         let report = observation.report(id).filter(|it| !it.is_stopping)?;
         match (node.phase, self.version_error(report)) {
             (Phase::Restarting, _) if report.incarnation == node.incarnation => {
-                node.result(report)?.err().map(Err)
+                // Success without a restart means that the node found a gate closed.
+                Some(node.result(report)?.map(|()| Phase::Staged))
             }
             (Phase::Restarting | Phase::WaitingForImage, None) => Some(Ok(Phase::Verifying)),
             // The wait can be long, so the turn is withdrawn when the node can no longer be spared.
-            (Phase::WaitingForImage, Some(_)) => {
-                let blocker = self.blocker(observation)?;
-                (!matches!(blocker, Blocker::Healing(_))).then_some(Ok(Phase::Staged))
-            }
+            (Phase::WaitingForImage, Some(_)) => self
+                .is_turn_unsafe(observation)
+                .then_some(Ok(Phase::Staged)),
             (_, Some(error)) => Some(Err(error)),
             (_, None) => Some(node.result(report)?.map(|()| Phase::Done)),
         }

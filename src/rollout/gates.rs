@@ -55,6 +55,12 @@ impl Rollout {
         find(&|it| !it.is_caught_up).map(Blocker::Healing)
     }
 
+    /// Returns whether the cluster can no longer spare the node whose turn has begun.
+    pub fn is_turn_unsafe(&self, observation: &Observation) -> bool {
+        self.blocker(observation)
+            .is_some_and(|it| !matches!(it, Blocker::Healing(_)))
+    }
+
     /// Returns a node that is not serving, unless it is offline and takes no part.
     pub(crate) fn unavailable_node(&self, observation: &Observation) -> Option<u64> {
         let others = observation.nodes.keys();

@@ -44,6 +44,14 @@ pub enum Error {
         "a rolling {0} is already in progress; see `sarsen admin update status`, and wait for it or cancel it"
     )]
     Busy(&'static str),
+    /// A paused, halted or cancelled rollout is still waiting for a node.
+    #[error(
+        "a node is still restarting; retry when it is back, or after its time limit of a few minutes (see `sarsen admin update status`)"
+    )]
+    TurnUnfinished,
+    /// A rollout of this kind has halted.
+    #[error("a rolling {0} is halted; resume it, cancel it or roll back first")]
+    Halted(&'static str),
     /// There is nothing to pause, resume or cancel.
     #[error("no update, restart or drain is in progress")]
     NoRollout,
@@ -87,9 +95,12 @@ impl RolloutState {
     ///
     /// # Errors
     ///
-    /// [`Error::Busy`] otherwise.
+    /// [`Error::Busy`] or [`Error::TurnUnfinished`] otherwise.
     pub fn check_idle(&self, is_rollback: bool) -> Result<(), Error> {
         match &self.current {
+            Some(it) if it.turn().is_some() && it.status != Status::Running => {
+                Err(Error::TurnUnfinished)
+            }
             Some(it) if it.is_in_progress() || it.status == Status::Paused && !is_rollback => {
                 Err(Error::Busy(it.goal.name()))
             }
@@ -104,6 +115,9 @@ impl RolloutState {
     /// Fails if another rollout is in progress, a node is drained, or the version is not allowed.
     pub fn start(&self, plan: Plan, observation: &Observation) -> Result<Self, Error> {
         self.check_idle(matches!(plan.goal, Goal::Rollback(_)) && !plan.dry_run)?;
+        if plan.dry_run {
+            self.check_not_halted()?;
+        }
         self.check_goal(&plan.goal, observation)?;
         let is_forced = plan.gates == Gates::Forced;
         let is_other =
@@ -153,6 +167,14 @@ impl RolloutState {
         Ok(next)
     }
 
+    /// Fails if a halted rollout has passed staging, or is a rollback.
+    fn check_not_halted(&self) -> Result<(), Error> {
+        let halted = self
+            .unfinished()
+            .filter(|it| it.is_staged || matches!(it.goal, Goal::Rollback(_)));
+        halted.map_or(Ok(()), |it| Err(Error::Halted(it.goal.name())))
+    }
+
     fn check_goal(&self, goal: &Goal, observation: &Observation) -> Result<(), Error> {
         match goal {
             Goal::Update(target) => {
@@ -189,7 +211,7 @@ impl RolloutState {
             (Control::Finalize, rollout) => {
                 self.check_can_finalize(observation)?;
                 next.previous_versions.clear();
-                // A halted rollback must not be resumed at a higher format level.
+                // The results of staging do not hold at a higher format level.
                 if let Some(rollout) = rollout {
                     rollout.status = Status::Cancelled;
                 }
@@ -224,6 +246,7 @@ impl RolloutState {
     /// Returns the reason if that is not certain.
     pub fn check_can_finalize(&self, observation: &Observation) -> Result<(), Error> {
         self.check_idle(false)?;
+        self.check_not_halted()?;
         if let Some(node) = observation
             .nodes
             .keys()

@@ -76,14 +76,15 @@ impl Rollout {
         matches!(self.status, Status::Staging | Status::Running) || self.turn().is_some()
     }
 
-    /// Returns the node that has its turn, or else the next one: a failed node first, and the Raft
-    /// leader last.
+    /// Returns the node that has its turn, or else the next one: a failed node first, then one
+    /// whose turn was withdrawn, and the Raft leader last.
     pub fn next_node(&self, leader: Option<u64>) -> Option<u64> {
         let waiting = self.nodes.iter().filter(|(_, it)| it.phase != Phase::Done);
         let next = waiting.min_by_key(|(id, it)| {
             (
                 !it.phase.is_turn(),
                 it.phase != Phase::Failed,
+                it.incarnation == 0,
                 Some(**id) == leader,
             )
         });
@@ -194,7 +195,7 @@ pub struct Participant {
     pub task: u64,
     /// The version that the node ran when it staged the release.
     pub from_version: String,
-    /// The process that must restart. A later process of the node does not restart again.
+    /// The process that must restart, or 0 before the node's first turn.
     pub incarnation: u64,
     /// The node's online drives before its turn. It must return with at least as many.
     pub drives: u64,

@@ -69,6 +69,7 @@ impl Model {
             report: NodeReport {
                 version: OLD.to_owned(),
                 is_external,
+                incarnation: 1,
                 ..NodeReport::default()
             },
         };
@@ -164,10 +165,11 @@ impl Model {
                 .filter(|it| it.phase != Phase::Done)
                 .count()
                 == 1;
-            assert!(id != self.leader || is_last || before.nodes[&id].phase == Phase::Failed);
+            assert!(id != self.leader || is_last || before.nodes[&id].incarnation > 0);
         }
         if let Some(target) = after.goal.target()
             && after.status == Status::Done
+            && after.gates != Gates::Forced
             && before.is_some_and(|it| it.status == Status::Running)
         {
             assert!(
@@ -189,6 +191,7 @@ impl Model {
 
     fn work(&mut self, id: u64) {
         let rollout = self.rollout().clone();
+        let is_unsafe = rollout.is_turn_unsafe(&self.observe(false));
         let node = &mut self.nodes[id as usize];
         let was_up = std::mem::replace(&mut node.is_up, true);
         let Some(own) = rollout.nodes.get(&id).filter(|_| was_up) else {
@@ -206,7 +209,21 @@ impl Model {
                 node.installed = version.unwrap().to_owned();
                 return self.stop(id, None);
             }
+            Phase::Restarting
+                if is_unsafe
+                    || node
+                        .report
+                        .result
+                        .as_ref()
+                        .is_some_and(|it| it.task == own.task) =>
+            {
+                None
+            }
             Phase::Restarting if own.incarnation == node.report.incarnation => {
+                assert!(
+                    self.nodes.iter().all(|node| node.is_up),
+                    "two nodes are down"
+                );
                 self.restarted.push(id);
                 assert_ne!(build, Build::FailsCheckOnOneNode);
                 assert!(build == Build::Good || BTreeSet::from_iter(&self.restarted).len() == 1);
@@ -345,4 +362,37 @@ fn node_that_stays_offline_halts_the_rollout_at_every_step() {
             "node {victim} at step {steps}"
         );
     }
+}
+
+#[test]
+fn node_that_a_forced_rollback_skipped_can_be_rolled_back_later() {
+    let mut model = Model::new(Build::Good, false);
+    model.settle();
+    model.apply(Event::Kill(2));
+    model.apply(Event::Rollback);
+    model.apply(Event::Request(Control::Resume { force: true }));
+    // The model's gates apply, so the node returns before the first turn.
+    model.settle();
+    assert_eq!(
+        (model.rollout().status, &*model.nodes[2].installed),
+        (Status::Done, NEW)
+    );
+    model.apply(Event::Rollback);
+    model.settle();
+    assert!(model.runs_everywhere(OLD) && model.state.previous_versions.is_empty());
+}
+
+#[test]
+fn halted_update_is_not_discarded_by_a_dry_run_or_finalize() {
+    let mut model = Model::new(Build::Crashes, false);
+    model.settle();
+    let plan = Plan {
+        goal: Goal::Update(target(NEW)),
+        gates: Gates::All,
+        dry_run: true,
+        now_ms: 0,
+    };
+    let (observation, halted) = (model.observe(false), Err(Error::Halted("update")));
+    assert_eq!(model.state.start(plan, &observation), halted);
+    assert_eq!(model.state.control(Control::Finalize, &observation), halted);
 }

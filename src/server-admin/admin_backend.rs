@@ -318,10 +318,15 @@ impl Deployment for ClusterAdmin {
 
     fn service(&self, action: ServiceAction) -> AdminFuture<BTreeMap<String, Result<(), String>>> {
         let (node, admin_client) = (Arc::clone(&self.node), self.node.admin_client.clone());
-        let addresses = self.addresses();
+        let (addresses, updater) = (self.addresses(), Arc::clone(&self.updater));
         Box::pin(async move {
             let address = |node| addresses.get(&node).cloned().unwrap_or_default();
             let node_id = node.topology.node_id;
+            if action == ServiceAction::Restart
+                && let Err(reason) = updater.check_installed().await
+            {
+                return BTreeMap::from([(address(node_id), Err(reason))]);
+            }
             let mut results = BTreeMap::from([(node_id, Ok(()))]);
             if let Some(admin_client) = &admin_client {
                 let action = action.to_proto();

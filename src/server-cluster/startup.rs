@@ -227,15 +227,21 @@ pub fn start_node<'a>(
 ///
 /// Fails if the drives contradict the configuration or need a newer release.
 pub fn check_drives(config: &Config, configured_id: NodeId) -> Result<(), ClusterError> {
-    if config.nodes.len() < 2 {
-        discover(config, configured_id)?;
+    let is_single_node = config.nodes.len() < 2;
+    let discovery = if is_single_node {
+        discover(config, configured_id)?
     } else {
         config.root.as_ref().ok_or(ClusterError::NoCredential)?;
         let resolved =
             ResolvedConfig::new(config, configured_id, Layout::load(config, configured_id)?);
-        discover(&resolved.config, resolved.node_id)?;
+        discover(&resolved.config, resolved.node_id)?
+    };
+    match discovery.deployment().map(|_| discovery.secret()) {
+        // A cluster node requests a missing secret from its peers.
+        Some(Err(SecretError::Missing(_) | SecretError::TooFewShares)) if !is_single_node => Ok(()),
+        Some(Err(error)) => Err(DiscoveryError::from(error).into()),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Applies the node and pool numbers that are stored on the local drives to `config`.

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use release::VERSION;
-use rollout::{Gates, Participant, Phase, Rollout, RolloutState, Status, TaskResult};
+use rollout::{Gates, Goal, Participant, Phase, Rollout, RolloutState, Status, TaskResult};
 use server_telemetry::router::MonitoredNode;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -12,6 +12,8 @@ use crate::process::{Message, TrialState};
 use crate::{Updater, binaries, run_blocking};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a node waits for a gate that closed during its turn, before it gives the turn back.
+const GATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node may take to hand over its leases when it is drained.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -70,16 +72,11 @@ impl Updater {
         })
     }
 
+    /// Returns only if the node does not restart. `Ok` gives the turn back.
     async fn restart(&self, rollout: &Rollout, own: &Participant) -> Result<(), String> {
         // The files and the configuration may have changed since staging.
         let trial = self.stage(&rollout.goal).await?;
-        // After a partition or a pause of this process, another node may have its turn by now.
-        let cluster_state = &self.node.cluster_state;
-        while cluster_state.barrier().await.is_err() {
-            sleep(RETRY_INTERVAL).await;
-        }
-        let state = self.state();
-        if state.current.as_ref().and_then(Rollout::turn) != Some((cluster_state.node(), own)) {
+        if !self.may_stop(own).await {
             return Ok(());
         }
         let version = rollout.goal.target().map(|it| it.version.as_str());
@@ -91,6 +88,28 @@ impl Updater {
         *self.process.next_trial.lock() = trial;
         self.node.control.restart_unless_stopping();
         pending().await
+    }
+
+    /// Confirms the turn and its gates at the last moment. Another node may have failed since the
+    /// turn began, and after a pause of this process, another node may have its turn.
+    async fn may_stop(&self, own: &Participant) -> bool {
+        let (cluster_state, started) = (&self.node.cluster_state, Instant::now());
+        while started.elapsed() < GATE_TIMEOUT {
+            if cluster_state.barrier().await.is_ok() {
+                let state = self.state();
+                let current = state.current.as_ref();
+                let Some(rollout) =
+                    current.filter(|it| it.turn() == Some((cluster_state.node(), own)))
+                else {
+                    return false;
+                };
+                if !rollout.is_turn_unsafe(&self.observe(&state).await) {
+                    return true;
+                }
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+        false
     }
 
     /// Probes this node. On a trial, installs the new binary or returns to the previous one.
@@ -124,12 +143,15 @@ impl Updater {
     async fn probe_with_retries(&self, rollout: &Rollout, own: &Participant) -> Result<(), String> {
         // This leaves time to report the cause before the supervisor's time limit.
         let deadline = Instant::now() + self.config.update.timeout / 4;
-        let is_forced = rollout.gates == Gates::Forced;
+        // The probe depends on the other nodes, whose faults a forced rollout may be meant to fix.
+        let is_optional =
+            !matches!(rollout.goal, Goal::Update(_)) || !self.node.health().is_writable();
+        if rollout.gates == Gates::Forced && is_optional {
+            return Ok(());
+        }
         loop {
             let (drives, expected) = (self.local_drives(), own.drives);
-            let result = if is_forced && !self.node.health().is_writable() {
-                Ok(())
-            } else if drives < expected {
+            let result = if drives < expected {
                 Err(format!("only {drives} of {expected} drives are online"))
             } else {
                 self.probe().await
@@ -155,11 +177,11 @@ impl Updater {
         result.map_err(|_| "no other node took over its leases".to_owned())
     }
 
-    /// Disables the fallback once the rollout of this version has ended.
+    /// Disables the fallback once no update or rollback is unfinished.
     fn end_trial(&self, state: &RolloutState) {
         let target = state.unfinished().and_then(|it| it.goal.target());
         let mut trial = self.process.trial_state.lock();
-        if *trial == TrialState::Passed && target.is_none_or(|it| it.version != VERSION) {
+        if *trial == TrialState::Passed && target.is_none() {
             self.process.notify(&Message::TrialEnded);
             *trial = TrialState::None;
         }

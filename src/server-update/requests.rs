@@ -113,7 +113,12 @@ impl Updater {
         if is_updating(&state) && !options.dry_run {
             // If the update is still in progress afterwards, `start` reports that.
             let _ = self.control(Control::Pause).await;
-            let _ = timeout(WAIT_MAX, self.wait_for(|state| !is_updating(state))).await;
+            let mut draining = self.node.draining.clone();
+            tokio::select! {
+                _ = timeout(WAIT_MAX, self.wait_for(|state| !is_updating(state))) => {}
+                // If it is this node's turn, its restart waits for this request.
+                _ = draining.wait_for(|draining| *draining) => {}
+            }
         }
         self.start(Goal::Rollback(target), options, upload).await
     }

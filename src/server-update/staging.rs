@@ -37,10 +37,7 @@ impl Updater {
     /// Prepares this node's restart. Returns the trial, if the node is to run another binary.
     pub(crate) async fn stage(&self, goal: &Goal) -> Result<Option<Trial>, String> {
         let Some(target) = goal.target() else {
-            return self
-                .check(self.process.program(), None)
-                .await
-                .map(|()| None);
+            return self.check_installed().await.map(|()| None);
         };
         if !self.config.update.is_enabled {
             return Err("updates are disabled on this node by SARSEN_UPDATE=off".to_owned());
@@ -87,6 +84,15 @@ impl Updater {
             fallback,
             timeout_s,
         }))
+    }
+
+    /// Checks that the installed binary could start with the current configuration files.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if a restart would fail.
+    pub fn check_installed(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.check(self.process.program(), None))
     }
 
     fn verify_manifest(&self, target: &Target) -> Result<Option<Manifest>, String> {
@@ -293,7 +299,7 @@ async fn matches_manifest(path: &Path, manifest: &Manifest) -> bool {
 
 fn storage_error(directory: &Path, error: &io::Error) -> String {
     format!(
-        "cannot store the release in {}: {error}",
+        "cannot stage the release in {}: {error}",
         directory.display()
     )
 }

@@ -144,3 +144,43 @@ def test_kill_in_any_phase_ends_in_done_or_halted_and_can_be_completed(releases,
             lab.update(releases.next) if phase == "staging" else lab.control("resume")
         assert lab.versions() == [releases.new] * 4
         assert s3.get_object(**target)["Body"].read() == data
+
+
+@pytest.mark.slow
+def test_node_gives_its_turn_back_if_another_fails_before_it_stops(releases):
+    with UpdatableLab(releases, 3) as lab:
+        # The check at the start of the turn is the second one.
+        script = 'while [ -e ~/checked ] && [ ! -e ~/go ]; do sleep 0.1; done; touch ~/checked; exec $NEXT "$@"'
+        lab.start().update(releases.script(script), "--no-wait")
+        node = lab.wait_for_phase("restarting")
+        lab.others(node)[-1].kill()
+        (node.home / "go").touch()
+        lab.wait_for("the rollout waits", lambda it: "which is offline" in it["rollout"]["message"])
+        assert "stopping" not in node.log.read_text()
+
+
+@pytest.mark.slow
+def test_forced_rollback_succeeds_although_writes_fail(releases):
+    with UpdatableLab(releases, 1, SARSEN_UPDATE_TIMEOUT="30s") as lab:
+        (node,) = lab.start().nodes
+        lab.update(releases.next, "--yes")
+        bucket = f"sarsen-probe-{admin_request(node, 'GET', 'info')['deploymentID']}"
+        # The server removes this bucket as long as it is empty.
+        while node.signed_request("PUT", f"/{bucket}/other", b"x")[0] != 200:
+            node.signed_request("PUT", f"/{bucket}")
+        lab.cli("quota", "set", f"{ALIAS}/{bucket}", "--size", "1KiB")
+        lab.control("rollback", "--yes", error="failed its probe")
+        lab.control("rollback", "--force")
+        assert lab.versions() == [releases.old]
+        assert node.s3.get_object(Bucket=bucket, Key="other")["Body"].read() == b"x"
+
+
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.slow)])
+def test_restart_is_rejected_if_the_configuration_would_prevent_startup(releases, nodes, tmp_path):
+    (file := tmp_path / "config.env").touch()
+    with UpdatableLab(releases, nodes, MINIO_CONFIG_ENV_FILE=str(file)) as lab:
+        lab.start()
+        for name, value in ("MINIO_STORAGE_CLASS_STANDARD", "EC:x"), ("SARSEN_CLUSTER_SECRET", "ab" * 32):
+            file.write_text(f"{name}={value}\n")
+            lab.admin("service", "restart", ALIAS, error=name)
+        assert lab.starts() == [1] * nodes and all(node.is_ready() for node in lab.nodes)

@@ -45,7 +45,12 @@ pub(crate) async fn control(
             nodes.map(|node| node_result(node.address, None)).collect()
         }
         ServiceReply::Empty | ServiceReply::PerNode => {
-            let by_node = ctx.deployment.service(action).await.into_iter();
+            let by_node = ctx.deployment.service(action).await;
+            if let Some(Err(reason)) = by_node.values().min_by_key(|result| result.is_err()) {
+                // The action failed on every node.
+                return Err(S3Error::new(ErrorCode::OperationAborted, reason.clone()));
+            }
+            let by_node = by_node.into_iter();
             by_node
                 .map(|(node, result)| node_result(node, result.err()))
                 .collect()

@@ -159,6 +159,9 @@ impl UpdateArgs {
             }
             UpdateCommand::Rollback { alias, release } => {
                 let client = open(alias)?;
+                if !release.dry_run {
+                    client.pause_running_update().await?;
+                }
                 return client.start(client.post("update/rollback"), release).await;
             }
             UpdateCommand::Resume {
@@ -265,6 +268,19 @@ impl<'a> RolloutClient<'a> {
         }
         self.show(request.read_document().await?, !release.no_wait)
             .await
+    }
+
+    /// Waits for the current turn on behalf of the server, which may be the node that restarts.
+    async fn pause_running_update(&self) -> Result<(), Error> {
+        let mut document = self.status().await?;
+        let rollout = document.0.rollout.as_ref();
+        let Some(update) = rollout.filter(|it| it.kind == "update" && it.state != "staging") else {
+            return Ok(());
+        };
+        if update.state == "running" {
+            document = self.post("update/pause").read_document().await?;
+        }
+        self.follow(document, false).await.map(drop)
     }
 
     /// Prints the status. With `follow`, first waits for the end of the rollout, and fails unless
