@@ -205,10 +205,7 @@ impl State {
             | Command::SetBucketQuota { name, .. } => {
                 self.update_bucket(name, |it| it.configure(command))?
             }
-            Command::ForBucket { name, id, command } => match self.buckets.get(name) {
-                Some(bucket) if bucket.id().as_u64() == *id => self.apply(index, command)?,
-                _ => return Err(CommandError::NoSuchBucket),
-            },
+            Command::ForBucket { name, id, command } => self.apply_to(name, *id, index, command)?,
             Command::Identity { change, now_ms } => {
                 self.apply_identity_change(epoch, change, *now_ms)?
             }
@@ -232,6 +229,20 @@ impl State {
             } => self.apply_within_limits(index, command, principal, limits)?,
         }
         Ok(())
+    }
+
+    /// Applies a command only if the bucket `name` still has the ID `id`.
+    fn apply_to(
+        &mut self,
+        name: &str,
+        id: u64,
+        index: u64,
+        command: &Command,
+    ) -> Result<(), CommandError> {
+        match self.buckets.get(name) {
+            Some(bucket) if bucket.id().as_u64() == id => self.apply(index, command),
+            _ => Err(CommandError::NoSuchBucket),
+        }
     }
 
     fn set_rollouts(&mut self, next: &RolloutState) -> Result<(), CommandError> {

@@ -11,6 +11,7 @@ use admin_api::{
 };
 use cluster_state::{ClusterState, Credential};
 use drive::AUDIT_QUEUES;
+use futures_util::future::join_all;
 use kms::Keyring;
 use maintenance::{Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
@@ -24,7 +25,9 @@ use server_cluster::{ClusterError, ClusterHandle, PeerAcceptor, StartedNode, sta
 use server_config::{Config, IdentityConfig, Tls, find_local_node};
 use server_delivery::DiskQueue;
 use server_drives::degraded;
-use server_drives::discovery::{Topology, flush_bootstrap_files, maintain_bootstrap_files};
+use server_drives::discovery::{
+    INSPECT_TIMEOUT, Topology, flush_bootstrap_files, maintain_bootstrap_files,
+};
 use server_drives::drive_handle::is_online;
 use server_drives::reattach::{self, DriveMonitor};
 use server_drives::state_init::{SINGLE_NODE_ID, configured_root};
@@ -35,7 +38,7 @@ use server_host::shutdown::{ServiceControl, StopSignals, hangups};
 use server_host::{interfaces, keep_blocking_thread_alive, memory_max, raise_file_limit};
 use server_http::cors::Cors;
 use server_http::counters::Metrics;
-use server_http::listen::{AlpnHandler, HttpServer};
+use server_http::listen::{AlpnHandler, HttpServer, Service};
 use server_http::tls::Certificates;
 use server_node::bucket_usage::{self, UsageSnapshot};
 use server_node::heal_jobs::HealJobs;
@@ -58,7 +61,7 @@ use server_telemetry::{logging, storage_trace};
 use server_update::{Process, Updater};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use types::NodeId;
@@ -122,6 +125,72 @@ pub(crate) fn serve(config: Config, process: &Arc<Process>) -> Result<(), Error>
     }
 }
 
+/// The listening ports, and the handlers that receive the running node at the end of startup.
+struct Ports<S> {
+    certificates: Option<Arc<Certificates>>,
+    /// The bound addresses of the S3 port.
+    listening: Vec<SocketAddr>,
+    auth_failures: Arc<AuthFailures>,
+    acceptor: Option<Arc<PeerAcceptor>>,
+    admin_server: Arc<NodeAdminServer>,
+    metrics: Arc<Metrics>,
+    startup_gate: StartupGate<S>,
+    console: ConsoleListener,
+    stop_tx: watch::Sender<bool>,
+    /// Yields the number of connections that were still busy at shutdown.
+    serving: JoinHandle<usize>,
+}
+
+impl<S: Service> Ports<S> {
+    async fn open(
+        config: &Config,
+        process: &Process,
+        interfaces: &[IpAddr],
+    ) -> Result<Self, Error> {
+        let certificates = Certificates::load(&config.tls, interfaces)?;
+        let tls = tls_acceptor(config, certificates.as_ref())?;
+        let listeners = process
+            .listen("s3", &config.address)
+            .await
+            .map_err(Error::Bind)?;
+        let listening = listeners.iter().map(|listener| listener.local_addr());
+        let listening: Vec<SocketAddr> = listening.collect::<Result<_, _>>()?;
+        let auth_failures = Arc::<AuthFailures>::default();
+        let acceptor = peer_acceptor(config, interfaces, &auth_failures).await?;
+        let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
+        let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
+        let (metrics, startup_gate) = (
+            Arc::new(Metrics::new()),
+            StartupGate::new(process.is_restarted()),
+        );
+        let server = HttpServer::new(
+            startup_gate.clone(),
+            tls,
+            handlers,
+            Arc::clone(&metrics),
+            &config.limits,
+        );
+        let (stop_tx, stop_rx) = watch::channel(false);
+        let console = ConsoleListener::start(config, process, &server, &stop_rx)
+            .await
+            .map_err(Error::Bind)?;
+        process.close_unused_sockets();
+        let serving = tokio::spawn(server.serve(listeners, stop_rx));
+        Ok(Self {
+            certificates,
+            listening,
+            auth_failures,
+            acceptor,
+            admin_server,
+            metrics,
+            startup_gate,
+            console,
+            stop_tx,
+            serving,
+        })
+    }
+}
+
 async fn run(
     config: Config,
     control: &Arc<ServiceControl>,
@@ -133,40 +202,13 @@ async fn run(
     raise_file_limit();
     disable_core_dumps();
     let interfaces = interfaces();
-    let certificates = Certificates::load(&config.tls, &interfaces)?;
-    let tls = tls_acceptor(&config, certificates.as_ref())?;
-    let listeners = process
-        .listen("s3", &config.address)
-        .await
-        .map_err(Error::Bind)?;
-    let listening = listeners.iter().map(|listener| listener.local_addr());
-    let listening: Vec<SocketAddr> = listening.collect::<Result<_, _>>()?;
     erasure::self_test().map_err(|_| Error::SelfTest)?;
 
     // Start listening now: peers must be able to connect during startup.
-    let auth_failures = Arc::<AuthFailures>::default();
-    let acceptor = peer_acceptor(&config, &interfaces, &auth_failures).await?;
-    let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
-    let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
-    let (metrics, startup_gate) = (
-        Arc::new(Metrics::new()),
-        StartupGate::new(process.is_restarted()),
-    );
-    let server = HttpServer::new(
-        startup_gate.clone(),
-        tls,
-        handlers,
-        Arc::clone(&metrics),
-        &config.limits,
-    );
-    let (stop_tx, stop_rx) = watch::channel(false);
-    let console = ConsoleListener::start(&config, process, &server, &stop_rx)
-        .await
-        .map_err(Error::Bind)?;
-    process.close_unused_sockets();
-    let mut serving = tokio::spawn(server.serve(listeners, stop_rx));
+    let mut ports = Ports::open(&config, process, &interfaces).await?;
+    let (metrics, listening, auth_failures) = (ports.metrics, ports.listening, ports.auth_failures);
     let (mut started, keyring) = tokio::select! {
-        started = start_node(&config, acceptor.as_ref(), control) => started?,
+        started = start_node(&config, ports.acceptor.as_ref(), control) => started?,
         () = stop.next() => return Ok(()),
     };
 
@@ -180,27 +222,32 @@ async fn run(
     let (drain, draining) = watch::channel(false);
     let sources = event_sources(&config, &started, &listening, log_buffer, auth_failures)?;
     let events = (draining, sources);
-    let port = (listening, certificates.clone());
+    let port = (listening, ports.certificates.clone());
     let node = build_node(&config, &started, &background, events, port, control);
     let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
     let updater = Updater::spawn(&config, &node, process);
-    admin_server.open(Arc::clone(&node), Arc::clone(&updater), host);
+    ports
+        .admin_server
+        .open(Arc::clone(&node), Arc::clone(&updater), host);
     server_node::metrics_sampler::spawn(&node, &metrics);
     let (service, reloadable) = build_service(&config, &started, &node, &updater, metrics, rate_tx);
     tokio::spawn(reloadable.watch_settings());
-    spawn_reporters(&node, acceptor, started.previous_root.take());
-    startup_gate.open(console.open(&config, &node, service));
-    let transport = client_transport(certificates.as_deref());
+    spawn_reporters(&node, ports.acceptor, started.previous_root.take());
+    ports
+        .startup_gate
+        .open(ports.console.open(&config, &node, service));
+    let transport = client_transport(ports.certificates.as_deref());
     let generated_root = started.generated_root.take();
+    let console = ports.console.addresses;
     announce(
         &config,
         transport,
         &node,
         generated_root,
         interfaces,
-        console.addresses,
+        console,
     )?;
-    if let Some(certificates) = certificates {
+    if let Some(certificates) = ports.certificates {
         tokio::spawn(certificates.run_reload_loop(hangups));
     }
     let leave = async {
@@ -210,12 +257,12 @@ async fn run(
         leave_cluster(started.cluster_handle.as_ref(), &node, &config).await;
     };
     tokio::select! {
-        abandoned = &mut serving => {
+        abandoned = &mut ports.serving => {
             if let Ok(abandoned @ 1..) = abandoned {
                 tracing::warn!(connections = abandoned, "closed busy connections at shutdown");
             }
         }
-        () = stop.watch(drain, leave, stop_tx) => {}
+        () = stop.watch(drain, leave, ports.stop_tx) => {}
     }
     node.sources.sinks.audit.flush().await;
     background.stop(&started).await;
@@ -426,9 +473,18 @@ async fn start_node(
         Some(acceptor) => server_cluster::start_node(config, acceptor, control).await?,
         None => start_single_node(config).await?,
     };
+    store_format_level(&started).await;
     let keyring = open_keyring(config, &started).await;
     create_initial_buckets(&started).await;
     Ok((started, keyring))
+}
+
+/// Marks new drives with the cluster's format level. The drive probes retry any that fail or hang.
+async fn store_format_level(started: &StartedNode) {
+    let level = started.cluster_state.view().format_level;
+    let drives = started.topology.local_handles().filter_map(|it| it.local());
+    let writes = drives.map(|drive| drive.raise_format_level(level));
+    let _ = timeout(INSPECT_TIMEOUT, join_all(writes)).await;
 }
 
 type ApiStack = Cors<AdminRouter<Router<LocalNode, S3Service>>>;

@@ -16,7 +16,7 @@ from harness.releases import Releases, UpdatableLab
 
 
 def test_invalid_release_restarts_nothing(releases):
-    with UpdatableLab(releases, 1) as lab, contextlib.closing(Releases()) as stranger:
+    with UpdatableLab(releases, 1) as lab, contextlib.closing(Releases()) as untrusted:
         (node,) = lab.start().nodes
         truncated, edited = node.home / "truncated.bundle", releases.script("touch ~/ran")
         with open(releases.next, "rb") as bundle:
@@ -24,7 +24,7 @@ def test_invalid_release_restarts_nothing(releases):
         edited.write_bytes(edited.read_bytes().replace(b"linux-", b"Linux-"))
         future = {"start": 90, "end": 99}
         for source, error in [
-            (stranger.script("touch ~/ran"), "not made with a trusted key"),
+            (untrusted.script("touch ~/ran"), "not made with a trusted key"),
             (edited, "signature of the bundle is invalid"),
             (truncated, "truncated"),
             (releases.script("touch ~/ran", sha256="0" * 64), "does not match the digest"),

@@ -22,7 +22,7 @@ use crate::iam::{
 use crate::kms::batch::JobOp;
 use crate::kms::master_keys::KmsOp;
 use crate::providers::ldap::normalize_name;
-use crate::request::split_names;
+use crate::request::{parse_bucket, split_names};
 use crate::router::cluster_op::ClusterOp;
 
 /// Default limit for a request body, in bytes.
@@ -122,9 +122,7 @@ impl Op {
         };
         let bucket = || {
             let name = query.value("bucket").filter(|name| !name.is_empty());
-            name.map(BucketName::parse)
-                .transpose()
-                .map_err(|_| ErrorCode::InvalidBucketName)
+            name.map(parse_bucket).transpose()
         };
         Ok(Some(match (method.as_str(), path) {
             ("PUT", "add-user") => Self::AddUser(required("accessKey")?),
@@ -164,8 +162,6 @@ impl Op {
                 UserFilter::parse(&query, "users"),
                 KeyTypes::parse(&query)?,
             ),
-            ("GET", "fault-tolerance") => Self::FaultMap(FaultMapRequest::parse(&query)?),
-            ("GET", "metrics-history") => Self::MetricsHistory(HistoryRequest::parse(&query)?),
             ("PUT", "rotate-root") => Self::RotateRoot,
             ("PUT", "set-group-status") => Self::SetGroupStatus(required("group")?, status()?),
             _ => return Self::parse_cluster_route(method, path, &query),
@@ -191,6 +187,12 @@ impl Op {
         query: &Query,
     ) -> Result<Option<Self>, S3Error> {
         match (method.as_str(), path) {
+            ("GET", "fault-tolerance") => {
+                return Ok(Some(Self::FaultMap(FaultMapRequest::parse(query)?)));
+            }
+            ("GET", "metrics-history") => {
+                return Ok(Some(Self::MetricsHistory(HistoryRequest::parse(query)?)));
+            }
             ("POST", "node-ca/rotate") => {
                 let revoke_sessions = query.value("revokeSessions") == Some("true");
                 return Ok(Some(Self::RotateNodeCa { revoke_sessions }));

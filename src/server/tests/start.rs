@@ -248,8 +248,10 @@ fn too_new_drive_stops_node_without_writes_but_corrupt_one_does_not() {
     let home = Arc::clone(&running.home);
     let file = home.path().join("d3/sarsen.json");
     let original = std::fs::read_to_string(&file).unwrap();
-    let with_format =
-        |format: &str| original.replace("\"format\": 2", &format!("\"format\": {format}"));
+    let level = format!(",\n  \"level\": {}", drive::FormatLevel::NEWEST);
+    let current = format!("\"format\": 2{level}");
+    assert!(original.contains(&current), "{original}");
+    let with_format = |format: &str| original.replace(&current, &format!("\"format\": {format}"));
     let install = |text: String| {
         let (body, _) = text.split_once(",\n  \"checksum\"").unwrap();
         let sum = blake3::Hash::from(blake3::derive_key(
