@@ -130,13 +130,20 @@ def test_heal_dry_run_repairs_nothing_and_healing_is_traced():
                     <= traced_calls()
                 ),
             )
-            for shard in filter(Path.is_file, (server.drives[0] / "shards").rglob("*")):
-                with shard.open("r+b") as file:
-                    file.seek(100 * KIB)
-                    file.write(bytes(32))
+            expected = [[3, 3], [3, 3], [3, 4]]
+            # Finding damage schedules a background scan, which may repair it between two jobs.
+            for _ in range(8):
+                wait_healed(server)
+                for shard in filter(Path.is_file, (server.drives[0] / "shards").rglob("*")):
+                    with shard.open("r+b") as file:
+                        file.seek(100 * KIB)
+                        file.write(bytes(32))
+                results = [heal(dryRun=True), heal(dryRun=True), heal(remove=True)]
+                if results == expected:
+                    break
             assert_equal(
-                [heal(dryRun=True), heal(dryRun=True), heal(remove=True)],
-                [[3, 3], [3, 3], [3, 4]],
+                results,
+                expected,
                 "healthy drives before and after two dry runs and a heal",
             )
             wait_until("the heal is traced", lambda: ("heal.Object", f"{bucket}/k") in traced_calls())

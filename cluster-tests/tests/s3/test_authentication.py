@@ -258,7 +258,7 @@ def test_unsupported_admin_api_version_returns_426(server):
         ("POST", "v4/service", 426, "XMinioAdminVersionMismatch"),
         ("PUT", "v1/add-user", 426, "XMinioAdminVersionMismatch"),
         ("GET", "v3/add-user", 405, "MethodNotAllowed"),
-        ("PUT", "v3/update", 501, "NotImplemented"),
+        ("PUT", "v3/tier", 501, "NotImplemented"),
     ):
         response = server.signed_request(method, f"/minio/admin/{path}", b"x" if method == "PUT" else b"")
         assert_equal((response[0], json.loads(response[2])["Code"]), (status, code), f"{method} {path}")

@@ -23,6 +23,8 @@ def test_route_tables_cover_every_route():
     assert_equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "S3 operations in the route table")
     sources = [source(path) for path in sorted((ROOT / "src/admin-api").rglob("*.rs")) if path.name != "tests.rs"]
     served = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+)"\)', "".join(sources))
+    # These share one match arm.
+    served += [("POST", "update"), ("POST", "update/start")]
     # These routes have path parameters.
     served += [("POST", "heal/none"), ("POST", "revoke-tokens/builtin"), ("GET", "idp-config/openid")]
     served += [(method, "idp-config/openid/none") for method in ("GET", "PUT", "POST", "DELETE")]

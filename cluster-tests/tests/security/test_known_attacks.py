@@ -232,6 +232,16 @@ def test_clients_cannot_inject_internal_headers_or_condition_keys(server):
     )
 
 
+def test_update_url_reaches_no_local_file_or_metadata_service(server):
+    for url, error in [
+        ("%2Fetc%2Fpasswd", b"not an http or https URL"),
+        ("file%3A%2F%2F%2Fetc%2Fpasswd", b"not an http or https URL"),
+        ("http%3A%2F%2F%5Bfe80%3A%3A1%5D%2F", b"link-local"),
+    ]:
+        status, _, text = server.signed_request("POST", "/minio/admin/v3/update", query=f"updateURL={url}")
+        assert status == 400 and error in text, text
+
+
 def test_features_exploited_elsewhere_are_not_implemented(server):
     """Implementing one of these requires tests for its rows in `docs/security/threat-model.md`."""
     bucket = server.bucket()
@@ -239,7 +249,6 @@ def test_features_exploited_elsewhere_are_not_implemented(server):
         ("POST", f"/{bucket}/k", "select&select-type=2"),
         ("PUT", f"/{bucket}", "object-lock"),
         ("PUT", f"/{bucket}", "cors"),
-        ("POST", "/minio/admin/v3/update", "updateURL=%2Fetc%2Fpasswd"),
     ]:
         assert_equal(server.signed_request(method, path, query=query)[0], 501, f"{method} {path}?{query}")
 
