@@ -4,6 +4,8 @@ import http.client
 import json
 import time
 
+import pytest
+
 from harness import MIB, Server, assert_equal, assert_error, sign, wait_until
 from harness.cli import client
 from harness.encryption import shard_paths
@@ -118,11 +120,13 @@ def test_limits_and_intervals_apply_at_runtime():
         wait_until("a scrub runs after bitrotscan is enabled", lambda: server.metric("sarsen_scrubs_total") > before)
 
 
+@pytest.mark.slow
 def test_oidc_provider_is_managed_at_runtime():
     with Server(drives=1) as server:
         manage_oidc_providers(server)
 
 
+@pytest.mark.slow
 def test_ldap_provider_is_managed_at_runtime():
     with Server(drives=1) as server:
         manage_ldap_provider(server)

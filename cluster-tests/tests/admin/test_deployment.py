@@ -6,6 +6,8 @@ import threading
 import time
 import zipfile
 
+import pytest
+
 from harness import KIB, SECRET, Server, assert_equal, assert_error, body, wait_until
 from harness.admin_api import admin_request, build_zip
 from harness.healing import wipe_drive
@@ -406,6 +408,7 @@ def test_top_locks_is_empty_when_idle_and_arguments_are_validated(server):
     )
 
 
+@pytest.mark.slow
 def test_admin_api_decommissions_a_pool():
     with Server(pools=(2, 2)) as server:
         s3, bucket = server.client(), server.bucket()

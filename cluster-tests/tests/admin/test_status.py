@@ -117,6 +117,7 @@ def test_file_system_too_small_for_its_drives_is_rejected():
             store(server.client(), server.bucket(), "fits", 2)
 
 
+@pytest.mark.slow
 def test_node_replacement_is_logged_without_errors_or_early_success():
     with Lab(3, 1) as lab:
         first, _, last = lab.start().nodes
@@ -146,6 +147,7 @@ def test_node_replacement_is_logged_without_errors_or_early_success():
             assert not re.findall(".*(?:ERROR|drive failed during heal scan).*", node.log.read_text())
 
 
+@pytest.mark.slow
 def test_two_nodes_warn_and_point_to_recovery():
     with Lab(2, 1) as lab:
         # A surviving leader would resume its term and accept the replacement.

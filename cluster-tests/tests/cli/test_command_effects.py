@@ -1,5 +1,7 @@
 """Client commands take effect before they return. The cluster tests run the same scenarios."""
 
+import pytest
+
 from harness import Server
 from harness.scenarios.cli import check_command_effects, decommission_and_refill_pool
 
@@ -9,6 +11,7 @@ def test_commands_take_effect_immediately():
         check_command_effects(server)
 
 
+@pytest.mark.slow
 def test_cli_decommissions_and_refills_a_pool():
     with Server(pools=(2, 2)) as server:
         decommission_and_refill_pool(server)

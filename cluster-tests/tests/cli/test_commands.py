@@ -4,6 +4,8 @@ import json
 import shutil
 import signal
 
+import pytest
+
 from harness import KIB, MIB, PASSWORD, USER, Server, assert_equal, body, free_port, read_tree, wait_until
 from harness.cli import Client, client
 from harness.scenarios import cli as scenarios
@@ -95,6 +97,7 @@ def test_large_files_round_trip_as_multipart(server):
     )
 
 
+@pytest.mark.slow
 def test_killed_upload_resumes(server):
     mc, bucket, s3 = client(server), server.bucket(), server.client()
     data = body("client killed", 240 * MIB)

@@ -54,6 +54,7 @@ def test_s5cmd_moves_a_thousand_files(server):
     assert_equal(server.client().list_objects_v2(Bucket=bucket)["KeyCount"], 0, "keys remaining after s5cmd rm")
 
 
+@pytest.mark.slow
 def test_rclone_syncs_a_thousand_files(server):
     bucket, home = server.bucket(), server.home / "rclone"
     want = write_tree(home / "up", FILES, "rclone")
@@ -70,6 +71,7 @@ def test_rclone_syncs_a_thousand_files(server):
     assert_equal(sorted(listed), sorted(set(want) - set(gone)), "keys remaining after rclone sync removed files")
 
 
+@pytest.mark.slow
 def test_every_tool_uploads_large_files_as_multipart(server):
     bucket, home = server.bucket(), server.home / "large"
     home.mkdir()

@@ -48,6 +48,7 @@ def test_bootstrap_succeeds_with_staggered_starts_in_any_order(plan):
 
 @pytest.mark.min_nodes(3)
 @pytest.mark.smoke
+@pytest.mark.slow
 def test_bootstrap_does_not_wait_for_a_missing_node(plan):
     with plan.lab() as lab:
         missing = plan.rng("missing").choice(lab.nodes)

@@ -173,6 +173,7 @@ def test_writes_continue_without_loss_while_disks_hang(plan):
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
+@pytest.mark.slow
 def test_node_starts_while_one_disk_hangs(plan):
     with plan.lab() as lab, pausable_disks(lab.nodes[1]) as disks:
         node, data = lab.start().nodes[1], body("k", 300 * KIB)

@@ -58,6 +58,7 @@ def retire_old_versions(bao):
 
 
 @pytest.mark.min_nodes(3)
+@pytest.mark.slow
 def test_rewrap_waits_for_an_unresponsive_node(plan):
     with plan.lab() as lab:
         node = lab.start().leader()

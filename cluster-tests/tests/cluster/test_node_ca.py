@@ -128,6 +128,7 @@ def test_empty_majority_with_a_revoked_password_creates_no_deployment_beside_an_
         )
 
 
+@pytest.mark.slow
 def test_restore_of_an_older_backup_and_root_reset_keep_the_rotated_ca():
     with Lab(3, 1) as lab:
         impostor, (first, *others) = start(lab), lab.nodes

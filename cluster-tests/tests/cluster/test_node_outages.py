@@ -312,6 +312,7 @@ def lost_objects(lab, count):
 
 
 @pytest.mark.min_nodes(3)
+@pytest.mark.slow
 def test_every_node_reports_a_lost_object(lab):
     """One node scans the object, but a scraper behind a load balancer can reach any node."""
     with lost_objects(lab, 1) as all_report_loss:

@@ -603,6 +603,7 @@ def test_new_nodes_replace_old_nodes_under_load(plan):
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
+@pytest.mark.slow
 def test_enabling_versioning_fails_while_leaseholders_cannot_be_fenced():
     """Raft has a majority, but one pool's nodes are unreachable and could still write with stale bucket state."""
 

@@ -20,6 +20,7 @@ def cluster():
         yield lab.start()
 
 
+@pytest.mark.slow
 def test_map_predicts_node_failures_and_works_without_a_quorum(cluster, open_console):
     first, _, third, fourth = cluster.nodes
     bucket = first.bucket()

@@ -28,6 +28,7 @@ def confirm_delete(console, bucket):
     console.submit("Delete")
 
 
+@pytest.mark.slow
 def test_large_folder_is_listed_searched_and_deleted_page_by_page(server, console):
     keys = [f"logs/access-log-{number:05}.txt" for number in range(1030)]
     bucket = Bucket(server, dict.fromkeys([*keys, "logs2"], b""), versioned=True)

@@ -4,6 +4,7 @@ import os
 import re
 import urllib.parse
 
+import pytest
 from playwright.sync_api import expect
 
 from harness import MIB, SECRET, assert_same_tree, body, wait_until, write_tree
@@ -105,6 +106,7 @@ def test_resume_resends_a_part_that_changed_without_size_or_time(server, console
     assert {query["partNumber"] for query in requests} == {"1", "3"}
 
 
+@pytest.mark.slow
 def test_changed_file_does_not_reuse_stored_parts(server, console, tmp_path):
     bucket, path = Bucket(server), tmp_path / "large.bin"
     start_stalled_upload(console, bucket, path)

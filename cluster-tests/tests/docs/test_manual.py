@@ -32,7 +32,14 @@ PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
 PRELUDE = pathlib.Path(__file__).with_name("prelude.sh")
 SCRIPT_TIMEOUT_SECONDS = 480
 # These procedures move data between pools of several nodes, or restart them many times.
-SLOW_PAGES = {"add-capacity.md", "decommission.md", "single-node-to-cluster.md", "update.md"}
+SLOW_PAGES = {
+    "add-capacity.md",
+    "decommission.md",
+    "single-node-to-cluster.md",
+    "update.md",
+    "lost-credentials.md",
+    "lost-quorum.md",
+}
 
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$|<!-- test-run:(.*?)-->", re.MULTILINE | re.DOTALL)
 # Matches only the hundreds, so that `:900$n` and `:900{1...4}` are mapped too.

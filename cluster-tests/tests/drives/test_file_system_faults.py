@@ -175,6 +175,7 @@ def test_drive_without_free_inodes_counts_as_full():
 
 
 @pytest.mark.root
+@pytest.mark.slow
 def test_drive_that_hangs_at_the_start_is_offline():
     with server_with_disks(1) as server:
         with server:

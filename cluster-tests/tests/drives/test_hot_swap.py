@@ -70,6 +70,7 @@ def test_failed_file_system_is_reattached_after_a_remount():
 
 
 @pytest.mark.root
+@pytest.mark.slow
 def test_hot_swapped_disk_is_rebuilt():
     with server_with_disks(4) as server:
         server.variables = PUBLIC_METRICS
@@ -122,6 +123,7 @@ def test_drive_missing_at_startup_is_attached_later():
 
 
 @pytest.mark.root
+@pytest.mark.slow
 def test_failing_disk_stays_offline_until_writes_succeed():
     with on_failing_disk() as (server, disk, s3, bucket, keys):
         disk.fail_writes(active_segment(server.drives[0]))

@@ -18,6 +18,7 @@ from harness.pools import (
 )
 
 
+@pytest.mark.slow
 def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
     with Server(pools=(4,), variables=PUBLIC_METRICS) as server:
         s3, bucket = server.client(), server.bucket()

@@ -59,6 +59,7 @@ def test_several_pools_form_one_namespace():
         assert_bucket_contents(s3, bucket, stored, "with parity-many drives removed from each pool")
 
 
+@pytest.mark.slow
 def test_drives_of_every_pool_are_replaced():
     with Server(pools=(4, 3), variables=PUBLIC_METRICS) as server:
         s3 = server.client()
@@ -119,6 +120,7 @@ def test_added_pool_receives_its_share_under_load():
         assert_bucket_contents(s3, bucket, stored, "after a restart")
 
 
+@pytest.mark.slow
 def test_rebalance_that_is_stopped_moves_nothing_until_it_is_started_again():
     with Server(pools=(4,), variables=PUBLIC_METRICS) as server:
         s3, bucket = server.client(), server.bucket()

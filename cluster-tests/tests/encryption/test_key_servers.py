@@ -13,6 +13,8 @@ import signal
 import time
 from datetime import datetime
 
+import pytest
+
 from harness import REGION, SECRET, assert_equal, assert_error, free_port, sign, wait_until
 from harness.certificates import issue_certificate, openssl
 from harness.encryption import (
@@ -128,6 +130,7 @@ def test_key_server_vault_kv_keeps_all_versions_and_hands_over_to_transit():
         node.assert_not_logged(token, kubernetes.token)
 
 
+@pytest.mark.slow
 def test_vault_tokens_are_renewed_and_replaced_while_idle():
     ttl, logins = 10, {}
     with Node(drives=1) as renewing, Node(drives=1) as replacing, Bao(renewing.tls) as bao:

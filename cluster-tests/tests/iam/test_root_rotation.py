@@ -161,6 +161,7 @@ class Relay(BaseHTTPRequestHandler):
         pass
 
 
+@pytest.mark.slow
 def test_cli_recovers_the_new_root_secret_after_lost_responses():
     with Server(drives=1) as server:
         mc = client(server)
