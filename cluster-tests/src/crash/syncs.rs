@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::process::{DRIVES, ServerProcess};
 use super::workload::{BUCKET, error_code};
@@ -23,8 +23,9 @@ const GOLDEN: &str = include_str!("syncs.golden");
 const SIZES: [u64; 2] = [4096, 1 << 20];
 /// The write quorum of four drives with parity 2.
 const WRITE_QUORUM: usize = 3;
-/// Lets commit watermarks be written, so that they are not attributed to the next PUT.
-const PAUSE_AFTER_PUT: Duration = Duration::from_millis(700);
+/// The time without a sync after which the server counts as idle.
+const IDLE_PERIOD: Duration = Duration::from_millis(1500);
+const IDLE_CHECKS_MAX: usize = 40;
 const TRACED_SYSCALLS: &str = "trace=openat,?mkdir,mkdirat,write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,read,recvfrom,\
     fsync,fdatasync,sync_file_range,ftruncate,fallocate,rename,renameat,renameat2,link,linkat";
 
@@ -64,8 +65,7 @@ pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Resu
             .await?;
         let code = error_code(&response.body);
         ensure!(response.status == 200, "{path}: {} {code}", response.status);
-        tokio::time::sleep(PAUSE_AFTER_PUT).await;
-        Ok(())
+        wait_until_idle(&trace).await
     };
     put(&format!("/{BUCKET}"), 0).await?;
     for size in SIZES {
@@ -79,6 +79,20 @@ pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Resu
         "the syncs of a PUT are\n{actual}\ninstead of\n{GOLDEN}"
     );
     check_directory_syncs(&trace).map_err(anyhow::Error::msg)
+}
+
+/// Waits for commit watermarks and the startup heal scan, so that their writes are not attributed
+/// to the next PUT.
+async fn wait_until_idle(trace: &Path) -> Result<()> {
+    let count_syncs = || fs::read_to_string(trace).map(|text| text.matches("fdatasync").count());
+    for _ in 0..IDLE_CHECKS_MAX {
+        let before = count_syncs()?;
+        tokio::time::sleep(IDLE_PERIOD).await;
+        if count_syncs()? == before {
+            return Ok(());
+        }
+    }
+    bail!("the server keeps writing to its drives without requests")
 }
 
 /// Checks that each new directory's parent was synced after its creation and before the first

@@ -13,6 +13,7 @@ import tarfile
 import pytest
 
 from harness import FIXTURES, KIB, MIB, SECRET, Server, assert_equal, assert_error, body
+from harness.admin_api import admin_request
 from harness.cli import ALIAS, client
 from harness.encryption import KEY, connect, sse_c_params
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
@@ -168,6 +169,10 @@ def test_drives_of_an_earlier_build_are_readable_and_healable(name):
             verify_objects(connect(secure))
             secure.stop()
         run_census(server)
+        assert_equal(admin_request(server.start(), "GET", "update/status")["formatLevel"], 1, "level before finalize")
+        assert admin_request(server, "POST", "update/finalize")["formatLevel"] > 1
+        server.stop()
+        verify_cluster_state(server.start())
 
 
 if __name__ == "__main__":
