@@ -55,7 +55,7 @@ def test_update_is_paused_resumed_and_rolled_back_without_a_reload(cluster, rele
     assert cluster.versions() == [releases.new] * 4
     console.click("Roll back")
     console.submit("Roll back")
-    expect_rollout(console, f"Rollback to {releases.old}", "Done")
+    expect_rollout(console, f"Rollback to {releases.old}", "Rolled back")
     assert cluster.versions() == [releases.old] * 4
 
 

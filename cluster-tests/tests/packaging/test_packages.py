@@ -228,7 +228,7 @@ def test_update_waits_for_the_package_until_the_manual_makes_the_binary_writable
     wait_until("the turn begins", lambda: "waiting for image" in host.shell(f"{update} status store"), 60)
     host.shell(f"{update} cancel store")
 
-    host.shell(manual_block("../operate/update.md", "shell", "/opt/sarsen"))
+    host.shell(manual_block("../operate/update.md", "shell", "ExecStart"))
     pid = service_property(host, "MainPID")
     host.shell(f"{update} store /mnt/next.bundle --yes")
     assert (service_property(host, "MainPID"), service_property(host, "NRestarts")) == (pid, "0")
