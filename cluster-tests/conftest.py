@@ -11,6 +11,7 @@ import pytest
 from harness import BINARY, Server
 from harness.cluster.plan import Plan
 from harness.isolation import enter_mount_namespace
+from harness.releases import Releases
 from harness.shared import SharedDeployment
 
 TEST_PASSED_KEY = pytest.StashKey[bool]()
@@ -124,6 +125,13 @@ def plan(pytestconfig):
     """Cluster size, duration and seed. `plan.lab()` creates a cluster for one test."""
     option = pytestconfig.option
     return Plan(option.nodes, option.drives, option.seconds, option.rounds, option.seed)
+
+
+@pytest.fixture(scope="session")
+def releases():
+    """A signing key and its release bundles. Builds the next release if necessary."""
+    with contextlib.closing(Releases()) as releases:
+        yield releases
 
 
 @pytest.fixture(scope="module")

@@ -35,15 +35,6 @@ require_build_tools() {
 
 # Installs pytest, ruff, the S3 clients and Playwright into .venv.
 require_test_tools() {
-    local pins=cluster-tests/requirements-browser.txt
-    require_venv
-    if cmp -s "$pins" .venv/installed-browser.txt; then return; fi
-    .venv/bin/pip install --quiet --retries 10 --no-deps --no-compile -r "$pins"
-    .venv/bin/pip check
-    cp "$pins" .venv/installed-browser.txt
-}
-
-require_venv() {
     local pins=cluster-tests/requirements.txt python
     require 'curl --version' curl ca-certificates
     require 'openssl version' openssl

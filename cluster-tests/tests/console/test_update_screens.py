@@ -1,21 +1,13 @@
 """Rolling updates, restarts and node drains in the browser, with two real builds."""
 
-import contextlib
-
 import pytest
 from playwright.sync_api import expect
 
 from harness import wait_until
 from harness.gateway import with_console
-from harness.releases import ROLLOUT_SECONDS, Releases, UpdatableLab
+from harness.releases import ROLLOUT_SECONDS, UpdatableLab
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(scope="module")
-def releases():
-    with contextlib.closing(Releases()) as signer:
-        yield signer
 
 
 @pytest.fixture
