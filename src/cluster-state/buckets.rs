@@ -32,6 +32,21 @@ pub enum Encryption {
     SseKms(Option<String>),
 }
 
+/// The new value of one bucket setting; see [`Command::SetBucketSetting`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BucketSetting {}
+
+impl BucketSetting {
+    /// Returns whether the change removes a setting, which size limits never prevent.
+    pub(crate) fn is_removal(&self) -> bool {
+        match *self {}
+    }
+
+    fn apply(&self, _bucket: &mut Bucket) {
+        match *self {}
+    }
+}
+
 /// The configuration and deletion state of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
@@ -87,6 +102,7 @@ impl Bucket {
                 (self.encryption, self.bucket_key) = (encryption.clone(), *bucket_key);
             }
             Command::SetBucketQuota { quota, .. } => self.quota = *quota,
+            Command::SetBucketSetting { setting, .. } => setting.apply(self),
             _ => {}
         }
     }

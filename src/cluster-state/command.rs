@@ -8,7 +8,7 @@ use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
 use types::BucketId;
 
-use crate::buckets::{Encryption, Versioning};
+use crate::buckets::{BucketSetting, Encryption, Versioning};
 use crate::command_error::CommandError;
 use crate::credential::Credential;
 use crate::format_level::LeveledCommand;
@@ -157,6 +157,13 @@ pub enum Command {
         /// The quota in bytes; `None` removes it.
         quota: Option<u64>,
     },
+    /// Replaces or removes one setting of a bucket.
+    SetBucketSetting {
+        /// The bucket's name.
+        name: String,
+        /// The setting and its new value.
+        setting: BucketSetting,
+    },
     /// Applies a change to a bucket's settings, unless the bucket was deleted and created again.
     ForBucket {
         /// The bucket's name.
@@ -258,6 +265,7 @@ impl Command {
             | Self::SetBucketPolicy { .. }
             | Self::SetBucketEncryption { .. }
             | Self::SetBucketQuota { .. }
+            | Self::SetBucketSetting { .. }
             | Self::Identity { .. }
             | Self::Settings { .. }
             | Self::Keys(_)
@@ -277,7 +285,8 @@ impl Command {
             | Self::SetBucketTags { name, .. }
             | Self::SetBucketPolicy { name, .. }
             | Self::SetBucketEncryption { name, .. }
-            | Self::SetBucketQuota { name, .. } => Some(name),
+            | Self::SetBucketQuota { name, .. }
+            | Self::SetBucketSetting { name, .. } => Some(name),
             _ => None,
         }
     }
@@ -300,6 +309,7 @@ impl Command {
             Self::SetBucketPolicy { policy, .. } => policy.is_none(),
             Self::SetBucketEncryption { encryption, .. } => encryption.is_none(),
             Self::SetBucketQuota { quota, .. } => quota.is_none(),
+            Self::SetBucketSetting { setting, .. } => setting.is_removal(),
             Self::Identity { change, .. } => matches!(
                 change,
                 IdentityChange::RemoveUser { .. }

@@ -70,6 +70,7 @@ impl Command {
             | Self::RotateRoot(command) => command.required_level(),
             Self::Identity { change, .. } => change.required_level(),
             Self::SetRollouts(_) => FormatLevel::ROLLOUTS,
+            Self::SetBucketSetting { .. } => FormatLevel::OBJECT_LOCK,
             Self::Pools(
                 PoolChange::Expand { .. }
                 | PoolChange::Drain { .. }

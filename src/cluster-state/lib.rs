@@ -78,7 +78,7 @@ mod view;
 mod voters;
 
 pub use backup::{Backup, BackupError};
-pub use buckets::{Bucket, Encryption, Versioning};
+pub use buckets::{Bucket, BucketSetting, Encryption, Versioning};
 pub use built_in_keys::{KeyMaterial, KeyVersions};
 pub use command::{Command, LeaseGrant, PoolChange};
 pub use command_error::CommandError;

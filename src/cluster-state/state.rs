@@ -202,7 +202,8 @@ impl State {
             | Command::SetBucketTags { name, .. }
             | Command::SetBucketPolicy { name, .. }
             | Command::SetBucketEncryption { name, .. }
-            | Command::SetBucketQuota { name, .. } => {
+            | Command::SetBucketQuota { name, .. }
+            | Command::SetBucketSetting { name, .. } => {
                 self.update_bucket(name, |it| it.configure(command))?
             }
             Command::ForBucket { name, id, command } => self.apply_to(name, *id, index, command)?,

@@ -13,8 +13,10 @@ impl FormatLevel {
     pub const INITIAL: Self = Self(1);
     /// Adds rollouts to the cluster state.
     pub const ROLLOUTS: Self = Self(2);
+    /// Adds object lock, lifecycle rules and the other bucket settings that came with them.
+    pub const OBJECT_LOCK: Self = Self(3);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(2);
+    pub const NEWEST: Self = Self(3);
 
     /// Whether this is [`Self::INITIAL`].
     pub fn is_initial(&self) -> bool {
