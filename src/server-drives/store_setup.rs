@@ -1,6 +1,7 @@
 //! Builds the object store over the local and remote drives.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_state::ClusterState;
 use crypto::VersionMac;
@@ -10,6 +11,9 @@ use store::{ForwardTransport, SetConfig, Store};
 
 use crate::discovery::{SetLayout, Topology};
 use crate::drive_handle::DriveHandle;
+
+/// The longest even network partition during which listings stay linearizable (decision 0053).
+const PRESUMED_LISTING_DELAY: Duration = Duration::from_secs(15);
 
 /// Opens the store with the current assignment of slots to pools. It holds no leases yet.
 pub fn open_store(
@@ -28,8 +32,13 @@ pub fn open_store(
         reduced: set.classes.reduced,
         membership: state.membership_epoch(set.id.0, set.id.1),
     };
-    let sets = topology.sets.iter().map(config).collect();
+    let sets: Vec<SetConfig> = topology.sets.iter().map(config).collect();
+    let spans_nodes = |set: &SetConfig| set.nodes.iter().any(|it| Some(it) != set.nodes.first());
+    let can_be_partitioned = sets.iter().any(spans_nodes);
     let store = Store::new(topology.deployment, sets, leaseholders);
+    if can_be_partitioned {
+        store.delay_presumed_listings(PRESUMED_LISTING_DELAY);
+    }
     store.set_version_mac(VersionMac::new(cluster_state.keyring_root()));
     store.set_bucket_state_source(ClusterBucketState::new(cluster_state));
     store.set_slot_pools(&slot_owners(&state.pools));

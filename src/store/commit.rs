@@ -659,7 +659,7 @@ impl Future for BackgroundCommitter {
     }
 }
 
-/// Sends commit watermarks periodically until the set is dropped.
+/// Sends commit watermarks and samples drive status periodically, until the set is dropped.
 pub(crate) async fn run_watermark_loop(set: std::sync::Weak<ErasureSet>) {
     let mut ticks = tokio::time::interval(WATERMARK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -667,6 +667,7 @@ pub(crate) async fn run_watermark_loop(set: std::sync::Weak<ErasureSet>) {
         ticks.tick().await;
         let Some(set) = set.upgrade() else { return };
         send_watermarks(&set);
+        set.presumption_delay.observe(set.has_majority());
     }
 }
 

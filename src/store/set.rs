@@ -8,6 +8,7 @@ pub(crate) mod file_check;
 pub(crate) mod heal_queue;
 pub(crate) mod key_locks;
 pub(crate) mod leaseholder;
+mod presumption;
 pub(crate) mod stragglers;
 mod under_replicated;
 pub(crate) mod unhealed;
@@ -45,6 +46,7 @@ use crate::set::bucket_state::BucketStateSource;
 use crate::set::file_check::FullFileCheck;
 use crate::set::heal_queue::HealQueue;
 use crate::set::leaseholder::{FENCED, Lease, Leaseholder, is_lease_error};
+use crate::set::presumption::PresumptionDelay;
 use crate::set::stragglers::Stragglers;
 use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
@@ -104,6 +106,7 @@ pub(crate) struct ErasureSet {
     pub(crate) unmovable_since: parking_lot::Mutex<HashMap<Arc<RecordKey>, Instant>>,
     pub(crate) full_file_check: FullFileCheck,
     pub(crate) stragglers: Stragglers,
+    pub(crate) presumption_delay: PresumptionDelay,
     /// Read-ahead memory for repairs. Verification has its own budget, so that neither waits for
     /// the other.
     pub(crate) repair_budget: BufferBudget,
@@ -210,6 +213,7 @@ impl ErasureSet {
             unmovable_since: parking_lot::Mutex::default(),
             full_file_check: FullFileCheck::default(),
             stragglers: Stragglers::new(config.drives.clone()),
+            presumption_delay: PresumptionDelay::default(),
             repair_budget: BufferBudget::new(),
             verify_budget: BufferBudget::new(),
             background_commits,
@@ -284,6 +288,11 @@ impl ErasureSet {
         (0..self.len())
             .filter(|drive_index| self.is_offline(*drive_index))
             .count()
+    }
+
+    /// Returns whether enough drives are online for a leaseholder to complete a record.
+    pub(crate) fn has_majority(&self) -> bool {
+        self.len() - self.offline_count() > self.len() / 2
     }
 
     /// Returns whether a drive is offline.

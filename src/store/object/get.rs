@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drive::{Record, RecordsRequest, VersionSelector};
-use quorum::{DecidedRecord, ReadDecision, VersionsDecision};
+use quorum::{DecidedRecord, ReadDecision, RecoveryDecision, VersionsDecision};
 use types::{RecordHeader, RecordKind, VersionId};
 
 use crate::commit::recovery::{UNDECIDABLE, quorum_scope, recover_key};
@@ -276,11 +276,6 @@ impl ErasureSet {
         self.presumed_versions(loc).await
     }
 
-    /// Whether enough drives are online for a leaseholder to complete a record.
-    fn has_majority(&self) -> bool {
-        self.len() - self.offline_count() > self.len() / 2
-    }
-
     async fn presumed_versions(&self, loc: &KeyLocation) -> Result<Vec<RecordHeader>, Error> {
         let request = RecordsRequest {
             raise_fence: None,
@@ -293,9 +288,16 @@ impl ErasureSet {
             true => quorum::presumed_listing(&responses.votes),
             false => None,
         };
-        let (history, _) = self
+        let (history, responses) = self
             .query_drives(&request, &drive_indices, self.len(), presume)
             .await?;
+        let decision = quorum::decide_recovery(&responses.votes, quorum::VersionSelector::All);
+        self.presumption_delay.observe(self.has_majority());
+        if !matches!(decision, RecoveryDecision::Decided(_))
+            && !self.presumption_delay.has_elapsed()
+        {
+            return Err(UNDECIDABLE);
+        }
         self.counters.count_presumed_listing();
         let headers = history.versions.iter().map(|version| version.header);
         Ok(headers

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
@@ -30,6 +31,14 @@ impl Store {
     /// Returns the number of offline drives.
     pub fn offline_drive_count(&self) -> usize {
         self.sets.iter().map(|set| set.offline_count()).sum()
+    }
+
+    /// Makes listings fail instead of presuming an undecidable record, for `delay` after a set lost
+    /// or regained its majority of online drives (decision 0053).
+    pub fn delay_presumed_listings(&self, delay: Duration) {
+        for set in &self.sets {
+            set.presumption_delay.set(delay);
+        }
     }
 
     /// Returns the wrapping sum of the log positions of all drives. While it is unchanged, nothing

@@ -212,6 +212,23 @@ async fn an_undecidable_version_is_listed_and_returns_with_its_drives() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn listings_presume_only_after_the_majority_was_lost_for_the_delay() {
+    let delay = Duration::from_secs(15);
+    let (fixture, _) = unmarked_overwrite(Versioning::Off, 100).await;
+    let store = fixture.store(2);
+    store.delay_presumed_listings(delay);
+    for _ in 0..2 {
+        disconnect(&fixture.drives[..4]);
+        let early = store.list(&list_request("", None, 10)).await;
+        assert!(matches!(early, Err(Error::Unavailable(_))), "{early:?}");
+        tokio::time::sleep(delay).await;
+        assert_eq!(list_keys(&store).await, ["k"]);
+        reconnect(&fixture.drives);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_undecidable_version_can_be_deleted_or_reverted() {
     for (mode, size) in cases() {
         for action in ["delete", "delete version", "revert"] {

@@ -1,0 +1,42 @@
+//! Tracks when a set gained or lost its majority of online drives (decision 0053).
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Decides whether listings may presume undecidable records yet.
+///
+/// Both sides of an even network partition have a read quorum, and they presume different records.
+/// Waiting keeps listings linearizable during partitions that are shorter than the delay.
+#[derive(Default)]
+pub(crate) struct PresumptionDelay(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    delay: Duration,
+    lacks_majority: bool,
+    changed_at: Option<Instant>,
+}
+
+impl PresumptionDelay {
+    pub(crate) fn set(&self, delay: Duration) {
+        self.0.lock().delay = delay;
+    }
+
+    /// Records whether a majority of the drives is online. A change restarts the delay.
+    pub(crate) fn observe(&self, has_majority: bool) {
+        let mut state = self.0.lock();
+        if state.lacks_majority == has_majority {
+            (state.lacks_majority, state.changed_at) = (!has_majority, Some(Instant::now()));
+        }
+    }
+
+    /// Returns whether the delay has passed since the last change.
+    pub(crate) fn has_elapsed(&self) -> bool {
+        let state = self.0.lock();
+        state
+            .changed_at
+            .is_none_or(|at| at.elapsed() >= state.delay)
+    }
+}
