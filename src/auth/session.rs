@@ -205,6 +205,14 @@ mod tests {
     }
 
     #[test]
+    fn cookie_key_depends_on_the_random_session_key_and_signs_no_token() {
+        let cookie_key = key(1).derive_cookie_key();
+        assert_ne!(cookie_key, key(2).derive_cookie_key());
+        let (token, _) = SessionKey::new(*cookie_key).issue(1, &session());
+        assert!(key(1).verify(&token, at(NOW)).is_err());
+    }
+
+    #[test]
     fn token_expires_and_carries_key_id() {
         let (token, secret) = key(1).issue(7, &session());
         let expired = key(1).verify(&token, at(NOW + 1000)).map(drop);
