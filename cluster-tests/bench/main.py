@@ -4,8 +4,8 @@ Both servers run on the same disk. Measurements alternate between them with a sy
 three rounds by default, and figures are medians. All traffic uses loopback. Requires cargo; uses
 fio if it is installed.
 
-The subcommands `cluster`, `identity`, `encryption` and `state` measure several nodes, many users,
-SSE-S3 and a large cluster state. They have their own options.
+The subcommands `cluster`, `identity`, `encryption`, `state` and `console` measure several nodes, many
+users, SSE-S3, a large cluster state and the web console. They have their own options.
 """
 
 import argparse
@@ -562,7 +562,7 @@ def report_header(options, load_before):
 
 
 def main():
-    if sys.argv[1:2] in (["cluster"], ["identity"], ["encryption"], ["state"]):
+    if sys.argv[1:2] in (["cluster"], ["identity"], ["encryption"], ["state"], ["console"]):
         return importlib.import_module(f"bench.{sys.argv[1]}").main(sys.modules[__name__], sys.argv[2:])
     options = parse_arguments()
     build(options)
