@@ -34,8 +34,8 @@ import {
 
 type AccessEntry = LocationAccess & { user?: string };
 
-async function loadPolicy(bucket: string): Promise<Policy> {
-  const policy = parsePolicy(await fetchBucketPolicy(bucket));
+async function loadPolicy(bucket: string, signal?: AbortSignal): Promise<Policy> {
+  const policy = parsePolicy(await fetchBucketPolicy(bucket, signal));
   if (!policy) throw new Error("The bucket policy cannot be parsed. Open the Policy tab.");
   return policy;
 }
@@ -51,7 +51,7 @@ function policyChange(bucket: string, shown: Policy, change: (policy: Policy) =>
 export function Access({ bucket }: { bucket: string }) {
   return (
     <>
-      <Async query={useQuery(() => loadPolicy(bucket), [bucket])}>
+      <Async query={useQuery((signal) => loadPolicy(bucket, signal), [bucket])}>
         {(policy) => <PublicRules bucket={bucket} policy={policy} />}
       </Async>
       {may("admin:ListUsers") && <AccessList bucket={bucket} />}

@@ -2,9 +2,14 @@ import { ApiError, s3 } from "../../api/client";
 import { parsePolicy } from "../policy/document";
 
 /** Fetches a subresource of a bucket, such as `policy`. Returns `undefined` if it is not set. */
-export async function fetchSetting(bucket: string, name: string, action: string) {
+export async function fetchSetting(
+  bucket: string,
+  name: string,
+  action: string,
+  signal?: AbortSignal,
+) {
   try {
-    return await s3("GET", { bucket, query: { [name]: "" }, action });
+    return await s3("GET", { bucket, query: { [name]: "" }, action, signal });
   } catch (error) {
     if (error instanceof ApiError && error.status === 404 && error.code !== "NoSuchBucket")
       return undefined;
@@ -23,8 +28,8 @@ export function saveSetting(bucket: string, name: string, action: string, body: 
 }
 
 /** Returns the text of the bucket policy, or "" if there is none. */
-export async function fetchBucketPolicy(bucket: string): Promise<string> {
-  return (await fetchSetting(bucket, "policy", "s3:GetBucketPolicy"))?.text ?? "";
+export async function fetchBucketPolicy(bucket: string, signal?: AbortSignal): Promise<string> {
+  return (await fetchSetting(bucket, "policy", "s3:GetBucketPolicy", signal))?.text ?? "";
 }
 
 /** Replaces the bucket policy. A policy without statements deletes it. */

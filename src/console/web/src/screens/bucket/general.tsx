@@ -35,18 +35,18 @@ const ALGORITHMS = [
 
 export function General({ bucket }: { bucket: string }) {
   const versioning = useQuery(
-    () => fetchSetting(bucket, "versioning", "s3:GetBucketVersioning"),
+    (signal) => fetchSetting(bucket, "versioning", "s3:GetBucketVersioning", signal),
     [bucket],
   );
   const encryption = useQuery(
-    () => fetchSetting(bucket, "encryption", "s3:GetEncryptionConfiguration"),
+    (signal) => fetchSetting(bucket, "encryption", "s3:GetEncryptionConfiguration", signal),
     [bucket],
   );
   const quota = useQuery(
     () => admin<{ size: number }>("GET", "get-bucket-quota", { query: { bucket } }),
     [bucket],
   );
-  const tags = useQuery(() => getTags({ bucket }), [bucket]);
+  const tags = useQuery((signal) => getTags({ bucket }, signal), [bucket]);
   const mayReadQuota = useMay("admin:GetBucketQuota");
   return (
     <>

@@ -16,7 +16,10 @@ export function setPolicyCommand(bucket: string, text: string): string {
 }
 
 export function BucketPolicy({ bucket }: { bucket: string }) {
-  const query = useQuery(async () => reformatPolicy(await fetchBucketPolicy(bucket)), [bucket]);
+  const query = useQuery(
+    async (signal) => reformatPolicy(await fetchBucketPolicy(bucket, signal)),
+    [bucket],
+  );
   const [edited, setEdited] = useState<string | undefined>(undefined);
   const draft = edited ?? query.data ?? "";
   const save = async () => {

@@ -12,7 +12,7 @@ interface Upload {
   started: string;
 }
 
-async function listUploads(bucket: string, after?: Upload) {
+async function listUploads(bucket: string, after: Upload | undefined, signal: AbortSignal) {
   const query = {
     uploads: "",
     "encoding-type": "url",
@@ -20,7 +20,7 @@ async function listUploads(bucket: string, after?: Upload) {
     "upload-id-marker": after?.uploadId,
   };
   const xml = expectDocument(
-    await s3("GET", { bucket, query, action: "s3:ListBucketMultipartUploads" }),
+    await s3("GET", { bucket, query, signal, action: "s3:ListBucketMultipartUploads" }),
     "ListMultipartUploadsResult",
   );
   const uploads = children(xml, "Upload").map((upload) => ({
@@ -33,7 +33,7 @@ async function listUploads(bucket: string, after?: Upload) {
 
 export function Uploads({ bucket }: { bucket: string }) {
   const [after, setAfter] = useState<Upload | undefined>(undefined);
-  const query = useQuery(() => listUploads(bucket, after), [bucket, after]);
+  const query = useQuery((signal) => listUploads(bucket, after, signal), [bucket, after]);
   const abort = ({ key, uploadId }: Upload) =>
     confirmAction({
       title: "Abort this upload?",
