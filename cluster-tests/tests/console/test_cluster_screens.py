@@ -1,5 +1,6 @@
 """The fault-tolerance map, healing, pools and restarts in the browser."""
 
+import concurrent.futures
 import re
 
 import pytest
@@ -8,7 +9,11 @@ from playwright.sync_api import expect
 from harness import MIB, Server, body, shard_files, wait_until
 from harness.cluster.lab import Lab
 from harness.gateway import with_console
+from harness.object_browser import choose
 from harness.pools import assert_bucket_contents, fill
+
+# The limit of a browser for one host over HTTP/1.1.
+MAX_BROWSER_CONNECTIONS = 6
 
 
 @pytest.fixture
@@ -101,3 +106,56 @@ def test_decommission_moves_all_objects(open_console):
         expect(console.page.get_by_text("Complete", exact=True)).to_be_visible(timeout=240_000)
         console.audit("pools-decommissioned")
         assert_bucket_contents(s3, bucket, stored, "after the decommission")
+
+
+@pytest.mark.slow
+def test_rebalance_is_stopped_and_resumed(open_console):
+    with with_console(Server(pools=(4,))) as server:
+        s3, bucket = server.client(), server.bucket()
+        stored = fill(s3, bucket, 15)
+        # Open uploads keep their slots migrating.
+        uploads = {str(key): s3.create_multipart_upload(Bucket=bucket, Key=str(key))["UploadId"] for key in range(40)}
+        server.stop()
+        added_drives = server.add_pool(4)
+        server.start()
+        console = open_console(server.console_url).sign_in()
+        console.goto("/cluster/pools")
+        console.click("Stop rebalancing")
+        console.submit("Stop")
+        console.expect_text("Stopped")
+        assert b"Stopped" in server.signed_request("GET", "/minio/admin/v3/rebalance/status")[2]
+        console.audit("pools-rebalance")
+
+        for key, upload in uploads.items():
+            s3.abort_multipart_upload(Bucket=bucket, Key=key, UploadId=upload)
+        console.click("Start rebalancing")
+        console.submit("Start")
+        expect(console.page.get_by_text("No objects are being moved")).to_be_visible(timeout=240_000)
+        assert shard_files(*added_drives)
+        assert_bucket_contents(s3, bucket, stored, "after the rebalance")
+
+
+@pytest.mark.slow
+def test_freeze_holds_s3_requests_and_the_console_can_still_unfreeze(open_console):
+    with concurrent.futures.ThreadPoolExecutor() as threads, with_console(Server()) as server:
+        buckets = [server.bucket() for _ in range(MAX_BROWSER_CONNECTIONS)]
+        console = open_console(server.console_url).sign_in()
+        console.goto("/cluster/nodes")
+        choose(console, "More actions", "Freeze S3 requests")
+        console.submit("Freeze")
+        write = threads.submit(server.client(read_timeout=600).put_object, Bucket=buckets[0], Key="file")
+
+        # A view that leaves its held requests open would use up the browser's connections.
+        for name in buckets:
+            for tab in ("general", "access", "policy", "uploads"):
+                console.goto(f"/bucket/{tab}?bucket={name}")
+                expect(console.page.locator(f"[aria-current][href='#/bucket/{tab}?bucket={name}']")).to_be_visible()
+        for route in ("/cluster/nodes", "/cluster/map", "/"):
+            console.goto(route)
+            console.expect_text("S3 requests are frozen")
+        console.audit("home-frozen")
+        assert not write.done()
+
+        console.click("Unfreeze")
+        write.result(timeout=60)
+        expect(console.region("Cluster health")).to_contain_text("Healthy")

@@ -1,5 +1,7 @@
 import { RotateCw } from "lucide-preact";
 import { admin } from "../../api/client";
+import { fetchFaultTolerance } from "../../api/health";
+import { controlService } from "../../api/service";
 import { ALIAS, command, formatDuration } from "../../format";
 import { may } from "../../session";
 import {
@@ -22,6 +24,7 @@ import {
   useUpdateStatus,
 } from "./rollout";
 import { POLLING, Usage } from "./status";
+import { HealthWarning, isFreezeWarning, unfreeze } from "./warning";
 
 interface NodeInfo {
   endpoint: string;
@@ -43,6 +46,7 @@ export function Nodes() {
     POLLING,
   );
   const status = useUpdateStatus().data;
+  const frozen = useQuery(fetchFaultTolerance, [], POLLING).data?.warnings.find(isFreezeWarning);
   const roleOf = (node: NodeInfo) => status?.nodes.find(({ address }) => address === node.endpoint);
   const mayRestart = may("admin:ServiceRestart");
   return (
@@ -58,14 +62,12 @@ export function Nodes() {
             label="More actions"
             items={[
               { label: "Freeze S3 requests", danger: true, onSelect: confirmFreeze },
-              {
-                label: "Unfreeze S3 requests",
-                onSelect: () => runAction(() => controlService("unfreeze"), "S3 requests resumed"),
-              },
+              { label: "Unfreeze S3 requests", onSelect: unfreeze },
             ]}
           />
         )}
       </Intro>
+      {frozen && <HealthWarning text={frozen} />}
       {status?.rollout && isUnfinished(status.rollout) && (
         <RolloutCard rollout={status.rollout} nodes={status.nodes} />
       )}
@@ -129,18 +131,6 @@ export function Nodes() {
       </Async>
     </>
   );
-}
-
-/** Sends a service action to all nodes. Rejects if any of them failed. */
-async function controlService(action: string, confirm?: boolean) {
-  const { results } = await admin<{ results: { host: string; err?: string }[] }>(
-    "POST",
-    "service",
-    { query: { action, type: 2, confirm } },
-  );
-  const failures = results.filter(({ err }) => err).map(({ host, err }) => `${host}: ${err}`);
-  if (failures.length)
-    throw new Error(`The ${action} failed on some nodes. ${failures.join("; ")}`);
 }
 
 function confirmRestart(status?: UpdateStatus) {

@@ -1,7 +1,7 @@
 import { Crosshair } from "lucide-preact";
 import { useRef, useState } from "preact/hooks";
 import { type FaultToleranceMap, describeHealth, fetchFaultTolerance } from "../../api/health";
-import { formatBytes, formatDuration, formatSentence, plural, visible } from "../../format";
+import { formatBytes, formatDuration, plural, visible } from "../../format";
 import { href, navigate, route } from "../../router";
 import { may } from "../../session";
 import {
@@ -18,6 +18,7 @@ import {
 import { BucketField, useFields } from "../common/fields";
 import { DriveMap, type Failures } from "./map";
 import { POLLING, formatTolerance } from "./status";
+import { HealthWarning, isFreezeWarning } from "./warning";
 
 const NO_FAILURES: Failures = { node: [], drive: [] };
 const STALE_STATE_SECS = 10;
@@ -52,6 +53,9 @@ export function Overview() {
       {(map) => (
         <>
           <Summary map={map} />
+          {map.warnings.map((warning) => (
+            <HealthWarning key={warning} text={warning} />
+          ))}
           <Card
             flush
             title="Drives by node and erasure set"
@@ -70,11 +74,6 @@ export function Overview() {
               , outlined above.
             </Notice>
           )}
-          {map.warnings.map((warning) => (
-            <Notice key={warning} tone="warning">
-              {formatSentence(warning)}
-            </Notice>
-          ))}
           {map.stateAgeSecs > STALE_STATE_SECS && (
             <Notice tone="warning">
               This node last confirmed the cluster state {formatDuration(map.stateAgeSecs)} ago.
@@ -91,10 +90,11 @@ function Summary({ map }: { map: FaultToleranceMap }) {
   const isSimulated = [...map.nodes, ...map.sets.flatMap((set) => set.drives)].some(
     (item) => item.assumedFailed,
   );
+  const outage = map.warnings.some(isFreezeWarning) ? "frozen" : "no quorum";
   const services = [
-    ["Writes", map.tolerance.write],
-    ["Reads", map.tolerance.read],
-    ["Cluster state", map.tolerance.clusterState],
+    ["Writes", map.tolerance.write, outage],
+    ["Reads", map.tolerance.read, outage],
+    ["Cluster state", map.tolerance.clusterState, "no quorum"],
   ] as const;
   return (
     <section class="stack" aria-label="Fault tolerance">
@@ -104,12 +104,12 @@ function Summary({ map }: { map: FaultToleranceMap }) {
         </Notice>
       </div>
       <div class="stats">
-        {services.map(([name, tolerance]) => (
+        {services.map(([name, tolerance, cause]) => (
           <Stat
             key={name}
             label={name}
             value={formatTolerance(tolerance)}
-            hint={tolerance ? "can still fail" : "no quorum"}
+            hint={tolerance ? "can still fail" : cause}
           />
         ))}
         <Stat

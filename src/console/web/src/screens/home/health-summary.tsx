@@ -8,6 +8,7 @@ import {
 import { formatBytes, formatSentence } from "../../format";
 import { href } from "../../router";
 import { Async, Meter, Notice, Stat, Status, StoneRing, useQuery } from "../../ui";
+import { HealthWarning, isFreezeWarning } from "../cluster/warning";
 
 const HEALTH_REFRESH_MS = 5000;
 const MAX_WARNINGS = 3;
@@ -24,7 +25,9 @@ function countUnhealthy(set: MapSet): number {
 
 function HealthCard({ map }: { map: FaultToleranceMap }) {
   const { tone, label } = describeHealth(map);
-  const { nodes, sets, warnings, usableBytes, usableFreeBytes } = map;
+  const { nodes, sets, usableBytes, usableFreeBytes } = map;
+  const frozen = map.warnings.find(isFreezeWarning);
+  const warnings = map.warnings.filter((warning) => warning !== frozen);
   const drives = sets.flatMap((set) => set.drives);
   const [weakest] = sets.toSorted((a, b) => countUnhealthy(b) - countUnhealthy(a));
   const used = usableBytes - usableFreeBytes;
@@ -66,6 +69,7 @@ function HealthCard({ map }: { map: FaultToleranceMap }) {
           </div>
         )}
       </section>
+      {frozen && <HealthWarning text={frozen} />}
       {warnings.length > 0 && (
         <Notice tone="warning">
           {warnings.slice(0, MAX_WARNINGS).map((warning) => (
