@@ -3,8 +3,8 @@
 import pytest
 from playwright.sync_api import expect
 
-from harness import PASSWORD, USER
-from harness.browser import run_shell
+from harness import PASSWORD, SECRET, USER
+from harness.browser import VIEWPORTS, run_shell
 from harness.object_browser import Bucket, browse, choose, expect_listing
 
 TRANSFER_SIZES = """[...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
@@ -65,6 +65,32 @@ def test_bucket_is_created_and_browsed_by_keyboard(server, console):
     console.expect_text("text of b")
     keyboard.press("Escape")
     expect(console.page.get_by_role("link", name="b", exact=True)).to_be_focused()
+
+
+@pytest.mark.slow
+def test_rejected_form_keeps_the_focus_and_the_back_button_closes_it(console):
+    console.goto("/identity/groups")
+    console.click("Create group")
+    console.fill("Group name", "a,b")
+    submit = console.dialog.get_by_role("button", name="Create", exact=True)
+    submit.press("Enter")
+    expect(console.dialog.get_by_role("alert")).to_be_visible()
+    expect(submit).to_be_focused()
+    console.page.go_back()
+    expect(console.dialog).to_have_count(0)
+
+
+@pytest.mark.slow
+def test_tabs_and_row_actions_fit_on_a_phone(server, open_console):
+    name = "n" * 60
+    console = open_console(server.console_url, viewport=VIEWPORTS["phone"]).sign_in()
+    console.goto("/identity/users")
+    console.click("Create user")
+    console.fill("User name", name)
+    console.fill("Password", SECRET)
+    console.submit("Create")
+    expect(console.page.get_by_role("button", name=f"Actions for {name}")).to_be_in_viewport(ratio=1)
+    expect(console.page.get_by_role("link", name="Explain access")).to_be_in_viewport(ratio=1)
 
 
 def test_copied_command_quotes_the_key_on_plain_http(server, console):

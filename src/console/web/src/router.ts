@@ -34,8 +34,20 @@ export function href(path: string, query?: QueryParameters): string {
   return `#/${path}${encodeQuery(query).replaceAll("%2F", "/")}`;
 }
 
+let requestedUrl = "";
+
+/** Calls `listener` when a link or the browser, rather than `navigate`, changes the view. */
+export function onUserNavigation(listener: () => void): void {
+  addEventListener("hashchange", () => {
+    if (location.href === requestedUrl) return;
+    requestedUrl = "";
+    listener();
+  });
+}
+
 /** Opens a URL that `href` returned. With `replace`, adds no history entry. */
 export function navigate(url: string, { replace = false } = {}): void {
   if (replace) location.replace(url);
   else location.hash = url;
+  requestedUrl = location.href;
 }

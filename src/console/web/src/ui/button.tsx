@@ -37,7 +37,15 @@ export function Button(props: ButtonProps) {
       {children}
     </a>
   ) : (
-    <button class={className} type={type ?? "button"} disabled={disabled || busy} {...rest}>
+    // A busy button is not `disabled`, because it would lose the keyboard focus.
+    <button
+      class={className}
+      type={type ?? "button"}
+      disabled={disabled}
+      aria-disabled={busy || undefined}
+      {...rest}
+      onClick={busy ? undefined : rest.onClick}
+    >
       {icon}
       {children}
     </button>

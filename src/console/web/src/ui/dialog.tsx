@@ -3,6 +3,7 @@ import { signal } from "@preact/signals";
 import { X } from "lucide-preact";
 import { type ComponentChildren, createContext } from "preact";
 import { useContext, useLayoutEffect, useRef } from "preact/hooks";
+import { onUserNavigation } from "../router";
 import { IconButton } from "./button";
 
 const dialogs = signal<{ id: number; content: ComponentChildren; close: () => void }[]>([]);
@@ -19,6 +20,9 @@ export function openDialog(content: ComponentChildren): void {
 export function closeAllDialogs(): void {
   dialogs.value = [];
 }
+
+// After the Back button, a dialog would act on a view that is no longer shown.
+onUserNavigation(closeAllDialogs);
 
 /** Returns the function that closes the enclosing dialog. */
 export function useCloseDialog(): () => void {
