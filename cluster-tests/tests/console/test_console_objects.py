@@ -1,6 +1,8 @@
 """The object browser: listing, search, previews, versions and bulk operations."""
 
 import base64
+import io
+import wave
 
 import pytest
 from playwright.sync_api import expect
@@ -20,6 +22,28 @@ from harness.object_browser import (
 )
 
 ONE_PIXEL_GIF = base64.b64decode("R0lGODlhAQABAIAAAAAAAP///yH5BAEAAAAALAAAAAABAAEAAAIBRAA7")
+RECORD_WEBM = """async () => {
+    const canvas = Object.assign(document.createElement("canvas"), { width: 64, height: 48 });
+    const context = canvas.getContext("2d");
+    const recorder = new MediaRecorder(canvas.captureStream(), { mimeType: "video/webm;codecs=vp8" });
+    const chunks = [];
+    const painter = setInterval(() => context.fillRect(0, 0, 64, 48), 50);
+    recorder.ondataavailable = ({ data }) => {
+        if (data.size && chunks.push(data) === 3) recorder.stop();
+    };
+    recorder.start(100);
+    await new Promise((resolve) => (recorder.onstop = resolve));
+    clearInterval(painter);
+    return [...new Uint8Array(await new Blob(chunks).arrayBuffer())];
+}"""
+
+
+def silent_wav(seconds):
+    data = io.BytesIO()
+    with wave.open(data, "wb") as audio:
+        audio.setparams((1, 2, 8000, 0, "NONE", ""))
+        audio.writeframes(bytes(2 * 8000 * seconds))
+    return data.getvalue()
 
 
 def confirm_delete(console, bucket):
@@ -118,6 +142,26 @@ def test_details_show_previews_and_tags_without_running_markup(server, console):
     assert tags == [{"Key": "team", "Value": "web design"}]
 
 
+@pytest.mark.slow
+def test_audio_and_video_play_in_the_preview(server, console):
+    video = bytes(console.page.evaluate(RECORD_WEBM))
+    bucket = Bucket(server, {"talk.wav": silent_wav(600), "clip.webm": video, "broken.mp4": b"not a video"})
+
+    def play_to_the_end(name, start_seconds):
+        console.click(name, "link")
+        player = console.field(f"Preview of {name}")
+        player.evaluate("(player, start) => { player.currentTime = start; return player.play(); }", start_seconds)
+        expect(player).to_have_js_property("ended", True)
+        return player
+
+    browse(console, bucket)
+    # Seeking needs range requests. Without them, the test would time out.
+    expect(play_to_the_end("talk.wav", 599.5)).to_have_js_property("duration", 600)
+    expect(play_to_the_end("clip.webm", 0)).to_have_js_property("videoWidth", 64)
+    console.click("broken.mp4", "link")
+    console.expect_text("No preview")
+
+
 def test_versions_are_restored_undeleted_and_viewed_as_of_a_date(server, open_console):
     bucket = Bucket(server, {"plan": b"first"}, versioned=True)
     first_written = bucket.s3.list_object_versions(Bucket=bucket.name)["Versions"][0]["LastModified"]
@@ -200,6 +244,14 @@ def test_prefix_user_starts_at_the_prefix_and_sees_denials(server, open_console)
     console.audit("denied")
     console.click("Explain", "link")
     console.expect_text("s3:prefix")
+
+
+@pytest.mark.slow
+def test_readonly_user_is_told_why_the_listing_is_denied(server, open_console):
+    bucket = Bucket(server)
+    console = open_console(server.console_url).sign_in(new_user(server, "readonly")[0], SECRET)
+    console.click(bucket.name, "link")
+    console.expect_text("Browsing needs s3:ListBucket")
 
 
 @pytest.mark.slow

@@ -71,9 +71,9 @@ export function ErrorNotice({
 }) {
   const response = error instanceof ApiError ? error : undefined;
   const denied = response?.code === "AccessDenied";
-  // The recipient of a share link has no session, which Explain needs.
+  // Explain needs the action, which admin errors lack, and a session, which a share link lacks.
   const action =
-    denied && route.value.path[0] !== "shared" ? (
+    denied && response.attempt && route.value.path[0] !== "shared" ? (
       <Button href={href("identity/explain", { ...response.attempt })} onClick={closeAllDialogs}>
         Explain
       </Button>

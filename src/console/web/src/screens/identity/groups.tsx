@@ -186,7 +186,13 @@ function CreateGroupDialog() {
       command={commands.join("\n")}
       onSubmit={create}
     >
-      <TextField label="Group name" required value={name} onChange={setName} />
+      <TextField
+        label="Group name"
+        hint="Up to 128 characters, without commas or surrounding spaces."
+        required
+        value={name}
+        onChange={setName}
+      />
       <NamePicker label="Members" load={listBuiltinUsers} value={members} onChange={setMembers} />
       <NamePicker
         label="Policies"

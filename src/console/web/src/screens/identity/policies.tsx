@@ -149,7 +149,13 @@ function PolicyDraft({ existingName, initial }: { existingName?: string; initial
     <>
       {!existingName && (
         <div class="split">
-          <TextField label="Policy name" required value={name} onChange={setName} />
+          <TextField
+            label="Policy name"
+            hint="Up to 128 characters, without commas or surrounding spaces."
+            required
+            value={name}
+            onChange={setName}
+          />
         </div>
       )}
       <PolicyEditor value={draft} onChange={setDraft} />

@@ -35,7 +35,7 @@ import { ViewBar } from "./view-bar";
 
 export function Objects() {
   const { bucket, prefix = "", key, version, deleted, asOf } = route.value.query;
-  useDocumentTitle(visible(`${bucket}/${prefix}`));
+  useDocumentTitle(bucket ? visible(`${bucket}/${prefix}`) : "Buckets");
   if (!bucket) return <Home />;
   const folder = { bucket, prefix: folderOf(prefix) };
   if (folder.prefix !== prefix) {
@@ -99,10 +99,10 @@ function FolderActions({ folder }: { folder: FolderRef }) {
   );
 }
 
-function isWritable({ bucket, prefix }: FolderRef): boolean {
+function hasAccess({ bucket, prefix }: FolderRef, kind: "read" | "write"): boolean {
   const locations = session.value?.locations ?? [];
   return locations.some(
-    (access) => access.write && access.bucket === bucket && prefix.startsWith(access.prefix),
+    (access) => access[kind] && access.bucket === bucket && prefix.startsWith(access.prefix),
   );
 }
 
@@ -170,9 +170,14 @@ function FolderContents({ folder }: { folder: FolderRef }) {
           />
         )}
       </Async>
-      {hasStatus(query.error, 403) && isWritable(folder) && (
+      {hasStatus(query.error, 403) && hasAccess(folder, "write") && (
         <Empty icon={Upload} title="You can still upload">
           Drop files or folders here. Your policies do not allow this listing.
+        </Empty>
+      )}
+      {hasStatus(query.error, 403) && hasAccess(folder, "read") && !hasAccess(folder, "write") && (
+        <Empty title="Your policies allow downloads by name only">
+          Browsing needs s3:ListBucket, which the built-in readonly policy does not include.
         </Empty>
       )}
     </div>
