@@ -86,6 +86,7 @@ def main(bench, args):
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys in the large folder; 0 skips it")
     parser.add_argument("--upload-mib", type=int, default=5120, help="size of the file; 0 skips it")
     parser.add_argument("--rounds", type=int, default=3, help="of the upload")
+    parser.add_argument("--drives", type=int, default=4)
     options = parser.parse_args(args)
     options.no_sarsen, options.no_weed = False, True
     if binary := os.environ.get("SARSEN_BINARY"):
@@ -101,7 +102,7 @@ def main(bench, args):
     from harness.gateway import with_console
     from harness.object_browser import Bucket
 
-    with with_console(Server()) as server, launch_chromium() as browser:
+    with with_console(Server(drives=options.drives)) as server, launch_chromium() as browser:
         console, bucket = Console(browser, server.console_url).sign_in(), Bucket(server)
         if options.upload_mib:
             measure_upload(options, server, console, bucket)
