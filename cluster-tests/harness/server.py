@@ -161,11 +161,11 @@ class Server:
             config=Config(**options),
         )
 
-    def bucket(self, client=None):
-        """Creates a bucket and returns its name."""
+    def bucket(self, client=None, **options):
+        """Creates a bucket and returns its name. `options` are passed to CreateBucket."""
         self.buckets += 1
         name = f"bucket-{self.buckets}"
-        (client or self.client()).create_bucket(Bucket=name)
+        (client or self.client()).create_bucket(Bucket=name, **options)
         return name
 
     def raw_request(self, method, target, payload=None, headers=None):

@@ -8,11 +8,12 @@ use admin_types::buckets::{
     BucketImportReport, BucketImportResult, BucketQuota, SettingImportResult,
 };
 use auth::{Action, Identity, Policy, Resource};
-use cluster_state::{Bucket, Command, Versioning};
+use cluster_state::{Bucket, BucketSetting, Command, Versioning};
 use iam::{bucket_encryption, map_kms_error, set_encryption_command};
 use s3_types::{
     Element, Encryption, ErrorCode, S3Error, TagSet, TagTarget, encryption_configuration,
-    parse_encryption, parse_tagging, parse_versioning,
+    object_lock_configuration, parse_encryption, parse_object_lock, parse_tagging,
+    parse_versioning,
 };
 use serde_json::json;
 use types::{BucketId, BucketName};
@@ -27,6 +28,7 @@ const POLICY: &str = "policy.json";
 const ENCRYPTION: &str = "bucket-encryption.xml";
 const TAGS: &str = "tagging.xml";
 const VERSIONING: &str = "versioning.xml";
+const OBJECT_LOCK: &str = "object-lock.xml";
 const QUOTA: &str = "quota.json";
 const NOTIFICATION: &str = "notification.xml";
 const REMOTE_TARGETS: &str = "bucket-targets.json";
@@ -35,7 +37,7 @@ const REPORT_KEYS: [(&str, &str); 11] = [
     (POLICY, "policy"),
     (TAGS, "tagging"),
     (VERSIONING, "versioning"),
-    ("object-lock.xml", "olock"),
+    (OBJECT_LOCK, "olock"),
     (ENCRYPTION, "sse"),
     ("lifecycle.xml", "lifecycle"),
     (NOTIFICATION, "notification"),
@@ -81,7 +83,10 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let quota = bucket
         .quota
         .map(|it| (QUOTA, json!(BucketQuota::new(Some(it))).to_string()));
-    let all = [versioning, tags, policy, encryption, quota];
+    let lock = bucket
+        .object_lock
+        .map(|it| (OBJECT_LOCK, object_lock_configuration(it)));
+    let all = [versioning, lock, tags, policy, encryption, quota];
     Ok(all.into_iter().flatten().collect())
 }
 
@@ -128,14 +133,16 @@ pub(crate) async fn import(
             bucket.settings.insert(setting_name.to_owned(), result);
         }
     }
-    let versionings = report
+    // Leaseholders apply these two settings.
+    let enforced: Vec<_> = report
         .values_mut()
-        .filter_map(|bucket| bucket.settings.get_mut("versioning"));
-    let versionings: Vec<_> = versionings.filter(|setting| setting.is_set).collect();
-    if !versionings.is_empty()
+        .flat_map(|bucket| &mut bucket.settings)
+        .filter(|(name, setting)| matches!(name.as_str(), "versioning" | "olock") && setting.is_set)
+        .collect();
+    if !enforced.is_empty()
         && let Err(reason) = ctx.deployment.sync_leaseholders().await
     {
-        for setting in versionings {
+        for (_, setting) in enforced {
             setting.error.clone_from(&reason);
         }
     }
@@ -228,6 +235,24 @@ fn check_not_denied(action: Action, name: &str, ctx: &AdminContext) -> Result<()
     )
 }
 
+/// Enables versioning, whose file may come later, and returns the command that enables object lock.
+async fn prepare_object_lock(
+    name: &str,
+    id: BucketId,
+    file: &[u8],
+    ctx: &AdminContext,
+) -> Result<Command, S3Error> {
+    let setting = BucketSetting::ObjectLock(parse_object_lock(file)?);
+    check_not_denied(Action::PutBucketVersioning, name, ctx)?;
+    let enable = Command::SetVersioning {
+        name: name.to_owned(),
+        versioning: Versioning::Enabled,
+    };
+    ctx.propose(enable.for_bucket(name, id)).await?;
+    let name = name.to_owned();
+    Ok(Command::SetBucketSetting { name, setting })
+}
+
 async fn import_setting(
     name: &str,
     id: BucketId,
@@ -240,6 +265,7 @@ async fn import_setting(
         ENCRYPTION => Action::PutEncryptionConfiguration,
         TAGS => Action::PutBucketTagging,
         VERSIONING => Action::PutBucketVersioning,
+        OBJECT_LOCK => Action::PutBucketObjectLockConfiguration,
         QUOTA => Action::SetBucketQuota,
         _ => {
             return Err(unsupported::feature_error(
@@ -284,6 +310,7 @@ async fn import_setting(
                 versioning,
             }
         }
+        OBJECT_LOCK => prepare_object_lock(name, id, file, ctx).await?,
         QUOTA => Command::SetBucketQuota {
             name: bucket,
             quota: quota::parse(file)?,

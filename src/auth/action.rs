@@ -71,7 +71,9 @@ impl Action {
         let name = self.as_str();
         self.is_s3()
             && !name.contains("Bucket")
-            && (name.contains("Object") || name.contains("Multipart"))
+            && ["Object", "Multipart", "Retention"]
+                .iter()
+                .any(|word| name.contains(word))
     }
 
     /// Returns the actions whose Deny also denies this one.
@@ -133,6 +135,8 @@ actions! {
     "s3" {
         /// Abort a multipart upload.
         AbortMultipartUpload
+        /// Delete a version, or shorten its retention, despite GOVERNANCE retention.
+        BypassGovernanceRetention
         /// Create a bucket.
         CreateBucket
         /// Delete a bucket.
@@ -189,6 +193,10 @@ actions! {
         GetObjectAcl
         /// Read an object's attributes.
         GetObjectAttributes
+        /// Read a version's legal hold.
+        GetObjectLegalHold
+        /// Read a version's retention.
+        GetObjectRetention
         /// Read an object's tags.
         GetObjectTagging
         /// Read a version.
@@ -213,6 +221,8 @@ actions! {
         ListMultipartUploadParts
         /// Set a bucket's ACL.
         PutBucketAcl
+        /// Enable Object Lock on a bucket, or change its default retention.
+        PutBucketObjectLockConfiguration
         /// Set a bucket's policy.
         PutBucketPolicy
         /// Set or delete a bucket's tags.
@@ -225,6 +235,10 @@ actions! {
         PutObject
         /// Set an object's ACL.
         PutObjectAcl
+        /// Place or lift a legal hold.
+        PutObjectLegalHold
+        /// Set a version's retention.
+        PutObjectRetention
         /// Set an object's tags.
         PutObjectTagging
         /// Set a version's ACL.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use types::{BucketId, Epoch};
+use types::{BucketId, Epoch, ObjectLockConfig};
 
 use crate::command::Command;
 use crate::command_error::CommandError;
@@ -34,16 +34,23 @@ pub enum Encryption {
 
 /// The new value of one bucket setting; see [`Command::SetBucketSetting`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BucketSetting {}
+pub enum BucketSetting {
+    /// Enables object lock, which cannot be undone, and replaces the default retention.
+    ObjectLock(ObjectLockConfig),
+}
 
 impl BucketSetting {
     /// Returns whether the change removes a setting, which size limits never prevent.
     pub(crate) fn is_removal(&self) -> bool {
-        match *self {}
+        match self {
+            Self::ObjectLock(_) => false,
+        }
     }
 
-    fn apply(&self, _bucket: &mut Bucket) {
-        match *self {}
+    fn apply(&self, bucket: &mut Bucket) {
+        match self {
+            Self::ObjectLock(config) => bucket.object_lock = Some(*config),
+        }
     }
 }
 
@@ -56,6 +63,9 @@ pub struct Bucket {
     pub created_ms: u64,
     /// The versioning state.
     pub versioning: Versioning,
+    /// The object lock configuration. Once it is set, versioning stays enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object_lock: Option<ObjectLockConfig>,
     /// The tags, as key-value pairs.
     pub tags: Vec<(String, String)>,
     /// The bucket policy, as submitted.
@@ -86,6 +96,20 @@ impl Bucket {
     /// Returns the bucket's ID. A bucket that is deleted and created again gets a new one.
     pub fn id(&self) -> BucketId {
         BucketId::from_u64(self.id)
+    }
+
+    /// Enables object lock and the versioning that it requires.
+    pub(crate) fn enable_object_lock(&mut self) {
+        self.versioning = Versioning::Enabled;
+        self.object_lock.get_or_insert_default();
+    }
+
+    /// Fails if the settings contradict each other.
+    fn check_consistent(&self) -> Result<(), CommandError> {
+        match self.object_lock.is_some() && self.versioning != Versioning::Enabled {
+            true => Err(CommandError::ObjectLockNeedsVersioning),
+            false => Ok(()),
+        }
     }
 
     /// Applies the bucket setting that `command` carries.
@@ -129,12 +153,17 @@ impl IndexedMap<Bucket> {
 }
 
 impl State {
+    /// Changes a bucket, unless its settings would then contradict each other.
     pub(crate) fn update_bucket(
         &mut self,
         name: &str,
         update: impl FnOnce(&mut Bucket),
     ) -> Result<(), CommandError> {
-        update(&mut *self.active_bucket_mut(name)?);
+        let mut bucket = self.active_bucket_mut(name)?;
+        let mut updated = Bucket::clone(&bucket);
+        update(&mut updated);
+        updated.check_consistent()?;
+        *bucket = updated;
         Ok(())
     }
 
@@ -158,6 +187,7 @@ impl State {
             id: epoch.as_u64(),
             created_ms,
             versioning: Versioning::Off,
+            object_lock: None,
             tags: Vec::new(),
             policy: None,
             encryption: None,
@@ -291,6 +321,30 @@ mod tests {
         assert_eq!(state.buckets["abc"].quota, None);
         state.apply(7, &set_quota(5)).unwrap();
         assert_eq!(state.buckets["abc"].quota, Some(1));
+    }
+
+    #[test]
+    fn object_lock_requires_enabled_versioning_at_all_times() {
+        let mut state = State::default();
+        state.apply(5, &create("abc")).unwrap();
+        let name = || "abc".to_owned();
+        let lock = Command::SetBucketSetting {
+            name: name(),
+            setting: BucketSetting::ObjectLock(ObjectLockConfig::default()),
+        };
+        let [enable, suspend] = [Versioning::Enabled, Versioning::Suspended].map(|versioning| {
+            let name = name();
+            Command::SetVersioning { name, versioning }
+        });
+        assert_eq!(state.apply(6, &lock), Err(CommandError::FormatLevelTooLow));
+        state.raise_level(drive::FormatLevel::OBJECT_LOCK);
+        let rejected = Err(CommandError::ObjectLockNeedsVersioning);
+        assert_eq!(state.apply(7, &lock), rejected);
+        assert_eq!(state.buckets["abc"].object_lock, None);
+        state.apply(8, &enable).unwrap();
+        state.apply(9, &lock).unwrap();
+        assert_eq!(state.apply(10, &suspend), rejected);
+        assert_eq!(state.buckets["abc"].versioning, Versioning::Enabled);
     }
 
     #[test]

@@ -100,6 +100,13 @@ pub enum Command {
         /// The creation time in Unix milliseconds. Informational only.
         created_ms: u64,
     },
+    /// Creates a bucket with versioning and object lock, so that it never exists without them.
+    CreateBucketWithLock {
+        /// The bucket's name.
+        name: String,
+        /// The creation time in Unix milliseconds.
+        created_ms: u64,
+    },
     /// Closes a bucket to new writes, so that it can be checked for emptiness and deleted.
     BeginDeleteBucket {
         /// The bucket's name.
@@ -258,6 +265,7 @@ impl Command {
             | Self::SetRoot { .. }
             | Self::PresentRoot { .. }
             | Self::CreateBucket { .. }
+            | Self::CreateBucketWithLock { .. }
             | Self::BeginDeleteBucket { .. }
             | Self::EndDeleteBucket { .. }
             | Self::SetVersioning { .. }
@@ -281,6 +289,7 @@ impl Command {
     pub(crate) fn configured_bucket(&self) -> Option<&str> {
         match self {
             Self::CreateBucket { name, .. }
+            | Self::CreateBucketWithLock { name, .. }
             | Self::SetVersioning { name, .. }
             | Self::SetBucketTags { name, .. }
             | Self::SetBucketPolicy { name, .. }

@@ -20,6 +20,11 @@ pub enum CommandError {
     /// The bucket is being deleted.
     #[error("the bucket is being deleted")]
     BucketDeleting,
+    /// The bucket would have object lock without enabled versioning.
+    #[error(
+        "Object Lock requires versioning. Enable versioning first; it cannot be suspended afterwards."
+    )]
+    ObjectLockNeedsVersioning,
     /// An entry of an earlier build exceeded that build's limit for buckets.
     #[error(
         "The size limit for buckets, with their policies and tags, has been reached. Remove \

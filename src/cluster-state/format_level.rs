@@ -70,7 +70,9 @@ impl Command {
             | Self::RotateRoot(command) => command.required_level(),
             Self::Identity { change, .. } => change.required_level(),
             Self::SetRollouts(_) => FormatLevel::ROLLOUTS,
-            Self::SetBucketSetting { .. } => FormatLevel::OBJECT_LOCK,
+            Self::SetBucketSetting { .. } | Self::CreateBucketWithLock { .. } => {
+                FormatLevel::OBJECT_LOCK
+            }
             Self::Pools(
                 PoolChange::Expand { .. }
                 | PoolChange::Drain { .. }

@@ -149,6 +149,19 @@ fn commands_of_level_2_apply_without_losing_a_field() {
     assert_preserves(&state, r#"{"format_level":2,"rollouts":{"revision":8}}"#);
 }
 
+#[test]
+fn commands_of_level_3_apply_without_losing_a_field() {
+    let mut state = parse::<StateImage>(IMAGE).state;
+    for (index, line) in (2000..).zip(include_str!("golden/format-4/commands.jsonl").lines()) {
+        let command = parse(line);
+        assert_eq!(state.apply(index, &command), Ok(()));
+        assert_preserves(&command, line);
+    }
+    let lock = r#"{"default_retention":{"mode":"Compliance","period":{"Years":7}}}"#;
+    let expected = format!(r#"{{"versioning":"Enabled","object_lock":{lock}}}"#);
+    assert_preserves(&state.buckets["locked"], &expected);
+}
+
 /// Real chunks are too large for a golden file, so this spells out their keys and manifest.
 #[tokio::test]
 async fn chunked_snapshot_opens() {

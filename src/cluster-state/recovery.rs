@@ -341,9 +341,14 @@ impl State {
                     .filter(|saved| saved.id() == current.id())
                 {
                     Some(saved) => {
-                        // Object versions created since the backup must stay accessible.
+                        // Object versions created since the backup must stay accessible, and a
+                        // restore must not disable object lock or shorten the default retention.
                         let mut saved = saved.clone();
                         saved.versioning = current.versioning;
+                        saved.object_lock = current.object_lock.or(saved.object_lock);
+                        if saved.object_lock.is_some() {
+                            saved.enable_object_lock();
+                        }
                         saved
                     }
                     None => current.clone(),
@@ -420,6 +425,19 @@ mod tests {
             .unwrap();
         let bucket = &backup.merge_for_restore(&known).buckets["same"];
         assert_eq!((bucket.quota, bucket.versioning), (Some(9), enabled));
+    }
+
+    #[test]
+    fn restore_keeps_object_lock_of_the_backup_or_of_the_node() {
+        let unlocked = state(&[("same", 2)], "drive");
+        let mut locked = unlocked.clone();
+        locked
+            .update_bucket("same", crate::Bucket::enable_object_lock)
+            .unwrap();
+        for (backup, known) in [(&unlocked, &locked), (&locked, &unlocked)] {
+            let restored = backup.clone().merge_for_restore(known);
+            assert_eq!(restored.buckets["same"], locked.buckets["same"]);
+        }
     }
 
     #[test]

@@ -160,6 +160,7 @@ impl State {
     /// # Errors
     ///
     /// Returns the reason if the command is invalid in this state.
+    #[expect(clippy::too_many_lines, reason = "one match arm per command")]
     pub fn apply(&mut self, index: u64, command: &Command) -> Result<(), CommandError> {
         self.check_level(command)?;
         let epoch = Epoch::new(self.generation, index);
@@ -190,6 +191,10 @@ impl State {
             Command::RotateRoot(command) => self.rotate_root(index, command)?,
             Command::CreateBucket { name, created_ms } => {
                 self.create_bucket(epoch, name, *created_ms)?
+            }
+            Command::CreateBucketWithLock { name, created_ms } => {
+                self.create_bucket(epoch, name, *created_ms)?;
+                self.update_bucket(name, Bucket::enable_object_lock)?
             }
             Command::BeginDeleteBucket { name, id } => self.close_bucket(epoch, name, *id)?,
             Command::EndDeleteBucket {

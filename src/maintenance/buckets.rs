@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{BucketStateSource, ListRequest, Store, Versioning, VersionsRequest};
 use tokio::time::sleep;
-use types::{BucketId, Epoch, Timestamp};
+use types::{BucketId, Epoch, ObjectLockConfig, Timestamp};
 
 /// A deletion that takes longer than this is assumed to be abandoned, for example after a crash.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -77,7 +77,8 @@ pub fn delete_bucket<'a>(
 
 /// Waits until no leaseholder can commit with an older cluster state than this node has.
 ///
-/// A leaseholder that missed the enabling of versioning would overwrite versions that it must keep.
+/// A leaseholder that missed the enabling of versioning would overwrite versions that it must keep,
+/// and one that missed a default retention would not protect new versions.
 ///
 /// # Errors
 ///
@@ -228,6 +229,10 @@ impl ClusterBucketState {
 impl BucketStateSource for ClusterBucketState {
     fn format_level(&self) -> FormatLevel {
         self.cluster_state.view().format_level
+    }
+
+    fn object_lock(&self, id: BucketId) -> Option<ObjectLockConfig> {
+        self.cluster_state.view().buckets.by_id(id)?.1.object_lock
     }
 
     fn bucket_name(&self, id: BucketId) -> Option<String> {

@@ -1,5 +1,6 @@
 //! Bucket operations. Buckets and their configuration are part of the cluster state.
 
+pub(crate) mod object_lock;
 pub(crate) mod policy;
 
 use auth::{Action, Resource};
@@ -8,8 +9,8 @@ use http::StatusCode;
 use http::header::{CONTENT_LENGTH, LOCATION};
 use maintenance::{DeleteBucketError, delete_bucket, sync_leaseholders};
 use s3_types::{
-    BucketEncryption, BucketTarget, ErrorCode, GetAbsentConfiguration, ListBuckets, ListedBucket,
-    NewBucket, S3Error, TagSet, TagTarget,
+    BucketEncryption, BucketTarget, CreateBucket, ErrorCode, GetAbsentConfiguration, ListBuckets,
+    ListedBucket, NewBucket, S3Error, TagSet, TagTarget,
 };
 use types::{BucketId, BucketName, Epoch, Timestamp};
 
@@ -60,24 +61,32 @@ pub(crate) async fn list(
 
 pub(crate) async fn create(
     handler: &S3Handler,
-    op: BucketTarget,
+    CreateBucket { bucket, with_lock }: CreateBucket,
     req: S3Request,
 ) -> Result<S3Response, S3Error> {
+    let op = BucketTarget { bucket };
     let (req, document) = req.read_document(handler).await?;
     let NewBucket { region, tags } = s3_types::parse_create_bucket(&document)?;
     if region.is_some_and(|region| !handler.accepts_region(&region)) {
         return Err(ErrorCode::IllegalLocationConstraintException.into());
     }
-    if !tags.is_empty() {
+    let authorize = |action| {
         let bucket = Resource::Bucket(op.bucket.clone());
-        req.ctx
-            .authorize(&req.state, Action::PutBucketTagging, bucket)?;
+        req.ctx.authorize(&req.state, action, bucket)
+    };
+    if !tags.is_empty() {
+        authorize(Action::PutBucketTagging)?;
+    }
+    if with_lock {
+        authorize(Action::PutBucketObjectLockConfiguration)?;
+        authorize(Action::PutBucketVersioning)?;
     }
     let name = op.bucket.as_str().to_owned();
     let location = format!("/{name}");
-    let command = Command::CreateBucket {
-        name,
-        created_ms: req.now.as_millis(),
+    let created_ms = req.now.as_millis();
+    let command = match with_lock {
+        true => Command::CreateBucketWithLock { name, created_ms },
+        false => Command::CreateBucket { name, created_ms },
     };
     let id = BucketId::from_u64(propose(handler, &req, command).await?.as_u64());
     if !tags.is_empty() {

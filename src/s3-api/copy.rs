@@ -16,6 +16,7 @@ use crate::error::map_store_error;
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum};
 use crate::multipart::{PART_MAX, checksum_spec, part_checksum, to_part_number, upload_sse};
+use crate::object::lock::check_new_lock;
 use crate::object::{ReadStarter, new_metadata, preconditions, store_versioning, with_version};
 use crate::request::S3Request;
 use crate::request::authorization::authorize_copied_tags;
@@ -134,8 +135,8 @@ impl store::Body for CopyBody {
 }
 
 /// Builds the copy's body, applying the metadata and tagging directives and deciding whether to
-/// recompute the checksum. Unknown metadata sections describe the source version and are not
-/// copied.
+/// recompute the checksum. The lock and unknown metadata sections describe the source version and
+/// are not copied.
 fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> CopyBody {
     let requested = new_metadata(op.new.clone());
     let (headers, user) = match op.metadata {
@@ -162,6 +163,7 @@ fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> Cop
             user,
             tags,
             checksums,
+            lock: requested.lock,
             ..ObjectMetadata::default()
         },
     }
@@ -215,6 +217,7 @@ pub(crate) async fn object(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     let bucket = req.bucket(&op.bucket)?;
+    check_new_lock(&bucket, op.new.lock, req.now)?;
     let select_range = |source: &RecordHeader, sse_mode: Option<&SseMode>| {
         full_copy_range(
             op,

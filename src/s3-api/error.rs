@@ -11,6 +11,10 @@ pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
         Error::NoSuchUpload => ErrorCode::NoSuchUpload,
         Error::InvalidPart(_) => ErrorCode::InvalidPart,
         Error::PreconditionFailed => ErrorCode::PreconditionFailed,
+        Error::ObjectLocked => {
+            let message = "Access Denied because object protected by object lock.";
+            return S3Error::new(ErrorCode::AccessDenied, message);
+        }
         Error::Full => ErrorCode::XMinioStorageFull,
         Error::BodyLength { .. } => ErrorCode::IncompleteBody,
         Error::Unavailable(_) => ErrorCode::ServiceUnavailable,
@@ -38,6 +42,9 @@ pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error 
         }
         ProposeError::Rejected(full @ (CommandError::BucketsFull | CommandError::Limit(_))) => {
             S3Error::new(ErrorCode::TooManyBuckets, full.to_string())
+        }
+        ProposeError::Rejected(cause @ CommandError::ObjectLockNeedsVersioning) => {
+            S3Error::new(ErrorCode::InvalidBucketState, cause.to_string())
         }
         ProposeError::Rejected(cause @ CommandError::FormatLevelTooLow) => {
             S3Error::invalid_request(cause.to_string())

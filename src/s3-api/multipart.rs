@@ -19,6 +19,7 @@ use self::complete::{expected_etag, validate_completion};
 use crate::error::map_store_error;
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum, to_stored_kind};
+use crate::object::lock::check_new_lock;
 use crate::object::{new_metadata, preconditions, store_versioning, with_version};
 use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::S3Response;
@@ -61,6 +62,7 @@ pub(crate) async fn create(
     let bucket = req.bucket(&op.bucket)?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
+    check_new_lock(&bucket, op.new.lock, req.now)?;
     if !op.conditions.is_empty() {
         let expected = preconditions(handler, (bucket.id(), &op.key), &op.conditions)?;
         let checked = handler

@@ -2,6 +2,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod form;
+pub(crate) mod lock;
 pub(crate) mod tagging;
 
 use auth::Action;
@@ -78,7 +79,7 @@ pub(crate) fn preconditions(
     }
 }
 
-/// Converts a request's headers and tags to the metadata of a new version.
+/// Converts a request's headers, tags and lock to the metadata of a new version.
 pub(crate) fn new_metadata(new: NewObject) -> ObjectMetadata {
     let fields = [
         ("content-type", new.headers.content_type),
@@ -95,6 +96,7 @@ pub(crate) fn new_metadata(new: NewObject) -> ObjectMetadata {
         headers: headers.collect(),
         user: new.headers.user_metadata,
         tags: new.tags.pairs().to_vec(),
+        lock: new.lock,
         ..ObjectMetadata::default()
     }
 }
@@ -120,6 +122,7 @@ pub(crate) async fn write(
     let bucket = req.bucket(&op.bucket)?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
+    lock::check_new_lock(&bucket, op.new.lock, req.now)?;
     let class = op.new.storage_class;
     let now = req.now;
     body.metadata = new_metadata(op.new);
@@ -401,7 +404,12 @@ fn response_checksums(
 }
 
 /// Adds the object's metadata to a GET or HEAD response.
-fn add_object_headers(mut response: S3Response, op: &ReadObject, plan: &ReadPlan) -> S3Response {
+fn add_object_headers(
+    mut response: S3Response,
+    op: &ReadObject,
+    req: &S3Request,
+    plan: &ReadPlan,
+) -> S3Response {
     let (header, metadata) = (&plan.found.header, &plan.found.metadata);
     response = response
         .with_header(ETAG, &format!("\"{}\"", header.etag))
@@ -421,6 +429,8 @@ fn add_object_headers(mut response: S3Response, op: &ReadObject, plan: &ReadPlan
         response = response.with_header_str(&format!("x-amz-meta-{name}"), value);
     }
     response = with_version(response, plan.versioned, header.version);
+    let target = (&op.bucket, &op.key, op.version);
+    response = lock::add_headers(response, req, target, &plan.found);
     if !metadata.tags.is_empty() {
         response =
             response.with_header_str("x-amz-tagging-count", &metadata.tags.len().to_string());
@@ -474,7 +484,7 @@ pub(crate) async fn get(
     let mut starter = ReadStarter::default();
     loop {
         let plan = plan_read(handler, op, req, "GET").await?;
-        let response = add_object_headers(S3Response::empty(plan.status), op, &plan);
+        let response = add_object_headers(S3Response::empty(plan.status), op, req, &plan);
         let (range, sse_mode) = (plan.range, plan.sse_mode.as_ref());
         let response = sse::add_headers(response, sse_mode);
         if let Some(bytes) = starter.try_start(plan.found, range, sse_mode).await? {
@@ -524,7 +534,7 @@ pub(crate) async fn head(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     let plan = plan_read(handler, op, req, "HEAD").await?;
-    let response = add_object_headers(S3Response::empty(plan.status), op, &plan);
+    let response = add_object_headers(S3Response::empty(plan.status), op, req, &plan);
     let response = sse::add_headers(response, plan.sse_mode.as_ref());
     Ok(response.with_length(plan.range.len()))
 }
@@ -546,6 +556,7 @@ async fn delete_one(
         version,
         preconditions: conditions,
         now: req.now,
+        bypass_governance: lock::may_bypass_governance(handler, req, (name, key, version)).await?,
     };
     let deleted = handler.store.delete(bucket.id(), key, &delete).await;
     deleted.map_err(|error| map_store_error(&error))

@@ -9,6 +9,7 @@ mod actions;
 pub(crate) mod authorization;
 pub(crate) mod body;
 mod condition_keys;
+pub(crate) mod early_document;
 pub(crate) mod slow_client;
 
 use std::sync::Arc;
@@ -24,15 +25,14 @@ use iam::{
     AuthenticatedRequest, ClientConnection, IncomingBody, RequestContext, RequestInfo,
     RequestInfoCell,
 };
-use s3_types::{
-    BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Op, S3Error, TagSet,
-};
+use s3_types::{BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Op, S3Error};
 use store::{Body, ObjectMetadata, StoredVersion};
 use types::{BucketName, Timestamp, VersionId};
 
 use self::actions::required_action;
 use self::authorization::{Grant, VersionTarget};
-use self::body::{BodyState, PayloadAuth, RequestBody, read_tags};
+use self::body::{BodyState, PayloadAuth, RequestBody};
+use self::early_document::EarlyDocument;
 use crate::clock::now;
 use crate::handler::S3Handler;
 
@@ -66,8 +66,10 @@ pub(crate) struct S3Request {
     pub(crate) encryption: Option<Encryption>,
     incoming: Option<(IncomingBody, Result<PayloadAuth, S3Error>)>,
     body_state: BodyState,
-    /// The body of `PutObjectTagging`, which is read before authorization.
-    pub(crate) tags: Option<TagSet>,
+    /// The body, if it was read before authorization.
+    pub(crate) document: Option<EarlyDocument>,
+    /// Whether the request asks to bypass GOVERNANCE retention. It may not be authorized to.
+    pub(crate) bypass_governance: bool,
     /// Receives details for the audit log and traces, if they are enabled.
     pub(crate) info_cell: Option<RequestInfoCell>,
 }
@@ -224,23 +226,25 @@ impl S3Handler {
         self.refresh_if_bucket_unknown(&request.op, &mut authenticated)
             .await?;
         let op = &request.op;
-        // Policies can test the new tags, so they are read first. Errors in them are reported only
-        // after authorization.
-        let mut tags = None;
-        if let Some(incoming) = incoming.take_if(|_| matches!(op, Op::PutObjectTagging(_))) {
+        // Errors in a body that is read first are reported only after authorization.
+        let mut document = None;
+        if let Some(parser) = EarlyDocument::parser(op)
+            && let Some(incoming) = incoming.take()
+        {
             let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
-            let read = read_tags(incoming, &request.body, payload_auth, body_state.clone());
-            tags = Some(read.await);
+            let (headers, state) = (&request.body, body_state.clone());
+            let read = EarlyDocument::read(parser, incoming, headers, payload_auth, state);
+            document = Some(read.await);
             // The request is authorized again below, which covers a wait for the request slot.
             body_state.admission.acquire_request_slot().await?;
         }
         let ctx = self.iam.request_context(&authenticated, || {
-            let tags = tags.as_ref().and_then(|tags| tags.as_ref().ok());
+            let document = document.as_ref().and_then(|it| it.as_ref().ok());
             let mut keys = iam::base_conditions(&head.headers, client, now);
             if let Some(verified) = &authenticated.verified {
                 verified.set_condition_keys(&mut keys, now);
             }
-            condition_keys::describe(&mut keys, &request, tags, self.region());
+            condition_keys::describe(&mut keys, &request, document, self.region(), now);
             keys
         });
         let ctx = Arc::new(ctx);
@@ -266,10 +270,11 @@ impl S3Handler {
             encryption: request.encryption,
             incoming: incoming.zip(Some(payload_auth)),
             body_state: body_state.clone(),
-            tags: tags.transpose()?,
+            document: document.transpose()?,
+            bypass_governance: request.bypass_governance,
             info_cell: RequestInfoCell::publish(head, info),
         };
-        if req.tags.is_some() {
+        if req.document.is_some() {
             req.reauthorize(self).await?;
         }
         tracing::trace!(grant = ?req.grant, "request authorized");

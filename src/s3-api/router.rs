@@ -21,8 +21,9 @@ use self::keep_alive::with_keep_alive;
 use self::stale::{StaleBucketCheck, is_stale};
 use crate::clock::now;
 use crate::handler::S3Handler;
-use crate::object::{self, attributes, form, tagging};
+use crate::object::{self, attributes, form, lock, tagging};
 use crate::request::body::BodyState;
+use crate::request::early_document::EarlyDocument;
 use crate::request::{S3Request, authorization, request_url};
 use crate::response::{ResponseBody, S3Response};
 use crate::{bucket, copy, list, multipart};
@@ -128,10 +129,10 @@ impl S3Handler {
             ))
             .await;
         }
-        // Tags are read before authorization. Any caller could hold a request slot by withholding
-        // them, so an anonymous request acquires one in `authorize_request`, after they arrive.
+        // Some bodies are read before authorization. Any caller could hold a request slot by
+        // withholding them, so an anonymous request acquires one later, in `authorize_request`.
         let is_deferred = authenticated.identity == Identity::Anonymous
-            && matches!(request.op, Op::PutObjectTagging(_));
+            && EarlyDocument::parser(&request.op).is_some();
         if !is_deferred && body_state.admission.acquire_request_slot().await? {
             (now, is_stale) = (self::now(), stale::is_stale(&self.cluster_state));
             authenticated = authenticate(now).await?;
@@ -167,6 +168,8 @@ impl S3Handler {
             Op::GetBucketLocation(op) => bucket::get_location(self, &op, &req),
             Op::GetBucketVersioning(op) => bucket::get_versioning(&op, &req),
             Op::PutBucketVersioning(op) => bucket::put_versioning(self, op, req).await,
+            Op::GetObjectLockConfiguration(op) => bucket::object_lock::get(&op, &req),
+            Op::PutObjectLockConfiguration(op) => bucket::object_lock::put(self, op, req).await,
             Op::GetBucketTagging(op) => bucket::get_tagging(&op, &req),
             Op::PutBucketTagging(op) => bucket::put_tagging(self, op, req).await,
             Op::DeleteBucketTagging(op) => bucket::delete_tagging(self, &op, &req).await,
@@ -199,6 +202,11 @@ impl S3Handler {
             Op::GetObjectTagging(op) => tagging::get(self, &op, &req).await,
             Op::PutObjectTagging(op) => tagging::put(self, &op, &req).await,
             Op::DeleteObjectTagging(op) => tagging::delete(self, &op, &req).await,
+            Op::GetObjectRetention(op) => lock::get_retention(self, &op, &req).await,
+            Op::GetObjectLegalHold(op) => lock::get_legal_hold(self, &op, &req).await,
+            Op::PutObjectRetention(op) | Op::PutObjectLegalHold(op) => {
+                lock::put(self, &op, &req).await
+            }
             Op::GetObjectAcl(op) => attributes::get_acl(self, &op, &req).await,
             Op::PutObjectAcl(op) => attributes::put_acl(self, op, req).await,
             Op::CreateMultipartUpload(op) => multipart::create(self, op, &req).await,

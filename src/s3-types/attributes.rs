@@ -1,11 +1,12 @@
 //! Object metadata in request headers.
 
 use http::HeaderMap;
-use types::StorageClass;
+use types::{ObjectLock, StorageClass};
 
 use crate::checksum::{ChecksumAlgorithm, ChecksumType};
 use crate::error::{ErrorCode, S3Error};
 use crate::header_value::{lenient_header_text, non_empty_header};
+use crate::object_lock::lock_from_headers;
 use crate::tags::TagSet;
 
 /// Returns the name of a storage class in `x-amz-storage-class` and in XML.
@@ -122,6 +123,8 @@ pub struct NewObject {
     pub tags: TagSet,
     /// `x-amz-storage-class`.
     pub storage_class: StorageClass,
+    /// `x-amz-object-lock-*`.
+    pub lock: ObjectLock,
 }
 
 impl NewObject {
@@ -133,6 +136,7 @@ impl NewObject {
                 None => TagSet::default(),
             },
             storage_class: storage_class(headers)?,
+            lock: lock_from_headers(headers)?,
         })
     }
 }

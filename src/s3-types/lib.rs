@@ -29,6 +29,7 @@ mod encryption;
 mod error;
 mod form;
 mod header_value;
+mod object_lock;
 mod op;
 mod parse;
 mod percent;
@@ -57,12 +58,16 @@ pub use encryption::{
 };
 pub use error::{ErrorCode, S3Error};
 pub use form::{Form, FormFile};
+pub use object_lock::{
+    legal_hold, legal_hold_headers, legal_hold_name, object_lock_configuration, parse_legal_hold,
+    parse_object_lock, parse_retention, retention, retention_headers,
+};
 pub use op::{
     AbortMultipartUpload, Attribute, BucketTarget, CompleteMultipartUpload, CopyObject,
-    CreateMultipartUpload, DeleteObject, Encoding, GetAbsentConfiguration, GetObjectAttributes,
-    ListBuckets, ListMultipartUploads, ListObjectVersions, ListObjects, ListObjectsV2, ListParts,
-    ListScope, NotImplemented, ObjectTarget, Op, PutObject, ReadObject, ResponseOverrides,
-    UploadPart, UploadPartCopy,
+    CreateBucket, CreateMultipartUpload, DeleteObject, Encoding, GetAbsentConfiguration,
+    GetObjectAttributes, ListBuckets, ListMultipartUploads, ListObjectVersions, ListObjects,
+    ListObjectsV2, ListParts, ListScope, NotImplemented, ObjectTarget, Op, PutObject, ReadObject,
+    ResponseOverrides, UploadPart, UploadPartCopy,
 };
 pub use parse::{ExplicitFields, Feature, Request, parse};
 pub use percent::decode_path;

@@ -56,7 +56,7 @@ ops! {
     /// `GET /`.
     service ListBuckets(ListBuckets),
     /// `PUT /bucket`; the body is read by `parse_create_bucket`.
-    bucket CreateBucket(BucketTarget),
+    bucket CreateBucket(CreateBucket),
     /// `HEAD /bucket`.
     bucket HeadBucket(BucketTarget),
     /// `DELETE /bucket`.
@@ -67,6 +67,10 @@ ops! {
     bucket GetBucketVersioning(BucketTarget),
     /// `PUT /bucket?versioning`; the body is read by `parse_versioning`.
     bucket PutBucketVersioning(BucketTarget),
+    /// `GET /bucket?object-lock`.
+    bucket GetObjectLockConfiguration(BucketTarget),
+    /// `PUT /bucket?object-lock`; the body is read by `parse_object_lock`.
+    bucket PutObjectLockConfiguration(BucketTarget),
     /// `GET /bucket?tagging`.
     bucket GetBucketTagging(BucketTarget),
     /// `PUT /bucket?tagging`; the body is read by `parse_tagging`.
@@ -126,6 +130,14 @@ ops! {
     object PutObjectTagging(ObjectTarget),
     /// `DELETE /bucket/key?tagging`.
     object DeleteObjectTagging(ObjectTarget),
+    /// `GET /bucket/key?retention`.
+    object GetObjectRetention(ObjectTarget),
+    /// `PUT /bucket/key?retention`; the body is read by `parse_retention`.
+    object PutObjectRetention(ObjectTarget),
+    /// `GET /bucket/key?legal-hold`.
+    object GetObjectLegalHold(ObjectTarget),
+    /// `PUT /bucket/key?legal-hold`; the body is read by `parse_legal_hold`.
+    object PutObjectLegalHold(ObjectTarget),
     /// `GET /bucket/key?acl`.
     object GetObjectAcl(ObjectTarget),
     /// `PUT /bucket/key?acl`, as for buckets.
@@ -154,6 +166,10 @@ impl Op {
             Self::GetObjectTagging(op)
             | Self::PutObjectTagging(op)
             | Self::DeleteObjectTagging(op)
+            | Self::GetObjectRetention(op)
+            | Self::PutObjectRetention(op)
+            | Self::GetObjectLegalHold(op)
+            | Self::PutObjectLegalHold(op)
             | Self::GetObjectAcl(op)
             | Self::PutObjectAcl(op) => op.version,
             _ => None,
@@ -188,6 +204,15 @@ pub struct ObjectTarget {
     pub key: ObjectKey,
     /// `versionId`; `None` means the current version.
     pub version: Option<VersionId>,
+}
+
+/// Parameters of `CreateBucket`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreateBucket {
+    /// The bucket.
+    pub bucket: BucketName,
+    /// `x-amz-bucket-object-lock-enabled`.
+    pub with_lock: bool,
 }
 
 /// Parameters of `ListBuckets`.
@@ -357,7 +382,8 @@ pub struct CopyObject {
     pub metadata: Directive,
     /// Whether tags are copied or replaced.
     pub tagging: Directive,
-    /// The request's metadata and tags, used with `Replace`. The storage class always applies.
+    /// The request's metadata and tags, used with `Replace`. The storage class and the lock always
+    /// apply.
     pub new: NewObject,
     /// Whether `x-amz-storage-class` is present. It counts as a change even if the class is the
     /// same.

@@ -13,6 +13,7 @@ use crate::checksum::{ChecksumAlgorithm, Checksummer};
 use crate::encryption::Encryption;
 use crate::error::{ErrorCode, S3Error};
 use crate::header_value::non_empty_header;
+use crate::object_lock::{BYPASS_GOVERNANCE, flag_header};
 use crate::op::{ListBuckets, NotImplemented, Op};
 use crate::parse::bucket::bucket_op;
 use crate::parse::object::object_op;
@@ -46,6 +47,8 @@ pub struct Request {
     pub keys: CustomerKeys,
     /// The requested SSE-S3 or SSE-KMS encryption.
     pub encryption: Option<Encryption>,
+    /// `x-amz-bypass-governance-retention`. It takes effect only if the caller is authorized.
+    pub bypass_governance: bool,
     /// An unsupported feature that the request needs. Such a request fails with `NotImplemented`
     /// rather than being partly executed.
     pub unsupported: Option<Feature>,
@@ -128,6 +131,7 @@ pub fn parse(
         body: BodyHeaders::from_headers(&headers, checksum_target)?,
         encryption: Encryption::from_headers(&headers, &op, &keys)?,
         keys,
+        bypass_governance: flag_header(&headers, BYPASS_GOVERNANCE)?,
         unsupported: Feature::detect(&head, &op)?,
         explicit: ExplicitFields {
             canned_acl: non_empty_header(&headers, "x-amz-acl")?,

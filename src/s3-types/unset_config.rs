@@ -19,8 +19,6 @@ pub enum UnsetConfiguration {
     Logging,
     /// `?notification`.
     Notification,
-    /// `?object-lock`.
-    ObjectLock,
     /// `?ownershipControls`.
     OwnershipControls,
     /// `?publicAccessBlock`.
@@ -51,7 +49,6 @@ impl UnsetConfiguration {
             }
             Self::Cors => Err(ErrorCode::NoSuchCORSConfiguration),
             Self::Lifecycle => Err(ErrorCode::NoSuchLifecycleConfiguration),
-            Self::ObjectLock => Err(ErrorCode::ObjectLockConfigurationNotFoundError),
             Self::OwnershipControls => Err(ErrorCode::OwnershipControlsNotFoundError),
             Self::PublicAccessBlock => Err(ErrorCode::NoSuchPublicAccessBlockConfiguration),
             Self::Replication => Err(ErrorCode::ReplicationConfigurationNotFoundError),

@@ -1,14 +1,16 @@
 //! Detects clock skew between nodes.
 //!
-//! Data safety does not depend on clocks, but request signatures and the expiry of multipart
-//! uploads do.
+//! The order of writes does not depend on clocks, but request signatures, retention and the expiry
+//! of multipart uploads do.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use membership::{Member, Membership};
 use server_host::clock_ms;
-use types::NodeId;
+use store::ClusterClock;
+use types::{NodeId, Timestamp};
 
 /// Beyond this skew, a signed request that one node accepts is rejected by another.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(15 * 60);
@@ -90,6 +92,39 @@ pub fn clock_matches_majority(
     agreeing > nodes / 2
 }
 
+/// The clock of a single-node deployment.
+pub(crate) struct LocalClock;
+
+impl ClusterClock for LocalClock {
+    fn majority_time(&self) -> Option<Timestamp> {
+        Some(Timestamp::from_millis(clock_ms()))
+    }
+}
+
+/// Combines the local clock with those that peers report through gossip. Reports are a few seconds
+/// old, so the result errs toward the past.
+pub(crate) struct GossipClock {
+    pub(crate) node_id: NodeId,
+    pub(crate) members: Arc<Membership>,
+    /// The number of configured nodes, including offline ones.
+    pub(crate) nodes: usize,
+}
+
+impl ClusterClock for GossipClock {
+    fn majority_time(&self) -> Option<Timestamp> {
+        let members = self.members.live_members();
+        let peers = members.filter(|it| it.node != self.node_id && it.status.clock_ms > 0);
+        let clocks = peers.map(|it| it.status.clock_ms).chain([clock_ms()]);
+        reached_by_majority(clocks.collect(), self.nodes).map(Timestamp::from_millis)
+    }
+}
+
+/// Returns the latest time that the clocks of more than half of `nodes` have reached.
+fn reached_by_majority(mut clocks_ms: Vec<u64>, nodes: usize) -> Option<u64> {
+    clocks_ms.sort_unstable_by(|a, b| b.cmp(a));
+    clocks_ms.get(nodes.max(clocks_ms.len()) / 2).copied()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,6 +145,15 @@ mod tests {
         assert_eq!(observe(12 * HOUR + 1000, 12 * HOUR), None, "stale value");
         assert_eq!(observe(13 * HOUR, 13 * HOUR), Some(SkewChange::Resolved));
         assert_eq!(observe(14 * HOUR, 16 * HOUR), exceeded(-7200));
+    }
+
+    #[test]
+    fn minority_of_clocks_cannot_move_the_majority_time() {
+        assert_eq!(reached_by_majority(vec![900, 10, 11, 12], 4), Some(11));
+        assert_eq!(reached_by_majority(vec![900, 900, 11, 12], 4), Some(12));
+        assert_eq!(reached_by_majority(vec![1, 10, 11, 12], 4), Some(10));
+        assert_eq!(reached_by_majority(vec![900, 900], 4), None);
+        assert_eq!(reached_by_majority(vec![7], 1), Some(7));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use store::NoPeers;
 use tokio::task::spawn_blocking;
 use types::NodeId;
 
+use crate::clock_skew::LocalClock;
 use crate::node_ca::CaManager;
 use crate::{ClusterError, StartedNode};
 
@@ -29,6 +30,7 @@ pub fn start_single_node(config: &Config) -> LocalBoxFuture<'_, Result<StartedNo
         let topology = Arc::new(topology);
         update_shares(&topology, &state.cluster_state).await;
         let store = open_store(&topology, &state.cluster_state, Arc::new(NoPeers));
+        store.set_clock(LocalClock);
         let mut follower = StoreSync::new(NodeId::new(state_init::SINGLE_NODE_ID), state.start);
         follower.apply(&state.cluster_state.view(), &store);
         let node_ca = CaManager::load(&topology).await?;

@@ -30,6 +30,7 @@ use types::{DeploymentId, NodeId};
 use crate::acceptor_storage::AcceptorStorage;
 use crate::bootstrapper::{BootstrapError, Bootstrapper};
 use crate::ca_sync::CaSync;
+use crate::clock_skew::GossipClock;
 use crate::forwarding::LeaseRouter;
 use crate::handle::{ClusterHandle, StatusPublisher};
 use crate::layout::Layout;
@@ -413,6 +414,11 @@ fn start_store(
         cluster_state,
         Arc::new(router),
     ));
+    store.set_clock(GossipClock {
+        node_id,
+        members: Arc::clone(&publisher.members),
+        nodes: publisher.node_config.nodes.len(),
+    });
     let follower = StoreSync::new(node_id, acceptor.start);
     tasks.spawn(follower.run(Arc::clone(cluster_state), Arc::clone(&store), applied_tx));
     let service = StoreService {

@@ -188,6 +188,7 @@ impl TestNode {
             version: None,
             preconditions: Preconditions::Unconditional,
             now: Timestamp::from_millis(2),
+            bypass_governance: false,
         };
         let result = self.store.delete(self.bucket, &key(name), &delete).await;
         result.unwrap();

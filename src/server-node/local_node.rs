@@ -477,6 +477,8 @@ impl MonitoredNode for LocalNode {
             state_usage: StateUsage::new(&state, &self.cluster_state.limits()),
             usage: self.usage.borrow().to_metrics(&state),
             keys_moved: self.store.counters().moved_keys(),
+            lock_denials: self.store.counters().lock_denials(),
+            governance_bypasses: self.store.counters().governance_bypasses(),
             slots_moving: state.pools.migrations.len() + usize::from(state.pools.needs_rebalance),
             is_leader: self.cluster_state.is_leader(),
             staleness_secs: self.cluster_state.staleness().as_secs(),

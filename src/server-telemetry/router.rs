@@ -245,6 +245,8 @@ mod tests {
                 state_usage: crate::metrics::StateUsage::default(),
                 usage: None,
                 keys_moved: 0,
+                lock_denials: 0,
+                governance_bypasses: 0,
                 slots_moving,
                 keys: kms::KeySourceHealth::default(),
                 is_leader: true,

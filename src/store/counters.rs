@@ -35,6 +35,8 @@ pub struct Counters {
     moved: AtomicU64,
     presumed_listings: AtomicU64,
     damage_changes: AtomicU64,
+    lock_denials: AtomicU64,
+    governance_bypasses: AtomicU64,
     unreported_moves: Mutex<BTreeMap<u16, [u64; 3]>>,
     heal_observer: OnceLock<HealObserver>,
 }
@@ -78,6 +80,25 @@ impl Counters {
     /// Commits to keys that heal could not repair. Each may have removed a damaged version.
     pub fn damage_changes(&self) -> u64 {
         self.damage_changes.load(Ordering::Relaxed)
+    }
+
+    /// Deletions and retention changes that this process rejected because of object lock.
+    pub fn lock_denials(&self) -> u64 {
+        self.lock_denials.load(Ordering::Relaxed)
+    }
+
+    /// Deletions and retention changes that this process allowed only because they bypassed
+    /// GOVERNANCE retention.
+    pub fn governance_bypasses(&self) -> u64 {
+        self.governance_bypasses.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_lock_denial(&self) {
+        self.lock_denials.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_governance_bypass(&self) {
+        self.governance_bypasses.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn count_presumed_listing(&self) {

@@ -28,6 +28,9 @@ pub enum Error {
     /// A precondition on the current version does not hold.
     #[error("a precondition failed")]
     PreconditionFailed,
+    /// A retention or legal hold forbids the change.
+    #[error("the version is protected by object lock")]
+    ObjectLocked,
     /// Too few drives responded, or a commit is still pending. The request can be retried. A write
     /// that fails with this error may still take effect.
     #[error("unavailable: {0}")]
@@ -168,6 +171,9 @@ pub enum Cause {
     /// The record is above the cluster's format level. It was not sequenced.
     #[error("the write needs a higher format level: finish the upgrade of all nodes first")]
     FormatLevelTooLow,
+    /// The clocks of a majority of nodes are needed to decide whether a retention has expired.
+    #[error("too few nodes are online to confirm that the version's retention has expired")]
+    ClockNotConfirmed,
 }
 
 impl From<NameError> for Error {

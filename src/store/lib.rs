@@ -28,10 +28,10 @@
 //! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Migrator`]; routing and forwarding |
 //! | `migration` | Ownership and relocation of a key that has two sets |
 //! | `heal` | Repair of a key, heal scans and damage resolution |
-//! | `metadata_update` | Tag and envelope changes of versions and uploads |
+//! | `metadata_update` | Tag, lock and envelope changes of versions and uploads |
 //! | `multipart` | Uploads and their parts within a set |
 //! | `list` | Index scans and listings |
-//! | `object` | Lookup, put and delete within a set |
+//! | `object` | Lookup, put, delete and object lock within a set |
 //! | `commit` | Quorum commits and recovery reads |
 //! | `shards` | Staging and reading of shards |
 //! | `set` | The drives, leases, locks and queues of an erasure set |
@@ -49,6 +49,7 @@
 //! - A write is acknowledged only when W drives have synced it.
 //! - A commit that has started continues even if its client disconnects.
 //! - Drives reject requests from earlier leaseholders.
+//! - No operation removes a version that object lock protects, or weakens its retention.
 //!
 //! # Examples
 //!
@@ -94,13 +95,13 @@ pub use protocol::preconditions::{EtagPattern, Preconditions};
 pub use protocol::transport::{ForwardError, ForwardFuture, ForwardTransport, NoPeers};
 pub use protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, NewUpload, Part, PutOutput, PutParams,
-    PutPartParams, Versioning,
+    PutPartParams, RetentionChange, Versioning,
 };
 pub use record::metadata::{
     Checksum, ChecksumForm, ChecksumKind, ChecksumRequirement, Extent, ObjectMetadata,
 };
 pub use set::SetConfig;
-pub use set::bucket_state::BucketStateSource;
+pub use set::bucket_state::{BucketStateSource, ClusterClock};
 pub use shards::Verification;
 pub use shards::staging::Body;
 pub use shards::stream::StoredVersion;

@@ -62,13 +62,14 @@ impl ErasureSet {
             check_extents_readable(self, &key_ref, &header).await?;
         }
         // With a node offline a re-wrap waits: it would give every inline object more parity.
-        let may_reencode = matches!(update, MetadataUpdate::Tags(_))
+        let may_reencode = !matches!(update, MetadataUpdate::Envelope { .. })
             || self.writable_count() >= header.geometry.write_quorum();
         let mut payload = self
             .prepare_recommit(loc, &header, &responses, may_reencode)
             .await?;
         let record = Arc::make_mut(&mut payload.record);
         let mut metadata = ObjectMetadata::decode(&record.metadata)?;
+        self.check_lock_update(loc, metadata.lock, update)?;
         update.apply(&mut metadata)?;
         record.metadata = metadata.encode();
         self.commit(guard, lease, payload).await?;

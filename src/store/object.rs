@@ -2,4 +2,5 @@
 
 mod delete;
 pub(crate) mod get;
+pub(crate) mod lock;
 mod put;

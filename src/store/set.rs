@@ -42,7 +42,7 @@ use crate::protocol::transport::ForwardTransport;
 use crate::record::data_ids::DataIdGenerator;
 use crate::record::location::SlotMask;
 use crate::record::strip_substitute;
-use crate::set::bucket_state::BucketStateSource;
+use crate::set::bucket_state::{BucketStateSource, ClusterClock};
 use crate::set::file_check::FullFileCheck;
 use crate::set::heal_queue::HealQueue;
 use crate::set::leaseholder::{FENCED, Lease, Leaseholder, is_lease_error};
@@ -115,6 +115,7 @@ pub(crate) struct ErasureSet {
     pub(crate) background_commits: CommitSender,
     pub(crate) version_mac: OnceLock<Arc<VersionMac>>,
     pub(crate) bucket_state: OnceLock<Arc<dyn BucketStateSource>>,
+    pub(crate) clock: OnceLock<Arc<dyn ClusterClock>>,
     /// The transport to the leaseholders of other slots.
     pub(crate) transport: Arc<dyn ForwardTransport>,
     /// The slots that are migrating out of this set's pool.
@@ -219,6 +220,7 @@ impl ErasureSet {
             background_commits,
             version_mac: OnceLock::new(),
             bucket_state: OnceLock::new(),
+            clock: OnceLock::new(),
             transport: Arc::clone(&shared.transport),
             deployment: config.deployment,
             pool: config.pool,

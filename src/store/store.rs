@@ -35,11 +35,11 @@ use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::transport::ForwardTransport;
 use crate::protocol::write::{
-    DeleteOutput, DeleteParams, MetadataUpdate, PutOutput, PutParams, WriteParams,
+    DeleteOutput, DeleteParams, MetadataUpdate, PutOutput, PutParams, RetentionChange, WriteParams,
 };
 use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
-use crate::set::bucket_state::BucketStateSource;
+use crate::set::bucket_state::{BucketStateSource, ClusterClock};
 use crate::set::key_locks::KeyLocks;
 use crate::set::{ErasureSet, SetConfig, SharedResources};
 use crate::shards::inline::KeyRef;
@@ -321,7 +321,9 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Those of [`Preconditions::check`], or [`Error::Unavailable`] without a quorum.
+    /// - [`Error::ObjectLocked`] if a retention or legal hold protects the version.
+    /// - Those of [`Preconditions::check`].
+    /// - [`Error::Unavailable`] without a quorum.
     pub fn delete<'a>(
         &'a self,
         bucket: BucketId,
@@ -362,6 +364,38 @@ impl Store {
             self.update_metadata(bucket, key, version, MetadataUpdate::Tags(tags))
                 .await
         })
+    }
+
+    /// Replaces the retention of `version`, or of the current version, and returns its version ID.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ObjectLocked`] if that would shorten, remove or change the mode of a retention that
+    /// has neither expired nor is bypassed; otherwise as [`Self::set_tags`].
+    pub fn set_retention<'a>(
+        &'a self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        version: Option<VersionId>,
+        change: RetentionChange,
+    ) -> BoxFuture<'a, Result<VersionId, Error>> {
+        Box::pin(self.update_metadata(bucket, key, version, MetadataUpdate::Retention(change)))
+    }
+
+    /// Places or lifts a legal hold on `version`, or on the current version, and returns its
+    /// version ID.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::set_tags`].
+    pub fn set_legal_hold<'a>(
+        &'a self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        version: Option<VersionId>,
+        is_on: bool,
+    ) -> BoxFuture<'a, Result<VersionId, Error>> {
+        Box::pin(self.update_metadata(bucket, key, version, MetadataUpdate::LegalHold(is_on)))
     }
 
     /// Replaces the envelope of a version without rewriting its data.
@@ -463,6 +497,15 @@ impl Store {
         let source: Arc<dyn BucketStateSource> = Arc::new(source);
         for set in &self.sets {
             set.bucket_state.get_or_init(|| Arc::clone(&source));
+        }
+    }
+
+    /// Sets the clock against which retention is enforced. Call it once, before the first request.
+    /// Without a clock, no retention expires.
+    pub fn set_clock(&self, clock: impl ClusterClock) {
+        let clock: Arc<dyn ClusterClock> = Arc::new(clock);
+        for set in &self.sets {
+            set.clock.get_or_init(|| Arc::clone(&clock));
         }
     }
 

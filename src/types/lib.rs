@@ -23,6 +23,7 @@ mod geometry;
 mod id;
 mod name;
 mod node;
+mod object_lock;
 mod range;
 mod record;
 mod request;
@@ -35,6 +36,9 @@ pub use geometry::{Geometry, GeometryError};
 pub use id::{DataId, DeploymentId, DriveId, IdError};
 pub use name::{BucketName, NameError, ObjectKey};
 pub use node::{NodeId, StartId};
+pub use object_lock::{
+    DefaultRetention, ObjectLock, ObjectLockConfig, Retention, RetentionMode, RetentionPeriod,
+};
 pub use range::{ByteRange, RangeError, RangeSpec};
 pub use record::{DataLocation, Etag, RecordHeader, RecordKind, StorageClass};
 pub use request::RequestId;

@@ -145,6 +145,18 @@ fn check_tagging(input: &[u8], kind: TagTarget) -> Option<()> {
     Some(())
 }
 
+fn check_object_lock(input: &[u8]) -> Option<()> {
+    if let Ok(config) = s3_types::parse_object_lock(input) {
+        let document = s3_types::object_lock_configuration(config);
+        assert_eq!(s3_types::parse_object_lock(document.as_bytes()), Ok(config));
+        return Some(());
+    }
+    let retention = s3_types::parse_retention(input).map(drop);
+    retention
+        .or(s3_types::parse_legal_hold(input).map(drop))
+        .ok()
+}
+
 fn check_encryption(input: &[u8]) -> Option<()> {
     let encryption = s3_types::parse_encryption(input).ok()?;
     let text = s3_types::encryption_configuration(&encryption);
@@ -180,6 +192,7 @@ pub(super) fn xml(input: &[u8]) -> Option<()> {
             check_tagging(input, TagTarget::Object).or(check_tagging(input, TagTarget::Bucket))
         })
         .or_else(|| check_encryption(input))
+        .or_else(|| check_object_lock(input))
         .or_else(|| s3_types::parse_versioning(input).ok().map(drop))
         .or_else(|| s3_types::parse_create_bucket(input).ok().map(drop))
         .or_else(|| s3_types::parse_acl(input, &owner()).ok())

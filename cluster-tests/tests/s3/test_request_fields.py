@@ -69,7 +69,8 @@ STORED_HEADERS = [
 ]
 SSE_C = [f"server-side-encryption-customer-{name}" for name in ("algorithm", "key", "key-md5")]
 DIGEST_SIZES = {"crc32": 4, "crc32c": 4, "crc64nvme": 8, "sha1": 20, "sha256": 32}
-LOCK = "mode retain-until-date legal-hold event-hold event-hold-duration-days event-hold-duration-years".split()
+LOCK = [f"x-amz-object-lock-{name}" for name in ("mode", "retain-until-date", "legal-hold")]
+EVENT_HOLD = [f"x-amz-object-lock-event-hold{suffix}" for suffix in ("", "-duration-days", "-duration-years")]
 
 
 def zeros(size):
@@ -91,6 +92,10 @@ HONOURED_FIELDS = [
     ("CreateMultipartUpload", "x-amz-checksum-type", "COMPOSITE", "InvalidRequest"),
     ("GetObject", "x-amz-checksum-mode", "ENABLED", "x-amz-checksum-crc32"),
     ("CompleteMultipartUpload", "x-amz-mp-object-size", "99", "status 400"),
+    # test_object_lock.py checks the effects of valid values.
+    *[("PutObject CopyObject CreateMultipartUpload", name, "1", "InvalidArgument") for name in LOCK],
+    ("CreateBucket", "x-amz-bucket-object-lock-enabled", "maybe", "InvalidArgument"),
+    ("DeleteObject DeleteObjects", "x-amz-bypass-governance-retention", "maybe", "InvalidArgument"),
     ("PutObject", "x-amz-tagging", "a=1&b=2", "x-amz-tagging-count: 2"),
     ("PutObject CopyObject", "x-amz-storage-class", "REDUCED_REDUNDANCY", "REDUCED_REDUNDANCY"),
     ("PutObject CopyObject CreateMultipartUpload", SSE, "aws:kms", "aws:kms"),
@@ -140,7 +145,8 @@ HONOURED_FIELDS = [
 ]
 
 REJECTED_FIELDS = [
-    *[("PutObject CopyObject CreateMultipartUpload", f"x-amz-object-lock-{name}", "1") for name in LOCK],
+    *[("PutObject CopyObject CreateMultipartUpload", name, "1") for name in EVENT_HOLD],
+    ("CompleteMultipartUpload PutObjectTagging", "x-amz-object-lock-legal-hold", "ON"),
     *[("PutObjectAcl", f"x-amz-grant-{to}", "id=1") for to in "read write read-acp write-acp full-control".split()],
     *[("PutObject", f"x-amz-checksum-{name}", "AA==") for name in "md5 sha512 xxhash3 xxhash64 xxhash128 new".split()],
     *[(WRITES, f"x-minio-source-{name}", "true") for name in ("mtime", "etag", "deletemarker", "replication-check")],
@@ -171,7 +177,7 @@ REJECTED_FIELDS = [
     ("DeleteObject", "?x-minio-force-delete", "true"),
     ("GetObject ListObjectsV2 PutObject", "x-minio-extract", "true"),
     ("CreateBucket", "x-minio-force-create", "true"),
-    ("CreateBucket", "x-amz-bucket-object-lock-enabled", "true"),
+    ("PutObject", "x-amz-bucket-object-lock-enabled", "true"),
     ("CreateBucket", "x-amz-bucket-namespace", "account-regional"),
     ("CreateBucket", "x-amz-object-ownership", "ObjectWriter"),
     ("PutObject CopyObject CreateMultipartUpload CompleteMultipartUpload DeleteObjects", "?versionId", "null"),
@@ -186,7 +192,7 @@ REJECTED_FIELDS = [
 ]
 
 IGNORED_FIELDS = [
-    ("DeleteObject DeleteObjects", "x-amz-bypass-governance-retention", "true"),
+    ("PutObject", "x-amz-bucket-object-lock-token", "token"),
     ("DeleteObject", "x-amz-mfa", "serial 123456"),
     ("GetObject PutObject", "x-amz-request-payer", "requester"),
     ("DeleteBucketPolicy", "x-amz-confirm-remove-self-bucket-access", "true"),

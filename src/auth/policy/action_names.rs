@@ -4,7 +4,7 @@ use crate::action::Action;
 
 /// Bucket actions that policies may name even if they are not implemented. All `EXTRA_` lists
 /// come from the S3 Service Authorization Reference and from MinIO.
-const EXTRA_BUCKET_ACTIONS: [&str; 14] = [
+const EXTRA_BUCKET_ACTIONS: [&str; 13] = [
     "s3:DeleteBucketCors",
     "s3:ForceDeleteBucket",
     "s3:HeadBucket",
@@ -13,21 +13,15 @@ const EXTRA_BUCKET_ACTIONS: [&str; 14] = [
     "s3:PutBucketCors",
     "s3:PutBucketLogging",
     "s3:PutBucketNotification",
-    "s3:PutBucketObjectLockConfiguration",
     "s3:PutBucketOwnershipControls",
     "s3:PutBucketPublicAccessBlock",
     "s3:PutBucketWebsite",
     "s3:PutLifecycleConfiguration",
     "s3:PutReplicationConfiguration",
 ];
-const EXTRA_OBJECT_ACTIONS: [&str; 12] = [
-    "s3:BypassGovernanceRetention",
-    "s3:GetObjectLegalHold",
-    "s3:GetObjectRetention",
+const EXTRA_OBJECT_ACTIONS: [&str; 7] = [
     "s3:GetObjectVersionForReplication",
     "s3:PutObjectFanOut",
-    "s3:PutObjectLegalHold",
-    "s3:PutObjectRetention",
     "s3:ReplicateDelete",
     "s3:ReplicateObject",
     "s3:ReplicateTags",

@@ -22,7 +22,6 @@ const KEYS: [&str; 31] = [
     "s3:delimiter",
     "s3:locationconstraint",
     "s3:max-keys",
-    // No supported request sets these four.
     "s3:object-lock-legal-hold",
     "s3:object-lock-mode",
     "s3:object-lock-remaining-retention-days",

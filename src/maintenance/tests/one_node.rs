@@ -211,6 +211,7 @@ async fn tombstones_are_collected_without_a_restart() {
         version: None,
         preconditions: Preconditions::Unconditional,
         now,
+        bypass_governance: false,
     };
     for number in 0..10_000 {
         let (key, mut body) = (ObjectKey::parse(&number.to_string()).unwrap(), Bytes::new());

@@ -8,6 +8,7 @@ use crate::error::map_store_error;
 use crate::handler::S3Handler;
 use crate::object::{delete_marker_error, find, with_version};
 use crate::request::S3Request;
+use crate::request::early_document::EarlyDocument;
 use crate::response::S3Response;
 
 pub(crate) async fn get(
@@ -27,7 +28,9 @@ pub(crate) async fn put(
     op: &ObjectTarget,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let tags = req.tags.as_ref().ok_or(ErrorCode::InternalError)?;
+    let Some(EarlyDocument::Tags(tags)) = &req.document else {
+        return Err(ErrorCode::InternalError.into());
+    };
     let (version, versioned) = set(handler, op, req, tags.pairs().to_vec(), "PUT").await?;
     Ok(with_version(
         S3Response::empty(StatusCode::OK),

@@ -6,8 +6,9 @@ use crypto::EnvelopeKind;
 use iam::RequestContext;
 use s3_types::{CopyObject, Directive, ErrorCode, Op, S3Error, TagSet, key_arn};
 use store::StoredVersion;
-use types::{BucketId, BucketName, ObjectKey, VersionId};
+use types::{BucketId, BucketName, ObjectKey, ObjectLock, Timestamp, VersionId};
 
+use crate::clock::now;
 use crate::error::map_store_error;
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
@@ -77,9 +78,16 @@ pub(crate) async fn authorize_op(
             if new_tags(op).is_some_and(|tags| !tags.is_empty()) {
                 check_tagging_allowed(ctx, state, bucket, key)?;
             }
+            let lock = requested_lock(op);
+            if lock.retention.is_some() {
+                authorize_version(handler, ctx, state, Action::PutObjectRetention, version).await?;
+            }
+            if lock.legal_hold.is_some() {
+                authorize_version(handler, ctx, state, Action::PutObjectLegalHold, version).await?;
+            }
             let mut grant = authorize_version(handler, ctx, state, action, version).await;
             if grant.is_err()
-                && let Some(ctx) = Box::pin(with_upload_encryption(handler, ctx, state, op)).await
+                && let Some(ctx) = Box::pin(with_upload_keys(handler, ctx, state, op)).await
             {
                 grant = authorize_version(handler, &ctx, state, action, version).await;
             }
@@ -151,12 +159,12 @@ pub(crate) async fn authorize_copied_tags(
     Ok(())
 }
 
-/// Returns the caller's context with the SSE-S3 or SSE-KMS condition keys of the upload that a
-/// request continues.
+/// Returns the caller's context with the SSE-S3, SSE-KMS and object lock condition keys of the
+/// upload that a request continues.
 ///
-/// Policies that require encryption test these keys, but only `CreateMultipartUpload` can supply
-/// them.
-async fn with_upload_encryption(
+/// Policies that require encryption or retention test these keys, but only `CreateMultipartUpload`
+/// can supply them.
+async fn with_upload_keys(
     handler: &S3Handler,
     ctx: &RequestContext,
     state: &State,
@@ -166,15 +174,18 @@ async fn with_upload_encryption(
     let bucket = state.buckets.get(op.bucket()?.as_str())?.id();
     let (_, upload) = find_upload(handler, bucket, op.key()?, id).await.ok()?;
     let (method, key_id) = (format!("s3:{SSE_HEADER}"), format!("s3:{KEY_ID_HEADER}"));
-    match envelope_kind(&upload.metadata)? {
-        EnvelopeKind::SseC => None,
-        EnvelopeKind::SseS3(_) => Some(ctx.with_key(&method, "AES256")),
-        EnvelopeKind::SseKms { key, .. } => Some(
-            ctx.with_key(&method, "aws:kms")
-                .with_key(&key_id, &key.master)
-                .with_key(&key_id, &key_arn(&key.master)),
-        ),
+    let mut keys = ConditionValues::default();
+    match envelope_kind(&upload.metadata) {
+        None | Some(EnvelopeKind::SseC) => {}
+        Some(EnvelopeKind::SseS3(_)) => keys.set(&method, "AES256"),
+        Some(EnvelopeKind::SseKms { key, .. }) => {
+            keys.set(&method, "aws:kms");
+            keys.set(&key_id, &key.master);
+            keys.set(&key_id, key_arn(&key.master));
+        }
     }
+    set_request_lock(&mut keys, upload.metadata.lock, now());
+    (!keys.is_empty()).then(|| ctx.with_keys(&keys))
 }
 
 /// Authorizes an action on an object version, looking up its tags if a policy depends on them.
@@ -214,6 +225,23 @@ pub(crate) async fn authorize_version(
     Ok(Grant {
         permit,
         tag_policies,
+    })
+}
+
+/// Returns whether an action is allowed on a version whose tags are already known.
+pub(crate) fn is_allowed_on(
+    req: &S3Request,
+    action: Action,
+    (bucket, key, version): VersionTarget<'_>,
+    found: &StoredVersion,
+) -> bool {
+    let resource = Resource::Object(bucket.clone(), key.clone());
+    let extra = version_conditions(version, &found.metadata.tags);
+    let policy_set = req.ctx.policy_set(&req.state, &resource);
+    policy_set.is_ok_and(|it| {
+        req.ctx
+            .authorize_with(&it, action, resource, &extra)
+            .is_ok()
     })
 }
 
@@ -290,6 +318,33 @@ pub(crate) fn set_request_tags(context: &mut ConditionValues, tags: &[(String, S
     for (name, value) in tags {
         context.set(&format!("s3:RequestObjectTag/{name}"), value);
         context.set("s3:RequestObjectTagKeys", name);
+    }
+}
+
+/// Sets the condition keys for the retention and legal hold that a request specifies.
+pub(crate) fn set_request_lock(context: &mut ConditionValues, lock: ObjectLock, now: Timestamp) {
+    if let Some(retention) = lock.retention {
+        context.set("s3:object-lock-mode", retention.mode.as_str());
+        let until = retention.until.as_secs();
+        context.set("s3:object-lock-retain-until-date", until.to_string());
+        let days = retention.remaining_days(now);
+        context.set("s3:object-lock-remaining-retention-days", days.to_string());
+    }
+    if let Some(is_on) = lock.legal_hold {
+        context.set(
+            "s3:object-lock-legal-hold",
+            s3_types::legal_hold_name(is_on),
+        );
+    }
+}
+
+/// Returns the lock that a request sets on a new object.
+pub(crate) fn requested_lock(op: &Op) -> ObjectLock {
+    match op {
+        Op::PutObject(op) => op.new.lock,
+        Op::CopyObject(op) => op.new.lock,
+        Op::CreateMultipartUpload(op) => op.new.lock,
+        _ => ObjectLock::default(),
     }
 }
 

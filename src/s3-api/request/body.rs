@@ -12,8 +12,7 @@ use http_body_util::BodyExt;
 use iam::{Admission, IncomingBody, map_auth_error};
 use s3_types::{
     BodyChecksum, BodyHeaders, Checksum, ChecksumAlgorithm, Checksummer, ChunkEvent,
-    ChunkedDecoder, ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, TagSet, TagTarget,
-    Trailers,
+    ChunkedDecoder, ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, Trailers,
 };
 use sha2::{Digest, Sha256};
 use store::{INLINE_MAX, ObjectMetadata};
@@ -21,9 +20,6 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::metadata::to_stored_checksum;
 use crate::request::slow_client::SlowClientDetector;
-
-/// Maximum body size, enough for ten maximum-length tags with every character escaped.
-const TAGS_LEN_MAX: u64 = 64 << 10;
 
 /// Maximum size of an XML or JSON body. Enough for `DeleteObjects` with 1,000 keys of 1 KiB.
 const DOCUMENT_MAX: usize = 4 << 20;
@@ -498,25 +494,4 @@ impl store::Body for RequestBody {
             .extend(computed.map(|sum| to_stored_checksum(&ObjectChecksum::full_object(sum))));
         Ok(metadata)
     }
-}
-
-/// Reads the body of `PutObjectTagging`. Policies can test the tags, so this runs before
-/// authorization and needs a tight size limit.
-pub(crate) async fn read_tags(
-    incoming: IncomingBody,
-    headers: &BodyHeaders,
-    payload_auth: Result<PayloadAuth, S3Error>,
-    body_state: BodyState,
-) -> Result<TagSet, S3Error> {
-    let body = RequestBody::new(
-        incoming,
-        headers,
-        payload_auth?,
-        body_state,
-        ObjectMetadata::default(),
-    )?;
-    if body.size() > TAGS_LEN_MAX {
-        return Err(ErrorCode::EntityTooLarge.into());
-    }
-    s3_types::parse_tagging(&body.read_document().await?, TagTarget::Object)
 }

@@ -9,16 +9,19 @@ use s3_types::{
     Directive, Encryption, EtagMatch, ListScope, NewObject, Op, Request, TagSet, key_arn,
     storage_class_name,
 };
+use types::Timestamp;
 
 use crate::metadata::{KEY_ID_HEADER, SSE_HEADER};
-use crate::request::authorization::{new_tags, set_request_tags};
+use crate::request::authorization::{new_tags, requested_lock, set_request_lock, set_request_tags};
+use crate::request::early_document::EarlyDocument;
 
-/// Adds the condition keys of an operation. `tags` is the document of PutObjectTagging.
+/// Adds the condition keys of an operation.
 pub(crate) fn describe(
     context: &mut ConditionValues,
     request: &Request,
-    tags: Option<&TagSet>,
+    document: Option<&EarlyDocument>,
     region: &str,
+    now: Timestamp,
 ) {
     let op = &request.op;
     describe_preconditions(context, op);
@@ -50,8 +53,15 @@ pub(crate) fn describe(
             context.set("s3:delimiter", delimiter.as_str());
         }
     }
-    let tags = tags.or_else(|| new_tags(op)).map(TagSet::pairs);
-    set_request_tags(context, tags.unwrap_or_default());
+    let (mut tags, mut lock) = (new_tags(op), requested_lock(op));
+    match document {
+        Some(EarlyDocument::Tags(new)) => tags = Some(new),
+        Some(EarlyDocument::Retention(retention)) => lock.retention = *retention,
+        Some(EarlyDocument::LegalHold(is_on)) => lock.legal_hold = Some(*is_on),
+        None => {}
+    }
+    set_request_tags(context, tags.map(TagSet::pairs).unwrap_or_default());
+    set_request_lock(context, lock, now);
 }
 
 fn describe_preconditions(context: &mut ConditionValues, op: &Op) {

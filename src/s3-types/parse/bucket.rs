@@ -4,9 +4,10 @@ use http::Method;
 use types::BucketName;
 
 use crate::error::S3Error;
+use crate::object_lock::{BUCKET_LOCK_ENABLED, flag_header};
 use crate::op::{
-    BucketTarget, Encoding, GetAbsentConfiguration, ListMultipartUploads, ListObjectVersions,
-    ListObjects, ListObjectsV2, ListScope, NotImplemented, Op,
+    BucketTarget, CreateBucket, Encoding, GetAbsentConfiguration, ListMultipartUploads,
+    ListObjectVersions, ListObjects, ListObjectsV2, ListScope, NotImplemented, Op,
 };
 use crate::parse::RequestHead;
 use crate::query::{Query, parse_version};
@@ -74,6 +75,8 @@ pub(super) fn bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op
         (&Method::GET, "location") => Op::GetBucketLocation(target),
         (&Method::GET, "versioning") => Op::GetBucketVersioning(target),
         (&Method::PUT, "versioning") => Op::PutBucketVersioning(target),
+        (&Method::GET, "object-lock") => Op::GetObjectLockConfiguration(target),
+        (&Method::PUT, "object-lock") => Op::PutObjectLockConfiguration(target),
         (&Method::GET, "tagging") => Op::GetBucketTagging(target),
         (&Method::PUT, "tagging") => Op::PutBucketTagging(target),
         (&Method::DELETE, "tagging") => Op::DeleteBucketTagging(target),
@@ -113,7 +116,10 @@ fn plain_bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op, S3E
     match *head.method {
         Method::GET => list_objects(head.query, bucket),
         Method::HEAD => Ok(Op::HeadBucket(BucketTarget { bucket })),
-        Method::PUT => Ok(Op::CreateBucket(BucketTarget { bucket })),
+        Method::PUT => Ok(Op::CreateBucket(CreateBucket {
+            bucket,
+            with_lock: flag_header(head.headers, BUCKET_LOCK_ENABLED)?,
+        })),
         Method::DELETE => Ok(Op::DeleteBucket(BucketTarget { bucket })),
         Method::POST => Ok(Op::PostObject(BucketTarget { bucket })),
         Method::OPTIONS => not_implemented(bucket, "Preflight"),
@@ -130,7 +136,6 @@ fn unset_config(selector: &str) -> Option<UnsetConfiguration> {
         "lifecycle" => UnsetConfiguration::Lifecycle,
         "logging" => UnsetConfiguration::Logging,
         "notification" => UnsetConfiguration::Notification,
-        "object-lock" => UnsetConfiguration::ObjectLock,
         "ownershipControls" => UnsetConfiguration::OwnershipControls,
         "publicAccessBlock" => UnsetConfiguration::PublicAccessBlock,
         "replication" => UnsetConfiguration::Replication,
@@ -207,7 +212,6 @@ fn unimplemented_names(selector: &str) -> [&'static str; 3] {
             "DeleteBucketMetricsConfiguration",
         ],
         "notification" => ["", "PutBucketNotificationConfiguration", ""],
-        "object-lock" => ["", "PutObjectLockConfiguration", ""],
         "ownershipControls" => [
             "",
             "PutBucketOwnershipControls",

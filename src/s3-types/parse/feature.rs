@@ -7,14 +7,13 @@ use http::HeaderMap;
 use crate::checksum::ChecksumAlgorithm;
 use crate::error::{ErrorCode, S3Error};
 use crate::header_value::{length_header, non_empty_header};
+use crate::object_lock::{BUCKET_LOCK_ENABLED, LOCK_HEADERS};
 use crate::op::Op;
 use crate::parse::{RequestHead, SIGNER_PARAMETERS, is_presigned};
 
 /// An unsupported feature that a request needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Feature {
-    /// `x-amz-object-lock-*`, `x-amz-bucket-object-lock-enabled`.
-    ObjectLock,
     /// An ACL that grants access beyond the owner.
     Acl,
     /// `x-amz-website-redirect-location`.
@@ -49,7 +48,6 @@ impl Feature {
         S3Error::not_implemented(match self {
             Self::Header(name) => return field("header", &name),
             Self::Parameter(name) => return field("query parameter", &name),
-            Self::ObjectLock => "Object Lock",
             Self::Acl => "An ACL other than private",
             Self::WebsiteRedirect => "Website redirection",
             Self::Append => "Appending to an object",
@@ -80,9 +78,6 @@ impl Feature {
             Ok(non_empty_header(headers, name)?
                 .is_some_and(|value| !value.eq_ignore_ascii_case("false")))
         };
-        if is_enabled("x-amz-bucket-object-lock-enabled")? {
-            return Ok(Some(Self::ObjectLock));
-        }
         if is_enabled("x-amz-meta-snowball-auto-extract")? || is_enabled("x-minio-extract")? {
             return Ok(Some(Self::Extract));
         }
@@ -111,7 +106,6 @@ impl Feature {
         }
         let name = name.strip_prefix("x-amz-")?;
         match name {
-            _ if name.starts_with("object-lock-") => Some(Self::ObjectLock),
             _ if name.starts_with("grant-") => Some(Self::Acl),
             "website-redirect-location" => Some(Self::WebsiteRedirect),
             "write-offset-bytes" => Some(Self::Append),
@@ -137,6 +131,12 @@ fn is_unsupported_header(head: &RequestHead<'_>, op: &Op, name: &str, value: &st
         // A fragment must not replace the whole object (RFC 9110, 14.5).
         "content-range" => matches!(op, Op::PutObject(_)) && !covers_body(head.headers, value),
         "x-amz-copy-source-range" => is_upload || matches!(op, Op::CopyObject(_)),
+        BUCKET_LOCK_ENABLED => {
+            !matches!(op, Op::CreateBucket(_)) && !value.eq_ignore_ascii_case("false")
+        }
+        _ if name.starts_with("x-amz-object-lock-") => {
+            !LOCK_HEADERS.contains(&name) || !accepts_lock_headers(op)
+        }
         "x-amz-bucket-namespace" => value != "global",
         // Tools that rewrite metadata send the other values back as they received them.
         "x-amz-replication-status" => value.eq_ignore_ascii_case("REPLICA"),
@@ -160,6 +160,19 @@ fn accepts_etag_conditions(op: &Op) -> bool {
             | Op::UploadPart(_)
             | Op::UploadPartCopy(_)
             | Op::CompleteMultipartUpload(_)
+    )
+}
+
+/// Returns whether a write may carry a retention or legal hold. Uploading a part creates no
+/// version, and some clients repeat the headers of the upload on every part.
+fn accepts_lock_headers(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::PutObject(_)
+            | Op::CopyObject(_)
+            | Op::CreateMultipartUpload(_)
+            | Op::UploadPart(_)
+            | Op::UploadPartCopy(_)
     )
 }
 

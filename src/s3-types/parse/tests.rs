@@ -180,8 +180,6 @@ fn identifies_unimplemented_operations() {
             "/abc?events=s3:ObjectCreated:*",
             "ListenBucketNotification",
         ),
-        ("PUT", "/abc/k?retention", "PutObjectRetention"),
-        ("GET", "/abc/k?legal-hold", "GetObjectLegalHold"),
         ("POST", "/abc/k?select&select-type=2", "SelectObjectContent"),
         ("POST", "/abc/k?restore", "RestoreObject"),
         ("GET", "/abc/k?torrent", "GetObjectTorrent"),
@@ -198,7 +196,11 @@ fn identifies_unimplemented_operations() {
 fn detects_unsupported_features() {
     let put = |headers: &[(&str, &str)]| request("PUT", "/abc/k", headers).unwrap().unsupported;
     let table = [
-        ("x-amz-object-lock-mode", "GOVERNANCE", Feature::ObjectLock),
+        (
+            "x-amz-object-lock-event-hold",
+            "ON",
+            Feature::Header("x-amz-object-lock-event-hold".to_owned()),
+        ),
         ("x-amz-checksum-sha512", "AA==", Feature::Checksum),
         ("x-amz-grant-read", "id=1", Feature::Acl),
         (
@@ -224,10 +226,8 @@ fn detects_unsupported_features() {
         Some(ErrorCode::InvalidArgument)
     );
     let lock = [("x-amz-bucket-object-lock-enabled", "true")];
-    assert_eq!(
-        request("PUT", "/abc", &lock).unwrap().unsupported,
-        Some(Feature::ObjectLock)
-    );
+    assert_eq!(request("PUT", "/abc", &lock).unwrap().unsupported, None);
+    assert_eq!(put(&lock), Some(Feature::Header(lock[0].0.to_owned())));
     let force = [("x-minio-force-delete", "true")];
     for target in ["/abc", "/abc/prefix/"] {
         let unsupported = request("DELETE", target, &force).unwrap().unsupported;

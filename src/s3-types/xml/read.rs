@@ -34,7 +34,7 @@ impl Element {
     }
 
     /// Like [`Self::parse`], but accepts any of several root names.
-    pub(super) fn parse_any(body: &[u8], roots: &[&str], len_max: usize) -> Result<Self, S3Error> {
+    pub(crate) fn parse_any(body: &[u8], roots: &[&str], len_max: usize) -> Result<Self, S3Error> {
         if body.len() > len_max {
             return Err(ErrorCode::MaxMessageLengthExceeded.into());
         }

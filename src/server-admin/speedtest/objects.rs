@@ -249,6 +249,7 @@ async fn delete_objects(store: &Store, bucket: BucketId) -> Result<(), store::Er
         version: None,
         preconditions: Preconditions::Unconditional,
         now: Timestamp::from_millis(clock_ms()),
+        bypass_governance: false,
     };
     loop {
         let page = store.list(&list).await?;

@@ -52,6 +52,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             drives(page, snapshot);
             requests(page, metrics);
             audit(page, &snapshot.audit);
+            object_lock(page, snapshot);
             auth_failures(page, &snapshot.auth_failures, snapshot.auth_delayed);
         }
         Section::Bucket => {
@@ -69,6 +70,19 @@ fn software(page: &mut Page) {
     let name = "minio_software_version_info";
     let samples = [sample(&[("version", release::VERSION)], 1.0)];
     page.family(name, GAUGE, "Version of the server.", samples);
+}
+
+fn object_lock(page: &mut Page, snapshot: &MetricsSnapshot) {
+    page.counter(
+        "sarsen_object_lock_denials_total",
+        "Deletions and retention changes rejected because of a retention or legal hold.",
+        snapshot.lock_denials,
+    );
+    page.counter(
+        "sarsen_object_lock_bypasses_total",
+        "Deletions and retention changes that bypassed GOVERNANCE retention.",
+        snapshot.governance_bypasses,
+    );
 }
 
 fn certificate(page: &mut Page, snapshot: &MetricsSnapshot) {

@@ -62,6 +62,10 @@ pub struct MetricsSnapshot {
     pub usage: Option<Usage>,
     /// How many keys this node has moved to another pool.
     pub keys_moved: u64,
+    /// How many deletions and retention changes this node has rejected because of object lock.
+    pub lock_denials: u64,
+    /// How many deletions and retention changes have bypassed GOVERNANCE retention on this node.
+    pub governance_bypasses: u64,
     /// Number of slots that are migrating between pools or waiting to.
     pub slots_moving: usize,
     /// Whether this node is the Raft leader.

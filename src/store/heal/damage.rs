@@ -6,6 +6,7 @@ use drive::VersionSelector;
 
 use crate::commit::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
 use crate::error::Error;
+use crate::object::lock::Removal;
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::heal::{DamagedVersion, HealDepth, Resolution};
 use crate::protocol::messages::{ForwardedResponse, KeyOp};
@@ -24,7 +25,8 @@ pub(crate) async fn damaged_versions(
     }
 }
 
-/// Supersedes a damaged record, by the record that it replaced or by a tombstone.
+/// Supersedes a damaged record, by the record that it replaced or by a tombstone. Neither removes a
+/// version that object lock protects, or reverts its lock.
 pub(crate) async fn resolve_damage(
     set: &Arc<ErasureSet>,
     loc: &KeyLocation,
@@ -48,13 +50,29 @@ pub(crate) async fn resolve_damage(
     if !history.versions.iter().any(|it| it.header == *damaged) {
         return Err(Error::PreconditionFailed);
     }
-    if let Some(replaced) = resolution
+    let replaced = resolution
         .revert_to
-        .filter(|it| it.version == damaged.version)
-    {
-        let payload = set
+        .filter(|it| it.version == damaged.version);
+    let keeps_version = replaced.is_some_and(|it| it.created_seq == damaged.created_seq);
+    if !keeps_version {
+        set.check_removable(loc, damaged, &responses, Removal::OfDamagedVersion)
+            .await?;
+    }
+    if let Some(replaced) = replaced {
+        let mut payload = set
             .prepare_recommit(loc, &replaced, &responses, true)
             .await?;
+        if keeps_version && set.lock_config(loc).is_some() {
+            match set.read_lock(loc, damaged, &responses).await {
+                Err(Error::Damaged) => {}
+                lock => {
+                    let record = Arc::make_mut(&mut payload.record);
+                    let mut metadata = ObjectMetadata::decode(&record.metadata)?;
+                    metadata.lock = lock?;
+                    record.metadata = metadata.encode();
+                }
+            }
+        }
         set.commit(guard, lease, payload).await?;
     } else {
         let tombstone = set.tombstone_header(damaged, resolution.now);

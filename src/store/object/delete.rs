@@ -13,25 +13,13 @@ use types::{
 use crate::commit::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
 use crate::commit::rewrite::shardless_payload;
 use crate::error::Error;
+use crate::object::lock::Removal;
 use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
 use crate::record::location::KeyLocation;
-use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
+use crate::record::metadata::ObjectMetadata;
+use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
-use crate::set::{DriveResponses, ErasureSet};
-
-impl DriveResponses {
-    /// Fails if a version needs a newer release, whose rules may forbid its deletion.
-    /// Passes if no response carries the full record (decision 0048).
-    fn check_not_too_new(&self, header: &RecordHeader) -> Result<(), Error> {
-        let record =
-            (0..self.records.len()).find_map(|it| self.replica(it, header)?.record.as_ref());
-        match record.map(|record| ObjectMetadata::decode(&record.metadata)) {
-            Some(Err(error @ MetadataDecodeError::TooNew)) => Err(error.into()),
-            _ => Ok(()),
-        }
-    }
-}
 
 /// Returns whether `delete` removes the version that it selected, instead of hiding it.
 fn removes_version(delete: &DeleteParams, selected: &RecordHeader) -> bool {
@@ -39,6 +27,24 @@ fn removes_version(delete: &DeleteParams, selected: &RecordHeader) -> bool {
         (None, Versioning::Enabled) => false,
         (None, Versioning::Suspended) => selected.version == VersionId::Null,
         _ => true,
+    }
+}
+
+impl DeleteParams {
+    /// Returns the versions that the leaseholder must read.
+    fn selector(&self) -> VersionSelector {
+        match (self.version, self.versioning) {
+            (Some(VersionId::Versioned(created_seq)), _) => VersionSelector::CreatedAt(created_seq),
+            (Some(VersionId::Null), _) | (None, Versioning::Off) => VersionSelector::Null,
+            (None, _) => VersionSelector::Latest,
+        }
+    }
+
+    fn removal(&self) -> Removal {
+        match self.bypass_governance {
+            true => Removal::BypassingGovernance,
+            false => Removal::Ordinary,
+        }
     }
 }
 
@@ -58,11 +64,11 @@ impl ErasureSet {
             versioning: self.effective_versioning(loc, lease, delete.versioning)?,
             ..delete.clone()
         };
-        let selector = match (delete.version, delete.versioning) {
-            (Some(VersionId::Versioned(created_seq)), _) => VersionSelector::CreatedAt(created_seq),
-            (Some(VersionId::Null), _) | (None, Versioning::Off) => VersionSelector::Null,
-            (None, _) => VersionSelector::Latest,
-        };
+        if delete.version.is_none() {
+            self.check_null_replaceable(loc, &guard, lease, delete.versioning)
+                .await?;
+        }
+        let selector = delete.selector();
         let mut recovered = recover_key_presuming(
             self,
             &guard,
@@ -81,7 +87,8 @@ impl ErasureSet {
         let current = history.current().map(|current| current.header);
         let prev = || history.prev().unwrap_or(SequenceNumber::ZERO);
         if let Some(removed) = current.filter(|current| removes_version(delete, current)) {
-            recovered.responses.check_not_too_new(&removed)?;
+            self.check_removable(loc, &removed, &recovered.responses, delete.removal())
+                .await?;
         }
         let header = match (delete.version, delete.versioning, current) {
             (None, Versioning::Enabled | Versioning::Suspended, _) => {

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
 use crate::record::location::KeyLocation;
-use crate::record::metadata::Extent;
+use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
@@ -56,9 +56,10 @@ impl ErasureSet {
             None => (*change, content),
         };
         let record_key = &loc.record_key;
-        if record_key.space() == KeySpace::Objects {
-            change.versioning = self.effective_versioning(loc, lease, change.versioning)?;
-        }
+        let retained = self
+            .apply_bucket_state(loc, &guard, lease, &mut change)
+            .await?;
+        change.metadata = retained.as_ref().unwrap_or(change.metadata);
         let skip_read = change.versioning == Versioning::Off
             && matches!(change.preconditions, Preconditions::Unconditional);
         let mut prev = SequenceNumber::ZERO;
@@ -106,6 +107,29 @@ impl ErasureSet {
             seq: header.seq,
             checksums: change.metadata.checksums.clone(),
         })
+    }
+
+    /// Sets the versioning state that applies to a write. Returns other metadata to commit if the
+    /// bucket adds a default retention.
+    async fn apply_bucket_state(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: &KeyGuard,
+        lease: Lease,
+        change: &mut WriteParams<'_>,
+    ) -> Result<Option<ObjectMetadata>, Error> {
+        if loc.record_key.space() != KeySpace::Objects {
+            return Ok(None);
+        }
+        change.versioning = self.effective_versioning(loc, lease, change.versioning)?;
+        let retained = self.with_default_retention(loc, change);
+        if retained.is_some() || !change.metadata.lock.is_empty() {
+            // An unversioned write could replace a null version without reading its lock.
+            change.versioning = Versioning::Enabled;
+        }
+        self.check_null_replaceable(loc, guard, lease, change.versioning)
+            .await?;
+        Ok(retained)
     }
 
     /// Returns the header of a new version, without sequence numbers.

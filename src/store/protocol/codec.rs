@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use proto::forward::{self as pb, ForwardResponse, forward_response};
 use proto::{Convert, Empty, convert, convert_enum, convert_oneof, convert_struct};
+use types::{ObjectLock, Retention};
 
 use crate::error::{Cause, Error};
 use crate::protocol::UNEXPECTED_MESSAGE;
@@ -13,7 +14,7 @@ use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::protocol::preconditions::{EtagPattern, Preconditions};
 use crate::protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, MetadataUpdate, NewUpload, Part, PutOutput,
-    Versioning,
+    RetentionChange, Versioning,
 };
 use crate::record::location::SlotMask;
 use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
@@ -74,10 +75,14 @@ convert_oneof!(EtagPattern => pb::EtagPattern, pb::etag_pattern::Kind {
 convert_oneof!(MetadataUpdate => pb::MetadataUpdate, pb::metadata_update::Kind {
     Tags(tags) => Tags(pb::ReplaceTags { tags }),
     Envelope { old, new } => Envelope(pb::ReplaceEnvelope { old, new }),
+    Retention(change) => Retention(change),
+    LegalHold(is_on) => LegalHold(is_on),
 });
 convert_enum!(Versioning => pb::Versioning { Off, Enabled, Suspended });
 convert_enum!(HealDepth => pb::HealDepth { Records, Shards });
-convert_struct!(DeleteParams => pb::Delete { versioning, version, preconditions, now });
+convert_struct!(DeleteParams => pb::Delete {
+    versioning, version, preconditions, now, bypass_governance,
+});
 convert_struct!(NewUpload => pb::CreateUpload { metadata, class, now });
 convert_struct!(CompleteParams => pb::CompleteUpload {
     versioning, preconditions, parts, etag, checksum, now,
@@ -128,6 +133,7 @@ convert_oneof!(Error => pb::StoreError, pb::store_error::Kind {
     BodyLength { received, expected } =>
         BodyLength(pb::BodyLengthMismatch { received, expected }),
     CorruptName(bucket) => CorruptName(bucket),
+    ObjectLocked => ObjectLocked(Empty {}),
 });
 convert_enum!(Cause => pb::Cause {
     NotLeaseholder, LeaseLost, Fenced, FencedDuringCommit, KeyLockTimeout, Undecidable, ReadQuorum,
@@ -136,7 +142,7 @@ convert_enum!(Cause => pb::Cause {
     DamageReportMissing, LeaseholderUnreachable, InvalidResponse, BucketBusy, BucketDeleted,
     StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyMigrated, MigrationInProgress,
     MigrationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
-    HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow,
+    HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow, ClockNotConfirmed,
 });
 
 // Object metadata and its parts keep their stored encoding.
@@ -150,4 +156,30 @@ convert! {
     Checksum, Bytes,
     |checksum| ObjectMetadata { checksums: vec![checksum.clone()], ..Default::default() }.encode(),
     |bytes| ObjectMetadata::from_proto(bytes)?.checksums.pop()
+}
+convert! {
+    RetentionChange, pb::ReplaceRetention,
+    |change| pb::ReplaceRetention {
+        retention: change.retention.map(encode_retention),
+        bypass_governance: change.bypass_governance,
+    },
+    |message| Some(Self {
+        retention: match message.retention {
+            Some(bytes) => Some(ObjectMetadata::from_proto(bytes)?.lock.retention?),
+            None => None,
+        },
+        bypass_governance: message.bypass_governance,
+    })
+}
+
+fn encode_retention(retention: Retention) -> Bytes {
+    let lock = ObjectLock {
+        retention: Some(retention),
+        legal_hold: None,
+    };
+    ObjectMetadata {
+        lock,
+        ..ObjectMetadata::default()
+    }
+    .encode()
 }

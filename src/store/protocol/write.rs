@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use crypto::Envelope;
 use quorum::DriveMask;
-use types::{DataLocation, Etag, SequenceNumber, StorageClass, Timestamp, VersionId};
+use types::{DataLocation, Etag, Retention, SequenceNumber, StorageClass, Timestamp, VersionId};
 
 use crate::encoding::block::EncodedBlock;
 use crate::error::Error;
@@ -83,6 +83,8 @@ pub struct DeleteParams {
     pub preconditions: Preconditions,
     /// Wall-clock time reported as Last-Modified. Not used for ordering.
     pub now: Timestamp,
+    /// Whether the caller requested, and is authorized, to bypass GOVERNANCE retention.
+    pub bypass_governance: bool,
 }
 
 /// The result of a deletion.
@@ -94,6 +96,15 @@ pub struct DeleteOutput {
     pub marker: bool,
 }
 
+/// The parameters for changing the retention of a version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RetentionChange {
+    /// The new retention; `None` removes it.
+    pub retention: Option<Retention>,
+    /// Whether the caller requested, and is authorized, to bypass GOVERNANCE retention.
+    pub bypass_governance: bool,
+}
+
 /// A change to the metadata of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MetadataUpdate {
@@ -102,6 +113,10 @@ pub(crate) enum MetadataUpdate {
     /// Replace the envelope if it is still `old`. A null version may have been overwritten since it
     /// was read.
     Envelope { old: Bytes, new: Bytes },
+    /// Replace the retention, unless the current one forbids it.
+    Retention(RetentionChange),
+    /// Place or lift a legal hold.
+    LegalHold(bool),
 }
 
 impl MetadataUpdate {
@@ -113,6 +128,8 @@ impl MetadataUpdate {
     pub(crate) fn apply(&self, metadata: &mut ObjectMetadata) -> Result<(), Error> {
         match self {
             Self::Tags(tags) => metadata.tags.clone_from(tags),
+            Self::Retention(change) => metadata.lock.retention = change.retention,
+            Self::LegalHold(is_on) => metadata.lock.legal_hold = Some(*is_on),
             Self::Envelope { old, new } => {
                 let stored = metadata.envelope.as_mut().filter(|stored| **stored == *old);
                 *stored.ok_or(Error::PreconditionFailed)? = new.to_vec();

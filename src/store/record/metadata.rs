@@ -10,7 +10,10 @@
 use bytes::Bytes;
 use crypto::{EncryptedPart, EnvelopeContext, Salt, VersionMacTag};
 use drive::FormatLevel;
-use types::{BucketId, DataId, DataLocation, DeploymentId, Geometry, ObjectKey, SequenceNumber};
+use types::{
+    BucketId, DataId, DataLocation, DeploymentId, Geometry, ObjectKey, ObjectLock, Retention,
+    RetentionMode, SequenceNumber, Timestamp,
+};
 
 use self::MetadataDecodeError::{Corrupt, TooNew};
 use crate::error::{Cause, Error};
@@ -153,6 +156,8 @@ pub struct ObjectMetadata {
     /// For uploads: whether clients must present the authentication tag of the upload ID. False for
     /// uploads that earlier builds created.
     pub has_tagged_id: bool,
+    /// The retention and legal hold. For uploads: those that the object will get.
+    pub lock: ObjectLock,
     /// The tag and content of each section that a newer release added. They stay with the version
     /// through every rewrite, but a copy is a new version and does not inherit them.
     pub unknown_sections: Vec<(u8, Vec<u8>)>,
@@ -192,6 +197,9 @@ const ENVELOPE: u8 = 8;
 const VERSION_MAC: u8 = 9;
 /// An empty section.
 const TAGGED_ID: u8 = 10;
+/// `legal hold (1) ‖ retention mode (1) ‖ retain-until date in Unix milliseconds (8)`. A code of 0
+/// means that the value is not set.
+const OBJECT_LOCK: u8 = MUST_UNDERSTAND | 11;
 
 /// Returns the level that the cluster must have reached before a section is stored.
 ///
@@ -199,6 +207,7 @@ const TAGGED_ID: u8 = 10;
 /// a new level; without one it can never be committed.
 fn section_level(tag: u8) -> FormatLevel {
     match tag {
+        OBJECT_LOCK => FormatLevel::OBJECT_LOCK,
         ..MUST_UNDERSTAND => FormatLevel::INITIAL,
         MUST_UNDERSTAND.. => FormatLevel(u8::MAX),
     }
@@ -259,6 +268,9 @@ impl ObjectMetadata {
         }
         if self.has_tagged_id {
             put_section(&mut out, TAGGED_ID, |_| {});
+        }
+        if !self.lock.is_empty() {
+            put_section(&mut out, OBJECT_LOCK, |out| put_lock(out, self.lock));
         }
         for (tag, content) in &self.unknown_sections {
             put_section(&mut out, *tag, |out| out.extend_from_slice(content));
@@ -324,6 +336,7 @@ impl ObjectMetadata {
                 VERSION_MAC => metadata.version_mac = Some(content.array()?),
                 UPLOAD => metadata.upload = Some(SequenceNumber::from_bytes(content.array()?)),
                 TAGGED_ID => metadata.has_tagged_id = true,
+                OBJECT_LOCK => metadata.lock = content.lock()?,
                 MUST_UNDERSTAND.. => return Err(TooNew),
                 _ => metadata.unknown_sections.push((tag, content.0.to_vec())),
             }
@@ -357,6 +370,21 @@ fn put_checksum(out: &mut Vec<u8>, checksum: &Checksum) {
     out.push(checksum.kind.code());
     out.extend_from_slice(&checksum.composite.unwrap_or(0).to_le_bytes());
     put_bytes(out, &checksum.sum);
+}
+
+fn put_lock(out: &mut Vec<u8>, lock: ObjectLock) {
+    out.push(match lock.legal_hold {
+        None => 0,
+        Some(false) => 1,
+        Some(true) => 2,
+    });
+    out.push(match lock.retention.map(|retention| retention.mode) {
+        None => 0,
+        Some(RetentionMode::Governance) => 1,
+        Some(RetentionMode::Compliance) => 2,
+    });
+    let until = lock.retention.map_or(0, |it| it.until.as_millis());
+    out.extend_from_slice(&until.to_le_bytes());
 }
 
 fn put_extent(out: &mut Vec<u8>, extent: &Extent) {
@@ -441,6 +469,26 @@ impl<'a> Decoder<'a> {
         Ok(ChecksumRequirement { kind, form })
     }
 
+    fn lock(&mut self) -> Result<ObjectLock, MetadataDecodeError> {
+        let legal_hold = match self.byte()? {
+            0 => None,
+            1 => Some(false),
+            2 => Some(true),
+            _ => return Err(Corrupt),
+        };
+        let mode = match self.byte()? {
+            0 => None,
+            1 => Some(RetentionMode::Governance),
+            2 => Some(RetentionMode::Compliance),
+            _ => return Err(Corrupt),
+        };
+        let until = Timestamp::from_millis(u64::from_le_bytes(self.array()?));
+        Ok(ObjectLock {
+            retention: mode.map(|mode| Retention { mode, until }),
+            legal_hold,
+        })
+    }
+
     fn extent(&mut self) -> Result<Extent, MetadataDecodeError> {
         let number = u16::from_le_bytes(self.array()?);
         let size = u64::from_le_bytes(self.array()?);
@@ -516,6 +564,7 @@ mod tests {
             version_mac: Some([9; 16]),
             upload: Some(SequenceNumber::new(types::Epoch::new(0, 2), 3)),
             has_tagged_id: true,
+            lock: ObjectLock::default(),
             unknown_sections: Vec::new(),
         }
     }
@@ -525,6 +574,24 @@ mod tests {
         for metadata in [ObjectMetadata::default(), sample()] {
             assert_eq!(ObjectMetadata::decode(&metadata.encode()), Ok(metadata));
         }
+    }
+
+    #[test]
+    fn lock_section_has_a_stable_encoding_and_raises_the_level() {
+        let retention = Retention {
+            mode: RetentionMode::Compliance,
+            until: Timestamp::from_millis(258),
+        };
+        let metadata = ObjectMetadata {
+            lock: ObjectLock {
+                retention: Some(retention),
+                legal_hold: Some(false),
+            },
+            ..ObjectMetadata::default()
+        };
+        let bytes = [3, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
+        assert_eq!(metadata.encode(), bytes[..]);
+        assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
     }
 
     #[test]

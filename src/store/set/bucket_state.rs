@@ -4,7 +4,7 @@
 //! paused or partitioned.
 
 use drive::{FormatLevel, KeySpace, Record, RecordKey};
-use types::{BucketId, Epoch};
+use types::{BucketId, Epoch, ObjectLockConfig, Timestamp};
 
 use crate::error::{Cause, Error};
 use crate::protocol::write::Versioning;
@@ -21,11 +21,21 @@ pub trait BucketStateSource: Send + Sync + 'static {
     /// lease of this epoch.
     fn versioning(&self, bucket: BucketId, lease: Epoch) -> Option<Versioning>;
 
+    /// Returns the object lock configuration of a bucket, or `None` if object lock is not enabled.
+    fn object_lock(&self, bucket: BucketId) -> Option<ObjectLockConfig>;
+
     /// Returns the name of a bucket, or `None` if it has been deleted.
     fn bucket_name(&self, bucket: BucketId) -> Option<String>;
 
     /// Returns the highest format level that a record may have.
     fn format_level(&self) -> FormatLevel;
+}
+
+/// Provides the time against which retention is enforced.
+pub trait ClusterClock: Send + Sync + 'static {
+    /// Returns the latest time that the clocks of a majority of nodes have reached, or `None` if
+    /// too few nodes report theirs. A minority of wrong clocks cannot advance it.
+    fn majority_time(&self) -> Option<Timestamp>;
 }
 
 impl ErasureSet {
@@ -36,6 +46,19 @@ impl ErasureSet {
             true => Ok(()),
             false => Err(Error::Unavailable(Cause::FormatLevelTooLow)),
         }
+    }
+
+    /// Returns whether the cluster's format level allows records with a lock.
+    pub(crate) fn may_hold_locks(&self) -> bool {
+        let source = self.bucket_state.get();
+        source.is_some_and(|it| it.format_level() >= FormatLevel::OBJECT_LOCK)
+    }
+
+    /// Returns the object lock configuration of a key's bucket.
+    pub(crate) fn lock_config(&self, loc: &KeyLocation) -> Option<ObjectLockConfig> {
+        self.bucket_state
+            .get()?
+            .object_lock(loc.record_key.bucket())
     }
 
     /// Returns `bucket/key` for log lines.

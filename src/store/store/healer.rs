@@ -291,7 +291,8 @@ impl<'a> Healer<'a> {
     ///
     /// # Errors
     ///
-    /// [`Error::PreconditionFailed`] if the version has changed since.
+    /// - [`Error::PreconditionFailed`] if the version has changed since.
+    /// - [`Error::ObjectLocked`] if this would remove a version that object lock protects.
     pub fn resolve_damage(
         self,
         bucket: BucketId,

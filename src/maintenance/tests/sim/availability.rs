@@ -274,6 +274,7 @@ impl Workload {
             version,
             preconditions: Preconditions::Unconditional,
             now: now(),
+            bypass_governance: false,
         };
         client
             .store

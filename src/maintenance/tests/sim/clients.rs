@@ -299,6 +299,7 @@ impl Client {
             version,
             preconditions: Preconditions::Unconditional,
             now: now(),
+            bypass_governance: false,
         };
         let name = self::key(key);
         let result = self

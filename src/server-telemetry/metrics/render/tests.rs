@@ -64,6 +64,8 @@ fn test_snapshot() -> MetricsSnapshot {
         state_usage: crate::metrics::StateUsage::default(),
         usage: None,
         keys_moved: 0,
+        lock_denials: 0,
+        governance_bypasses: 0,
         certificate_expiry_s: None,
         slots_moving: 0,
         is_leader: true,

@@ -114,6 +114,20 @@ fn arb_staged_version() -> impl Strategy<Value = Box<StagedVersion>> {
     })
 }
 
+fn arb_lock_update() -> impl Strategy<Value = MetadataUpdate> {
+    let retention = any::<(Option<u64>, bool)>().prop_map(|(until, bypass_governance)| {
+        let retention = until.map(|until| types::Retention {
+            mode: types::RetentionMode::Governance,
+            until: Timestamp::from_millis(until),
+        });
+        MetadataUpdate::Retention(crate::RetentionChange {
+            retention,
+            bypass_governance,
+        })
+    });
+    prop_oneof![retention, any::<bool>().prop_map(MetadataUpdate::LegalHold)]
+}
+
 fn arb_op() -> impl Strategy<Value = KeyOp> {
     let now = Timestamp::from_millis(9);
     let delete = (arb_preconditions(), arb_seq()).prop_map(move |(preconditions, created_seq)| {
@@ -123,6 +137,7 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
             version,
             preconditions,
             now,
+            bypass_governance: false,
         })
     });
     let begin = any::<String>().prop_map(move |name| {
@@ -160,6 +175,7 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
         complete,
         vec(any::<(String, String)>(), 0..3)
             .prop_map(|tags| KeyOp::UpdateMetadata(None, MetadataUpdate::Tags(tags))),
+        arb_lock_update().prop_map(|update| KeyOp::UpdateMetadata(None, update)),
         Just(KeyOp::FindCompletedUpload(Etag::Md5([2; 16]), now)),
         Just(KeyOp::AbortUpload(now)),
         (arb_seq(), arb_seq()).prop_map(|(created_seq, seq)| KeyOp::ReadVersion(

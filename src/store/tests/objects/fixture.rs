@@ -278,6 +278,7 @@ pub(crate) async fn delete_version(
         version,
         preconditions: Preconditions::Unconditional,
         now: Timestamp::from_millis(1_700_000_000_001),
+        bypass_governance: false,
     };
     store.delete(bucket(), &key(name), &delete).await
 }

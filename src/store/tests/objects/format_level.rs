@@ -9,7 +9,7 @@ use store::{
     Body, BucketStateSource, Cause, Error, HealDepth, NoPeers, ObjectMetadata, SlotPool, Store,
     Versioning, WriteError,
 };
-use types::{BucketId, Epoch};
+use types::{BucketId, Epoch, ObjectLockConfig};
 
 use crate::fixture::{
     Fixture, bucket, content, delete, delete_version, deployment, get, grant, headers, key,
@@ -21,6 +21,10 @@ struct ClusterAt(FormatLevel);
 impl BucketStateSource for ClusterAt {
     fn versioning(&self, _: BucketId, _: Epoch) -> Option<Versioning> {
         Some(Versioning::Off)
+    }
+
+    fn object_lock(&self, _: BucketId) -> Option<ObjectLockConfig> {
+        None
     }
 
     fn bucket_name(&self, _: BucketId) -> Option<String> {

@@ -207,6 +207,7 @@ async fn delete_fails_when_lease_changes_after_read() {
         version: None,
         preconditions: Preconditions::IfMatch(EtagPattern::OneOf(vec![etag.to_string()])),
         now: now(),
+        bypass_governance: false,
     };
     let result = case.store.delete(bucket(), &key("k"), &delete).await;
     case.assert_other_write_wins(result).await;

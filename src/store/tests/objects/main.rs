@@ -25,6 +25,7 @@ mod missing_files;
 mod network;
 mod node_loss;
 mod nodes;
+mod object_lock;
 mod pools;
 mod races;
 mod reencode;

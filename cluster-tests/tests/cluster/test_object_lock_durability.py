@@ -1,0 +1,119 @@
+"""Locked versions survive maintenance, a restore of the cluster state and wrong clocks."""
+
+import os
+import pathlib
+import tarfile
+
+import pytest
+
+from harness import BINARY, FIXTURES, KIB, Server, assert_error, body, wait_until
+from harness.admin_api import admin_request
+from harness.cluster.clocks import HOUR
+from harness.cluster.state import run_state_command
+from harness.healing import PUBLIC_METRICS
+from harness.key_rotation import finish_rewrap, json_request
+from harness.object_lock import assert_protected, lock_params, locked_bucket, put_version, set_default
+from harness.pools import decommission, wait_for_migration
+from harness.s3 import versioned_bucket
+
+
+def test_locks_survive_a_pool_move_and_a_rewrap():
+    with Server(pools=(4, 3), variables=PUBLIC_METRICS) as server:
+        s3, bucket, stored = server.client(), locked_bucket(server), []
+        for number in range(12):
+            data = body(number, 200 * KIB if number % 3 else KIB)
+            lock = lock_params("COMPLIANCE") if number % 2 else {"ObjectLockLegalHoldStatus": "ON"}
+            stored.append((put_version(s3, bucket, str(number), data, **lock), data))
+        decommission(server, "start", 0)
+        wait_for_migration(server)
+        json_request(server, "POST", "kms/v1/key/rotate", "key-id=sarsen-default")
+        assert finish_rewrap(server)[:2] == (len(stored), 0)
+        for version, data in stored:
+            assert_protected(s3, version, data)
+        s3.delete_object(**put_version(s3, bucket, **lock_params("GOVERNANCE")), BypassGovernanceRetention=True)
+        counts = [server.sample("node", f"sarsen_object_lock_{name}_total") for name in ("denials", "bypasses")]
+        assert counts == [len(stored), 1]
+
+
+def assert_locks_need_finalize(server, finalize):
+    s3 = server.client()
+    bucket = versioned_bucket(server, s3)
+    for error in (
+        assert_error("InvalidRequest", s3.create_bucket, Bucket="locked", ObjectLockEnabledForBucket=True),
+        assert_error("InvalidRequest", set_default, s3, bucket),
+    ):
+        assert "admin update finalize" in error["Error"]["Message"]
+    assert_error("404", s3.head_bucket, Bucket="locked")
+    assert_error("InvalidRequest", put_version, s3, bucket, **lock_params("COMPLIANCE"))
+    finalize()
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    set_default(s3, bucket, Mode="COMPLIANCE", Days=1)
+    for number in range(8):
+        assert_protected(s3, put_version(s3, bucket, str(number)))
+
+
+def test_drives_of_an_earlier_build_reject_locks_until_finalize():
+    server = Server(variables={"SARSEN_KMS_AUTO_ENCRYPTION": "off"})
+    with tarfile.open(FIXTURES / "drives/2026-12-31.tar.xz") as archive:
+        archive.extractall(server.home)
+    with server:
+        assert_locks_need_finalize(server, lambda: admin_request(server, "POST", "update/finalize"))
+
+
+@pytest.mark.slow
+@pytest.mark.skipif("PREVIOUS_BINARY" not in os.environ, reason="needs a build without object lock in PREVIOUS_BINARY")
+def test_rolling_upgrade_rejects_locks_until_finalize(plan):
+    with plan.lab() as lab:
+        for node in lab.nodes:
+            node.binary = pathlib.Path(os.environ["PREVIOUS_BINARY"])
+        first, *others = lab.start().nodes
+
+        def upgrade(node):
+            node.stop()
+            node.binary = BINARY
+            node.start()
+
+        def finalize():
+            for node in others:
+                admin_request(first, "POST", "update/finalize", code=400)
+                upgrade(node)
+            wait_until(
+                "all nodes report the new format level",
+                lambda: first.signed_request("POST", "/minio/admin/v3/update/finalize")[0] == 200,
+            )
+
+        upgrade(first)
+        assert_locks_need_finalize(first, finalize)
+
+
+@pytest.mark.slow
+@pytest.mark.min_nodes(3)
+def test_clock_that_is_a_year_off_neither_ends_nor_shortens_a_retention(plan):
+    with plan.lab(clocks=True) as lab:
+        other, outlier = lab.start().nodes[:2]
+        bucket = locked_bucket(other)
+        set_default(other.s3, bucket, Mode="COMPLIANCE", Days=1)
+        # With this many keys, the outlier is almost certainly the leaseholder of some.
+        outlier.clock.set(-365 * 24 * HOUR)
+        versions = [put_version(other.s3, bucket, str(number)) for number in range(40)]
+        outlier.clock.set(365 * 24 * HOUR)
+        for version in versions:
+            assert_protected(other.s3, version)
+
+
+@pytest.mark.slow
+def test_restore_of_an_older_backup_keeps_object_lock(plan):
+    with plan.lab() as lab:
+        node = lab.start().nodes[0]
+        bucket, backup = versioned_bucket(node, node.s3), node.home / "state.backup"
+        run_state_command(node, "backup", node.address, backup)
+        config = set_default(node.s3, bucket, Mode="COMPLIANCE", Days=1)
+        version = put_version(node.s3, bucket)
+        lab.kill()
+        assert "error" not in run_state_command(node, "restore", backup)
+        node.spawn()
+        wait_until("the restored node has started", lambda: node.log.read_text().count("S3 API: ready") == 2, 60)
+        lab.clear_faults()
+        lab.wait_healed()
+        assert node.s3.get_object_lock_configuration(Bucket=bucket)["ObjectLockConfiguration"] == config
+        assert_protected(node.s3, version)

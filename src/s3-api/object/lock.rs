@@ -1,0 +1,161 @@
+//! The retention and legal hold of a version. The store enforces them (decision 0054).
+
+use auth::Action;
+use cluster_state::Bucket;
+use http::StatusCode;
+use s3_types::{ErrorCode, ObjectTarget, S3Error};
+use store::{RetentionChange, StoredVersion};
+use types::{ObjectLock, Retention, Timestamp};
+
+use crate::error::map_store_error;
+use crate::handler::S3Handler;
+use crate::object::{delete_marker_error, find, with_version};
+use crate::request::S3Request;
+use crate::request::authorization::{VersionTarget, is_allowed_on};
+use crate::request::early_document::EarlyDocument;
+use crate::response::S3Response;
+
+/// Checks the lock that a request specifies for a new version.
+pub(crate) fn check_new_lock(
+    bucket: &Bucket,
+    lock: ObjectLock,
+    now: Timestamp,
+) -> Result<(), S3Error> {
+    if !lock.is_empty() {
+        check_enabled(bucket)?;
+    }
+    check_in_future(lock.retention, now)
+}
+
+fn check_enabled(bucket: &Bucket) -> Result<(), S3Error> {
+    let missing = || S3Error::invalid_request("Bucket is missing Object Lock Configuration");
+    bucket.object_lock.map(drop).ok_or_else(missing)
+}
+
+fn check_in_future(retention: Option<Retention>, now: Timestamp) -> Result<(), S3Error> {
+    if retention.is_some_and(|retention| retention.until <= now) {
+        let message = "The retain until date must be in the future.";
+        return Err(S3Error::new(ErrorCode::InvalidArgument, message));
+    }
+    Ok(())
+}
+
+/// Returns whether the request asks, and is authorized, to bypass a version's GOVERNANCE retention.
+///
+/// Asking without permission is no error by itself, because clients send the header regardless of
+/// whether the version has a retention.
+pub(crate) async fn may_bypass_governance(
+    handler: &S3Handler,
+    req: &S3Request,
+    target: VersionTarget<'_>,
+) -> Result<bool, S3Error> {
+    if !req.bypass_governance {
+        return Ok(false);
+    }
+    let action = Action::BypassGovernanceRetention;
+    match Box::pin(req.authorize(handler, action, target)).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.code == ErrorCode::AccessDenied => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Adds those parts of a version's lock to a GET or HEAD response that the caller may read.
+pub(crate) fn add_headers(
+    response: S3Response,
+    req: &S3Request,
+    target: VersionTarget<'_>,
+    found: &StoredVersion,
+) -> S3Response {
+    let (lock, is_allowed) = (found.metadata.lock, |action| {
+        is_allowed_on(req, action, target, found)
+    });
+    let retention = lock
+        .retention
+        .filter(|_| is_allowed(Action::GetObjectRetention));
+    let legal_hold = lock
+        .legal_hold
+        .filter(|_| is_allowed(Action::GetObjectLegalHold));
+    let retention = retention.into_iter().flat_map(s3_types::retention_headers);
+    let legal_hold = legal_hold
+        .into_iter()
+        .flat_map(s3_types::legal_hold_headers);
+    retention
+        .chain(legal_hold)
+        .fold(response, |response, (name, value)| {
+            response.with_header_str(name, &value)
+        })
+}
+
+pub(crate) async fn get_retention(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let serialize = |lock: ObjectLock| Some(s3_types::retention(Some(lock.retention?)));
+    get(handler, op, req, serialize).await
+}
+
+pub(crate) async fn get_legal_hold(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let serialize = |lock: ObjectLock| lock.legal_hold.map(s3_types::legal_hold);
+    get(handler, op, req, serialize).await
+}
+
+/// Responds with the document that `serialize` returns for a version's lock.
+async fn get(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+    serialize: fn(ObjectLock) -> Option<String>,
+) -> Result<S3Response, S3Error> {
+    check_enabled(&req.bucket(&op.bucket)?)?;
+    let target = (&op.bucket, &op.key, op.version);
+    let (found, versioned) = find(handler, req, target, "GET").await?;
+    let document = serialize(found.metadata.lock);
+    let document = document.ok_or(ErrorCode::NoSuchObjectLockConfiguration)?;
+    let response = S3Response::xml(StatusCode::OK, document);
+    Ok(with_version(response, versioned, found.header.version))
+}
+
+/// Handles `PutObjectRetention` and `PutObjectLegalHold`.
+pub(crate) async fn put(
+    handler: &S3Handler,
+    op: &ObjectTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?;
+    check_enabled(&bucket)?;
+    let (store, id) = (&handler.store, bucket.id());
+    let _guard = store.start_bucket_write(id);
+    handler.check_bucket_writable(&op.bucket, id)?;
+    let update = match req.document {
+        Some(EarlyDocument::LegalHold(is_on)) => {
+            store.set_legal_hold(id, &op.key, op.version, is_on)
+        }
+        Some(EarlyDocument::Retention(retention)) => {
+            check_in_future(retention, req.now)?;
+            let target = (&op.bucket, &op.key, op.version);
+            let change = RetentionChange {
+                retention,
+                bypass_governance: may_bypass_governance(handler, req, target).await?,
+            };
+            store.set_retention(id, &op.key, op.version, change)
+        }
+        Some(EarlyDocument::Tags(_)) | None => return Err(ErrorCode::InternalError.into()),
+    };
+    match update.await {
+        Ok(version) => Ok(with_version(
+            S3Response::empty(StatusCode::OK),
+            true,
+            version,
+        )),
+        Err(store::Error::DeleteMarker { version, modified }) => {
+            Err(delete_marker_error(op.version, version, modified, "PUT"))
+        }
+        Err(error) => Err(map_store_error(&error)),
+    }
+}

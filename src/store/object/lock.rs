@@ -1,0 +1,196 @@
+//! Enforces object lock (decision 0054).
+//!
+//! The leaseholder runs every check under the key's lock, on the record that a fenced read
+//! returned. A deletion therefore cannot race with a change of retention. The record decides, not
+//! the bucket's configuration, because a restored cluster state may predate the lock.
+//!
+//! Pool moves write their tombstones without a check: they copy each version with its lock first.
+
+use std::sync::Arc;
+
+use drive::VersionSelector;
+use types::{ObjectLock, RecordHeader, RecordKind, Retention, RetentionMode, Timestamp};
+
+use crate::commit::recovery::{WaitFor, recover_key_presuming};
+use crate::error::{Cause, Error};
+use crate::protocol::write::{MetadataUpdate, Versioning, WriteParams};
+use crate::record::location::KeyLocation;
+use crate::record::metadata::ObjectMetadata;
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::{LEASE_LOST, Lease};
+use crate::set::{DriveResponses, ErasureSet};
+
+/// How far the start of a default retention may be ahead of the cluster's time, in milliseconds.
+/// This is the clock skew that request signatures tolerate.
+const START_AHEAD_MAX_MS: u64 = 15 * 60 * 1000;
+
+/// The authority with which a version is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Removal {
+    /// A deletion or overwrite.
+    Ordinary,
+    /// A deletion that may bypass GOVERNANCE retention.
+    BypassingGovernance,
+    /// An administrator's decision to discard a damaged version. It bypasses no lock, but can
+    /// remove a version whose metadata is corrupt on all drives.
+    OfDamagedVersion,
+}
+
+impl ErasureSet {
+    /// Fails unless the version of `header` may be removed. Every removal must pass this check.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::ObjectLocked`] if a retention or legal hold protects the version.
+    /// - [`Error::Unavailable`] if that cannot be determined, or the version needs a newer release.
+    /// - [`Error::Damaged`] if its bucket has object lock and its metadata is corrupt.
+    pub(crate) async fn check_removable(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        header: &RecordHeader,
+        responses: &DriveResponses,
+        removal: Removal,
+    ) -> Result<(), Error> {
+        let has_record = |drive_index| {
+            let replica = responses.replica(drive_index, header);
+            replica.is_some_and(|replica| replica.record.is_some())
+        };
+        if !self.may_hold_locks() && !(0..self.len()).any(has_record) {
+            return Ok(());
+        }
+        let is_lockable = || header.kind == RecordKind::Object && self.lock_config(loc).is_some();
+        let is_discard = removal == Removal::OfDamagedVersion;
+        let lock = match self.read_lock(loc, header, responses).await {
+            Err(Error::Damaged) if is_discard || !is_lockable() => return Ok(()),
+            Err(Error::Unavailable(Cause::ShardUnreadable)) if is_discard && !is_lockable() => {
+                return Ok(());
+            }
+            lock => lock?,
+        };
+        match lock {
+            ObjectLock {
+                legal_hold: Some(true),
+                ..
+            } => Err(self.deny()),
+            ObjectLock {
+                retention: Some(retention),
+                ..
+            } => self.check_retention_ended(retention, removal == Removal::BypassingGovernance),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the lock that is stored in a record.
+    pub(crate) async fn read_lock(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        header: &RecordHeader,
+        responses: &DriveResponses,
+    ) -> Result<ObjectLock, Error> {
+        let record = self.load_record(loc, header, responses).await?;
+        Ok(ObjectMetadata::decode(&record.metadata)?.lock)
+    }
+
+    /// Checks the null version before a write or delete marker replaces it while versioning is
+    /// suspended. It need not be the current version, so it takes its own read.
+    pub(crate) async fn check_null_replaceable(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: &KeyGuard,
+        lease: Lease,
+        versioning: Versioning,
+    ) -> Result<(), Error> {
+        if versioning != Versioning::Suspended || !self.may_hold_locks() {
+            return Ok(());
+        }
+        let (record_key, null) = (&loc.record_key, VersionSelector::Null);
+        let recovered =
+            recover_key_presuming(self, guard, record_key, loc.slot, null, WaitFor::Quorum).await?;
+        if recovered.lease != lease {
+            return Err(LEASE_LOST);
+        }
+        let Some(current) = recovered.history.current() else {
+            return Ok(());
+        };
+        self.check_removable(
+            loc,
+            &current.header,
+            &recovered.responses,
+            Removal::Ordinary,
+        )
+        .await
+    }
+
+    /// Fails unless `update` may be applied to a version whose lock is `current`.
+    pub(crate) fn check_lock_update(
+        &self,
+        loc: &KeyLocation,
+        current: ObjectLock,
+        update: &MetadataUpdate,
+    ) -> Result<(), Error> {
+        let change = match update {
+            MetadataUpdate::Tags(_) | MetadataUpdate::Envelope { .. } => return Ok(()),
+            MetadataUpdate::LegalHold(_) => None,
+            MetadataUpdate::Retention(change) => Some(change),
+        };
+        // A leaseholder that missed the configuration may have missed the enabling of versioning
+        // too. It would then overwrite a locked null version without reading it.
+        if self.lock_config(loc).is_none() {
+            return Err(Error::Unavailable(Cause::StaleClusterState));
+        }
+        match change.zip(current.retention) {
+            Some((change, old)) if !change.retention.is_some_and(|new| new.extends(old)) => {
+                self.check_retention_ended(old, change.bypass_governance)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the metadata of a new version with its bucket's default retention, or `None` if no
+    /// default applies.
+    ///
+    /// The period starts at the sender's time, corrected by the cluster's: a slow clock would
+    /// shorten the retention, and a fast one would prolong it irrevocably.
+    pub(crate) fn with_default_retention(
+        &self,
+        loc: &KeyLocation,
+        change: &WriteParams<'_>,
+    ) -> Option<ObjectMetadata> {
+        let default = self.lock_config(loc)?.default_retention?;
+        if change.metadata.lock.retention.is_some() {
+            return None;
+        }
+        let start = self.majority_time().map_or(change.now, |time| {
+            let latest = time.as_millis().saturating_add(START_AHEAD_MAX_MS);
+            change.now.clamp(time, Timestamp::from_millis(latest))
+        });
+        let mut metadata = change.metadata.clone();
+        metadata.lock.retention = Some(default.starting_at(start));
+        Some(metadata)
+    }
+
+    /// Fails unless a retention has expired or is bypassed.
+    fn check_retention_ended(&self, retention: Retention, bypass: bool) -> Result<(), Error> {
+        let now = self.majority_time();
+        if now.is_some_and(|now| now >= retention.until) {
+            return Ok(());
+        }
+        if bypass && retention.mode == RetentionMode::Governance {
+            self.counters.count_governance_bypass();
+            return Ok(());
+        }
+        Err(match now {
+            Some(_) => self.deny(),
+            None => Error::Unavailable(Cause::ClockNotConfirmed),
+        })
+    }
+
+    fn majority_time(&self) -> Option<Timestamp> {
+        self.clock.get()?.majority_time()
+    }
+
+    fn deny(&self) -> Error {
+        self.counters.count_lock_denial();
+        Error::ObjectLocked
+    }
+}
