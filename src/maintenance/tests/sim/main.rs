@@ -19,6 +19,7 @@ mod nemesis;
 mod net;
 mod node;
 mod node_loss;
+mod object_lock;
 mod operators;
 mod oracles;
 mod rng;
@@ -38,7 +39,9 @@ use tracing::Level;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
-use crate::mutants::{CAUGHT, CAUGHT_BY_NODE_LOSS, CAUGHT_ELSEWHERE, Mutant, RARELY_CAUGHT};
+use crate::mutants::{
+    CAUGHT, CAUGHT_BY_NODE_LOSS, CAUGHT_BY_OBJECT_LOCK, CAUGHT_ELSEWHERE, Mutant, RARELY_CAUGHT,
+};
 use crate::node_loss::{SHAPES, Shape};
 use crate::world::{SimulationPlan, run};
 
@@ -46,6 +49,8 @@ use crate::world::{SimulationPlan, run};
 const DEFAULT_RUNS: u64 = 500;
 /// The default number of node loss simulations.
 const NODE_LOSS_SEEDS: u64 = 10;
+/// The number of simulations with object lock in `locked_versions_survive`.
+const OBJECT_LOCK_SEEDS: u64 = 24;
 /// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
 /// More runs than any mutant needs to be caught.
@@ -147,6 +152,7 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     SimulationPlan {
         mutant,
         loses_writes: plan.loses_writes || env_u64("SARSEN_SIM_LOST_WRITES").is_some(),
+        object_lock: env_u64("SARSEN_SIM_LOCK").is_some(),
         ..plan
     }
 }
@@ -158,11 +164,20 @@ fn node_loss_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     }
 }
 
+fn object_lock_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    SimulationPlan {
+        mutant,
+        object_lock: true,
+        ..SimulationPlan::new(seed)
+    }
+}
+
 fn all_mutants() -> impl Iterator<Item = Mutant> {
     let caught = CAUGHT
         .iter()
         .chain(RARELY_CAUGHT)
         .chain(CAUGHT_BY_NODE_LOSS)
+        .chain(CAUGHT_BY_OBJECT_LOCK)
         .map(|(mutant, _)| *mutant);
     caught.chain(CAUGHT_ELSEWHERE.iter().map(|(mutant, _)| *mutant))
 }
@@ -185,6 +200,7 @@ fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
         .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
         .envs(plan.lease_churn.then_some(("SARSEN_SIM_LEASE_CHURN", "1")))
         .envs(plan.loss.map(|_| ("SARSEN_SIM_LOSS", "1")))
+        .envs(plan.object_lock.then_some(("SARSEN_SIM_LOCK", "1")))
         .output()
         .unwrap();
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -348,6 +364,20 @@ fn rare_mutant_is_caught() {
 #[test]
 fn node_loss_catches_its_mutants() {
     assert_caught(CAUGHT_BY_NODE_LOSS, node_loss_plan);
+}
+
+#[test]
+fn locked_versions_survive() {
+    let make_plan = |seed| object_lock_plan(seed, None);
+    let (_, failures) = search(0..OBJECT_LOCK_SEEDS, Duration::MAX, make_plan, 1);
+    if let Some(Failure { plan, error }) = failures.first() {
+        panic!("SARSEN_SIM_LOCK=1 SARSEN_SIM_SEED={}: {error}", plan.seed);
+    }
+}
+
+#[test]
+fn object_lock_catches_its_mutants() {
+    assert_caught(CAUGHT_BY_OBJECT_LOCK, object_lock_plan);
 }
 
 #[expect(clippy::print_stdout, reason = "reports seeds that need updating")]

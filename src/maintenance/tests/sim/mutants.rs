@@ -45,6 +45,8 @@ pub(crate) enum Mutant {
     DrainWithoutCatchUp,
     /// Enabling versioning is acknowledged before all leaseholders have applied it.
     VersioningWithoutSync,
+    /// A leaseholder enforces retention against its own clock, which may be wrong.
+    OwnClock,
 }
 
 /// Mutants, and a seed that catches each.
@@ -66,6 +68,9 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::VoteNotSynced, 9),
     (Mutant::VersioningWithoutSync, 33),
 ];
+
+/// Mutants that simulations with object lock catch, and a seed for each.
+pub(crate) const CAUGHT_BY_OBJECT_LOCK: &[(Mutant, u64)] = &[(Mutant::OwnClock, 0)];
 
 /// Mutants that only one in hundreds or thousands of seeds catches, and where the search starts.
 /// Protocol changes invalidate such seeds, so `scripts/soak mutants` runs these searches.

@@ -23,6 +23,7 @@ use types::{Epoch, NodeId, StartId};
 use crate::drives::{DriveBay, DriveClient};
 use crate::mutants::{Mutant, copy_fences};
 use crate::net::Process;
+use crate::object_lock::SimClock;
 use crate::oracles::compare_views;
 use crate::rng::Rng;
 use crate::transport::{SimForwarder, SimRaftTransport, node_id};
@@ -111,6 +112,7 @@ impl Node {
         ));
         store.set_version_mac(VersionMac::new(cluster_state.keyring_root()));
         store.set_bucket_state_source(maintenance::ClusterBucketState::new(&cluster_state));
+        store.set_clock(SimClock::new(world, local));
         store.set_slot_pools(&maintenance::slot_owners(&cluster_state.view().pools));
         let (node, start) = leaseholder_id(world, local);
         let sync = StoreSync::new(node, start).run(

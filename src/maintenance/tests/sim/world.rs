@@ -24,6 +24,7 @@ use crate::nemesis::{FaultSet, expire_staged_files, inject_faults, move_leases};
 use crate::net::Net;
 use crate::node::{Node, Services, assignment_of};
 use crate::node_loss::{self, LossPlan};
+use crate::object_lock::LockWorkload;
 use crate::rng::Rng;
 use crate::{handles, operators, oracles};
 
@@ -70,6 +71,8 @@ pub(crate) struct SimulationPlan {
     pub(crate) buckets: bool,
     /// Whether versioning is enabled on a bucket while one node is cut off from Raft.
     pub(crate) enables_versioning: bool,
+    /// Whether further clients lock versions in another bucket and try to remove them.
+    pub(crate) object_lock: bool,
     /// How often nodes update their view of which processes are live.
     pub(crate) gossip_interval: Duration,
     /// The maximum delay before a cluster state change reaches the store.
@@ -160,6 +163,7 @@ impl SimulationPlan {
             expires_staged: matches!(seed % 23, 0 | 2 | 6 | 16 | 22),
             loses_writes: matches!(seed % 29, 0 | 5 | 13 | 14),
             enables_versioning: matches!(seed % 31, 2 | 6),
+            object_lock: false,
             buckets: rng.one_in(8),
             gossip_interval: rng.millis(50, 250),
             lag_max_ms: rng.pick(&[5, 200, 1_500]),
@@ -407,16 +411,31 @@ pub(crate) async fn run(plan: SimulationPlan) -> Result<String, String> {
     Ok(trace)
 }
 
+/// Starts the tasks that inject faults.
+fn start_nemesis(world: &Arc<World>) -> JoinSet<()> {
+    let (plan, mut nemesis) = (&world.plan, JoinSet::new());
+    let rng = |stream| Rng::new(plan.seed, stream);
+    nemesis.spawn(move_leases(Arc::clone(world), rng(2)));
+    for stream in [4, 7] {
+        nemesis.spawn(inject_faults(Arc::clone(world), rng(stream)));
+    }
+    if plan.expires_staged {
+        nemesis.spawn(expire_staged_files(Arc::clone(world), rng(8)));
+    }
+    nemesis
+}
+
 async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     let (plan, history) = (&world.plan, &Arc::new(History::new(world.plan.keys)));
     let rng = |stream: usize| Rng::new(plan.seed, u64::try_from(stream).unwrap());
     world.bootstrap().await;
+    let locks = LockWorkload::prepare(world, history).await;
     for number in 0..plan.keys {
         tokio::spawn(oracles::monitor_copies(Arc::clone(world), number));
     }
     let tasks = oracles::alive_tasks();
     world.fault_free.store(false, Ordering::Relaxed);
-    let (mut clients, mut nemesis) = (JoinSet::new(), JoinSet::new());
+    let mut clients = JoinSet::new();
     for client in 0..plan.clients {
         clients.spawn(run_client(
             Arc::clone(world),
@@ -439,13 +458,12 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
             rng(30),
         ));
     }
-    nemesis.spawn(move_leases(Arc::clone(world), rng(2)));
-    for stream in [4, 7] {
-        nemesis.spawn(inject_faults(Arc::clone(world), rng(stream)));
+    if let Some(locks) = &locks {
+        for client in 0..plan.clients {
+            clients.spawn(Arc::clone(locks).run_client(rng(40 + client)));
+        }
     }
-    if plan.expires_staged {
-        nemesis.spawn(expire_staged_files(Arc::clone(world), rng(8)));
-    }
+    let mut nemesis = start_nemesis(world);
     // Faults stop after this period, so that blocked clients can finish.
     let fault_period = sleep(Duration::from_millis(
         (5_000 + plan.ops_per_client * plan.think_max_ms) as u64,
@@ -473,6 +491,9 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     let tasks = oracles::alive_tasks();
     oracles::final_reads(world, history).await?;
     history.check_linearizable()?;
+    if let Some(locks) = &locks {
+        locks.check_all().await?;
+    }
     oracles::check_quiescent(world, Some(tasks)).await?;
     handles::check_all_closed(&world.net).await
 }
