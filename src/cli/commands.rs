@@ -10,11 +10,14 @@ mod encrypt;
 mod find;
 mod health;
 mod idp;
+mod legalhold;
 mod ls;
 mod mirror;
 mod objects;
 mod quota;
+mod retention;
 mod rm;
+mod selection;
 mod share;
 mod support;
 mod tag;
@@ -154,6 +157,12 @@ pub(crate) enum Command {
     /// Manage bucket and object tags.
     #[command(subcommand)]
     Tag(tag::TagCommand),
+    /// Manage the retention of objects, and the default retention of buckets.
+    #[command(subcommand)]
+    Retention(retention::RetentionCommand),
+    /// Manage legal holds on objects.
+    #[command(subcommand)]
+    Legalhold(legalhold::LegalHoldCommand),
     /// Manage anonymous access to a bucket.
     #[command(alias = "policy")]
     Anonymous(anonymous::AnonymousArgs),
@@ -196,7 +205,18 @@ impl Command {
     pub(crate) fn ignores_broken_pipe(&self) -> bool {
         matches!(
             self,
-            Self::Cp(_) | Self::Mv(_) | Self::Mirror(_) | Self::Rm(_) | Self::Mb(_) | Self::Rb(_)
+            Self::Cp(_)
+                | Self::Mv(_)
+                | Self::Mirror(_)
+                | Self::Rm(_)
+                | Self::Mb(_)
+                | Self::Rb(_)
+                | Self::Retention(
+                    retention::RetentionCommand::Set { .. } | retention::RetentionCommand::Clear(_)
+                )
+                | Self::Legalhold(
+                    legalhold::LegalHoldCommand::Set(_) | legalhold::LegalHoldCommand::Clear(_)
+                )
         )
     }
 
@@ -234,6 +254,8 @@ impl Command {
             Self::Tree(tree) => tree.run(&session).await,
             Self::Share(subcommand) => subcommand.run(&session).await,
             Self::Tag(subcommand) => subcommand.run(&session).await,
+            Self::Retention(subcommand) => subcommand.run(&session).await,
+            Self::Legalhold(subcommand) => subcommand.run(&session).await,
             Self::Anonymous(anonymous) => anonymous.run(&session).await,
             Self::Admin(subcommand) => subcommand.run(&session).await,
             Self::Idp(subcommand) => subcommand.run(&session).await,

@@ -27,6 +27,8 @@ pub(crate) struct BatchDeleter {
     client: Arc<S3Client>,
     bucket: RemotePath,
     batch: Vec<(String, Option<String>)>,
+    /// Whether to bypass GOVERNANCE retention.
+    pub(crate) bypass_governance: bool,
 }
 
 impl BatchDeleter {
@@ -39,6 +41,7 @@ impl BatchDeleter {
             client,
             bucket,
             batch: Vec::new(),
+            bypass_governance: false,
         }
     }
 
@@ -69,6 +72,7 @@ impl BatchDeleter {
             });
         }
         let request = ApiRequest::new(Method::POST, &self.bucket.bucket, "").query("delete", "");
+        let request = request.bypass_governance(self.bypass_governance);
         let response = self
             .client
             .send(&request.body(document.finish()).with_content_md5())

@@ -78,6 +78,15 @@ impl ApiRequest {
         self
     }
 
+    /// Asks to bypass GOVERNANCE retention, if `bypass` is set.
+    pub(crate) fn bypass_governance(self, bypass: bool) -> Self {
+        let value = HeaderValue::from_static("true");
+        match bypass {
+            true => self.header("x-amz-bypass-governance-retention", value),
+            false => self,
+        }
+    }
+
     pub(crate) fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
         self

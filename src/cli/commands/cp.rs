@@ -5,11 +5,14 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use clap::Args;
-use http::HeaderValue;
+use clap::builder::BoolishValueParser;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use s3_types::{ChecksumAlgorithm, TagTarget};
+use types::{Retention, RetentionMode, RetentionPeriod};
 
 use crate::chunk_stream::RemoteObject;
 use crate::commands::find::parse_size;
+use crate::commands::retention::{parse_mode, parse_period};
 use crate::commands::{AgeFilter, RewindArgs};
 use crate::copy::{CopyOptions, CopyQueue, MAX_SINGLE_PUT_LEN};
 use crate::error::Error;
@@ -127,6 +130,38 @@ impl TransferArgs {
     }
 }
 
+/// Flags that lock the copies.
+#[derive(Args)]
+struct LockArgs {
+    /// Retention mode of the copies: governance or compliance.
+    #[arg(long, value_name = "MODE", requires = "retention_duration", value_parser = parse_mode)]
+    retention_mode: Option<RetentionMode>,
+    /// Retention period of the copies, such as 30d or 1y.
+    #[arg(long, value_name = "VALIDITY", requires = "retention_mode", value_parser = parse_period)]
+    retention_duration: Option<RetentionPeriod>,
+    /// Legal hold status of the copies: on or off.
+    #[arg(long, value_name = "STATUS", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    legal_hold: Option<bool>,
+}
+
+impl LockArgs {
+    fn headers(&self) -> HeaderMap {
+        let retention = self.retention_mode.zip(self.retention_duration);
+        let retention = retention.into_iter().flat_map(|(mode, period)| {
+            let until = period.end(now());
+            s3_types::retention_headers(Retention { mode, until })
+        });
+        let legal_hold = self
+            .legal_hold
+            .into_iter()
+            .flat_map(s3_types::legal_hold_headers);
+        let to_header = |(name, value): (&'static str, String)| {
+            Some((HeaderName::from_static(name), value.try_into().ok()?))
+        };
+        retention.chain(legal_hold).filter_map(to_header).collect()
+    }
+}
+
 /// Arguments of `cp` and `mv`.
 #[derive(Args)]
 pub(crate) struct CpArgs {
@@ -144,6 +179,8 @@ pub(crate) struct CpArgs {
     pub(super) transfer: TransferArgs,
     #[command(flatten)]
     multipart: MultipartArgs,
+    #[command(flatten)]
+    lock: LockArgs,
     /// Ignored; interrupted uploads resume automatically.
     #[arg(short = 'c', long = "continue", hide = true)]
     _continue: bool,
@@ -170,8 +207,12 @@ impl CpArgs {
         }
         let target = self.paths.pop().unwrap_or_default();
         let target = session.parse_location(&target);
+        let lock_headers = self.lock.headers();
         if let Location::Remote(remote) = &target {
             remote.require_bucket()?;
+        } else if !lock_headers.is_empty() {
+            let message = format!("`{target}` is a local path, which cannot be locked");
+            return Err(Error::Usage(message));
         }
         let into_folder = is_folder(session, &target).await;
         if self.paths.len() > 1 && !into_folder && !self.recursive {
@@ -180,11 +221,12 @@ impl CpArgs {
                  {target}/"
             )));
         }
-        let options = CopyOptions {
+        let mut options = CopyOptions {
             remove_source,
             parts: self.multipart.part_options(),
             ..self.transfer.copy_options()?
         };
+        options.headers.extend(lock_headers);
         let mut job = CopyJob {
             session,
             copies: CopyQueue::new(session, options),

@@ -383,6 +383,12 @@ async fn stat_bucket(
     if let Some(kind) = record["Policy"]["type"].as_str() {
         line += &format!("  Anonymous: {kind}\n");
     }
+    let lock = |name: &str| record["ObjectLock"][name].as_str().unwrap_or_default();
+    match (lock("enabled"), lock("mode")) {
+        ("", _) => {}
+        (_, "") => line += "  Object lock: Enabled\n",
+        (_, mode) => line += &format!("  Object lock: {mode} for {}\n", lock("validity")),
+    }
     let usage = &record["Usage"];
     if let Some(bytes) = usage["size"].as_u64() {
         line += &format!(

@@ -44,6 +44,9 @@ pub(crate) struct RmArgs {
     /// Remove this object version.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "non_current"])]
     version_id: Option<String>,
+    /// Also remove versions that are in governance retention.
+    #[arg(long)]
+    bypass: bool,
     /// Abort incomplete multipart uploads.
     #[arg(short = 'I', long, conflicts_with_all = ["versions", "non_current", "version_id"])]
     incomplete: bool,
@@ -152,7 +155,7 @@ impl RmArgs {
         if let Some(version) = version {
             request = request.query("versionId", version);
         }
-        let response = client.send(&request).await?;
+        let response = client.send(&request.bypass_governance(self.bypass)).await?;
         let created_marker = version.is_none() && response.header("x-amz-delete-marker") == "true";
         print_removed(
             session,
@@ -183,6 +186,7 @@ impl RmArgs {
         let mut lister =
             BucketLister::with_prefix(Arc::clone(client), target, mode, Depth::Recursive);
         let mut deleter = BatchDeleter::new(Arc::clone(client), target);
+        deleter.bypass_governance = self.bypass;
         while let Some(entry) = lister.next().await? {
             // `a` matches `a` and, with --recursive, `a/b`, but never `ab`.
             let in_scope = entry.name.strip_prefix(&base).is_some_and(|rest| {

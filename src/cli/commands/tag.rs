@@ -5,11 +5,11 @@ use http::Method;
 use s3_types::tagging;
 use serde_json::{Map, Value, json};
 
-use crate::commands::VersionArgs;
+use crate::commands::selection::{Selected, SelectionArgs};
 use crate::error::Error;
-use crate::list::{Depth, ListMode};
+use crate::list::Depth;
 use crate::location::{Location, RemotePath};
-use crate::session::{Resource, Session};
+use crate::session::Session;
 use crate::tags;
 
 /// Subcommands of `tag`.
@@ -33,17 +33,11 @@ pub(crate) enum TagCommand {
 /// Selects the bucket or objects to operate on.
 #[derive(Args)]
 pub(crate) struct TagTargetArgs {
-    /// Apply to all objects in a folder or bucket, instead of the bucket itself.
-    #[arg(short, long)]
-    recursive: bool,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// With --recursive, skip objects in subfolders.
     #[arg(long, requires = "recursive")]
     exclude_folders: bool,
-    /// Apply to this object version.
-    #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "versions", "rewind"])]
-    version_id: Option<String>,
-    #[command(flatten)]
-    history: VersionArgs,
     /// ALIAS/BUCKET, or ALIAS/BUCKET/KEY.
     #[arg(value_name = "PATH")]
     path: String,
@@ -53,13 +47,9 @@ impl TagCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let (Self::Set { args, .. } | Self::List(args) | Self::Remove(args)) = &self;
         let (_, target) = session.resolve_bucket(&args.path)?;
-        let mode = args.history.list_mode();
-        if !args.recursive && mode == ListMode::Objects {
-            return self
-                .apply(session, &target, args.version_id.as_deref())
-                .await;
-        }
-        if let Self::Set { tags, .. } = &self {
+        if let Self::Set { tags, .. } = &self
+            && args.selection.is_bulk()
+        {
             // Validate the tags once, before touching any object.
             tags::parse(tags, s3_types::TagTarget::Object)?;
         }
@@ -67,57 +57,9 @@ impl TagCommand {
             true => Depth::Shallow,
             false => Depth::Recursive,
         };
-        let (location, mut failed) = (Location::Remote(target), 0);
-        for resource in session.stat_versions(&location, None, mode).await? {
-            match resource {
-                Resource::Folder if args.recursive => {
-                    let mut list = session.list_with_mode(&location, mode, depth)?;
-                    while let Some(entry) = list.next().await? {
-                        self.apply_or_report(
-                            session,
-                            session.resolve_entry(&location, entry)?,
-                            &mut failed,
-                        )
-                        .await?;
-                    }
-                }
-                Resource::Folder => {
-                    return Err(Error::Usage(format!(
-                        "`{location}` is a folder: add --recursive to include its contents"
-                    )));
-                }
-                resource => self.apply_or_report(session, resource, &mut failed).await?,
-            }
-        }
-        match failed {
-            0 => Ok(()),
-            failed => Err(Error::PartialFailure(failed)),
-        }
-    }
-
-    /// Applies the command to one entry of a bulk operation. API errors are printed and counted
-    /// rather than returned. Skips folders and delete markers, which have no tags.
-    async fn apply_or_report(
-        &self,
-        session: &Session,
-        resource: Resource,
-        failed: &mut usize,
-    ) -> Result<(), Error> {
-        let object = match resource {
-            Resource::Object(object) if !object.entry.is_delete_marker() => object,
-            _ => return Ok(()),
-        };
-        match self
-            .apply(session, &object.remote, object.version.as_deref())
-            .await
-        {
-            Err(error @ Error::Api(_)) => {
-                session.output.print_error(&session.program, &error);
-                *failed += 1;
-                Ok(())
-            }
-            result => result,
-        }
+        let apply =
+            async |it: &Selected| self.apply(session, &it.path, it.version.as_deref()).await;
+        args.selection.for_each(session, target, depth, apply).await
     }
 
     async fn apply(
