@@ -53,6 +53,8 @@ const REMEDIES: Record<string, string> = {
 /** Returns the next step for errors whose message gives only the cause. */
 export function suggestRemedy(error: ApiError): string {
   if (error.status === 413) return "If a proxy is in use, raise its request size limit to 20 MiB.";
+  if (error.message.includes("protected by object lock"))
+    return "The version's Lock tab shows its retention and legal hold.";
   return (
     REMEDIES[error.code] ?? (error.transient ? "If this persists, check the cluster's health." : "")
   );

@@ -21,6 +21,7 @@ import { Panel } from "../common/layout";
 import { listMasterKeys } from "../settings/kms";
 import { fetchSetting, saveSetting } from "./api";
 import { DeleteDialog } from "./delete";
+import { ObjectLockPanel } from "./object-lock";
 
 const QUOTA_UNITS = ["MiB", "GiB", "TiB", "PiB"].map((label, index) => ({
   label,
@@ -58,6 +59,7 @@ export function General({ bucket }: { bucket: string }) {
           {(response) => <Versioning bucket={bucket} status={childText(response?.xml, "Status")} />}
         </Async>
       </Panel>
+      <ObjectLockPanel bucket={bucket} />
       {(mayReadQuota || quota.data) && (
         <Panel
           title="Quota"

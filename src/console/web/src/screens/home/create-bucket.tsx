@@ -9,13 +9,16 @@ import { folderHref } from "../objects/paths";
 export function CreateBucketDialog() {
   const [bucket, setBucket] = useState("");
   const [versioned, setVersioned] = useState(false);
+  const [locked, setLocked] = useState(false);
   // If enabling versioning fails, a second submission must not create the bucket again.
   const created = useRef("");
 
   const submit = async () => {
-    if (created.current !== bucket) await s3("PUT", { bucket, action: "s3:CreateBucket" });
+    const headers = { "x-amz-bucket-object-lock-enabled": String(locked) };
+    if (locked || created.current !== bucket)
+      await s3("PUT", { bucket, headers, action: "s3:CreateBucket" });
     created.current = bucket;
-    if (versioned) {
+    if (versioned && !locked) {
       const body = xmlRecord("VersioningConfiguration", { Status: "Enabled" });
       await s3("PUT", {
         bucket,
@@ -31,7 +34,11 @@ export function CreateBucketDialog() {
       title="Create bucket"
       submitLabel="Create"
       onSubmit={submit}
-      command={command("mb", versioned && "--with-versioning", `${ALIAS}/${bucket}`)}
+      command={command(
+        "mb",
+        locked ? "--with-lock" : versioned && "--with-versioning",
+        `${ALIAS}/${bucket}`,
+      )}
     >
       <TextField
         label="Bucket name"
@@ -43,8 +50,15 @@ export function CreateBucketDialog() {
       <Checkbox
         label="Enable versioning"
         hint="Keeps overwritten and deleted objects, so that you can restore them."
-        checked={versioned}
+        checked={versioned || locked}
+        disabled={locked}
         onChange={setVersioned}
+      />
+      <Checkbox
+        label="Enable object lock"
+        hint="Lets you protect versions from deletion. It cannot be disabled again."
+        checked={locked}
+        onChange={setLocked}
       />
     </FormDialog>
   );

@@ -1,4 +1,4 @@
-/** The side panel with the preview, metadata, tags and versions of one object. */
+/** The side panel with the preview, metadata, tags, versions and lock of one object. */
 import { Download, Link, X } from "lucide-preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { hasStatus } from "../../api/error";
@@ -29,6 +29,7 @@ import {
 } from "../../ui";
 import { ShareDialog } from "../links/share-dialog";
 import { downloadObject } from "./downloads";
+import { Lock } from "./lock";
 import { cliPath, displayName, viewHref } from "./paths";
 import { Preview } from "./preview";
 import { Versions } from "./versions";
@@ -37,6 +38,7 @@ const TABS = [
   { id: undefined, label: "Overview", View: Overview },
   { id: "tags", label: "Tags", View: Tags },
   { id: "versions", label: "Versions", View: Versions },
+  { id: "lock", label: "Lock", View: Lock },
 ] as const;
 
 const METADATA_PREFIX = "x-amz-meta-";

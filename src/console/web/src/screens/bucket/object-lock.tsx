@@ -1,0 +1,64 @@
+import { useState } from "preact/hooks";
+import {
+  getDefaultRetention,
+  NO_RETENTION,
+  putDefaultRetention,
+  type RetentionRule,
+} from "../../api/lock";
+import { ALIAS, command, plural } from "../../format";
+import { Async, Button, FormDialog, Notice, openDialog, Status, useQuery } from "../../ui";
+import { Panel } from "../common/layout";
+import { MODE_NAMES, RetentionFields, retentionWords } from "../objects/retention-fields";
+
+export function ObjectLockPanel({ bucket }: { bucket: string }) {
+  const query = useQuery(() => getDefaultRetention(bucket), [bucket]);
+  return (
+    <Panel
+      title="Object lock"
+      description="Protects versions from deletion, for a retention period or by a legal hold."
+    >
+      <Async query={query}>
+        {(stored) => (
+          <div class="intro">
+            <Status tone={stored ? "ok" : "neutral"}>{describe(stored)}</Status>
+            <Button onClick={() => openDialog(<LockDialog bucket={bucket} stored={stored} />)}>
+              {stored ? "Change default retention" : "Enable object lock"}
+            </Button>
+          </div>
+        )}
+      </Async>
+    </Panel>
+  );
+}
+
+function describe(rule?: RetentionRule): string {
+  if (!rule) return "Off";
+  if (!rule.mode) return "Enabled, without a default retention";
+  const period = plural(Number(rule.count), rule.unit === "Years" ? "year" : "day");
+  return `${MODE_NAMES[rule.mode]} for ${period}`;
+}
+
+function LockDialog({ bucket, stored }: { bucket: string; stored?: RetentionRule }) {
+  const [rule, setRule] = useState(stored ?? NO_RETENTION);
+  // `retention clear --default` does not enable object lock.
+  const hasCommand = stored || rule.mode;
+  const words = [...retentionWords(rule), "--default", `${ALIAS}/${bucket}`];
+  return (
+    <FormDialog
+      title={stored ? "Change default retention" : "Enable object lock"}
+      submitLabel={stored ? "Save" : "Enable"}
+      danger={!stored || rule.mode === "COMPLIANCE"}
+      command={hasCommand ? command("retention", ...words) : undefined}
+      onSubmit={() => putDefaultRetention(bucket, rule)}
+    >
+      {!stored && (
+        <Notice tone="warning">
+          Object lock cannot be disabled again. It requires versioning, which can then no longer be
+          suspended.
+        </Notice>
+      )}
+      <p>The default retention applies to new versions whose upload does not request one.</p>
+      <RetentionFields rule={rule} onChange={setRule} />
+    </FormDialog>
+  );
+}

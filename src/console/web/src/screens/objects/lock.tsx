@@ -1,0 +1,110 @@
+/** The retention and legal hold of one version. */
+import { useState } from "preact/hooks";
+import { ApiError } from "../../api/error";
+import {
+  getRetention,
+  hasLegalHold,
+  NO_RETENTION,
+  putLegalHold,
+  putRetention,
+} from "../../api/lock";
+import type { ObjectRef } from "../../api/objects";
+import { command, formatDate } from "../../format";
+import {
+  Async,
+  Button,
+  Checkbox,
+  confirmAction,
+  Empty,
+  FormDialog,
+  openDialog,
+  Status,
+  useQuery,
+} from "../../ui";
+import { cliPath } from "./paths";
+import { MODE_NAMES, RetentionFields, retentionWords } from "./retention-fields";
+
+function cliTarget({ bucket, key, versionId }: ObjectRef) {
+  return [versionId && `--version-id=${versionId}`, cliPath(bucket, key)];
+}
+
+export function Lock({ object }: { object: ObjectRef }) {
+  const retention = useQuery(() => getRetention(object), []);
+  const legalHold = useQuery(() => hasLegalHold(object), []);
+  if (retention.error instanceof ApiError && retention.error.code === "InvalidRequest") {
+    return <Empty title="Object lock is off">It can be enabled in the bucket's settings.</Empty>;
+  }
+  return (
+    <>
+      <h3>Retention</h3>
+      <Async query={retention}>{(stored) => <Retention object={object} {...stored} />}</Async>
+      <h3>Legal hold</h3>
+      <Async query={legalHold}>{(isOn) => <LegalHold object={object} isOn={isOn} />}</Async>
+    </>
+  );
+}
+
+function Retention({ object, mode, until }: { object: ObjectRef; mode: string; until: string }) {
+  const isActive = new Date(until).getTime() > Date.now();
+  const dialog = <RetentionDialog object={object} activeMode={isActive ? mode : ""} />;
+  return (
+    <div class="row">
+      <span class="grow">
+        <Status tone={isActive ? "ok" : "neutral"}>
+          {MODE_NAMES[mode]}
+          {mode && ` ${isActive ? "until" : "ended"} ${formatDate(until)}`}
+        </Status>
+      </span>
+      <Button onClick={() => openDialog(dialog)}>Change retention</Button>
+    </div>
+  );
+}
+
+function RetentionDialog({ object, activeMode }: { object: ObjectRef; activeMode: string }) {
+  const [rule, setRule] = useState({ ...NO_RETENTION, mode: activeMode || "GOVERNANCE" });
+  const [bypass, setBypass] = useState(false);
+  const flag = bypass && rule.mode !== "" && "--bypass";
+  return (
+    <FormDialog
+      title="Change retention"
+      submitLabel="Save retention"
+      danger={rule.mode === "COMPLIANCE"}
+      command={command("retention", ...retentionWords(rule), flag, ...cliTarget(object))}
+      onSubmit={() => putRetention(object, rule, bypass)}
+    >
+      <p>The period begins now.</p>
+      <RetentionFields rule={rule} onChange={setRule} />
+      {activeMode === "GOVERNANCE" && (
+        <Checkbox
+          label="Bypass governance"
+          hint="Needed to shorten or remove the retention, or to change its mode."
+          checked={bypass}
+          onChange={setBypass}
+        />
+      )}
+    </FormDialog>
+  );
+}
+
+function LegalHold({ object, isOn }: { object: ObjectRef; isOn: boolean }) {
+  const verb = isOn ? "Lift" : "Place";
+  const change = () =>
+    confirmAction({
+      title: `${verb} legal hold?`,
+      message: isOn
+        ? "The version can then be deleted, unless it is in retention."
+        : "The version cannot be deleted until the hold is lifted.",
+      submitLabel: verb,
+      danger: isOn,
+      command: command("legalhold", isOn ? "clear" : "set", ...cliTarget(object)),
+      onSubmit: () => putLegalHold(object, !isOn),
+    });
+  return (
+    <div class="row">
+      <span class="grow">
+        <Status tone={isOn ? "ok" : "neutral"}>{isOn ? "On" : "Off"}</Status>
+      </span>
+      <Button onClick={change}>{verb} legal hold</Button>
+    </div>
+  );
+}

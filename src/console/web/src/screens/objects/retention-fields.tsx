@@ -1,0 +1,56 @@
+/** The inputs of a retention, for a version or as the default of a bucket. */
+import type { RetentionRule } from "../../api/lock";
+import { Notice, Select, TextField } from "../../ui";
+
+export const MODE_NAMES: Record<string, string> = {
+  "": "None",
+  GOVERNANCE: "Governance",
+  COMPLIANCE: "Compliance",
+};
+const MODES = Object.entries(MODE_NAMES).map(([value, label]) => ({ value, label }));
+const UNITS = ["Days", "Years"].map((value) => ({ value, label: value }));
+
+/** Returns the arguments of `sarsen retention` that apply a rule. */
+export function retentionWords({ mode, count, unit }: RetentionRule): string[] {
+  return mode ? ["set", mode.toLowerCase(), count + (unit === "Years" ? "y" : "d")] : ["clear"];
+}
+
+export function RetentionFields({
+  rule,
+  onChange,
+}: {
+  rule: RetentionRule;
+  onChange: (rule: RetentionRule) => void;
+}) {
+  const bind = (name: keyof RetentionRule) => ({
+    value: rule[name],
+    onChange: (value: string) => onChange({ ...rule, [name]: value }),
+  });
+  return (
+    <>
+      <Select label="Retention mode" options={MODES} {...bind("mode")} />
+      {rule.mode && (
+        <>
+          <TextField
+            label="Retention period"
+            type="number"
+            required
+            min={1}
+            max={rule.unit === "Years" ? 100 : 36500}
+            {...bind("count")}
+          />
+          <Select label="Period unit" options={UNITS} {...bind("unit")} />
+        </>
+      )}
+      {rule.mode === "GOVERNANCE" && (
+        <p class="muted">Only users who may bypass governance can delete a version early.</p>
+      )}
+      {rule.mode === "COMPLIANCE" && (
+        <Notice tone="warning">
+          No one, including root, can delete a version or shorten its retention until the period
+          ends.
+        </Notice>
+      )}
+    </>
+  );
+}
