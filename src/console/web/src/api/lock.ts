@@ -21,11 +21,15 @@ function ignoreCode(code: string) {
 }
 
 /** Returns the default retention, or `undefined` if the bucket does not have object lock. */
-export async function getDefaultRetention(bucket: string): Promise<RetentionRule | undefined> {
+export async function getDefaultRetention(
+  bucket: string,
+  signal?: AbortSignal,
+): Promise<RetentionRule | undefined> {
   const response = await s3("GET", {
     bucket,
     query: { "object-lock": "" },
     action: "s3:GetBucketObjectLockConfiguration",
+    signal,
   }).catch(ignoreCode("ObjectLockConfigurationNotFoundError"));
   if (!response) return undefined;
   const rule = response.xml?.querySelector("DefaultRetention");
@@ -46,14 +50,19 @@ export function putDefaultRetention(bucket: string, { mode, count, unit }: Reten
   });
 }
 
-async function getLockDocument(object: ObjectRef, name: string, action: string) {
-  const request = s3("GET", { ...object, query: { [name]: "" }, action });
+async function getLockDocument(
+  object: ObjectRef,
+  name: string,
+  action: string,
+  signal?: AbortSignal,
+) {
+  const request = s3("GET", { ...object, query: { [name]: "" }, action, signal });
   return (await request.catch(ignoreCode("NoSuchObjectLockConfiguration")))?.xml;
 }
 
 /** Returns the retention of a version. Both fields are empty if it has none. */
-export async function getRetention(object: ObjectRef) {
-  const xml = await getLockDocument(object, "retention", "s3:GetObjectRetention");
+export async function getRetention(object: ObjectRef, signal?: AbortSignal) {
+  const xml = await getLockDocument(object, "retention", "s3:GetObjectRetention", signal);
   return { mode: childText(xml, "Mode"), until: childText(xml, "RetainUntilDate") };
 }
 
@@ -76,8 +85,8 @@ export function putRetention(object: ObjectRef, rule: RetentionRule, bypass: boo
   });
 }
 
-export async function hasLegalHold(object: ObjectRef): Promise<boolean> {
-  const xml = await getLockDocument(object, "legal-hold", "s3:GetObjectLegalHold");
+export async function hasLegalHold(object: ObjectRef, signal?: AbortSignal): Promise<boolean> {
+  const xml = await getLockDocument(object, "legal-hold", "s3:GetObjectLegalHold", signal);
   return childText(xml, "Status") === "ON";
 }
 

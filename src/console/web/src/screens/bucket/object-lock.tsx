@@ -11,7 +11,7 @@ import { Panel } from "../common/layout";
 import { MODE_NAMES, RetentionFields, retentionWords } from "../objects/retention-fields";
 
 export function ObjectLockPanel({ bucket }: { bucket: string }) {
-  const query = useQuery(() => getDefaultRetention(bucket), [bucket]);
+  const query = useQuery((signal) => getDefaultRetention(bucket, signal), [bucket]);
   return (
     <Panel
       title="Object lock"

@@ -29,8 +29,8 @@ function cliTarget({ bucket, key, versionId }: ObjectRef) {
 }
 
 export function Lock({ object }: { object: ObjectRef }) {
-  const retention = useQuery(() => getRetention(object), []);
-  const legalHold = useQuery(() => hasLegalHold(object), []);
+  const retention = useQuery((signal) => getRetention(object, signal), []);
+  const legalHold = useQuery((signal) => hasLegalHold(object, signal), []);
   if (retention.error instanceof ApiError && retention.error.code === "InvalidRequest") {
     return <Empty title="Object lock is off">It can be enabled in the bucket's settings.</Empty>;
   }
