@@ -9,7 +9,10 @@ use admin_types::buckets::{
 };
 use auth::{Action, Identity, Policy, Resource};
 use cluster_state::{Bucket, BucketSetting, Command, Versioning};
-use iam::{bucket_encryption, map_kms_error, set_encryption_command};
+use iam::{
+    bucket_encryption, check_policy_not_blocked, map_kms_error, set_encryption_command,
+    set_versioning_command, versioning_document,
+};
 use s3_types::{
     Element, Encryption, ErrorCode, S3Error, TagSet, TagTarget, encryption_configuration,
     object_lock_configuration, parse_encryption, parse_object_lock, parse_tagging,
@@ -30,10 +33,13 @@ const TAGS: &str = "tagging.xml";
 const VERSIONING: &str = "versioning.xml";
 const OBJECT_LOCK: &str = "object-lock.xml";
 const QUOTA: &str = "quota.json";
+const CORS: &str = "cors.xml";
+const PUBLIC_ACCESS_BLOCK: &str = "public-access-block.xml";
+const OWNERSHIP: &str = "ownership-controls.xml";
 const NOTIFICATION: &str = "notification.xml";
 const REMOTE_TARGETS: &str = "bucket-targets.json";
-/// Every file that MinIO exports, with its key in the import report.
-const REPORT_KEYS: [(&str, &str); 11] = [
+/// Every file that MinIO or Sarsen exports, with its key in the import report.
+const REPORT_KEYS: [(&str, &str); 13] = [
     (POLICY, "policy"),
     (TAGS, "tagging"),
     (VERSIONING, "versioning"),
@@ -42,13 +48,12 @@ const REPORT_KEYS: [(&str, &str); 11] = [
     ("lifecycle.xml", "lifecycle"),
     (NOTIFICATION, "notification"),
     (QUOTA, "quota"),
-    ("cors.xml", "cors"),
+    (CORS, "cors"),
+    (PUBLIC_ACCESS_BLOCK, "publicAccessBlock"),
+    (OWNERSHIP, "ownershipControls"),
     ("replication.xml", "replication"),
     (REMOTE_TARGETS, "remoteTargets"),
 ];
-
-const EXCLUSIONS_DROPPED: &str =
-    "Excluded prefixes and folders are not supported. Versioning is enabled for all objects.";
 
 /// Exports the configuration of one bucket, or of all.
 pub(crate) fn export(only: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -68,13 +73,21 @@ pub(crate) fn export(only: Option<&str>, ctx: &AdminContext) -> Result<AdminResp
 }
 
 fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error> {
-    let versioning = match bucket.versioning {
-        Versioning::Off => None,
-        Versioning::Enabled => Some(s3_types::Versioning::Enabled),
-        Versioning::Suspended => Some(s3_types::Versioning::Suspended),
-    };
     let versioning =
-        versioning.map(|it| (VERSIONING, s3_types::versioning_configuration(Some(it))));
+        (bucket.versioning != Versioning::Off).then(|| (VERSIONING, versioning_document(bucket)));
+    let cors = bucket
+        .cors
+        .as_ref()
+        .map(|it| (CORS, s3_types::cors_configuration(it)));
+    let block = bucket.public_access_block.map(|it| {
+        (
+            PUBLIC_ACCESS_BLOCK,
+            s3_types::public_access_block_configuration(it),
+        )
+    });
+    let ownership = bucket
+        .ownership
+        .map(|it| (OWNERSHIP, s3_types::ownership_controls(it)));
     let tags = TagSet::new(bucket.tags.clone(), TagTarget::Bucket)?;
     let tags = (!tags.is_empty()).then(|| (TAGS, s3_types::tagging(&tags)));
     let policy = bucket.policy.clone().map(|policy| (POLICY, policy));
@@ -86,7 +99,9 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let lock = bucket
         .object_lock
         .map(|it| (OBJECT_LOCK, object_lock_configuration(it)));
-    let all = [versioning, lock, tags, policy, encryption, quota];
+    let all = [
+        versioning, lock, cors, block, ownership, tags, policy, encryption, quota,
+    ];
     Ok(all.into_iter().flatten().collect())
 }
 
@@ -118,16 +133,29 @@ pub(crate) async fn import(
         let known = REPORT_KEYS.iter().find(|(file, _)| *file == setting);
         let setting_name = known.map_or(path.as_str(), |(_, name)| name);
         if let Some((bucket, id)) = report.get_mut(name).zip(ids.get(name)) {
-            let result = import_setting(name, *id, setting, &file, ctx).await;
-            let is_set = result.is_ok();
-            let error = match result {
-                Ok(()) if setting == VERSIONING && has_exclusions(&file) => {
-                    EXCLUSIONS_DROPPED.to_owned()
+            let (is_set, error) = match import_setting(name, *id, setting, &file, ctx).await {
+                Ok(()) => (
+                    true,
+                    missing_key_warning(setting, &file, ctx)
+                        .await
+                        .unwrap_or_default(),
+                ),
+                // Keeping too many versions can be corrected later; keeping none cannot.
+                Err(error) if setting == VERSIONING && has_exclusions(&file) => {
+                    let enabled =
+                        s3_types::versioning_configuration(Some(s3_types::Versioning::Enabled));
+                    match import_setting(name, *id, setting, enabled.as_bytes(), ctx).await {
+                        Ok(()) => (
+                            true,
+                            format!(
+                                "Versioning is enabled without exclusions. {}",
+                                error.message
+                            ),
+                        ),
+                        Err(error) => (false, error.message.to_string()),
+                    }
                 }
-                Ok(()) => missing_key_warning(setting, &file, ctx)
-                    .await
-                    .unwrap_or_default(),
-                Err(error) => error.message.to_string(),
+                Err(error) => (false, error.message.to_string()),
             };
             let result = SettingImportResult { is_set, error };
             bucket.settings.insert(setting_name.to_owned(), result);
@@ -267,6 +295,9 @@ async fn import_setting(
         VERSIONING => Action::PutBucketVersioning,
         OBJECT_LOCK => Action::PutBucketObjectLockConfiguration,
         QUOTA => Action::SetBucketQuota,
+        CORS => Action::PutBucketCORS,
+        PUBLIC_ACCESS_BLOCK => Action::PutBucketPublicAccessBlock,
+        OWNERSHIP => Action::PutBucketOwnershipControls,
         _ => {
             return Err(unsupported::feature_error(
                 unsupported::BUCKET_SETTING_MESSAGE,
@@ -275,6 +306,10 @@ async fn import_setting(
     };
     check_not_denied(action, name, ctx)?;
     let bucket = name.to_owned();
+    let set = |setting| Command::SetBucketSetting {
+        name: name.to_owned(),
+        setting,
+    };
     let command = match setting {
         POLICY if file.len() > Policy::LEN_MAX => return Err(ErrorCode::PolicyTooLarge.into()),
         POLICY => {
@@ -284,6 +319,9 @@ async fn import_setting(
                 S3Error::new(ErrorCode::MalformedPolicy, error.to_string())
             };
             Policy::validate_for_bucket(&text, &owner).map_err(malformed)?;
+            if let Some(existing) = ctx.state.buckets.get(name) {
+                check_policy_not_blocked(existing, &owner, &text)?;
+            }
             let policy = Some(text);
             Command::SetBucketPolicy {
                 name: bucket,
@@ -295,21 +333,16 @@ async fn import_setting(
             let tags = parse_tagging(file, TagTarget::Bucket)?.pairs().to_vec();
             Command::SetBucketTags { name: bucket, tags }
         }
-        // Keeping too many versions can be corrected later; keeping none cannot.
-        VERSIONING if has_exclusions(file) => Command::SetVersioning {
-            name: bucket,
-            versioning: Versioning::Enabled,
-        },
-        VERSIONING => {
-            let versioning = match parse_versioning(file)? {
-                s3_types::Versioning::Enabled => Versioning::Enabled,
-                s3_types::Versioning::Suspended => Versioning::Suspended,
-            };
-            Command::SetVersioning {
-                name: bucket,
-                versioning,
-            }
-        }
+        VERSIONING => set_versioning_command(bucket, parse_versioning(file)?),
+        CORS => set(BucketSetting::Cors(Some(
+            s3_types::parse_cors(file)?.into(),
+        ))),
+        PUBLIC_ACCESS_BLOCK => set(BucketSetting::PublicAccessBlock(Some(
+            s3_types::parse_public_access_block(file)?,
+        ))),
+        OWNERSHIP => set(BucketSetting::Ownership(Some(
+            s3_types::parse_ownership_controls(file)?,
+        ))),
         OBJECT_LOCK => prepare_object_lock(name, id, file, ctx).await?,
         QUOTA => Command::SetBucketQuota {
             name: bucket,

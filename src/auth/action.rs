@@ -141,6 +141,8 @@ actions! {
         CreateBucket
         /// Delete a bucket.
         DeleteBucket
+        /// Delete a bucket's CORS rules. MinIO's name: AWS uses `PutBucketCORS`.
+        DeleteBucketCors
         /// Delete a bucket's policy.
         DeleteBucketPolicy
         /// Delete a bucket's website configuration.
@@ -153,6 +155,8 @@ actions! {
         DeleteObjectVersion
         /// Delete a version's tags.
         DeleteObjectVersionTagging
+        /// Delete a bucket together with its objects.
+        ForceDeleteBucket
         /// Read whether transfer acceleration is on.
         GetAccelerateConfiguration
         /// Read a bucket's ACL.
@@ -221,10 +225,16 @@ actions! {
         ListMultipartUploadParts
         /// Set a bucket's ACL.
         PutBucketAcl
+        /// Set or delete a bucket's CORS rules.
+        PutBucketCORS
         /// Enable Object Lock on a bucket, or change its default retention.
         PutBucketObjectLockConfiguration
+        /// Set or delete a bucket's ownership controls.
+        PutBucketOwnershipControls
         /// Set a bucket's policy.
         PutBucketPolicy
+        /// Set or delete a bucket's public access block.
+        PutBucketPublicAccessBlock
         /// Set or delete a bucket's tags.
         PutBucketTagging
         /// Set a bucket's versioning.

@@ -346,7 +346,9 @@ impl Policy {
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {
             let restricts_caller = |condition: &Condition| {
-                condition.is_allowlist() && CALLER_KEYS.contains(&condition.key())
+                condition.is_allowlist()
+                    && condition.has_fixed_values()
+                    && CALLER_KEYS.contains(&condition.key())
             };
             statement.effect == Effect::Allow
                 && statement

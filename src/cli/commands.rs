@@ -5,6 +5,7 @@ mod alias;
 mod anonymous;
 mod batch;
 mod buckets;
+mod cors;
 mod cp;
 mod encrypt;
 mod find;
@@ -177,6 +178,9 @@ pub(crate) enum Command {
     /// Manage bucket versioning.
     #[command(subcommand)]
     Version(version::VersionCommand),
+    /// Manage a bucket's CORS rules.
+    #[command(subcommand)]
+    Cors(cors::CorsCommand),
     /// Manage default bucket encryption.
     #[command(subcommand)]
     Encrypt(encrypt::EncryptCommand),
@@ -234,6 +238,12 @@ impl Command {
             session.parse_remote(prefix)?;
             self.check_sse_prefix(prefix)?;
         }
+        if self.reads_inside_zip() {
+            session
+                .transport
+                .headers
+                .insert("x-minio-extract", HeaderValue::from_static("true"));
+        }
         let session = Arc::new(session);
         match self {
             Self::Alias(_) | Self::Config(_) => Ok(()),
@@ -261,6 +271,7 @@ impl Command {
             Self::Idp(subcommand) => subcommand.run(&session).await,
             Self::Support(support) => support.command.run(&session).await,
             Self::Version(subcommand) => subcommand.run(&session).await,
+            Self::Cors(subcommand) => subcommand.run(&session).await,
             Self::Encrypt(subcommand) => subcommand.run(&session).await,
             Self::Batch(subcommand) => subcommand.run(&session).await,
             Self::Quota(subcommand) => subcommand.run(&session).await,
@@ -303,6 +314,14 @@ impl Command {
             "the --enc prefix `{redacted}` matches neither source nor target: correct or remove \
              it"
         )))
+    }
+
+    fn reads_inside_zip(&self) -> bool {
+        match self {
+            Self::Ls(ls) => ls.zip,
+            Self::Cat(cat) => cat.zip,
+            _ => false,
+        }
     }
 
     fn sse_rules(&self) -> Result<SseRules, Error> {

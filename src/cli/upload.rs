@@ -11,7 +11,8 @@ use futures_util::stream::FuturesOrdered;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use indicatif::ProgressBar;
 use s3_types::{
-    Checksum, ChecksumAlgorithm, Document, ObjectChecksum, combine_crcs, composite_checksum,
+    Checksum, ChecksumAlgorithm, ChecksumType, Document, ObjectChecksum, combine_crcs,
+    composite_checksum,
 };
 use tokio::task::{JoinHandle, spawn};
 
@@ -175,9 +176,9 @@ impl Upload {
             .query("uploads", "");
         let mut request = request.headers(&self.headers);
         if let Some(algorithm) = algorithm {
-            let checksum_type = match algorithm {
-                ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => "COMPOSITE",
-                _ => "FULL_OBJECT",
+            let checksum_type = match ChecksumType::FullObject.check(algorithm) {
+                Ok(()) => "FULL_OBJECT",
+                Err(_) => "COMPOSITE",
             };
             request = request
                 .header(

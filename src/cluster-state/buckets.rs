@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use s3_types::{CorsRule, ObjectOwnership, PublicAccessBlock, VersioningExclusions};
 use serde::{Deserialize, Serialize};
 use types::{BucketId, Epoch, ObjectLockConfig};
 
 use crate::command::Command;
 use crate::command_error::CommandError;
 use crate::indexed_map::{IndexKey, IndexedMap, IndexedRecord, RecordGuard};
+use crate::shared::Shared;
 use crate::state::State;
 
 /// A bucket's versioning.
@@ -37,6 +39,14 @@ pub enum Encryption {
 pub enum BucketSetting {
     /// Enables object lock, which cannot be undone, and replaces the default retention.
     ObjectLock(ObjectLockConfig),
+    /// The CORS rules.
+    Cors(Option<Shared<Vec<CorsRule>>>),
+    /// The public access block.
+    PublicAccessBlock(Option<PublicAccessBlock>),
+    /// The object ownership.
+    Ownership(Option<ObjectOwnership>),
+    /// Enables versioning, except for these keys. [`Command::SetVersioning`] removes them.
+    VersioningExclusions(Shared<VersioningExclusions>),
 }
 
 impl BucketSetting {
@@ -44,12 +54,23 @@ impl BucketSetting {
     pub(crate) fn is_removal(&self) -> bool {
         match self {
             Self::ObjectLock(_) => false,
+            Self::Cors(rules) => rules.is_none(),
+            Self::PublicAccessBlock(block) => block.is_none(),
+            Self::Ownership(ownership) => ownership.is_none(),
+            Self::VersioningExclusions(_) => false,
         }
     }
 
     fn apply(&self, bucket: &mut Bucket) {
         match self {
             Self::ObjectLock(config) => bucket.object_lock = Some(*config),
+            Self::Cors(rules) => bucket.cors.clone_from(rules),
+            Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
+            Self::Ownership(ownership) => bucket.ownership = *ownership,
+            Self::VersioningExclusions(exclusions) => {
+                bucket.versioning = Versioning::Enabled;
+                bucket.versioning_exclusions = Some(exclusions.clone());
+            }
         }
     }
 }
@@ -66,11 +87,23 @@ pub struct Bucket {
     /// The object lock configuration. Once it is set, versioning stays enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object_lock: Option<ObjectLockConfig>,
+    /// The keys that keep no versions. Only set while versioning is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub versioning_exclusions: Option<Shared<VersioningExclusions>>,
     /// The tags, as key-value pairs.
     pub tags: Vec<(String, String)>,
     /// The bucket policy, as submitted.
     #[serde(default)]
     pub policy: Option<String>,
+    /// The restrictions on public policies and ACLs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public_access_block: Option<PublicAccessBlock>,
+    /// The object ownership, which determines whether ACLs are rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ownership: Option<ObjectOwnership>,
+    /// The CORS rules, which replace the server-wide list of origins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cors: Option<Shared<Vec<CorsRule>>>,
     /// The default encryption, for requests that specify none.
     #[serde(default)]
     pub encryption: Option<Encryption>,
@@ -102,20 +135,35 @@ impl Bucket {
     pub(crate) fn enable_object_lock(&mut self) {
         self.versioning = Versioning::Enabled;
         self.object_lock.get_or_insert_default();
+        self.versioning_exclusions = None;
     }
 
     /// Fails if the settings contradict each other.
     fn check_consistent(&self) -> Result<(), CommandError> {
-        match self.object_lock.is_some() && self.versioning != Versioning::Enabled {
+        let keeps_all_versions =
+            self.versioning == Versioning::Enabled && self.versioning_exclusions.is_none();
+        match self.object_lock.is_some() && !keeps_all_versions {
             true => Err(CommandError::ObjectLockNeedsVersioning),
             false => Ok(()),
         }
     }
 
+    /// Returns whether `key` keeps no versions although versioning is enabled.
+    pub fn is_excluded_from_versioning(&self, key: &str) -> bool {
+        self.versioning_exclusions
+            .as_ref()
+            .is_some_and(|exclusions| {
+                let matches = |prefix: &String| auth::wildcard_match(&format!("{prefix}*"), key);
+                exclusions.folders && key.ends_with('/') || exclusions.prefixes.iter().any(matches)
+            })
+    }
+
     /// Applies the bucket setting that `command` carries.
     pub(crate) fn configure(&mut self, command: &Command) {
         match command {
-            Command::SetVersioning { versioning, .. } => self.versioning = *versioning,
+            Command::SetVersioning { versioning, .. } => {
+                (self.versioning, self.versioning_exclusions) = (*versioning, None);
+            }
             Command::SetBucketTags { tags, .. } => self.tags.clone_from(tags),
             Command::SetBucketPolicy { policy, .. } => self.policy.clone_from(policy),
             Command::SetBucketEncryption {
@@ -188,8 +236,12 @@ impl State {
             created_ms,
             versioning: Versioning::Off,
             object_lock: None,
+            versioning_exclusions: None,
             tags: Vec::new(),
             policy: None,
+            public_access_block: None,
+            ownership: None,
+            cors: None,
             encryption: None,
             bucket_key: None,
             quota: None,

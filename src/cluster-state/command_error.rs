@@ -22,7 +22,7 @@ pub enum CommandError {
     BucketDeleting,
     /// The bucket would have object lock without enabled versioning.
     #[error(
-        "Object Lock requires versioning. Enable versioning first; it cannot be suspended afterwards."
+        "Object Lock requires versioning of all keys. Enable it first, without exclusions; it cannot be suspended afterwards."
     )]
     ObjectLockNeedsVersioning,
     /// An entry of an earlier build exceeded that build's limit for buckets.

@@ -160,6 +160,9 @@ fn commands_of_level_3_apply_without_losing_a_field() {
     let lock = r#"{"default_retention":{"mode":"Compliance","period":{"Years":7}}}"#;
     let expected = format!(r#"{{"versioning":"Enabled","object_lock":{lock}}}"#);
     assert_preserves(&state.buckets["locked"], &expected);
+    let site = r#"{"cors":[{"id":"a"}],"public_access_block":{"block_public_acls":true},
+        "ownership":"BucketOwnerEnforced","versioning_exclusions":{"folders":true}}"#;
+    assert_preserves(&state.buckets["site"], site);
 }
 
 /// Real chunks are too large for a golden file, so this spells out their keys and manifest.

@@ -350,6 +350,9 @@ impl State {
                             saved.enable_object_lock();
                         }
                         saved
+                            .versioning_exclusions
+                            .clone_from(&current.versioning_exclusions);
+                        saved
                     }
                     None => current.clone(),
                 };

@@ -25,6 +25,7 @@
 
 mod admission;
 mod authenticator;
+mod bucket_settings;
 mod encryption;
 mod error;
 mod incoming;
@@ -40,6 +41,7 @@ mod simulator;
 
 pub use admission::{Admission, RequestSlotFuture, admission_of};
 pub use authenticator::{AuthenticatedRequest, Iam, ScrapeError};
+pub use bucket_settings::{check_policy_not_blocked, set_versioning_command, versioning_document};
 pub use encryption::{bucket_encryption, set_encryption_command};
 pub use error::{map_auth_error, map_kms_error};
 pub use incoming::{ConsoleRequest, IncomingBody};

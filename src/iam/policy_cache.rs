@@ -10,6 +10,7 @@ use cluster_state::State;
 use parking_lot::Mutex;
 use types::{BucketId, BucketName};
 
+use crate::bucket_settings::restricts_public_policy;
 use crate::key_owner::{AccessKeyOwner, AttachedPolicies};
 
 /// Maximum number of cached policies of each kind.
@@ -137,7 +138,12 @@ impl PolicyCache {
         if let Some(name) = bucket
             && let Some(policy) = self.for_bucket(state, name)
         {
-            policy_set.bucket = Some(ok_or_log(name.as_str(), policy)?);
+            let policy = ok_or_log(name.as_str(), policy)?;
+            // Without the bucket policy, nothing allows an anonymous request.
+            let is_restricted = *identity == Identity::Anonymous
+                && restricts_public_policy(state, name)
+                && policy.is_public();
+            policy_set.bucket = (!is_restricted).then_some(policy);
         }
         Some(policy_set)
     }

@@ -10,6 +10,7 @@ use auth::{
 use cluster_state::State;
 use types::{BucketName, Timestamp};
 
+use crate::bucket_settings::restricts_public_policy;
 use crate::key_owner::AccessKeyOwner;
 use crate::policy_cache::{PolicyCache, attached_policy_names, disabled_group_policies};
 use crate::request_context::set_owner_keys;
@@ -90,6 +91,8 @@ pub struct AccessSimulator {
     /// The condition values that all of the caller's requests have.
     pub context: ConditionValues,
     policies: Vec<AppliedPolicy>,
+    /// Whether the selected bucket has `RestrictPublicBuckets` on.
+    restricts_public_policy: bool,
     cache: Arc<PolicyCache>,
 }
 
@@ -138,6 +141,7 @@ impl AccessSimulator {
             is_enabled: key_owner.is_none_or(|key_owner| key_owner.is_enabled(now)),
             context,
             policies,
+            restricts_public_policy: false,
             cache,
         }
     }
@@ -154,6 +158,8 @@ impl AccessSimulator {
 
     /// Applies the stored policy of `bucket`, in place of that of any earlier bucket.
     pub fn select_bucket(&mut self, state: &State, bucket: Option<&BucketName>) {
+        self.restricts_public_policy =
+            bucket.is_some_and(|name| restricts_public_policy(state, name));
         let policy = bucket.and_then(|name| {
             let parsed = self.cache.for_bucket(state, name)?.ok();
             Some(AppliedPolicy::new(
@@ -183,7 +189,14 @@ impl AccessSimulator {
 
     fn set_bucket_policy(&mut self, policy: Option<AppliedPolicy>) {
         self.policies.retain(|it| it.source != PolicySource::Bucket);
-        if self.owner != Some(Owner::Root) {
+        let is_public = || {
+            policy
+                .iter()
+                .flat_map(|it| &it.parsed)
+                .any(|it| it.is_public())
+        };
+        let is_restricted = self.owner.is_none() && self.restricts_public_policy && is_public();
+        if self.owner != Some(Owner::Root) && !is_restricted {
             self.policies.extend(policy);
         }
     }

@@ -239,6 +239,12 @@ impl BucketStateSource for ClusterBucketState {
         Some(self.cluster_state.view().buckets.by_id(id)?.0.clone())
     }
 
+    fn is_excluded_from_versioning(&self, bucket: BucketId, key: &str) -> bool {
+        let state = self.cluster_state.view();
+        let bucket = state.buckets.by_id(bucket);
+        bucket.is_some_and(|(_, bucket)| bucket.is_excluded_from_versioning(key))
+    }
+
     /// A bucket that is being deleted stays writable under older leases, because the deletion
     /// drains or fences them. A lease granted later may have missed the drain, but its holder has
     /// seen the deletion start, so it is rejected here.

@@ -2,9 +2,10 @@
 
 pub(crate) mod object_lock;
 pub(crate) mod policy;
+pub(crate) mod settings;
 
 use auth::{Action, Resource};
-use cluster_state::{Command, Versioning};
+use cluster_state::{BucketSetting, Command, Versioning};
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, LOCATION};
 use maintenance::{DeleteBucketError, delete_bucket, sync_leaseholders};
@@ -81,6 +82,11 @@ pub(crate) async fn create(
         authorize(Action::PutBucketObjectLockConfiguration)?;
         authorize(Action::PutBucketVersioning)?;
     }
+    if req.ownership.is_some() {
+        let bucket = Resource::Bucket(op.bucket.clone());
+        req.ctx
+            .authorize(&req.state, Action::PutBucketOwnershipControls, bucket)?;
+    }
     let name = op.bucket.as_str().to_owned();
     let location = format!("/{name}");
     let created_ms = req.now.as_millis();
@@ -92,6 +98,10 @@ pub(crate) async fn create(
     if !tags.is_empty() {
         let command = tags_command(&op, &tags).for_bucket(op.bucket.as_str(), id);
         propose(handler, &req, command).await?;
+    }
+    if req.ownership.is_some() {
+        let command = settings::command(&op, BucketSetting::Ownership(req.ownership));
+        propose(handler, &req, command.for_bucket(op.bucket.as_str(), id)).await?;
     }
     Ok(S3Response::empty(StatusCode::OK).with_header(LOCATION, &location))
 }
@@ -163,15 +173,8 @@ pub(crate) fn get_location(
 }
 
 pub(crate) fn get_versioning(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
-    let versioning = match req.bucket(&op.bucket)?.versioning {
-        Versioning::Off => None,
-        Versioning::Enabled => Some(s3_types::Versioning::Enabled),
-        Versioning::Suspended => Some(s3_types::Versioning::Suspended),
-    };
-    Ok(S3Response::xml(
-        StatusCode::OK,
-        s3_types::versioning_configuration(versioning),
-    ))
+    let document = iam::versioning_document(&req.bucket(&op.bucket)?);
+    Ok(S3Response::xml(StatusCode::OK, document))
 }
 
 pub(crate) async fn put_versioning(
@@ -181,16 +184,11 @@ pub(crate) async fn put_versioning(
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     let (req, document) = req.read_document(handler).await?;
-    let versioning = match s3_types::parse_versioning(&document)? {
-        s3_types::Versioning::Enabled => Versioning::Enabled,
-        s3_types::Versioning::Suspended => Versioning::Suspended,
-    };
-    let command = Command::SetVersioning {
-        name: op.bucket.as_str().to_owned(),
-        versioning,
-    };
+    let (versioning, exclusions) = s3_types::parse_versioning(&document)?;
+    let command =
+        iam::set_versioning_command(op.bucket.as_str().to_owned(), (versioning, exclusions));
     configure(handler, &op, &req, command).await?;
-    if versioning == Versioning::Enabled {
+    if versioning == s3_types::Versioning::Enabled {
         let synced = sync_leaseholders(&handler.cluster_state, &handler.store).await;
         synced.map_err(|error| map_store_error(&error))?;
     }

@@ -6,8 +6,8 @@ use futures_util::StreamExt;
 use http::StatusCode;
 use http::header::HeaderName;
 use s3_types::{
-    Checksummer, CopyObject, CopySource, Directive, ErrorCode, ObjectChecksum, S3Error,
-    UploadPartCopy,
+    ChecksumAlgorithm, Checksummer, CopyObject, CopySource, Directive, ErrorCode, ObjectChecksum,
+    S3Error, UploadPartCopy,
 };
 use store::{ObjectMetadata, PutParams, PutPartParams, WriteError};
 use types::{ByteRange, RecordHeader, VersionId};
@@ -15,7 +15,9 @@ use types::{ByteRange, RecordHeader, VersionId};
 use crate::error::map_store_error;
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum};
-use crate::multipart::{PART_MAX, checksum_spec, part_checksum, to_part_number, upload_sse};
+use crate::multipart::{
+    PART_MAX, checksum_spec, part_algorithm, part_checksum, to_part_number, upload_sse,
+};
 use crate::object::lock::check_new_lock;
 use crate::object::{ReadStarter, new_metadata, preconditions, store_versioning, with_version};
 use crate::request::S3Request;
@@ -151,6 +153,10 @@ fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> Cop
     let composite = source.checksums.iter().find(|sum| sum.composite.is_some());
     let recompute = op.checksum.map(|spec| spec.algorithm);
     let recompute = recompute.or_else(|| composite.map(|sum| from_stored_kind(sum.kind)));
+    let recompute = recompute.or(source
+        .checksums
+        .is_empty()
+        .then_some(ChecksumAlgorithm::DEFAULT));
     let checksums = match recompute {
         Some(_) => Vec::new(),
         None => source.checksums,
@@ -244,7 +250,7 @@ pub(crate) async fn object(
         false,
     )?;
     let put = PutParams {
-        versioning: store_versioning(bucket.versioning),
+        versioning: store_versioning(&bucket, &op.key),
         preconditions: preconditions(handler, object_ref, &op.conditions)?,
         size: body.size(),
         class: op.new.storage_class,
@@ -305,7 +311,7 @@ pub(crate) async fn part(
     let mut sse_mode = upload_sse(handler, object_ref, req, &upload).await?;
     let body = CopyBody {
         bytes: source.bytes,
-        checksummer: checksum_spec(&upload).map(|spec| Checksummer::new(spec.algorithm)),
+        checksummer: Some(Checksummer::new(part_algorithm(&upload))),
         metadata: ObjectMetadata::default(),
     };
     let extent = (number, source.range.len());
@@ -335,8 +341,8 @@ pub(crate) async fn part(
     let mut part = part.map_err(map_write_error)?;
     let sse_mode = sse_mode.as_ref();
     sse::decrypt_part_digests(handler, object_ref, sse_mode, [&mut part.extent])?;
-    let document =
-        s3_types::copy_part_result(part.etag(), part.modified, part_checksum(&part).as_ref());
+    let checksum = checksum_spec(&upload).and_then(|_| part_checksum(&part));
+    let document = s3_types::copy_part_result(part.etag(), part.modified, checksum.as_ref());
     Ok(sse::add_headers(
         copy_response(document, source.version),
         sse_mode,

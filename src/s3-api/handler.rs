@@ -20,6 +20,9 @@ use crate::upload_id::UploadIds;
 /// Maximum total size of all buffered forms, in bytes.
 const FORM_BUFFER_BUDGET: usize = 128 << 20;
 
+/// Maximum total size of all buffered snowball archives, and thus of each one, in bytes.
+pub(crate) const ARCHIVE_BUFFER_BUDGET: usize = 256 << 20;
+
 /// The dependencies and settings of an [`S3Handler`].
 pub struct S3HandlerConfig {
     /// The object store.
@@ -56,6 +59,8 @@ pub struct S3Handler {
     pub(crate) iam: Arc<Iam>,
     /// Memory available for buffering POST forms; one permit per byte.
     pub(crate) form_buffer_budget: Semaphore,
+    /// Memory available for extracting snowball archives; one permit per byte.
+    pub(crate) archive_buffer_budget: Arc<Semaphore>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) owner: Owner,
 }
@@ -80,6 +85,7 @@ impl S3Handler {
             iam: config.iam,
             quotas: config.quotas,
             form_buffer_budget: Semaphore::new(FORM_BUFFER_BUDGET),
+            archive_buffer_budget: Arc::new(Semaphore::new(ARCHIVE_BUFFER_BUDGET)),
             owner,
         }
     }

@@ -28,6 +28,7 @@
 //! }
 //! ```
 
+mod archive;
 mod bucket;
 mod clock;
 mod copy;

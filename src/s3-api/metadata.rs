@@ -37,6 +37,11 @@ pub(crate) fn to_stored_kind(algorithm: ChecksumAlgorithm) -> store::ChecksumKin
         ChecksumAlgorithm::Sha1 => ChecksumKind::Sha1,
         ChecksumAlgorithm::Sha256 => ChecksumKind::Sha256,
         ChecksumAlgorithm::Crc64Nvme => ChecksumKind::Crc64Nvme,
+        ChecksumAlgorithm::Sha512 => ChecksumKind::Sha512,
+        ChecksumAlgorithm::Md5 => ChecksumKind::Md5,
+        ChecksumAlgorithm::XxHash64 => ChecksumKind::XxHash64,
+        ChecksumAlgorithm::XxHash3 => ChecksumKind::XxHash3,
+        ChecksumAlgorithm::XxHash128 => ChecksumKind::XxHash128,
     }
 }
 
@@ -49,6 +54,11 @@ pub(crate) fn from_stored_kind(kind: store::ChecksumKind) -> ChecksumAlgorithm {
         ChecksumKind::Sha1 => ChecksumAlgorithm::Sha1,
         ChecksumKind::Sha256 => ChecksumAlgorithm::Sha256,
         ChecksumKind::Crc64Nvme => ChecksumAlgorithm::Crc64Nvme,
+        ChecksumKind::Sha512 => ChecksumAlgorithm::Sha512,
+        ChecksumKind::Md5 => ChecksumAlgorithm::Md5,
+        ChecksumKind::XxHash64 => ChecksumAlgorithm::XxHash64,
+        ChecksumKind::XxHash3 => ChecksumAlgorithm::XxHash3,
+        ChecksumKind::XxHash128 => ChecksumAlgorithm::XxHash128,
     }
 }
 

@@ -5,9 +5,9 @@ mod complete;
 use http::StatusCode;
 use http::header::ETAG;
 use s3_types::{
-    AbortMultipartUpload, Checksum, ChecksumSpec, ChecksumType, CompleteMultipartUpload,
-    CompleteUploadResult, CompletedPart, CreateMultipartUpload, ErrorCode, ListMultipartUploads,
-    ListParts, ListedPart, Page, S3Error, UploadDescription, UploadPart,
+    AbortMultipartUpload, Checksum, ChecksumAlgorithm, ChecksumSpec, ChecksumType,
+    CompleteMultipartUpload, CompleteUploadResult, CompletedPart, CreateMultipartUpload, ErrorCode,
+    ListMultipartUploads, ListParts, ListedPart, Page, S3Error, UploadDescription, UploadPart,
 };
 use store::{
     ChecksumForm, ChecksumRequirement, CompleteParams, Extent, ListedUpload, NewUpload,
@@ -41,6 +41,11 @@ pub(crate) fn checksum_spec(upload: &Upload) -> Option<ChecksumSpec> {
             ChecksumForm::FullObject => ChecksumType::FullObject,
         },
     })
+}
+
+/// Returns the algorithm of the checksum to store for a part that declares none.
+pub(crate) fn part_algorithm(upload: &Upload) -> ChecksumAlgorithm {
+    checksum_spec(upload).map_or(ChecksumAlgorithm::DEFAULT, |spec| spec.algorithm)
 }
 
 /// Returns a part's checksum in its S3 representation.
@@ -185,9 +190,7 @@ pub(crate) async fn upload_part(
     let (req, mut body) = req.take_body(ObjectMetadata::default())?;
     let req = &req;
     body.require_declared_size()?;
-    if let Some(spec) = checksum_spec(&upload) {
-        body.ensure_checksum(spec.algorithm);
-    }
+    body.ensure_checksum(part_algorithm(&upload));
     if body.size() > PART_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }
@@ -226,7 +229,8 @@ pub(crate) async fn upload_part(
     let response =
         S3Response::empty(StatusCode::OK).with_header(ETAG, &format!("\"{}\"", part.etag()));
     let mut response = sse::add_headers(response, sse_mode);
-    if let Some(sum) = part_checksum(&part) {
+    let is_requested = req.checksum().is_some() || checksum_spec(&upload).is_some();
+    if let Some(sum) = part_checksum(&part).filter(|_| is_requested) {
         response = response.with_header_str(sum.algorithm().header(), &sum.to_base64());
     }
     Ok(response)
@@ -323,7 +327,7 @@ pub(crate) async fn complete(
         let sizes = validated.parts.iter().map(|part| part.extent.plain_size());
         handler.quotas.check_completion(&bucket, sizes.sum())?;
         let complete = CompleteParams {
-            versioning: store_versioning(bucket.versioning),
+            versioning: store_versioning(&bucket, &op.key),
             preconditions: conditions.clone(),
             parts: validated.parts,
             etag: match encrypt_etag {

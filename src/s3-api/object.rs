@@ -1,6 +1,7 @@
 //! Objects: put, get, head, delete.
 
 pub(crate) mod attributes;
+pub(crate) mod force_delete;
 pub(crate) mod form;
 pub(crate) mod lock;
 pub(crate) mod tagging;
@@ -14,15 +15,17 @@ use http::header::{
 };
 use iam::RequestObjects;
 use s3_types::{
-    BucketTarget, ChecksumType, DeleteObject, DeleteOutcome, Deleted, ErrorCode, EtagMatch,
-    NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject, ResponseOverrides, S3Error,
-    WriteConditions,
+    BucketTarget, ChecksumAlgorithm, ChecksumType, DeleteObject, DeleteOutcome, Deleted, ErrorCode,
+    EtagMatch, NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject, ResponseOverrides,
+    S3Error, WriteConditions,
 };
 use store::{
     DeleteParams, EtagPattern, Extent, ObjectMetadata, Preconditions, PutParams, StoredVersion,
     Versioning, WriteError,
 };
-use types::{BucketName, ByteRange, Etag, ObjectKey, SequenceNumber, Timestamp, VersionId};
+use types::{
+    BucketName, ByteRange, Etag, ObjectKey, RangeSpec, SequenceNumber, Timestamp, VersionId,
+};
 
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
@@ -38,8 +41,10 @@ const PUT_MAX: u64 = 5 << 30;
 pub(crate) const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
 const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
 
-pub(crate) fn store_versioning(state: cluster_state::Versioning) -> Versioning {
-    match state {
+/// Returns the versioning state that applies to one key of a bucket.
+pub(crate) fn store_versioning(bucket: &cluster_state::Bucket, key: &ObjectKey) -> Versioning {
+    match bucket.versioning {
+        _ if bucket.is_excluded_from_versioning(key.as_str()) => Versioning::Suspended,
         cluster_state::Versioning::Off => Versioning::Off,
         cluster_state::Versioning::Enabled => Versioning::Enabled,
         cluster_state::Versioning::Suspended => Versioning::Suspended,
@@ -126,6 +131,7 @@ pub(crate) async fn write(
     let class = op.new.storage_class;
     let now = req.now;
     body.metadata = new_metadata(op.new);
+    body.ensure_checksum(ChecksumAlgorithm::DEFAULT);
     let object_ref = (bucket.id(), &op.key);
     let mut sse_mode =
         sse::for_new_object(handler, (&bucket, &op.key), req, &mut body.metadata).await?;
@@ -143,7 +149,7 @@ pub(crate) async fn write(
         verify_md5,
     )?;
     let put = PutParams {
-        versioning: store_versioning(bucket.versioning),
+        versioning: store_versioning(&bucket, &op.key),
         preconditions: preconditions(handler, object_ref, &op.conditions)?,
         size: body.size(),
         class,
@@ -258,19 +264,34 @@ pub(crate) fn with_version(
     }
 }
 
-async fn plan_read(
-    handler: &S3Handler,
-    op: &ReadObject,
-    req: &S3Request,
-    method: &'static str,
-) -> Result<ReadPlan, S3Error> {
-    // Otherwise a crafted URL could make browsers render any public object as HTML.
+/// Rejects anonymous `response-*` parameters, with which a crafted URL could make browsers render
+/// any public object as HTML.
+pub(crate) fn check_overrides(op: &ReadObject, req: &S3Request) -> Result<(), S3Error> {
     let is_anonymous = req.ctx.identity().access_key().is_none();
     if is_anonymous && op.overrides != ResponseOverrides::default() {
         return Err(S3Error::invalid_request(
             "Request specific response headers cannot be used for anonymous GET requests.",
         ));
     }
+    Ok(())
+}
+
+/// Resolves a `Range` header against the size of the data, or fails with `InvalidRange`.
+pub(crate) fn resolve_range(spec: RangeSpec, size: u64) -> Result<ByteRange, S3Error> {
+    spec.resolve(size).map_err(|_| {
+        S3Error::from(ErrorCode::InvalidRange)
+            .with_detail("ActualObjectSize", size.to_string())
+            .with_header(CONTENT_RANGE, format!("bytes */{size}"))
+    })
+}
+
+async fn plan_read(
+    handler: &S3Handler,
+    op: &ReadObject,
+    req: &S3Request,
+    method: &'static str,
+) -> Result<ReadPlan, S3Error> {
+    check_overrides(op, req)?;
     let target = (&op.bucket, &op.key, op.version);
     let (mut found, versioned) = find(handler, req, target, method).await?;
     let sse_mode = load_sse(handler, req, (&op.bucket, &op.key), &mut found.metadata).await?;
@@ -287,14 +308,7 @@ async fn plan_read(
     let (range, status) = match (part, requested) {
         (Some(part), _) => (part, StatusCode::PARTIAL_CONTENT),
         (None, None) => (ByteRange::full(size), StatusCode::OK),
-        (None, Some(spec)) => {
-            let range = spec.resolve(size).map_err(|_| {
-                S3Error::from(ErrorCode::InvalidRange)
-                    .with_detail("ActualObjectSize", size.to_string())
-                    .with_header(CONTENT_RANGE, format!("bytes */{size}"))
-            })?;
-            (range, StatusCode::PARTIAL_CONTENT)
-        }
+        (None, Some(spec)) => (resolve_range(spec, size)?, StatusCode::PARTIAL_CONTENT),
     };
     let is_full_object = match op.part_number {
         Some(_) => range == ByteRange::full(size),
@@ -459,7 +473,10 @@ fn add_object_headers(
     apply_response_overrides(response, &op.overrides)
 }
 
-fn apply_response_overrides(mut response: S3Response, overrides: &ResponseOverrides) -> S3Response {
+pub(crate) fn apply_response_overrides(
+    mut response: S3Response,
+    overrides: &ResponseOverrides,
+) -> S3Response {
     let fields = [
         (CONTENT_TYPE, &overrides.content_type),
         (CONTENT_LANGUAGE, &overrides.content_language),
@@ -552,7 +569,7 @@ async fn delete_one(
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(name, bucket.id())?;
     let delete = DeleteParams {
-        versioning: store_versioning(bucket.versioning),
+        versioning: store_versioning(&bucket, key),
         version,
         preconditions: conditions,
         now: req.now,

@@ -10,6 +10,7 @@ pub(crate) mod authorization;
 pub(crate) mod body;
 mod condition_keys;
 pub(crate) mod early_document;
+mod restrictions;
 pub(crate) mod slow_client;
 
 use std::sync::Arc;
@@ -25,7 +26,10 @@ use iam::{
     AuthenticatedRequest, ClientConnection, IncomingBody, RequestContext, RequestInfo,
     RequestInfoCell,
 };
-use s3_types::{BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Op, S3Error};
+use s3_types::{
+    BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Extension, ObjectOwnership, Op,
+    S3Error,
+};
 use store::{Body, ObjectMetadata, StoredVersion};
 use types::{BucketName, Timestamp, VersionId};
 
@@ -51,7 +55,7 @@ pub(crate) struct S3Request {
     /// The request's authorization. `None` for `DeleteObjects`, whose entries are authorized
     /// individually.
     pub(crate) grant: Option<Grant>,
-    /// The operation of a PUT or POST, kept to authorize it again after its body.
+    /// The operation of a PUT, POST or forced delete, kept to authorize it again later.
     pub(crate) write_op: Option<Box<Op>>,
     /// The caller and condition values.
     pub(crate) ctx: Arc<RequestContext>,
@@ -64,8 +68,12 @@ pub(crate) struct S3Request {
     pub(crate) keys: CustomerKeys,
     /// The requested SSE-S3 or SSE-KMS encryption.
     pub(crate) encryption: Option<Encryption>,
+    /// The MinIO extension that replaces the operation's usual effect.
+    pub(crate) extension: Option<Box<Extension>>,
+    /// The value of `x-amz-object-ownership`.
+    pub(crate) ownership: Option<ObjectOwnership>,
     incoming: Option<(IncomingBody, Result<PayloadAuth, S3Error>)>,
-    body_state: BodyState,
+    pub(crate) body_state: BodyState,
     /// The body, if it was read before authorization.
     pub(crate) document: Option<EarlyDocument>,
     /// Whether the request asks to bypass GOVERNANCE retention. It may not be authorized to.
@@ -171,6 +179,23 @@ impl S3Request {
     /// Fails as a new request would, or with `NoSuchBucket` if the bucket was replaced.
     async fn authorize_now(&self, handler: &S3Handler) -> Result<Authorization, S3Error> {
         let op = self.write_op.as_deref().ok_or(ErrorCode::InternalError)?;
+        self.authorize_op_now(handler, op).await
+    }
+
+    /// Authorizes an operation that is part of this request, such as writing an archive's entry.
+    pub(crate) async fn authorize_related(
+        &self,
+        handler: &S3Handler,
+        op: &Op,
+    ) -> Result<(), S3Error> {
+        self.authorize_op_now(handler, op).await.map(drop)
+    }
+
+    async fn authorize_op_now(
+        &self,
+        handler: &S3Handler,
+        op: &Op,
+    ) -> Result<Authorization, S3Error> {
         let action = required_action(op).ok_or(ErrorCode::InternalError)?;
         let (ctx, state) = handler.iam.reauthenticate(&self.ctx, now()).await?;
         let grant = authorization::authorize_op(handler, &ctx, &state, op, action).await?;
@@ -251,14 +276,20 @@ impl S3Handler {
         info.ctx = Some(Arc::clone(&ctx));
         let state = authenticated.state;
         let grant = authorization::authorize_op(self, &ctx, &state, op, action).await?;
-        request.check_requirements(&self.owner)?;
+        restrictions::check(
+            &state,
+            &request,
+            authenticated.verified.as_ref(),
+            &self.owner,
+        )?;
         if !client.secure && !request.keys.is_empty() {
             return Err(S3Error::invalid_request(
                 "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
             ));
         }
         let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
-        let is_write = matches!(head.method, Method::PUT | Method::POST);
+        let is_write = matches!(head.method, Method::PUT | Method::POST)
+            || request.extension == Some(Extension::ForceDelete);
         let mut req = S3Request {
             grant,
             write_op: is_write.then(|| Box::new(op.clone())),
@@ -268,6 +299,8 @@ impl S3Handler {
             body: request.body,
             keys: request.keys,
             encryption: request.encryption,
+            extension: request.extension.map(Box::new),
+            ownership: request.explicit.ownership,
             incoming: incoming.zip(Some(payload_auth)),
             body_state: body_state.clone(),
             document: document.transpose()?,

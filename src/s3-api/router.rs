@@ -6,6 +6,7 @@ mod stale;
 use std::sync::Arc;
 
 use auth::{Identity, RequestView};
+use cluster_state::BucketSetting;
 use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT, HeaderName, SERVER, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
@@ -14,14 +15,16 @@ use iam::{
     ClientConnection, IncomingBody, REQUEST_ID, RequestInfo, admission_of, new_request_id,
     request_span, run_to_completion,
 };
-use s3_types::{ErrorCode, Op, S3Error};
+use s3_types::{ErrorCode, Extension, Op, S3Error};
 use tracing::Instrument;
 
 use self::keep_alive::with_keep_alive;
 use self::stale::{StaleBucketCheck, is_stale};
+use crate::archive::{snowball, zip};
+use crate::bucket::settings;
 use crate::clock::now;
 use crate::handler::S3Handler;
-use crate::object::{self, attributes, form, lock, tagging};
+use crate::object::{self, attributes, force_delete, form, lock, tagging};
 use crate::request::body::BodyState;
 use crate::request::early_document::EarlyDocument;
 use crate::request::{S3Request, authorization, request_url};
@@ -138,19 +141,23 @@ impl S3Handler {
             authenticated = authenticate(now).await?;
         }
         let body = (Some(incoming), body_state);
-        let (op, req) = self
+        let (op, mut req) = self
             .authorize_request((head, request), authenticated, (client, now), body, info)
             .await?;
         let (ctx, state) = (Arc::clone(&req.ctx), Arc::clone(&req.state));
         let bucket = op.bucket().cloned();
         let stale_check = StaleBucketCheck::for_op(&op, &state, is_stale);
-        let mut result = self.dispatch(op, req, || request_url(head, client)).await;
+        let mut result = match req.extension.take() {
+            None => self.dispatch(op, req, || request_url(head, client)).await,
+            Some(extension) => Box::pin(self.dispatch_extension(*extension, op, req)).await,
+        };
         if let Some(stale_check) = stale_check {
             result = Box::pin(stale_check.verify(self, result)).await;
         }
         result.map_err(|error| authorization::mask_not_found(&ctx, &state, bucket, error))
     }
 
+    #[expect(clippy::too_many_lines, reason = "one match arm per operation")]
     async fn dispatch(
         self: &Arc<Self>,
         op: Op,
@@ -180,6 +187,21 @@ impl S3Handler {
             Op::GetBucketEncryption(op) => bucket::get_encryption(self, &op, &req),
             Op::PutBucketEncryption(op) => bucket::put_encryption(self, op, req).await,
             Op::DeleteBucketEncryption(op) => bucket::delete_encryption(self, &op, &req).await,
+            Op::GetBucketCors(op) => settings::get_cors(&op, &req),
+            Op::PutBucketCors(op) => settings::put_cors(self, op, req).await,
+            Op::DeleteBucketCors(op) => {
+                settings::delete(self, &op, &req, BucketSetting::Cors(None)).await
+            }
+            Op::GetPublicAccessBlock(op) => settings::get_public_access_block(&op, &req),
+            Op::PutPublicAccessBlock(op) => settings::put_public_access_block(self, op, req).await,
+            Op::DeletePublicAccessBlock(op) => {
+                settings::delete(self, &op, &req, BucketSetting::PublicAccessBlock(None)).await
+            }
+            Op::GetBucketOwnershipControls(op) => settings::get_ownership(&op, &req),
+            Op::PutBucketOwnershipControls(op) => settings::put_ownership(self, op, req).await,
+            Op::DeleteBucketOwnershipControls(op) => {
+                settings::delete(self, &op, &req, BucketSetting::Ownership(None)).await
+            }
             Op::GetBucketAcl(op) => bucket::get_acl(self, &op, &req),
             Op::PutBucketAcl(op) => bucket::put_acl(self, op, req).await,
             Op::DeleteBucketWebsite(op) => bucket::delete_website(&op, &req),
@@ -223,6 +245,38 @@ impl S3Handler {
                 run_to_completion(async move { multipart::abort(&handler, &op, &req).await }).await
             }
             Op::NotImplemented(op) => Err(S3Error::not_implemented(op.name)),
+        }
+    }
+
+    async fn dispatch_extension(
+        self: &Arc<Self>,
+        extension: Extension,
+        op: Op,
+        mut req: S3Request,
+    ) -> Result<S3Response, S3Error> {
+        match (extension, op) {
+            (Extension::ForceDelete, Op::DeleteBucket(op)) => {
+                force_delete::empty_bucket(self, &op.bucket, &mut req).await?;
+                let handler = Arc::clone(self);
+                run_to_completion(async move { bucket::delete(&handler, &op, &req).await }).await
+            }
+            (Extension::ForceDelete, Op::DeleteObject(op)) => {
+                force_delete::delete_tree(self, &op, &mut req).await
+            }
+            (Extension::Snowball(options), Op::PutObject(op)) => {
+                snowball::extract(self, op, options, req).await
+            }
+            (Extension::ZipMember(path), Op::GetObject(op)) => {
+                zip::get(self, &op, &path, &req).await
+            }
+            (Extension::ZipMember(path), Op::HeadObject(op)) => {
+                zip::head(self, &op, &path, &req).await
+            }
+            (Extension::ZipListing(key), Op::ListObjectsV2(op)) => {
+                zip::list(self, &op, &key, &req).await
+            }
+            // The parser produces no other pair.
+            _ => Err(ErrorCode::InternalError.into()),
         }
     }
 

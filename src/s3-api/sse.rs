@@ -27,6 +27,8 @@ use crate::response::{ObjectBytes, S3Response};
 pub(crate) use body::EncryptingBody;
 
 const CONTEXT_HEADER: HeaderName = HeaderName::from_static("x-amz-server-side-encryption-context");
+const BUCKET_KEY_HEADER: HeaderName =
+    HeaderName::from_static("x-amz-server-side-encryption-bucket-key-enabled");
 const SSE_C_ALGORITHM_HEADER: HeaderName =
     HeaderName::from_static("x-amz-server-side-encryption-customer-algorithm");
 const SSE_C_KEY_MD5_HEADER: HeaderName =
@@ -112,6 +114,7 @@ pub(crate) fn add_headers(response: S3Response, sse_mode: Option<&SseMode>) -> S
         Some(ReportedSse::SseS3) => response.with_header(SSE_HEADER, "AES256"),
         Some(ReportedSse::SseKms(name)) => response
             .with_header(SSE_HEADER, "aws:kms")
+            .with_header(BUCKET_KEY_HEADER, "true")
             .with_header(KEY_ID_HEADER, &key_arn(name)),
     }
 }

@@ -53,7 +53,12 @@ impl ObjectHeaders {
     /// headers, and clients may be unable to read a larger response head.
     const SYSTEM_METADATA_MAX: usize = 8192;
 
-    pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
+    /// Selects the headers to store.
+    ///
+    /// # Errors
+    ///
+    /// `MetadataTooLarge`, or `InvalidArgument` for a value that is not valid text.
+    pub fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
         let parsed = Self {
             content_type: non_empty_header(headers, "content-type")?,
             content_encoding: non_empty_header(headers, "content-encoding")?
@@ -184,7 +189,8 @@ pub(crate) fn parse_algorithm(name: &str) -> Result<ChecksumAlgorithm, S3Error> 
     ChecksumAlgorithm::parse(name).ok_or_else(|| {
         S3Error::invalid_request(
             "Checksum algorithm provided is unsupported. Please try again with any of the valid \
-             types: [CRC32, CRC32C, CRC64NVME, SHA1, SHA256]",
+             types: [CRC32, CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512, XXHASH128, XXHASH3, \
+             XXHASH64]",
         )
     })
 }
@@ -256,7 +262,7 @@ mod tests {
             ChecksumSpec::from_headers(&headers(pairs)).map_err(|e| e.code)
         };
         let bad = [
-            &[("x-amz-checksum-algorithm", "MD5")][..],
+            &[("x-amz-checksum-algorithm", "MD4")][..],
             &[("x-amz-checksum-type", "COMPOSITE")],
             &[
                 ("x-amz-checksum-algorithm", "SHA1"),

@@ -1,14 +1,20 @@
 //! S3's checksum algorithms: streaming computation, combination of parts, and text encoding.
 
+use std::hash::Hasher;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc_fast::{CrcAlgorithm, checksum_combine};
 use md5::Md5;
 use sha1::Sha1;
-use sha2::{Digest, Sha256};
+use sha2::{Digest, Sha256, Sha512};
+use twox_hash::{XxHash3_64, XxHash3_128, XxHash64};
 use types::Etag;
 
 use crate::error::S3Error;
+
+/// The length of the longest checksum, in bytes.
+const VALUE_LEN_MAX: usize = 64;
 
 /// A checksum algorithm (S3 User Guide, "Checking object integrity").
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -23,16 +29,34 @@ pub enum ChecksumAlgorithm {
     Sha1,
     /// SHA-256.
     Sha256,
+    /// SHA-512.
+    Sha512,
+    /// MD5.
+    Md5,
+    /// XXH64 with seed 0.
+    XxHash64,
+    /// The 64-bit variant of XXH3.
+    XxHash3,
+    /// The 128-bit variant of XXH3.
+    XxHash128,
 }
 
 impl ChecksumAlgorithm {
+    /// The algorithm for objects whose upload specifies none, as in AWS.
+    pub const DEFAULT: Self = Self::Crc64Nvme;
+
     /// All supported algorithms.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 10] = [
         Self::Crc32,
         Self::Crc32c,
         Self::Crc64Nvme,
         Self::Sha1,
         Self::Sha256,
+        Self::Sha512,
+        Self::Md5,
+        Self::XxHash64,
+        Self::XxHash3,
+        Self::XxHash128,
     ];
 
     /// Returns the name used in `x-amz-checksum-algorithm` and in XML.
@@ -43,6 +67,11 @@ impl ChecksumAlgorithm {
             Self::Crc64Nvme => "CRC64NVME",
             Self::Sha1 => "SHA1",
             Self::Sha256 => "SHA256",
+            Self::Sha512 => "SHA512",
+            Self::Md5 => "MD5",
+            Self::XxHash64 => "XXHASH64",
+            Self::XxHash3 => "XXHASH3",
+            Self::XxHash128 => "XXHASH128",
         }
     }
 
@@ -54,6 +83,11 @@ impl ChecksumAlgorithm {
             Self::Crc64Nvme => "x-amz-checksum-crc64nvme",
             Self::Sha1 => "x-amz-checksum-sha1",
             Self::Sha256 => "x-amz-checksum-sha256",
+            Self::Sha512 => "x-amz-checksum-sha512",
+            Self::Md5 => "x-amz-checksum-md5",
+            Self::XxHash64 => "x-amz-checksum-xxhash64",
+            Self::XxHash3 => "x-amz-checksum-xxhash3",
+            Self::XxHash128 => "x-amz-checksum-xxhash128",
         }
     }
 
@@ -65,6 +99,11 @@ impl ChecksumAlgorithm {
             Self::Crc64Nvme => "ChecksumCRC64NVME",
             Self::Sha1 => "ChecksumSHA1",
             Self::Sha256 => "ChecksumSHA256",
+            Self::Sha512 => "ChecksumSHA512",
+            Self::Md5 => "ChecksumMD5",
+            Self::XxHash64 => "ChecksumXXHASH64",
+            Self::XxHash3 => "ChecksumXXHASH3",
+            Self::XxHash128 => "ChecksumXXHASH128",
         }
     }
 
@@ -86,19 +125,21 @@ impl ChecksumAlgorithm {
     pub fn value_len(self) -> usize {
         match self {
             Self::Crc32 | Self::Crc32c => 4,
-            Self::Crc64Nvme => 8,
+            Self::Crc64Nvme | Self::XxHash64 | Self::XxHash3 => 8,
+            Self::Md5 | Self::XxHash128 => 16,
             Self::Sha1 => 20,
             Self::Sha256 => 32,
+            Self::Sha512 => 64,
         }
     }
 
-    /// Returns the CRC variant; `None` for SHA.
+    /// Returns the CRC variant; `None` for other algorithms.
     fn crc(self) -> Option<CrcAlgorithm> {
         match self {
             Self::Crc32 => Some(CrcAlgorithm::Crc32IsoHdlc),
             Self::Crc32c => Some(CrcAlgorithm::Crc32Iscsi),
             Self::Crc64Nvme => Some(CrcAlgorithm::Crc64Nvme),
-            Self::Sha1 | Self::Sha256 => None,
+            _ => None,
         }
     }
 }
@@ -108,19 +149,22 @@ impl ChecksumAlgorithm {
 pub struct Checksum {
     algorithm: ChecksumAlgorithm,
     /// Unused bytes are zero.
-    bytes: [u8; 32],
+    bytes: [u8; VALUE_LEN_MAX],
 }
 
 impl Checksum {
     /// Creates a checksum. Returns `None` if the length is wrong for the algorithm.
     pub fn from_bytes(algorithm: ChecksumAlgorithm, value: &[u8]) -> Option<Self> {
-        let mut bytes = [0; 32];
-        let len = algorithm.value_len();
-        if value.len() != len {
-            return None;
+        (value.len() == algorithm.value_len()).then(|| Self::from_digest(algorithm, value))
+    }
+
+    /// Creates a checksum from a value of the algorithm's length.
+    fn from_digest(algorithm: ChecksumAlgorithm, digest: &[u8]) -> Self {
+        let mut bytes = [0; VALUE_LEN_MAX];
+        for (to, from) in bytes.iter_mut().zip(digest) {
+            *to = *from;
         }
-        bytes.get_mut(..len)?.copy_from_slice(value);
-        Some(Self { algorithm, bytes })
+        Self { algorithm, bytes }
     }
 
     /// Parses the Base64 form used in headers, trailers and XML.
@@ -130,13 +174,8 @@ impl Checksum {
 
     /// Creates a checksum from a CRC value, stored big-endian.
     fn from_crc(algorithm: ChecksumAlgorithm, crc: u64) -> Self {
-        let mut bytes = [0; 32];
-        let be = crc.to_be_bytes();
         let skip = 8 - algorithm.value_len().min(8);
-        for (to, from) in bytes.iter_mut().zip(be.iter().skip(skip)) {
-            *to = *from;
-        }
-        Self { algorithm, bytes }
+        Self::from_digest(algorithm, &crc.to_be_bytes()[skip..])
     }
 
     fn as_crc(&self) -> u64 {
@@ -150,7 +189,7 @@ impl Checksum {
         self.algorithm
     }
 
-    /// Returns the raw value. CRCs are big-endian.
+    /// Returns the raw value. CRCs and XXHash values are big-endian.
     pub fn as_bytes(&self) -> &[u8] {
         let len = self.algorithm.value_len();
         self.bytes.get(..len).unwrap_or(&self.bytes)
@@ -174,6 +213,11 @@ enum State {
     Crc(crc_fast::Digest),
     Sha1(Sha1),
     Sha256(Sha256),
+    Sha512(Sha512),
+    Md5(Md5),
+    XxHash64(XxHash64),
+    XxHash3(Box<XxHash3_64>),
+    XxHash128(Box<XxHash3_128>),
 }
 
 impl Checksummer {
@@ -182,6 +226,11 @@ impl Checksummer {
         let state = match (algorithm.crc(), algorithm) {
             (Some(crc), _) => State::Crc(crc_fast::Digest::new(crc)),
             (None, ChecksumAlgorithm::Sha1) => State::Sha1(Sha1::new()),
+            (None, ChecksumAlgorithm::Sha512) => State::Sha512(Sha512::new()),
+            (None, ChecksumAlgorithm::Md5) => State::Md5(Md5::new()),
+            (None, ChecksumAlgorithm::XxHash64) => State::XxHash64(XxHash64::with_seed(0)),
+            (None, ChecksumAlgorithm::XxHash3) => State::XxHash3(Box::default()),
+            (None, ChecksumAlgorithm::XxHash128) => State::XxHash128(Box::default()),
             (None, _) => State::Sha256(Sha256::new()),
         };
         Self { algorithm, state }
@@ -193,24 +242,27 @@ impl Checksummer {
             State::Crc(digest) => digest.update(bytes),
             State::Sha1(digest) => digest.update(bytes),
             State::Sha256(digest) => digest.update(bytes),
+            State::Sha512(digest) => digest.update(bytes),
+            State::Md5(digest) => digest.update(bytes),
+            State::XxHash64(hasher) => hasher.write(bytes),
+            State::XxHash3(hasher) => hasher.write(bytes),
+            State::XxHash128(hasher) => hasher.write(bytes),
         }
     }
 
     /// Returns the checksum of all bytes added.
     pub fn finish(self) -> Checksum {
-        let mut bytes = [0; 32];
+        let algorithm = self.algorithm;
+        let checksum = |digest: &[u8]| Checksum::from_digest(algorithm, digest);
         match self.state {
-            State::Crc(digest) => return Checksum::from_crc(self.algorithm, digest.finalize()),
-            State::Sha1(digest) => {
-                for (to, from) in bytes.iter_mut().zip(digest.finalize()) {
-                    *to = from;
-                }
-            }
-            State::Sha256(digest) => bytes = digest.finalize().into(),
-        }
-        Checksum {
-            algorithm: self.algorithm,
-            bytes,
+            State::Crc(digest) => Checksum::from_crc(algorithm, digest.finalize()),
+            State::Sha1(digest) => checksum(&digest.finalize()),
+            State::Sha256(digest) => checksum(&digest.finalize()),
+            State::Sha512(digest) => checksum(&digest.finalize()),
+            State::Md5(digest) => checksum(&digest.finalize()),
+            State::XxHash64(hasher) => checksum(&hasher.finish().to_be_bytes()),
+            State::XxHash3(hasher) => checksum(&hasher.finish().to_be_bytes()),
+            State::XxHash128(hasher) => checksum(&hasher.finish_128().to_be_bytes()),
         }
     }
 }
@@ -253,7 +305,7 @@ impl ChecksumType {
     ///
     /// # Errors
     ///
-    /// `InvalidRequest` for a full-object SHA, which cannot be computed from parts, and for a
+    /// `InvalidRequest` for a full-object hash, which cannot be computed from parts, and for a
     /// composite CRC-64/NVME, which S3 does not define.
     pub fn check(self, algorithm: ChecksumAlgorithm) -> Result<(), S3Error> {
         let supported = match self {

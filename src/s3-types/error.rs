@@ -47,6 +47,7 @@ macro_rules! codes {
 codes! {
     AccessControlListNotSupported BAD_REQUEST "The bucket does not allow ACLs."
     AccessDenied FORBIDDEN "Access Denied"
+    AccessForbidden FORBIDDEN "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket matches its origin, method and headers."
     AllAccessDisabled FORBIDDEN "All access to this resource has been disabled."
     AuthorizationHeaderMalformed BAD_REQUEST "The authorization header that you provided is not valid."
     AuthorizationQueryParametersError BAD_REQUEST "The authorization query parameters that you provided are not valid."
@@ -66,6 +67,7 @@ codes! {
     InternalError INTERNAL_SERVER_ERROR "We encountered an internal error. Please try again."
     InvalidAccessKeyId FORBIDDEN "The AWS Access Key Id you provided does not exist in our records."
     InvalidArgument BAD_REQUEST "Invalid Argument"
+    InvalidBucketAclWithObjectOwnership BAD_REQUEST "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting"
     InvalidBucketName BAD_REQUEST "The specified bucket is not valid."
     InvalidBucketState CONFLICT "The request is not valid for the current state of the bucket."
     InvalidClientTokenId FORBIDDEN "The security token included in the request is invalid."

@@ -19,12 +19,14 @@
 //! # Ok::<(), s3_types::S3Error>(())
 //! ```
 
+mod access;
 mod attributes;
 mod body;
 mod checksum;
 mod chunked;
 mod condition;
 mod copy;
+mod cors;
 mod encryption;
 mod error;
 mod form;
@@ -43,6 +45,10 @@ mod token;
 mod unset_config;
 mod xml;
 
+pub use access::{
+    ObjectOwnership, PublicAccessBlock, ownership_controls, parse_ownership_controls,
+    parse_public_access_block, public_access_block_configuration,
+};
 pub use attributes::{ChecksumSpec, NewObject, ObjectHeaders, storage_class_name};
 pub use body::{BodyChecksum, BodyHeaders};
 pub use checksum::{
@@ -52,6 +58,7 @@ pub use checksum::{
 pub use chunked::{ChunkEvent, ChunkedDecoder, Framing, Trailers};
 pub use condition::{EtagMatch, ReadConditions, WriteConditions};
 pub use copy::{CopyRange, CopySource, Directive};
+pub use cors::{CorsRequest, CorsRule, cors_configuration, parse_cors};
 pub use encryption::{
     BucketEncryption, Encryption, check_context, encryption_configuration, key_arn, key_name,
     parse_encryption,
@@ -69,7 +76,7 @@ pub use op::{
     ListObjectsV2, ListParts, ListScope, NotImplemented, ObjectTarget, Op, PutObject, ReadObject,
     ResponseOverrides, UploadPart, UploadPartCopy,
 };
-pub use parse::{ExplicitFields, Feature, Request, parse};
+pub use parse::{ExplicitFields, Extension, Feature, Request, SnowballOptions, parse};
 pub use percent::decode_path;
 pub use query::Query;
 pub use range::IfRange;
@@ -83,9 +90,10 @@ pub use xml::{
     CompleteUploadResult, CompletedPart, Delete, DeleteEntry, DeleteOutcome, Deleted, Document,
     Element, GrantType, ListedBucket, ListedMetadata, ListedObject, ListedPart, ListedUpload,
     ListedVersion, NewBucket, NewSession, ObjectAttributes, ObjectToDelete, Owner, Page,
-    UploadDescription, VersionKind, Versioning, access_control_policy, assume_role_result,
-    bucket_list, complete_result, copy_object_result, copy_part_result, delete_result,
-    initiate_result, location_constraint, object_attributes, object_list, object_list_v2,
-    parse_acl, parse_complete, parse_create_bucket, parse_delete, parse_tagging, parse_versioning,
-    part_list, policy_status, tagging, upload_list, version_list, versioning_configuration,
+    UploadDescription, VersionKind, Versioning, VersioningExclusions, access_control_policy,
+    assume_role_result, bucket_list, complete_result, copy_object_result, copy_part_result,
+    delete_result, initiate_result, location_constraint, object_attributes, object_list,
+    object_list_v2, parse_acl, parse_complete, parse_create_bucket, parse_delete, parse_tagging,
+    parse_versioning, part_list, policy_status, tagging, upload_list, version_list,
+    versioning_configuration, versioning_configuration_with_exclusions,
 };

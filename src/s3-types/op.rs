@@ -91,6 +91,24 @@ ops! {
     bucket PutBucketEncryption(BucketTarget),
     /// `DELETE /bucket?encryption`.
     bucket DeleteBucketEncryption(BucketTarget),
+    /// `GET /bucket?cors`.
+    bucket GetBucketCors(BucketTarget),
+    /// `PUT /bucket?cors`; the body is read by `parse_cors`.
+    bucket PutBucketCors(BucketTarget),
+    /// `DELETE /bucket?cors`.
+    bucket DeleteBucketCors(BucketTarget),
+    /// `GET /bucket?publicAccessBlock`.
+    bucket GetPublicAccessBlock(BucketTarget),
+    /// `PUT /bucket?publicAccessBlock`; the body is read by `parse_public_access_block`.
+    bucket PutPublicAccessBlock(BucketTarget),
+    /// `DELETE /bucket?publicAccessBlock`.
+    bucket DeletePublicAccessBlock(BucketTarget),
+    /// `GET /bucket?ownershipControls`.
+    bucket GetBucketOwnershipControls(BucketTarget),
+    /// `PUT /bucket?ownershipControls`; the body is read by `parse_ownership_controls`.
+    bucket PutBucketOwnershipControls(BucketTarget),
+    /// `DELETE /bucket?ownershipControls`.
+    bucket DeleteBucketOwnershipControls(BucketTarget),
     /// `GET /bucket?acl`: always reports full control for the owner only.
     bucket GetBucketAcl(BucketTarget),
     /// `PUT /bucket?acl`: only `private` is legal, in the header or in the body, which is read by

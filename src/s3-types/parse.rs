@@ -1,6 +1,7 @@
 //! Routes a request's method, path, query and headers to an operation.
 
 mod bucket;
+mod extension;
 mod feature;
 mod object;
 
@@ -8,6 +9,7 @@ use std::borrow::Cow;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
+use crate::access::ObjectOwnership;
 use crate::body::{BodyHeaders, ChecksumTarget};
 use crate::checksum::{ChecksumAlgorithm, Checksummer};
 use crate::encryption::Encryption;
@@ -23,6 +25,7 @@ use crate::target::{Domains, Target};
 use crate::token::token_position;
 use crate::xml::Owner;
 
+pub use crate::parse::extension::{Extension, SnowballOptions};
 pub use crate::parse::feature::Feature;
 
 /// Query parameters that signers add and that never stand for a header.
@@ -49,6 +52,8 @@ pub struct Request {
     pub encryption: Option<Encryption>,
     /// `x-amz-bypass-governance-retention`. It takes effect only if the caller is authorized.
     pub bypass_governance: bool,
+    /// The MinIO extension that replaces the usual effect of `op`.
+    pub extension: Option<Extension>,
     /// An unsupported feature that the request needs. Such a request fails with `NotImplemented`
     /// rather than being partly executed.
     pub unsupported: Option<Feature>,
@@ -63,6 +68,8 @@ pub struct Request {
 pub struct ExplicitFields {
     /// The value of `x-amz-acl`.
     pub canned_acl: Option<String>,
+    /// The value of `x-amz-object-ownership`.
+    pub ownership: Option<ObjectOwnership>,
     /// Whether `x-amz-storage-class` has a value.
     pub storage_class: bool,
     /// Whether `x-amz-metadata-directive` has a value.
@@ -117,7 +124,7 @@ pub fn parse(
         query: &query,
         headers: &headers,
     };
-    let op = match target {
+    let mut op = match target {
         Target::Service => service_op(&head)?,
         Target::Bucket(bucket) => bucket_op(&head, bucket)?,
         Target::Object(bucket, key) => object_op(&head, bucket, key)?,
@@ -127,14 +134,19 @@ pub fn parse(
         _ => ChecksumTarget::Body,
     };
     let keys = CustomerKeys::from_headers(&headers)?;
+    let extension = Extension::parse(&headers, &mut op)?;
+    // Only validated: SSE-KMS always uses a bucket key.
+    extension::flag(&headers, "x-amz-server-side-encryption-bucket-key-enabled")?;
     Ok(Request {
         body: BodyHeaders::from_headers(&headers, checksum_target)?,
         encryption: Encryption::from_headers(&headers, &op, &keys)?,
         keys,
         bypass_governance: flag_header(&headers, BYPASS_GOVERNANCE)?,
-        unsupported: Feature::detect(&head, &op)?,
+        unsupported: Feature::detect(&head, &op, extension.as_ref())?,
+        extension,
         explicit: ExplicitFields {
             canned_acl: non_empty_header(&headers, "x-amz-acl")?,
+            ownership: object_ownership(&headers)?,
             storage_class: non_empty_header(&headers, "x-amz-storage-class")?.is_some(),
             metadata_directive: non_empty_header(&headers, "x-amz-metadata-directive")?.is_some(),
         },
@@ -144,6 +156,15 @@ pub fn parse(
         ],
         op,
     })
+}
+
+fn object_ownership(headers: &HeaderMap) -> Result<Option<ObjectOwnership>, S3Error> {
+    let name = "x-amz-object-ownership";
+    let parse = |text: String| {
+        let message = "Invalid x-amz-object-ownership header";
+        ObjectOwnership::parse(&text).ok_or_else(|| S3Error::invalid_argument(name, &text, message))
+    };
+    non_empty_header(headers, name)?.map(parse).transpose()
 }
 
 /// The parts of a request that decide its operation.

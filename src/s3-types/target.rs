@@ -38,6 +38,12 @@ impl Domains {
         self.bucket_from_host(host)
     }
 
+    /// Returns the bucket that a request addresses in either style, if its name is valid.
+    pub fn request_bucket(&self, path: &str, headers: &HeaderMap) -> Option<BucketName> {
+        let in_path = || decode(path.strip_prefix('/')?.split('/').next()?, Plus::Literal).ok();
+        bucket_name(&self.bucket_from_headers(headers).or_else(in_path)?).ok()
+    }
+
     /// Returns the bucket part of a host under one of the domains. Reserved names are excluded,
     /// because Helm charts and operators use `minio.domain` for the service itself.
     fn bucket_from_host(&self, host: &str) -> Option<String> {

@@ -11,18 +11,12 @@ use crate::xml::Document;
 pub enum UnsetConfiguration {
     /// `?accelerate`.
     Accelerate,
-    /// `?cors`.
-    Cors,
     /// `?lifecycle`.
     Lifecycle,
     /// `?logging`.
     Logging,
     /// `?notification`.
     Notification,
-    /// `?ownershipControls`.
-    OwnershipControls,
-    /// `?publicAccessBlock`.
-    PublicAccessBlock,
     /// `?replication`.
     Replication,
     /// `?requestPayment`.
@@ -47,10 +41,7 @@ impl UnsetConfiguration {
                 document.text("Payer", "BucketOwner");
                 Ok(document.finish())
             }
-            Self::Cors => Err(ErrorCode::NoSuchCORSConfiguration),
             Self::Lifecycle => Err(ErrorCode::NoSuchLifecycleConfiguration),
-            Self::OwnershipControls => Err(ErrorCode::OwnershipControlsNotFoundError),
-            Self::PublicAccessBlock => Err(ErrorCode::NoSuchPublicAccessBlockConfiguration),
             Self::Replication => Err(ErrorCode::ReplicationConfigurationNotFoundError),
             Self::Website => Err(ErrorCode::NoSuchWebsiteConfiguration),
         }

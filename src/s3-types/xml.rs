@@ -18,8 +18,9 @@ mod write;
 pub use acl::{access_control_policy, parse_acl};
 pub use attributes::{ObjectAttributes, object_attributes};
 pub use bucket::{
-    ListedBucket, NewBucket, Versioning, bucket_list, location_constraint, parse_create_bucket,
-    parse_versioning, policy_status, versioning_configuration,
+    ListedBucket, NewBucket, Versioning, VersioningExclusions, bucket_list, location_constraint,
+    parse_create_bucket, parse_versioning, policy_status, versioning_configuration,
+    versioning_configuration_with_exclusions,
 };
 pub use copy::{copy_object_result, copy_part_result};
 pub use delete::{

@@ -66,7 +66,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use types::NodeId;
 
-use crate::admin_router::AdminRouter;
+use crate::admin_router::{AdminRouter, bucket_cors_rules};
 use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
 use crate::web_console::ConsoleListener;
 
@@ -552,11 +552,16 @@ fn build_service(
             &config.limits,
             node.control.frozen(),
         );
+        let bucket_rules = bucket_cors_rules(config, &node.cluster_state);
         let (node, metrics) = (Arc::clone(&node), Arc::clone(&metrics));
         let service = Router::new(node, metrics, config.metrics, s3);
         let inner = AdminRouter::new(admin, sts, service, tasks);
         let origins = config.cors_origins.clone();
-        Cors { origins, inner }
+        Cors {
+            origins,
+            bucket_rules,
+            inner,
+        }
     });
     let observed = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
     (observed, reloadable)

@@ -55,6 +55,8 @@ pub(crate) const ALL: &[Target] = &[
     Target::new("post_form", s3::post_form),
     Target::new("post_policy", s3::post_policy),
     Target::new("upload_id", ::s3_api::fuzz::upload_id),
+    Target::new("tar_archive", ::s3_api::fuzz::tar_archive),
+    Target::new("zip_directory", ::s3_api::fuzz::zip_directory),
     // The admin API and STS.
     Target::new("admin_request", admin_api::fuzz::admin_request),
     Target::new("admin_encryption", credentials::admin_encryption),

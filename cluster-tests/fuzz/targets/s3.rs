@@ -194,6 +194,9 @@ pub(super) fn xml(input: &[u8]) -> Option<()> {
         .or_else(|| check_encryption(input))
         .or_else(|| check_object_lock(input))
         .or_else(|| s3_types::parse_versioning(input).ok().map(drop))
+        .or_else(|| s3_types::parse_cors(input).ok().map(drop))
+        .or_else(|| s3_types::parse_public_access_block(input).ok().map(drop))
+        .or_else(|| s3_types::parse_ownership_controls(input).ok().map(drop))
         .or_else(|| s3_types::parse_create_bucket(input).ok().map(drop))
         .or_else(|| s3_types::parse_acl(input, &owner()).ok())
 }

@@ -230,11 +230,11 @@ def test_bucket_import_reports_every_setting_that_it_drops(server):
         "partial/replication.xml": b"<ReplicationConfiguration/>",
         "partial/unknown.xml": b"<Unknown/>",
         "partial/versioning.xml": b"<VersioningConfiguration><Status>Enabled</Status>"
-        b"<ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes></VersioningConfiguration>",
+        b"<ExcludedPrefixes><Prefix></Prefix></ExcludedPrefixes></VersioningConfiguration>",
     }
     report = admin_request(server, "PUT", "import-bucket-metadata", build_zip(settings))["buckets"]
     assert report["complete"] == {}
-    for reason in ("remoteTargets: ", "replication: ", "unknown.xml: ", "versioning: Excluded prefixes"):
+    for reason in ("remoteTargets: ", "replication: ", "unknown.xml: ", "versioning: Versioning is enabled without"):
         assert reason in report["partial"]["error"]
     assert server.client().get_bucket_versioning(Bucket="partial")["Status"] == "Enabled"
 

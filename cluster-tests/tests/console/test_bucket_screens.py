@@ -125,3 +125,43 @@ def test_incomplete_upload_is_aborted(server, console):
     console.click("Abort a b+c%/../d")
     console.submit("Abort upload")
     assert [upload["Key"] for upload in s3.list_multipart_uploads(Bucket=bucket)["Uploads"]] == ["kept"]
+
+
+def test_cors_rules_saved_in_the_console_control_what_a_page_may_do(server, console, browser):
+    s3, bucket = server.client(signature_version="s3v4"), server.bucket()
+    allowed, other = (f"http://{name}.test:{server.port}" for name in ("app", "other"))
+    console.goto(f"/bucket/cors?bucket={bucket}")
+    console.click("Add rule")
+    console.fill("Allowed origins", allowed)
+    console.field("PUT").check()
+    console.fill("Exposed headers", "ETag")
+    console.click("Save CORS rules")
+    console.expect_text("CORS rules saved")
+    console.audit("bucket-cors")
+
+    def fetch(origin, method):
+        """Returns the ETag that a page on `origin` can read, or the name of its error."""
+        url = s3.generate_presigned_url(f"{method.lower()}_object", {"Bucket": bucket, "Key": "k"})
+        page.goto(f"{origin}/{bucket}/page")
+        script = "([url, method]) => fetch(url, {method}).then(r => r.headers.get('etag'), e => e.name)"
+        return page.evaluate(script, [url, method])
+
+    with browser.new_page() as page:
+        assert fetch(other, "PUT") == "TypeError"
+        assert_error("404", s3.head_object, Bucket=bucket, Key="k")
+        assert fetch(allowed, "PUT") == fetch(allowed, "GET") == s3.head_object(Bucket=bucket, Key="k")["ETag"]
+        assert fetch(other, "GET") == fetch(allowed, "DELETE") == "TypeError"
+        s3.head_object(Bucket=bucket, Key="k")
+
+
+def test_access_restrictions_take_effect(server, console):
+    s3, bucket = server.client(), server.bucket()
+    console.goto(f"/bucket/access?bucket={bucket}")
+    console.field("Reject public bucket policies").check()
+    console.click("Save public access block")
+    console.expect_text("Public access block saved")
+    console.field("Object ownership").select_option("BucketOwnerEnforced")
+    console.click("Save ownership")
+    console.expect_text("Ownership saved")
+    assert s3.get_public_access_block(Bucket=bucket)["PublicAccessBlockConfiguration"]["BlockPublicPolicy"]
+    assert_error("AccessControlListNotSupported", s3.put_object, Bucket=bucket, Key="k", ACL="public-read")

@@ -358,8 +358,8 @@ def test_unimplemented_operation_returns_501(server):
     s3.put_object(Bucket=bucket, Key="k", Body=b"stays")
     table = [
         (
-            s3.put_bucket_cors,
-            {"CORSConfiguration": {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}},
+            s3.put_bucket_accelerate_configuration,
+            {"AccelerateConfiguration": {"Status": "Enabled"}},
         ),
     ]
     for call, params in table:

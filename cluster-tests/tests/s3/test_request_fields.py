@@ -69,6 +69,7 @@ STORED_HEADERS = [
 ]
 SSE_C = [f"server-side-encryption-customer-{name}" for name in ("algorithm", "key", "key-md5")]
 DIGEST_SIZES = {"crc32": 4, "crc32c": 4, "crc64nvme": 8, "sha1": 20, "sha256": 32}
+DIGEST_SIZES |= {"sha512": 64, "md5": 16, "xxhash64": 8, "xxhash3": 8, "xxhash128": 16}
 LOCK = [f"x-amz-object-lock-{name}" for name in ("mode", "retain-until-date", "legal-hold")]
 EVENT_HOLD = [f"x-amz-object-lock-event-hold{suffix}" for suffix in ("", "-duration-days", "-duration-years")]
 
@@ -118,6 +119,10 @@ HONOURED_FIELDS = [
     ("CopyObject", "x-amz-tagging-directive", "x", "InvalidArgument"),
     (f"{WRITES} {READS} DeleteObjects DeleteBucket", "x-amz-expected-bucket-owner", "123456789012", "AccessDenied"),
     (COPIES, "x-amz-source-expected-bucket-owner", "123456789012", "AccessDenied"),
+    ("CreateBucket", "x-amz-object-ownership", "x", "InvalidArgument"),
+    ("PutObject", "x-amz-meta-snowball-auto-extract", "true", "BadRequest"),
+    ("DeleteObject DeleteBucket", "x-minio-force-delete", "x", "InvalidArgument"),
+    ("GetObject ListObjectsV2", "x-minio-extract", "x", "InvalidArgument"),
     ("GetObjectAttributes", "x-amz-object-attributes", "ObjectSize", "<ObjectSize>8<"),
     ("GetObjectAttributes", "x-amz-max-parts", "x", "InvalidArgument"),
     ("GetObjectAttributes", "x-amz-part-number-marker", "x", "InvalidArgument"),
@@ -148,7 +153,7 @@ REJECTED_FIELDS = [
     *[("PutObject CopyObject CreateMultipartUpload", name, "1") for name in EVENT_HOLD],
     ("CompleteMultipartUpload PutObjectTagging", "x-amz-object-lock-legal-hold", "ON"),
     *[("PutObjectAcl", f"x-amz-grant-{to}", "id=1") for to in "read write read-acp write-acp full-control".split()],
-    *[("PutObject", f"x-amz-checksum-{name}", "AA==") for name in "md5 sha512 xxhash3 xxhash64 xxhash128 new".split()],
+    ("PutObject", "x-amz-checksum-new", "AA=="),
     *[(WRITES, f"x-minio-source-{name}", "true") for name in ("mtime", "etag", "deletemarker", "replication-check")],
     *[("PutObject", f"x-minio-{name}", "1") for name in ("meta-a", "internal-crc", "replication-ssec-crc", "new")],
     *[("ListObjects", f"?replication-{name}", "") for name in ("check", "metrics", "reset-status")],
@@ -156,7 +161,7 @@ REJECTED_FIELDS = [
     ("GetObject", "?lambdaArn", "x"),
     ("PutObject", "x-amz-website-redirect-location", "/x"),
     ("PutObject", "x-amz-write-offset-bytes", "8"),
-    ("PutObject", "x-amz-meta-snowball-auto-extract", "true"),
+    ("CopyObject CreateMultipartUpload", "x-amz-meta-snowball-auto-extract", "true"),
     ("PutObject", "x-amz-rename-source", "/x"),
     ("PutObject", "content-range", "bytes 0-2/8"),
     ("PutObject", "x-amz-copy-source-if-match", "x"),
@@ -173,13 +178,11 @@ REJECTED_FIELDS = [
     ("DeleteObject", "x-amz-if-match-size", "1"),
     ("DeleteObject", "x-amz-if-match-last-modified-time", PAST),
     ("AbortMultipartUpload", "x-amz-if-match-initiated-time", PAST),
-    ("DeleteObject DeleteObjects DeleteBucket", "x-minio-force-delete", "1"),
+    ("DeleteObjects", "x-minio-force-delete", "1"),
     ("DeleteObject", "?x-minio-force-delete", "true"),
-    ("GetObject ListObjectsV2 PutObject", "x-minio-extract", "true"),
     ("CreateBucket", "x-minio-force-create", "true"),
     ("PutObject", "x-amz-bucket-object-lock-enabled", "true"),
     ("CreateBucket", "x-amz-bucket-namespace", "account-regional"),
-    ("CreateBucket", "x-amz-object-ownership", "ObjectWriter"),
     ("PutObject CopyObject CreateMultipartUpload CompleteMultipartUpload DeleteObjects", "?versionId", "null"),
     ("DeleteObject AbortMultipartUpload", "?partNumber", "1"),
     ("DeleteBucket", "?uploadId", "x"),
@@ -226,7 +229,6 @@ REJECTED_BODIES = [
     ("CreateBucket", BUCKET % "<Bucket/>", "NotImplemented"),
     ("CreateBucket", BUCKET % "<New/>", "MalformedXML"),
     ("PutBucketVersioning", VERSIONING % "<MfaDelete>Enabled</MfaDelete>", "NotImplemented"),
-    ("PutBucketVersioning", VERSIONING % "<ExcludeFolders>true</ExcludeFolders>", "NotImplemented"),
     ("PutBucketVersioning", VERSIONING % "<PurgeOnDelete>on</PurgeOnDelete>", "MalformedXML"),
     ("PutBucketEncryption", ENCRYPTION % BLOCK_SSE_C, "NotImplemented"),
     ("PutBucketEncryption", ENCRYPTION % "<New/>", "MalformedXML"),
@@ -237,10 +239,7 @@ REJECTED_BODIES = [
     ("DeleteObjects", DELETE % f"<LastModifiedTime>{PAST}</LastModifiedTime>", "NotImplemented"),
     ("DeleteObjects", DELETE % "<ETag>other</ETag>", "PreconditionFailed"),
     ("DeleteObjects", DELETE % "<New/>", "MalformedXML"),
-    *[
-        ("CompleteMultipartUpload", PART % f"<Checksum{name}>AA==</Checksum{name}>", "NotImplemented")
-        for name in ("MD5", "SHA512", "XXHASH3", "XXHASH64", "XXHASH128")
-    ],
+    ("CompleteMultipartUpload", PART % "<ChecksumNew>AA==</ChecksumNew>", "NotImplemented"),
 ]
 
 
@@ -329,7 +328,12 @@ def test_form_fields_are_honoured_or_rejected(probe):
         fields = {**form["fields"], "file": ("file", b"new")}
         return urllib3.request("POST", form["url"], fields=fields, headers=headers, retries=False).status
 
-    for name in ("x-minio-fanout-list", "x-amz-grant-read", "x-amz-write-offset-bytes"):
+    for name in (
+        "x-minio-fanout-list",
+        "x-amz-grant-read",
+        "x-amz-write-offset-bytes",
+        "x-amz-meta-snowball-auto-extract",
+    ):
         assert post({name: "1"}) == 501, name
     assert post({}, {"if-none-match": "*"}) == 501
     assert post({"if-none-match": "*"}) == 412

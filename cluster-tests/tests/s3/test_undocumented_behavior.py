@@ -80,7 +80,7 @@ def test_full_object_checksum_needs_no_part_checksums(server):
 
 def test_unsupported_checksum_is_rejected(server):
     path = f"/{server.bucket()}/k"
-    for name in ("md5", "sha512", "xxhash64"):
+    for name in ("md4", "blake3"):
         status, _, text = server.signed_request(
             "PUT", path, b"hello", {f"x-amz-checksum-{name}": base64.b64encode(hashlib.md5().digest()).decode()}
         )

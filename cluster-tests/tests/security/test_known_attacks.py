@@ -247,7 +247,6 @@ def test_features_exploited_elsewhere_are_not_implemented(server):
     bucket = server.bucket()
     for method, path, query in [
         ("POST", f"/{bucket}/k", "select&select-type=2"),
-        ("PUT", f"/{bucket}", "cors"),
     ]:
         assert_equal(server.signed_request(method, path, query=query)[0], 501, f"{method} {path}?{query}")
 

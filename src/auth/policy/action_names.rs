@@ -4,17 +4,12 @@ use crate::action::Action;
 
 /// Bucket actions that policies may name even if they are not implemented. All `EXTRA_` lists
 /// come from the S3 Service Authorization Reference and from MinIO.
-const EXTRA_BUCKET_ACTIONS: [&str; 13] = [
-    "s3:DeleteBucketCors",
-    "s3:ForceDeleteBucket",
+const EXTRA_BUCKET_ACTIONS: [&str; 8] = [
     "s3:HeadBucket",
     "s3:ListenBucketNotification",
     "s3:PutAccelerateConfiguration",
-    "s3:PutBucketCors",
     "s3:PutBucketLogging",
     "s3:PutBucketNotification",
-    "s3:PutBucketOwnershipControls",
-    "s3:PutBucketPublicAccessBlock",
     "s3:PutBucketWebsite",
     "s3:PutLifecycleConfiguration",
     "s3:PutReplicationConfiguration",

@@ -149,6 +149,18 @@ impl Condition {
         !self.negated && !self.if_exists && self.quantifier != Quantifier::All
     }
 
+    /// Returns whether the values identify particular callers: they have no wildcards or variables,
+    /// and no network covers much of the internet.
+    pub(super) fn has_fixed_values(&self) -> bool {
+        match &self.predicate {
+            Predicate::Text(patterns) => patterns.iter().all(Pattern::is_literal),
+            // Only the last component of an ARN names the user.
+            Predicate::Arn(names) => names.iter().all(|[.., user]| user.is_literal()),
+            Predicate::Network(networks) => !networks.iter().any(Network::is_broad),
+            _ => false,
+        }
+    }
+
     /// Returns roughly the bytes that the condition occupies.
     pub(super) fn memory_size(&self) -> usize {
         let values: usize = match &self.predicate {

@@ -38,7 +38,7 @@ const KEYS: [&str; 31] = [
 ];
 
 /// Headers that are condition keys with the prefix `s3:`.
-const HEADERS: [&str; 14] = [
+const HEADERS: [&str; 15] = [
     "if-match",
     "if-none-match",
     "x-amz-acl",
@@ -48,6 +48,7 @@ const HEADERS: [&str; 14] = [
     "x-amz-grant-write",
     "x-amz-grant-write-acp",
     "x-amz-metadata-directive",
+    "x-amz-object-ownership",
     "x-amz-server-side-encryption",
     "x-amz-server-side-encryption-aws-kms-key-id",
     "x-amz-server-side-encryption-customer-algorithm",

@@ -19,6 +19,18 @@ impl Network {
         Some(Self(network.trunc()))
     }
 
+    /// Returns whether the network is wider than /8 for IPv4 or /32 for IPv6, which AWS considers
+    /// public.
+    pub(super) fn is_broad(&self) -> bool {
+        match self.0 {
+            IpNet::V4(network) => network.prefix_len() < 8,
+            IpNet::V6(network) if network.addr().to_ipv4_mapped().is_some() => {
+                network.prefix_len() < 96 + 8
+            }
+            IpNet::V6(network) => network.prefix_len() < 32,
+        }
+    }
+
     /// Returns whether the network contains `address`. An IPv6 network wider than the IPv4-mapped
     /// range, such as `::/0`, contains no IPv4 addresses.
     pub fn contains(&self, address: IpAddr) -> bool {

@@ -125,6 +125,11 @@ impl Pattern {
         matches!(&self.pieces[..], [Piece::Text(text), Piece::Any] if text == prefix)
     }
 
+    /// Returns whether the pattern has neither wildcards nor variables.
+    pub(super) fn is_literal(&self) -> bool {
+        self.pieces.iter().all(|it| matches!(it, Piece::Text(_)))
+    }
+
     /// Returns whether all of `text` matches. A variable without exactly one value uses its
     /// default, or else matches nothing.
     pub(super) fn matches(&self, text: &str, context: &ConditionValues) -> bool {

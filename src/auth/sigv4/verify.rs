@@ -16,6 +16,9 @@ use crate::sigv4::signing_key::{Scope, SigningKey};
 /// Maximum clock skew between client and server: 15 minutes.
 pub(crate) const SKEW_MS_MAX: u64 = 900_000;
 
+/// MinIO's headers that make a request affect other objects than the one in its path.
+const EXTENSION_HEADERS: [&str; 2] = ["x-minio-extract", "x-minio-force-delete"];
+
 /// Proof that a request was signed with an access key's secret. Only verification creates it.
 #[derive(Debug)]
 pub struct VerifiedSignature {
@@ -174,8 +177,8 @@ impl ClaimV4 {
         }
     }
 
-    /// Checks that `host` and all `x-amz-*` headers are signed, so that an intermediary cannot add
-    /// one.
+    /// Checks that `host`, all `x-amz-*` headers and [`EXTENSION_HEADERS`] are signed, so that an
+    /// intermediary cannot add one.
     ///
     /// Two are exempt: `x-amz-content-sha256` is always part of the canonical request, and
     /// CloudFront's `x-amz-cf-id` has no effect here.
@@ -185,7 +188,7 @@ impl ClaimV4 {
             .headers
             .keys()
             .map(|name| name.as_str())
-            .filter(|name| name.starts_with("x-amz-"))
+            .filter(|name| name.starts_with("x-amz-") || EXTENSION_HEADERS.contains(name))
             .filter(|name| !matches!(*name, "x-amz-content-sha256" | "x-amz-cf-id"))
             .filter(|name| !signed(name))
             .collect();

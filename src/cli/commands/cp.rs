@@ -44,7 +44,8 @@ pub(crate) struct NewObjectArgs {
     /// Storage class, such as STANDARD or REDUCED_REDUNDANCY.
     #[arg(long, alias = "sc", value_name = "CLASS")]
     storage_class: Option<String>,
-    /// Checksum algorithm: CRC32C (default), CRC32, CRC64NVME, SHA1 or SHA256.
+    /// Checksum algorithm: CRC32C (default), CRC32, CRC64NVME, SHA1, SHA256, SHA512, MD5,
+    /// XXHASH64, XXHASH3 or XXHASH128.
     #[arg(long, value_name = "ALGORITHM", value_parser = parse_algorithm)]
     checksum: Option<ChecksumAlgorithm>,
     #[command(flatten)]

@@ -23,6 +23,9 @@ pub(crate) struct LsArgs {
     /// List incomplete multipart uploads.
     #[arg(short = 'I', long, conflicts_with_all = ["versions", "rewind"])]
     incomplete: bool,
+    /// List the files inside a ZIP object, such as ALIAS/BUCKET/archive.zip/.
+    #[arg(long, conflicts_with_all = ["versions", "rewind", "incomplete"])]
+    pub(super) zip: bool,
     /// List only objects of this storage class.
     #[arg(long, alias = "sc", value_name = "CLASS")]
     storage_class: Option<String>,

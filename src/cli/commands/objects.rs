@@ -33,6 +33,9 @@ pub(crate) struct CatArgs {
     /// Print only the last BYTES bytes.
     #[arg(long, value_name = "BYTES", conflicts_with = "offset")]
     tail: Option<u64>,
+    /// Read a file inside a ZIP object, such as ALIAS/BUCKET/archive.zip/FILE.
+    #[arg(long, conflicts_with_all = ["part_number", "rewind"])]
+    pub(super) zip: bool,
     /// Print only this part of a multipart object. The whole part is held in memory.
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["offset", "tail"])]
     part_number: Option<u32>,

@@ -4,7 +4,7 @@ use std::io::{BufRead, stdin};
 use std::sync::Arc;
 
 use clap::Args;
-use http::Method;
+use http::{HeaderValue, Method};
 use serde_json::json;
 use types::Timestamp;
 
@@ -50,6 +50,10 @@ pub(crate) struct RmArgs {
     /// Abort incomplete multipart uploads.
     #[arg(short = 'I', long, conflicts_with_all = ["versions", "non_current", "version_id"])]
     incomplete: bool,
+    /// Permanently remove all versions of the key and of everything below it, in one request.
+    /// Requires --force.
+    #[arg(long, requires = "force", conflicts_with_all = ["recursive", "versions", "non_current", "version_id", "incomplete", "dry_run", "older_than", "newer_than"])]
+    purge: bool,
     /// Show what would be removed without removing it.
     #[arg(long, alias = "fake")]
     dry_run: bool,
@@ -78,7 +82,11 @@ impl RmArgs {
         let mut failed = 0;
         for path in &self.paths {
             let remote = session.parse_remote(path)?;
-            if let Err(error) = self.remove(session, &remote, &mut failed).await {
+            let result = match self.purge {
+                true => purge(session, &remote).await,
+                false => self.remove(session, &remote, &mut failed).await,
+            };
+            if let Err(error) = result {
                 session.output.print_error(&session.program, &error);
                 failed += 1;
             }
@@ -261,6 +269,19 @@ impl RmArgs {
         }
         Ok(())
     }
+}
+
+/// Removes all versions at and below a key with MinIO's forced delete.
+async fn purge(session: &Session, target: &RemotePath) -> Result<(), Error> {
+    if target.key.is_empty() {
+        return Err(Error::Usage(format!(
+            "`{target}` has no key: use `rb --force` to remove a bucket"
+        )));
+    }
+    let request = ApiRequest::new(Method::DELETE, &target.bucket, &target.key);
+    let request = request.header("x-minio-force-delete", HeaderValue::from_static("true"));
+    session.client(&target.alias)?.send(&request).await?;
+    print_removed(session, target, None, None)
 }
 
 /// Reports a removed object or version, or the delete marker that was created.

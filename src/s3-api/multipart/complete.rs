@@ -1,8 +1,8 @@
 //! Validates a `CompleteMultipartUpload` request against the stored parts. Does no I/O.
 
 use s3_types::{
-    Checksum, ChecksumType, CompleteMultipartUpload, CompletedPart, ErrorCode, ObjectChecksum,
-    S3Error,
+    Checksum, ChecksumAlgorithm, ChecksumType, CompleteMultipartUpload, CompletedPart, ErrorCode,
+    ObjectChecksum, S3Error,
 };
 use store::{Part, Upload};
 use types::Etag;
@@ -106,6 +106,16 @@ fn check_part(upload: &Upload, requested: &CompletedPart, stored: &Part) -> Resu
     }
 }
 
+/// Returns the checksum of an upload that was created without an algorithm. There is none if a part
+/// declared another algorithm than the default.
+fn default_checksum(parts: &[Part]) -> Option<ObjectChecksum> {
+    let with_size = |part: &Part| {
+        let sum = part_checksum(part).filter(|sum| sum.algorithm() == ChecksumAlgorithm::DEFAULT);
+        Some((sum?, part.extent.plain_size()))
+    };
+    s3_types::combine_crcs(&parts.iter().map(with_size).collect::<Option<Vec<_>>>()?)
+}
+
 /// Computes the object's checksum, and compares it with the request's, if given.
 fn object_checksum(
     op: &CompleteMultipartUpload,
@@ -119,7 +129,7 @@ fn object_checksum(
                  not include an object checksum.",
             ));
         }
-        return Ok(None);
+        return Ok(default_checksum(parts));
     };
     if op.checksum_type.is_some_and(|kind| kind != spec.kind) {
         return Err(S3Error::invalid_request(format!(

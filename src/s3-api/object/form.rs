@@ -122,6 +122,11 @@ fn to_put_request(
     put.uri = Uri::try_from(&path).map_err(|_| ErrorCode::KeyTooLongError)?;
     put.headers = form.headers(&head.headers)?;
     let mut request = s3_types::parse(&Method::PUT, &path, "", &put.headers, &handler.domains)?;
+    if request.extension.is_some() {
+        return Err(S3Error::not_implemented(
+            "Extracting an archive from a form",
+        ));
+    }
     if let (Op::PutObject(op), Some(tags)) = (&mut request.op, form.field("tagging")) {
         op.new.tags = parse_tagging(tags.as_bytes(), TagTarget::Object)?;
     }

@@ -30,6 +30,16 @@ pub(crate) fn required_action(op: &Op) -> Option<Action> {
         Op::PutBucketEncryption(_) | Op::DeleteBucketEncryption(_) => {
             Action::PutEncryptionConfiguration
         }
+        Op::GetBucketCors(_) => Action::GetBucketCORS,
+        Op::PutBucketCors(_) | Op::DeleteBucketCors(_) => Action::PutBucketCORS,
+        Op::GetPublicAccessBlock(_) => Action::GetBucketPublicAccessBlock,
+        Op::PutPublicAccessBlock(_) | Op::DeletePublicAccessBlock(_) => {
+            Action::PutBucketPublicAccessBlock
+        }
+        Op::GetBucketOwnershipControls(_) => Action::GetBucketOwnershipControls,
+        Op::PutBucketOwnershipControls(_) | Op::DeleteBucketOwnershipControls(_) => {
+            Action::PutBucketOwnershipControls
+        }
         Op::GetBucketAcl(_) => Action::GetBucketAcl,
         Op::PutBucketAcl(_) => Action::PutBucketAcl,
         Op::GetAbsentConfiguration(op) => unset_config_action(op.kind),
@@ -104,12 +114,9 @@ fn by_version(version: Option<VersionId>, current: Action, explicit: Action) -> 
 fn unset_config_action(kind: UnsetConfiguration) -> Action {
     match kind {
         UnsetConfiguration::Accelerate => Action::GetAccelerateConfiguration,
-        UnsetConfiguration::Cors => Action::GetBucketCORS,
         UnsetConfiguration::Lifecycle => Action::GetLifecycleConfiguration,
         UnsetConfiguration::Logging => Action::GetBucketLogging,
         UnsetConfiguration::Notification => Action::GetBucketNotification,
-        UnsetConfiguration::OwnershipControls => Action::GetBucketOwnershipControls,
-        UnsetConfiguration::PublicAccessBlock => Action::GetBucketPublicAccessBlock,
         UnsetConfiguration::Replication => Action::GetReplicationConfiguration,
         UnsetConfiguration::RequestPayment => Action::GetBucketRequestPayment,
         UnsetConfiguration::Website => Action::GetBucketWebsite,

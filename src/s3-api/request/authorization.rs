@@ -107,6 +107,14 @@ pub(crate) async fn authorize_op(
         (Err(_), Op::CreateBucket(op)) if is_usable_bucket(ctx, state, &op.bucket) => {
             return Err(ErrorCode::BucketAlreadyOwnedByYou.into());
         }
+        // MinIO policies name this action separately. A Deny of either one applies.
+        (permit, Op::DeleteBucketCors(op)) => {
+            let bucket = Resource::Bucket(op.bucket.clone());
+            for action in [action, Action::DeleteBucketCors] {
+                ctx.check_not_denied(state, action, &bucket)?;
+            }
+            permit.or_else(|_| ctx.authorize(state, Action::DeleteBucketCors, bucket))?
+        }
         (permit, _) => permit?,
     };
     let tag_policies = None;

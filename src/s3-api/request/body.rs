@@ -16,6 +16,7 @@ use s3_types::{
 };
 use sha2::{Digest, Sha256};
 use store::{INLINE_MAX, ObjectMetadata};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use crate::metadata::to_stored_checksum;
@@ -83,6 +84,8 @@ enum BodyDecoder {
         file: Box<FormFile>,
         buffered: Bytes,
     },
+    /// An entry of an archive that has already been received and verified.
+    Entry(mpsc::Receiver<Bytes>),
     /// `aws-chunked`, optionally with chunk signatures.
     Chunked {
         decoder: Box<ChunkedDecoder>,
@@ -224,6 +227,24 @@ impl RequestBody {
         })
     }
 
+    /// Creates the body of an archive's entry, whose `size` bytes arrive through `data`.
+    pub(crate) fn for_archive_entry(
+        size: u64,
+        data: mpsc::Receiver<Bytes>,
+        body_state: BodyState,
+    ) -> Result<Self, S3Error> {
+        let headers = BodyHeaders {
+            content_length: Some(size),
+            ..BodyHeaders::default()
+        };
+        let (incoming, metadata) = (IncomingBody::default(), ObjectMetadata::default());
+        let body = Self::new(incoming, &headers, PayloadAuth::NONE, body_state, metadata)?;
+        Ok(Self {
+            decoder: BodyDecoder::Entry(data),
+            ..body
+        })
+    }
+
     /// Continues as the file of a form, with the digests that the form's fields declare.
     pub(crate) fn switch_to_form_file(
         &mut self,
@@ -354,6 +375,9 @@ impl RequestBody {
     }
 
     async fn next_piece(&mut self) -> Result<Option<Bytes>, S3Error> {
+        if let BodyDecoder::Entry(data) = &mut self.decoder {
+            return Ok(data.recv().await);
+        }
         loop {
             if let BodyDecoder::Plain { sha256 } = &mut self.decoder {
                 let hash = sha256.take();
@@ -400,7 +424,7 @@ impl RequestBody {
                     match &self.decoder {
                         BodyDecoder::Chunked { decoder, .. } => decoder.finish()?,
                         BodyDecoder::File { file, .. } => file.finish()?,
-                        BodyDecoder::Plain { .. } => {}
+                        BodyDecoder::Plain { .. } | BodyDecoder::Entry(_) => {}
                     }
                     return Ok(None);
                 }
@@ -411,7 +435,9 @@ impl RequestBody {
     fn decode(&mut self) -> Result<Option<ChunkEvent>, S3Error> {
         match &mut self.decoder {
             BodyDecoder::Chunked { decoder, input, .. } => decoder.next(input),
-            BodyDecoder::Plain { .. } | BodyDecoder::File { .. } => Ok(None),
+            BodyDecoder::Plain { .. } | BodyDecoder::File { .. } | BodyDecoder::Entry(_) => {
+                Ok(None)
+            }
         }
     }
 

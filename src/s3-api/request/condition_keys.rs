@@ -39,6 +39,9 @@ pub(crate) fn describe(
     if let Some(acl) = &request.explicit.canned_acl {
         context.set("s3:x-amz-acl", acl);
     }
+    if let (Op::CreateBucket(_), Some(ownership)) = (op, request.explicit.ownership) {
+        context.set("s3:x-amz-object-ownership", ownership.as_str());
+    }
     if let Some(creates) = creates_object(op) {
         context.set("s3:ObjectCreationOperation", creates.to_string());
     }

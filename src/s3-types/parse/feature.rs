@@ -5,10 +5,11 @@
 use http::HeaderMap;
 
 use crate::checksum::ChecksumAlgorithm;
-use crate::error::{ErrorCode, S3Error};
+use crate::error::S3Error;
 use crate::header_value::{length_header, non_empty_header};
 use crate::object_lock::{BUCKET_LOCK_ENABLED, LOCK_HEADERS};
 use crate::op::Op;
+use crate::parse::extension::{Extension, FORCE_DELETE_HEADER, ZIP_HEADER, misplaced_header};
 use crate::parse::{RequestHead, SIGNER_PARAMETERS, is_presigned};
 
 /// An unsupported feature that a request needs.
@@ -20,10 +21,6 @@ pub enum Feature {
     WebsiteRedirect,
     /// `x-amz-write-offset-bytes`.
     Append,
-    /// `x-amz-meta-snowball-auto-extract` and `x-minio-extract`.
-    Extract,
-    /// `x-minio-force-delete`.
-    ForceDelete,
     /// Conditions of directory buckets on a delete, which must not be ignored.
     DeleteCondition,
     /// A checksum algorithm that this server cannot verify.
@@ -51,16 +48,18 @@ impl Feature {
             Self::Acl => "An ACL other than private",
             Self::WebsiteRedirect => "Website redirection",
             Self::Append => "Appending to an object",
-            Self::Extract => "Extraction of archives",
-            Self::ForceDelete => "Forced deletion",
             Self::DeleteCondition => "A condition on time or size of a deletion",
-            Self::Checksum => "A checksum other than CRC32, CRC32C, CRC64NVME, SHA1 and SHA256",
+            Self::Checksum => "The requested checksum algorithm",
             Self::SubResource => "The requested sub-resource",
             Self::Replication => "Replication into this server",
         })
     }
 
-    pub(super) fn detect(head: &RequestHead<'_>, op: &Op) -> Result<Option<Self>, S3Error> {
+    pub(super) fn detect(
+        head: &RequestHead<'_>,
+        op: &Op,
+        extension: Option<&Extension>,
+    ) -> Result<Option<Self>, S3Error> {
         if has_unknown_subresource(head, op) {
             return Ok(Some(Self::SubResource));
         }
@@ -74,16 +73,8 @@ impl Feature {
         {
             return Ok(Some(feature));
         }
-        let is_enabled = |name| -> Result<bool, S3Error> {
-            Ok(non_empty_header(headers, name)?
-                .is_some_and(|value| !value.eq_ignore_ascii_case("false")))
-        };
-        if is_enabled("x-amz-meta-snowball-auto-extract")? || is_enabled("x-minio-extract")? {
-            return Ok(Some(Self::Extract));
-        }
-        // On an object, this header means a recursive delete of the prefix.
-        if !head.method.is_safe() && is_enabled("x-minio-force-delete")? {
-            return Ok(Some(Self::ForceDelete));
+        if let Some(name) = misplaced_header(headers, op, extension)? {
+            return Ok(Some(Self::Header(name.to_owned())));
         }
         for (name, value) in headers {
             let value = String::from_utf8_lossy(value.as_bytes());
@@ -140,9 +131,8 @@ fn is_unsupported_header(head: &RequestHead<'_>, op: &Op, name: &str, value: &st
         "x-amz-bucket-namespace" => value != "global",
         // Tools that rewrite metadata send the other values back as they received them.
         "x-amz-replication-status" => value.eq_ignore_ascii_case("REPLICA"),
-        "x-minio-extract" | "x-minio-force-create" | "x-minio-force-delete" => {
-            !value.eq_ignore_ascii_case("false")
-        }
+        "x-minio-force-create" => !value.eq_ignore_ascii_case("false"),
+        FORCE_DELETE_HEADER | ZIP_HEADER => false,
         _ if name.starts_with("x-amz-copy-source-if-") => is_upload,
         _ => name.starts_with("x-minio-") || name.starts_with("x-amz-rename-source"),
     }
@@ -247,7 +237,7 @@ fn has_unknown_subresource(head: &RequestHead<'_>, op: &Op) -> bool {
     affects_resource && pairs.any(|(name, value)| value.is_empty() && looks_like_subresource(name))
 }
 
-/// Checks the canned ACL and ownership headers.
+/// Checks the canned ACL header.
 ///
 /// Everything has one owner, so `private` and `bucket-owner-full-control` are no-ops (S3 User
 /// Guide, "Controlling ownership of objects": bucket owner enforced).
@@ -275,9 +265,5 @@ fn check_acl(headers: &HeaderMap, op: &Op) -> Result<Option<Feature>, S3Error> {
             ));
         }
     }
-    match non_empty_header(headers, "x-amz-object-ownership")?.as_deref() {
-        None | Some("BucketOwnerEnforced") => Ok(None),
-        Some("BucketOwnerPreferred" | "ObjectWriter") => Ok(Some(Feature::Acl)),
-        Some(_) => Err(ErrorCode::InvalidArgument.into()),
-    }
+    Ok(None)
 }

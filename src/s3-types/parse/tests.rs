@@ -119,6 +119,8 @@ fn every_route_has_its_operation() {
         ("GET", "/abc?encryption", "GetBucketEncryption"),
         ("PUT", "/abc?encryption", "PutBucketEncryption"),
         ("DELETE", "/abc?encryption", "DeleteBucketEncryption"),
+        ("PUT", "/abc?cors", "PutBucketCors"),
+        ("DELETE", "/abc?cors", "DeleteBucketCors"),
         ("GET", "/abc?acl", "GetBucketAcl"),
         ("PUT", "/abc?acl", "PutBucketAcl"),
         ("GET", "/abc?website", "GetAbsentConfiguration"),
@@ -171,9 +173,7 @@ fn every_route_has_its_operation() {
 fn identifies_unimplemented_operations() {
     let table = [
         ("POST", "/", "AssumeRole"),
-        ("PUT", "/abc?cors", "PutBucketCors"),
         ("PUT", "/abc?lifecycle", "PutBucketLifecycleConfiguration"),
-        ("DELETE", "/abc?cors", "DeleteBucketCors"),
         ("GET", "/abc?inventory", "GetBucketInventoryConfiguration"),
         (
             "GET",
@@ -201,7 +201,7 @@ fn detects_unsupported_features() {
             "ON",
             Feature::Header("x-amz-object-lock-event-hold".to_owned()),
         ),
-        ("x-amz-checksum-sha512", "AA==", Feature::Checksum),
+        ("x-amz-checksum-new", "AA==", Feature::Checksum),
         ("x-amz-grant-read", "id=1", Feature::Acl),
         (
             "x-amz-website-redirect-location",
@@ -209,7 +209,6 @@ fn detects_unsupported_features() {
             Feature::WebsiteRedirect,
         ),
         ("x-amz-write-offset-bytes", "0", Feature::Append),
-        ("x-amz-meta-snowball-auto-extract", "true", Feature::Extract),
     ];
     for (name, value, feature) in table {
         assert_eq!(put(&[(name, value)]), Some(feature.clone()), "{name}");
@@ -229,10 +228,10 @@ fn detects_unsupported_features() {
     assert_eq!(request("PUT", "/abc", &lock).unwrap().unsupported, None);
     assert_eq!(put(&lock), Some(Feature::Header(lock[0].0.to_owned())));
     let force = [("x-minio-force-delete", "true")];
-    for target in ["/abc", "/abc/prefix/"] {
-        let unsupported = request("DELETE", target, &force).unwrap().unsupported;
-        assert_eq!(unsupported, Some(Feature::ForceDelete), "{target}");
-    }
+    let unsupported = request("DELETE", "/abc/k?versionId=null", &force)
+        .unwrap()
+        .unsupported;
+    assert_eq!(unsupported, Some(Feature::Header(force[0].0.to_owned())));
 }
 
 #[test]

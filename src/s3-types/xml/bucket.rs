@@ -1,6 +1,7 @@
 //! Documents about buckets.
 
-use types::Timestamp;
+use serde::{Deserialize, Serialize};
+use types::{ObjectKey, Timestamp};
 
 use crate::error::{ErrorCode, S3Error};
 use crate::op::ListBuckets;
@@ -103,13 +104,71 @@ pub enum Versioning {
     Suspended,
 }
 
-/// Serializes the `GetBucketVersioning` response. `None` means it was never configured.
+/// The keys that keep no versions although versioning is enabled (a MinIO extension).
+///
+/// The cluster state stores this type, so its serialized names must not change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersioningExclusions {
+    /// Key prefixes, in which `*` and `?` are wildcards.
+    pub prefixes: Vec<String>,
+    /// Whether keys that end with `/` are excluded.
+    pub folders: bool,
+}
+
+impl VersioningExclusions {
+    /// Maximum number of prefixes, as in MinIO.
+    const PREFIXES_MAX: usize = 10;
+
+    /// Returns whether no key is excluded.
+    pub fn is_empty(&self) -> bool {
+        self.prefixes.is_empty() && !self.folders
+    }
+
+    fn parse(root: &Element) -> Result<Self, S3Error> {
+        let mut prefixes = Vec::new();
+        for list in root
+            .children
+            .iter()
+            .filter(|it| it.name == "ExcludedPrefixes")
+        {
+            list.allow_only(&["Prefix"])?;
+            for prefix in &list.children {
+                prefixes.push(prefix.raw_text()?.to_owned());
+            }
+        }
+        let is_valid = |prefix: &String| (1..=ObjectKey::LEN_MAX).contains(&prefix.len());
+        if prefixes.len() > Self::PREFIXES_MAX || !prefixes.iter().all(is_valid) {
+            return Err(S3Error::new(
+                ErrorCode::IllegalVersioningConfigurationException,
+                "Exclude at most 10 prefixes, each of 1 to 1,024 bytes.",
+            ));
+        }
+        let folders = root.child_flag("ExcludeFolders")?;
+        Ok(Self { prefixes, folders })
+    }
+}
+
+/// Serializes a versioning configuration. `None` means it was never configured.
 pub fn versioning_configuration(versioning: Option<Versioning>) -> String {
+    versioning_configuration_with_exclusions(versioning, &VersioningExclusions::default())
+}
+
+/// Like [`versioning_configuration`], with MinIO's elements for excluded keys.
+pub fn versioning_configuration_with_exclusions(
+    versioning: Option<Versioning>,
+    exclusions: &VersioningExclusions,
+) -> String {
     let mut document = Document::new("VersioningConfiguration");
     match versioning {
         Some(Versioning::Enabled) => document.text("Status", "Enabled"),
         Some(Versioning::Suspended) => document.text("Status", "Suspended"),
         None => {}
+    }
+    for prefix in &exclusions.prefixes {
+        document.element("ExcludedPrefixes", |d| d.text("Prefix", prefix));
+    }
+    if exclusions.folders {
+        document.text("ExcludeFolders", "true");
     }
     document.finish()
 }
@@ -125,9 +184,9 @@ pub fn policy_status(public: bool) -> String {
 ///
 /// # Errors
 ///
-/// Fails for invalid XML or a missing status. MFA delete and MinIO's exclusions are
-/// `NotImplemented`, because ignoring them would keep or lose versions unexpectedly.
-pub fn parse_versioning(body: &[u8]) -> Result<Versioning, S3Error> {
+/// Fails for invalid XML, a missing status, or exclusions while versioning is suspended. MFA delete
+/// is `NotImplemented`.
+pub fn parse_versioning(body: &[u8]) -> Result<(Versioning, VersioningExclusions), S3Error> {
     let root = Element::parse(body, "VersioningConfiguration", BODY_MAX)?;
     root.allow_only(&[
         "Status",
@@ -143,22 +202,18 @@ pub fn parse_versioning(body: &[u8]) -> Result<Versioning, S3Error> {
         Some("Enabled") => return Err(S3Error::not_implemented("MFA delete")),
         Some(_) => return Err(ErrorCode::MalformedXML.into()),
     }
-    if root
-        .children
-        .iter()
-        .any(|child| child.name.starts_with("Exclude"))
-    {
-        return Err(S3Error::not_implemented(
-            "Excluding prefixes from versioning",
-        ));
-    }
+    let exclusions = VersioningExclusions::parse(&root)?;
     match root
         .child("Status")?
         .map(Element::trimmed_text)
         .transpose()?
     {
-        Some("Enabled") => Ok(Versioning::Enabled),
-        Some("Suspended") => Ok(Versioning::Suspended),
+        Some("Enabled") => Ok((Versioning::Enabled, exclusions)),
+        Some("Suspended") if exclusions.is_empty() => Ok((Versioning::Suspended, exclusions)),
+        Some("Suspended") => Err(S3Error::new(
+            ErrorCode::IllegalVersioningConfigurationException,
+            "Keys can be excluded only while versioning is enabled.",
+        )),
         Some(_) => Err(ErrorCode::MalformedXML.into()),
         None => Err(ErrorCode::IllegalVersioningConfigurationException.into()),
     }
@@ -188,8 +243,8 @@ mod tests {
                 ErrorCode::NotImplemented,
             ),
             (
-                "<Status>Enabled</Status><ExcludeFolders>true</ExcludeFolders>",
-                ErrorCode::NotImplemented,
+                "<Status>Suspended</Status><ExcludeFolders>true</ExcludeFolders>",
+                ErrorCode::IllegalVersioningConfigurationException,
             ),
         ];
         for (inner, code) in table {
@@ -203,7 +258,10 @@ mod tests {
     fn configurations_round_trip() {
         for versioning in [Versioning::Enabled, Versioning::Suspended] {
             let text = versioning_configuration(Some(versioning));
-            assert_eq!(parse_versioning(text.as_bytes()), Ok(versioning));
+            assert_eq!(
+                parse_versioning(text.as_bytes()),
+                Ok((versioning, VersioningExclusions::default()))
+            );
         }
         let none = versioning_configuration(None);
         assert!(none.ends_with("doc/2006-03-01/\"></VersioningConfiguration>"));

@@ -94,6 +94,23 @@ impl Element {
             .ok_or_else(|| ErrorCode::MalformedXML.into())
     }
 
+    /// Returns the trimmed text of each child with this name.
+    pub(crate) fn child_texts(&self, name: &str) -> Result<Vec<String>, S3Error> {
+        let children = self.children.iter().filter(|child| child.name == name);
+        children
+            .map(|child| Ok(child.trimmed_text()?.to_owned()))
+            .collect()
+    }
+
+    /// Returns the value of a boolean child, or `false` if there is none.
+    pub(crate) fn child_flag(&self, name: &str) -> Result<bool, S3Error> {
+        let Some(child) = self.child(name)? else {
+            return Ok(false);
+        };
+        let flag = child.trimmed_text()?.to_ascii_lowercase().parse();
+        flag.map_err(|_| ErrorCode::MalformedXML.into())
+    }
+
     /// Checks that every child has one of the given names.
     ///
     /// # Errors

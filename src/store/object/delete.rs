@@ -60,8 +60,12 @@ impl ErasureSet {
     ) -> Result<DeleteOutput, Error> {
         let guard = self.leaseholder.lock(&loc.record_key).await?;
         let lease = self.leaseholder.lease(loc.slot)?;
+        let versioning = self.effective_versioning(loc, lease, delete.versioning)?;
         let delete = &DeleteParams {
-            versioning: self.effective_versioning(loc, lease, delete.versioning)?,
+            versioning,
+            version: self
+                .version_to_delete(&guard, loc, delete.version, versioning)
+                .await?,
             ..delete.clone()
         };
         if delete.version.is_none() {
@@ -121,6 +125,32 @@ impl ErasureSet {
                 marker: was_marker,
             },
         })
+    }
+
+    /// Returns the version that a delete removes.
+    ///
+    /// A key that is excluded from versioning needs a delete marker only to hide versions from
+    /// before its exclusion. Without such versions, its null version is removed instead.
+    async fn version_to_delete(
+        self: &Arc<Self>,
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+        requested: Option<VersionId>,
+        versioning: Versioning,
+    ) -> Result<Option<VersionId>, Error> {
+        if requested.is_some()
+            || versioning != Versioning::Suspended
+            || !self.is_excluded_from_versioning(loc)
+        {
+            return Ok(requested);
+        }
+        let all = VersionSelector::All;
+        let recovered =
+            recover_key_presuming(self, guard, &loc.record_key, loc.slot, all, WaitFor::Quorum);
+        let history = Box::pin(recovered).await?.history;
+        let mut versions = history.versions.iter().filter(|it| !it.is_tombstone());
+        let has_only_null = versions.all(|it| it.header.version == VersionId::Null);
+        Ok(has_only_null.then_some(VersionId::Null))
     }
 
     /// Checks all drives for a null version that a read quorum does not have.

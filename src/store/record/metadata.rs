@@ -31,15 +31,30 @@ pub enum ChecksumKind {
     Sha256,
     /// CRC-64/NVME.
     Crc64Nvme,
+    /// SHA-512.
+    Sha512,
+    /// MD5.
+    Md5,
+    /// XXH64 with seed 0.
+    XxHash64,
+    /// The 64-bit variant of XXH3.
+    XxHash3,
+    /// The 128-bit variant of XXH3.
+    XxHash128,
 }
 
 impl ChecksumKind {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 10] = [
         Self::Crc32,
         Self::Crc32c,
         Self::Sha1,
         Self::Sha256,
         Self::Crc64Nvme,
+        Self::Sha512,
+        Self::Md5,
+        Self::XxHash64,
+        Self::XxHash3,
+        Self::XxHash128,
     ];
 
     fn code(self) -> u8 {
@@ -49,6 +64,23 @@ impl ChecksumKind {
             Self::Sha1 => 3,
             Self::Sha256 => 4,
             Self::Crc64Nvme => 5,
+            Self::Sha512 => 6,
+            Self::Md5 => 7,
+            Self::XxHash64 => 8,
+            Self::XxHash3 => 9,
+            Self::XxHash128 => 10,
+        }
+    }
+
+    /// Returns the level that the cluster must have reached before such a checksum is stored.
+    pub fn format_level(self) -> FormatLevel {
+        match self {
+            Self::Crc32 | Self::Crc32c | Self::Sha1 | Self::Sha256 | Self::Crc64Nvme => {
+                FormatLevel::INITIAL
+            }
+            Self::Sha512 | Self::Md5 | Self::XxHash64 | Self::XxHash3 | Self::XxHash128 => {
+                FormatLevel::OBJECT_LOCK
+            }
         }
     }
 
@@ -260,7 +292,8 @@ impl ObjectMetadata {
                 ChecksumForm::FullObject => 2,
             };
             put_section(&mut out, REQUIRED_CHECKSUM, |out| {
-                out.extend([required.kind.code(), form])
+                put_checksum_kind(out, required.kind);
+                out.push(form);
             });
         }
         if let Some(upload) = self.upload {
@@ -345,11 +378,16 @@ impl ObjectMetadata {
     }
 }
 
+/// Raises the format level in the first byte of `out` to at least `needed`.
+fn raise_level(out: &mut [u8], needed: FormatLevel) {
+    if let Some(level) = out.first_mut() {
+        *level = needed.0.max(*level);
+    }
+}
+
 /// Appends a section, and raises the level in the first byte of `out` to that of the section.
 fn put_section(out: &mut Vec<u8>, tag: u8, fill: impl FnOnce(&mut Vec<u8>)) {
-    if let Some(level) = out.first_mut() {
-        *level = section_level(tag).0.max(*level);
-    }
+    raise_level(out, section_level(tag));
     out.push(tag);
     let len_offset = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -366,8 +404,13 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+fn put_checksum_kind(out: &mut Vec<u8>, kind: ChecksumKind) {
+    raise_level(out, kind.format_level());
+    out.push(kind.code());
+}
+
 fn put_checksum(out: &mut Vec<u8>, checksum: &Checksum) {
-    out.push(checksum.kind.code());
+    put_checksum_kind(out, checksum.kind);
     out.extend_from_slice(&checksum.composite.unwrap_or(0).to_le_bytes());
     put_bytes(out, &checksum.sum);
 }
@@ -592,6 +635,30 @@ mod tests {
         let bytes = [3, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
         assert_eq!(metadata.encode(), bytes[..]);
         assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
+    }
+
+    #[test]
+    fn checksum_algorithm_raises_the_level_wherever_it_is_stored() {
+        let changes: [fn(&mut ObjectMetadata, ChecksumKind); 3] = [
+            |it, kind| it.checksums[0].kind = kind,
+            |it, kind| it.extents[0].checksum.as_mut().unwrap().kind = kind,
+            |it, kind| it.required_checksum.as_mut().unwrap().kind = kind,
+        ];
+        for (kind, change) in ChecksumKind::ALL
+            .into_iter()
+            .flat_map(|kind| changes.map(|it| (kind, it)))
+        {
+            let mut metadata = ObjectMetadata {
+                checksums: sample().checksums,
+                extents: sample().extents,
+                required_checksum: sample().required_checksum,
+                ..ObjectMetadata::default()
+            };
+            change(&mut metadata, kind);
+            let bytes = metadata.encode();
+            assert_eq!(bytes[0], kind.format_level().0);
+            assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
+        }
     }
 
     #[test]

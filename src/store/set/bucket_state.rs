@@ -24,6 +24,11 @@ pub trait BucketStateSource: Send + Sync + 'static {
     /// Returns the object lock configuration of a bucket, or `None` if object lock is not enabled.
     fn object_lock(&self, bucket: BucketId) -> Option<ObjectLockConfig>;
 
+    /// Returns whether a key keeps no versions although its bucket has versioning enabled.
+    fn is_excluded_from_versioning(&self, _bucket: BucketId, _key: &str) -> bool {
+        false
+    }
+
     /// Returns the name of a bucket, or `None` if it has been deleted.
     fn bucket_name(&self, bucket: BucketId) -> Option<String>;
 
@@ -76,6 +81,16 @@ impl ErasureSet {
         }
     }
 
+    /// Returns whether a key keeps no versions although its bucket has versioning enabled.
+    pub(crate) fn is_excluded_from_versioning(&self, loc: &KeyLocation) -> bool {
+        let source = self.bucket_state.get();
+        let (bucket, key) = (
+            loc.record_key.bucket(),
+            String::from_utf8_lossy(loc.record_key.key()),
+        );
+        source.is_some_and(|source| source.is_excluded_from_versioning(bucket, &key))
+    }
+
     /// Returns the versioning state that applies to a change. The caller must hold the key's lock.
     ///
     /// Either the leaseholder or the sender may have stale state, so the one that retains more data
@@ -89,9 +104,14 @@ impl ErasureSet {
         match self.bucket_state.get() {
             Some(source) => {
                 let current = source.versioning(loc.record_key.bucket(), lease.epoch);
-                current
-                    .map(|current| current.max(requested))
-                    .ok_or(BUCKET_DELETED)
+                let current = match current.ok_or(BUCKET_DELETED)? {
+                    // Not `Off`, because the key may have versions from before its exclusion.
+                    Versioning::Enabled if self.is_excluded_from_versioning(loc) => {
+                        Versioning::Suspended
+                    }
+                    current => current,
+                };
+                Ok(current.max(requested))
             }
             None => Ok(requested),
         }

@@ -31,6 +31,7 @@ import {
   listPublicRules,
   removePublicRule,
 } from "./public-rules";
+import { Restrictions } from "./restrictions";
 
 type AccessEntry = LocationAccess & { user?: string };
 
@@ -54,6 +55,7 @@ export function Access({ bucket }: { bucket: string }) {
       <Async query={useQuery((signal) => loadPolicy(bucket, signal), [bucket])}>
         {(policy) => <PublicRules bucket={bucket} policy={policy} />}
       </Async>
+      <Restrictions bucket={bucket} />
       {may("admin:ListUsers") && <AccessList bucket={bucket} />}
     </>
   );

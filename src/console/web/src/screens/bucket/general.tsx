@@ -1,8 +1,8 @@
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { type Pair, encodeTags, getTags, putTags } from "../../api/objects";
-import { childText, escapeXml } from "../../api/xml";
-import { ALIAS, command } from "../../format";
+import { childText, children, escapeXml } from "../../api/xml";
+import { ALIAS, command, visible } from "../../format";
 import { useMay } from "../../session";
 import {
   Async,
@@ -56,7 +56,12 @@ export function General({ bucket }: { bucket: string }) {
         description="Keeps earlier versions of overwritten and deleted objects, so that you can restore them."
       >
         <Async query={versioning}>
-          {(response) => <Versioning bucket={bucket} status={childText(response?.xml, "Status")} />}
+          {(response) => (
+            <>
+              <Versioning bucket={bucket} status={childText(response?.xml, "Status")} />
+              <Exclusions xml={response?.xml} />
+            </>
+          )}
         </Async>
       </Panel>
       <ObjectLockPanel bucket={bucket} />
@@ -118,6 +123,15 @@ function Versioning({ bucket, status }: { bucket: string; status: string }) {
       <Button onClick={change}>{verb} versioning</Button>
     </div>
   );
+}
+
+/** Lists the keys that keep no versions. They are set with `sarsen version enable`. */
+function Exclusions({ xml }: { xml?: Element | null }) {
+  const excluded = children(xml, "ExcludedPrefixes").map((it) => visible(childText(it, "Prefix")));
+  if (childText(xml, "ExcludeFolders") === "true") excluded.push("folder markers");
+  return excluded.length ? (
+    <p class="muted">No versions are kept of: {excluded.join(", ")}</p>
+  ) : null;
 }
 
 function QuotaForm({ bucket, size }: { bucket: string; size: number }) {

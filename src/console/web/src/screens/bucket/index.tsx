@@ -5,6 +5,7 @@ import { Button, Empty, openDialog } from "../../ui";
 import { type Tab, TabbedPage } from "../common/tabbed-page";
 import { Access } from "./access";
 import { ConnectDialog } from "./connect";
+import { Cors } from "./cors";
 import { General } from "./general";
 import { BucketPolicy } from "./policy";
 import { Uploads } from "./uploads";
@@ -15,6 +16,7 @@ const TABS: Tab[] = [
   { id: "general", label: "General", view: () => <General bucket={currentBucket()} /> },
   { id: "access", label: "Access", view: () => <Access bucket={currentBucket()} /> },
   { id: "policy", label: "Policy", view: () => <BucketPolicy bucket={currentBucket()} /> },
+  { id: "cors", label: "CORS", view: () => <Cors bucket={currentBucket()} /> },
   { id: "uploads", label: "Incomplete uploads", view: () => <Uploads bucket={currentBucket()} /> },
 ];
 

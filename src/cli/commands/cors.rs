@@ -1,0 +1,97 @@
+//! `cors`: manages a bucket's CORS rules.
+
+use std::fs;
+use std::io::{read_to_string, stdin};
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use http::Method;
+use s3_types::{CorsRule, cors_configuration, parse_cors};
+use serde_json::{Value, json};
+
+use crate::error::Error;
+use crate::request::ApiRequest;
+use crate::session::Session;
+
+/// Subcommands of `cors`.
+#[derive(Subcommand)]
+pub(crate) enum CorsCommand {
+    /// Replace a bucket's CORS rules.
+    Set {
+        /// ALIAS/BUCKET.
+        path: String,
+        /// XML file with a CORSConfiguration, or - for standard input.
+        file: PathBuf,
+    },
+    /// Show a bucket's CORS rules.
+    Get {
+        /// ALIAS/BUCKET.
+        path: String,
+    },
+    /// Remove a bucket's CORS rules, so that the server-wide origins apply.
+    Remove {
+        /// ALIAS/BUCKET.
+        path: String,
+    },
+}
+
+impl CorsCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let (Self::Set { path, .. } | Self::Get { path } | Self::Remove { path }) = &self;
+        let (client, target) = session.resolve_bucket(path)?;
+        let request = |method| ApiRequest::new(method, &target.bucket, "").query("cors", "");
+        let (record, line) = match &self {
+            Self::Set { file, .. } => {
+                let document = match file.as_os_str() == "-" {
+                    true => read_to_string(stdin()).map_err(Error::Input)?,
+                    false => fs::read_to_string(file).map_err(Error::file(file))?,
+                };
+                client
+                    .send(&request(Method::PUT).body(document).with_content_md5())
+                    .await?;
+                (json!({}), "Set bucket CORS config successfully.".to_owned())
+            }
+            Self::Remove { .. } => {
+                client.send(&request(Method::DELETE)).await?;
+                (
+                    json!({}),
+                    "Removed bucket CORS config successfully.".to_owned(),
+                )
+            }
+            Self::Get { .. } => match client.send(&request(Method::GET)).await {
+                Err(error) if error.code() == "NoSuchCORSConfiguration" => (
+                    json!({ "status": "not found" }),
+                    "No bucket CORS configuration found.".to_owned(),
+                ),
+                response => {
+                    let rules = parse_cors(&response?.body);
+                    let rules = rules.map_err(|error| {
+                        Error::Usage(format!("the server returned invalid CORS rules: {error}"))
+                    })?;
+                    (to_record(&rules), cors_configuration(&rules))
+                }
+            },
+        };
+        session.output.print(record, line)
+    }
+}
+
+/// Returns the JSON form that `mc` prints.
+fn to_record(rules: &[CorsRule]) -> Value {
+    let list = |values: &[String]| (!values.is_empty()).then(|| json!(values));
+    let rules = rules.iter().map(|rule| {
+        json!({
+            "AllowedHeader": list(&rule.allowed_headers),
+            "AllowedMethod": rule.allowed_methods,
+            "AllowedOrigin": rule.allowed_origins,
+            "ExposeHeader": list(&rule.expose_headers),
+            "ID": rule.id.as_deref().unwrap_or_default(),
+            "MaxAgeSeconds": rule.max_age_seconds.unwrap_or(0),
+        })
+    });
+    json!({ "cors": {
+        "XMLNS": "http://s3.amazonaws.com/doc/2006-03-01/",
+        "XMLName": { "Space": "", "Local": "CORSConfiguration" },
+        "CORSRules": rules.collect::<Vec<_>>(),
+    } })
+}

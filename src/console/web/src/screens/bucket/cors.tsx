@@ -1,0 +1,153 @@
+import { useState } from "preact/hooks";
+import { childText, children, escapeXml } from "../../api/xml";
+import { ALIAS, command } from "../../format";
+import { Async, Button, Checkbox, Form, TextField, useQuery } from "../../ui";
+import { withInput } from "../common/commands";
+import { toggle } from "../common/fields";
+import { Intro, Panel } from "../common/layout";
+import { fetchSetting, saveSetting } from "./api";
+
+const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
+
+/** A rule as it is edited. The lists other than `methods` are separated by commas. */
+interface Rule {
+  id: string;
+  origins: string;
+  methods: string[];
+  headers: string;
+  exposed: string;
+  maxAge: string;
+}
+
+const NEW_RULE: Rule = {
+  id: "",
+  origins: "",
+  methods: ["GET"],
+  headers: "*",
+  exposed: "",
+  maxAge: "",
+};
+
+function parseRule(rule: Element): Rule {
+  const list = (name: string) => children(rule, name).map((child) => child.textContent ?? "");
+  return {
+    id: childText(rule, "ID"),
+    origins: list("AllowedOrigin").join(", "),
+    methods: list("AllowedMethod"),
+    headers: list("AllowedHeader").join(", "),
+    exposed: list("ExposeHeader").join(", "),
+    maxAge: childText(rule, "MaxAgeSeconds"),
+  };
+}
+
+/** Returns the configuration document, or "" if there are no rules. */
+function formatRules(rules: Rule[]): string {
+  const elements = (name: string, values: string[]) =>
+    values
+      .map((value) => value.trim())
+      .filter(Boolean)
+      .map((value) => `<${name}>${escapeXml(value)}</${name}>`)
+      .join("");
+  const formatRule = (rule: Rule) =>
+    "<CORSRule>" +
+    elements("ID", [rule.id]) +
+    elements("AllowedOrigin", rule.origins.split(",")) +
+    elements("AllowedMethod", rule.methods) +
+    elements("AllowedHeader", rule.headers.split(",")) +
+    elements("ExposeHeader", rule.exposed.split(",")) +
+    elements("MaxAgeSeconds", [rule.maxAge]) +
+    "</CORSRule>";
+  return rules.length
+    ? `<CORSConfiguration>${rules.map(formatRule).join("")}</CORSConfiguration>`
+    : "";
+}
+
+export function Cors({ bucket }: { bucket: string }) {
+  const query = useQuery((signal) => fetchSetting(bucket, "cors", "s3:GetBucketCORS", signal), [bucket]);
+  return (
+    <>
+      <Intro text="Lets web pages on other origins use this bucket. The first matching rule applies. Without rules, the server-wide list of origins applies." />
+      <Async query={query}>
+        {(response) => (
+          <RulesForm
+            key={response?.text}
+            bucket={bucket}
+            stored={children(response?.xml, "CORSRule").map(parseRule)}
+          />
+        )}
+      </Async>
+    </>
+  );
+}
+
+function RulesForm({ bucket, stored }: { bucket: string; stored: Rule[] }) {
+  const [rules, setRules] = useState(stored);
+  const body = formatRules(rules);
+  const target = `${ALIAS}/${bucket}`;
+  return (
+    <Form
+      submitLabel="Save CORS rules"
+      success="CORS rules saved"
+      disabled={body === formatRules(stored)}
+      command={
+        body
+          ? withInput(command("cors", "set", target, "-"), body)
+          : command("cors", "remove", target)
+      }
+      onSubmit={() => saveSetting(bucket, "cors", "s3:PutBucketCORS", body)}
+    >
+      {rules.map((rule, index) => {
+        const update = (change: Partial<Rule>) =>
+          setRules((old) =>
+            old.map((other, at) => (at === index ? { ...other, ...change } : other)),
+          );
+        const bind = (name: Exclude<keyof Rule, "methods">) => ({
+          value: rule[name],
+          onChange: (value: string) => update({ [name]: value }),
+        });
+        return (
+          <Panel
+            key={index}
+            title={`Rule ${index + 1}`}
+            description="Separate several values with commas."
+          >
+            <TextField
+              label="Allowed origins"
+              hint="Such as https://example.org or https://*.example.org."
+              required
+              {...bind("origins")}
+            />
+            <div class="field-columns" role="group" aria-label="Allowed methods">
+              {METHODS.map((method) => (
+                <Checkbox
+                  key={method}
+                  label={method}
+                  checked={rule.methods.includes(method)}
+                  onChange={() => update({ methods: toggle(rule.methods, method) })}
+                />
+              ))}
+            </div>
+            <div class="field-columns">
+              <TextField label="Allowed headers" {...bind("headers")} />
+              <TextField label="Exposed headers" {...bind("exposed")} />
+              <TextField
+                label="Preflight cache (seconds)"
+                type="number"
+                min={0}
+                {...bind("maxAge")}
+              />
+            </div>
+            <div>
+              <Button onClick={() => setRules(rules.filter((_, at) => at !== index))}>
+                Remove rule {index + 1}
+              </Button>
+            </div>
+          </Panel>
+        );
+      })}
+      <div>
+        <Button onClick={() => setRules([...rules, NEW_RULE])}>Add rule</Button>
+      </div>
+    </Form>
+  );
+}

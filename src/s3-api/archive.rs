@@ -1,0 +1,8 @@
+//! MinIO's extensions for archives: extracting uploaded tar files, and reading inside ZIP objects
+//! (decision 0057).
+
+mod s2;
+pub(crate) mod snowball;
+pub(crate) mod tar_entries;
+pub(crate) mod zip;
+pub(crate) mod zip_format;

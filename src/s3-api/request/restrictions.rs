@@ -1,0 +1,103 @@
+//! Rejects authorized requests that a bucket's settings or the cluster's format level forbid.
+
+use auth::VerifiedSignature;
+use cluster_state::{CommandError, FormatLevel, State};
+use s3_types::{
+    BodyChecksum, ErrorCode, Extension, Feature, ObjectOwnership, Op, Owner, Request, S3Error,
+};
+
+use crate::metadata::to_stored_kind;
+
+/// Checks that an authorized request can be executed exactly as specified.
+pub(super) fn check(
+    state: &State,
+    request: &Request,
+    signature: Option<&VerifiedSignature>,
+    owner: &Owner,
+) -> Result<(), S3Error> {
+    // First, because AWS's errors for disabled ACLs take precedence over `NotImplemented`.
+    check_acl(state, request)?;
+    request.check_requirements(owner)?;
+    check_extension_signed(request, signature)?;
+    check_format_level(state, request)
+}
+
+/// Applies the bucket's object ownership and `BlockPublicAcls` to a request that sets an ACL.
+fn check_acl(state: &State, request: &Request) -> Result<(), S3Error> {
+    let acl = request.explicit.canned_acl.as_deref();
+    let grants_to_others = request.unsupported == Some(Feature::Acl)
+        || !matches!(
+            acl,
+            None | Some("private" | "bucket-owner-full-control" | "bucket-owner-read")
+        );
+    let enforced = Some(ObjectOwnership::BucketOwnerEnforced);
+    let needs_acls = match &request.op {
+        Op::CreateBucket(_) if grants_to_others && request.explicit.ownership == enforced => {
+            return Err(ErrorCode::InvalidBucketAclWithObjectOwnership.into());
+        }
+        Op::PutBucketAcl(_) | Op::PutObjectAcl(_) => true,
+        Op::PutObject(_) | Op::CopyObject(_) | Op::CreateMultipartUpload(_) if grants_to_others => {
+            true
+        }
+        _ => false,
+    };
+    let name = request.op.bucket().filter(|_| needs_acls);
+    let Some(bucket) = name.and_then(|name| state.buckets.get(name.as_str())) else {
+        return Ok(());
+    };
+    let is_public = matches!(
+        acl,
+        Some("public-read" | "public-read-write" | "authenticated-read")
+    );
+    if is_public
+        && bucket
+            .public_access_block
+            .is_some_and(|it| it.block_public_acls)
+    {
+        let message = "The ACL is public, and the bucket's public access block has BlockPublicAcls \
+                       on. Omit the ACL.";
+        return Err(S3Error::new(ErrorCode::AccessDenied, message));
+    }
+    match bucket.ownership == enforced {
+        true => Err(ErrorCode::AccessControlListNotSupported.into()),
+        false => Ok(()),
+    }
+}
+
+/// Rejects a request that would store something that the previous release cannot read.
+fn check_format_level(state: &State, request: &Request) -> Result<(), S3Error> {
+    let algorithm = match &request.op {
+        Op::PutObject(_) | Op::UploadPart(_) => request.body.checksum.map(BodyChecksum::algorithm),
+        Op::CopyObject(op) => op.checksum.map(|spec| spec.algorithm),
+        Op::CreateMultipartUpload(op) => op.checksum.map(|spec| spec.algorithm),
+        _ => None,
+    };
+    let needed = match (&request.op, algorithm) {
+        (Op::CreateBucket(_), _) if request.explicit.ownership.is_some() => {
+            FormatLevel::OBJECT_LOCK
+        }
+        (_, Some(algorithm)) => to_stored_kind(algorithm).format_level(),
+        _ => FormatLevel::INITIAL,
+    };
+    match needed <= state.format_level {
+        true => Ok(()),
+        false => Err(S3Error::invalid_request(
+            CommandError::FormatLevelTooLow.to_string(),
+        )),
+    }
+}
+
+/// Rejects an extension whose header the signature cannot cover. Otherwise the holder of a
+/// presigned URL for one object could add the header and reach others.
+fn check_extension_signed(
+    request: &Request,
+    signature: Option<&VerifiedSignature>,
+) -> Result<(), S3Error> {
+    let uses_minio_header = !matches!(request.extension, None | Some(Extension::Snowball(_)));
+    match uses_minio_header && signature.is_some_and(VerifiedSignature::is_version_2) {
+        true => Err(S3Error::not_implemented(
+            "Signature Version 2 with x-minio-force-delete or x-minio-extract",
+        )),
+        false => Ok(()),
+    }
+}
