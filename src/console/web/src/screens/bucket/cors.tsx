@@ -63,7 +63,10 @@ function formatRules(rules: Rule[]): string {
 }
 
 export function Cors({ bucket }: { bucket: string }) {
-  const query = useQuery((signal) => fetchSetting(bucket, "cors", "s3:GetBucketCORS", signal), [bucket]);
+  const query = useQuery(
+    (signal) => fetchSetting(bucket, "cors", "s3:GetBucketCORS", signal),
+    [bucket],
+  );
   return (
     <>
       <Intro text="Lets web pages on other origins use this bucket. The first matching rule applies. Without rules, the server-wide list of origins applies." />
