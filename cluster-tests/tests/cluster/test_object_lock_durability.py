@@ -75,7 +75,7 @@ def test_rolling_upgrade_rejects_locks_until_finalize(plan):
 
         def finalize():
             for node in others:
-                admin_request(first, "POST", "update/finalize", code=400)
+                admin_request(first, "POST", "update/finalize", code=409)
                 upgrade(node)
             wait_until(
                 "all nodes report the new format level",

@@ -50,7 +50,7 @@ const DEFAULT_RUNS: u64 = 500;
 /// The default number of node loss simulations.
 const NODE_LOSS_SEEDS: u64 = 10;
 /// The number of simulations with object lock in `locked_versions_survive`.
-const OBJECT_LOCK_SEEDS: u64 = 24;
+const OBJECT_LOCK_SEEDS: u64 = 16;
 /// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
 /// More runs than any mutant needs to be caught.

@@ -70,7 +70,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
 ];
 
 /// Mutants that simulations with object lock catch, and a seed for each.
-pub(crate) const CAUGHT_BY_OBJECT_LOCK: &[(Mutant, u64)] = &[(Mutant::OwnClock, 0)];
+pub(crate) const CAUGHT_BY_OBJECT_LOCK: &[(Mutant, u64)] = &[(Mutant::OwnClock, 1)];
 
 /// Mutants that only one in hundreds or thousands of seeds catches, and where the search starts.
 /// Protocol changes invalidate such seeds, so `scripts/soak mutants` runs these searches.

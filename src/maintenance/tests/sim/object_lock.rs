@@ -20,6 +20,7 @@ use crate::clients::{Client, History, key, now};
 use crate::mutants::Mutant;
 use crate::net::{Net, Process};
 use crate::rng::Rng;
+use crate::transport::node_id;
 use crate::world::{World, deployment};
 
 const BUCKET: &str = "locked";
@@ -118,8 +119,10 @@ impl LockWorkload {
         let (level, name) = (FormatLevel::OBJECT_LOCK, || BUCKET.to_owned());
         let services = world.services(0).unwrap();
         let cluster_state = &services.cluster_state;
+        let levels = (0..world.plan.nodes).map(|node| (node_id(node), 1..=level.0));
+        let raised = cluster_state.raise_format_level(level, levels.collect());
+        raised.await.unwrap();
         for command in [
-            Command::RaiseFormatLevel { level },
             Command::CreateBucketWithLock {
                 name: name(),
                 created_ms: 1,

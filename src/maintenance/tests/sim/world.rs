@@ -489,11 +489,11 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     // Tasks of killed processes may block forever, but further work must not add to them.
     oracles::check_quiescent(world, (!world.net.has_restarts()).then_some(tasks)).await?;
     let tasks = oracles::alive_tasks();
-    oracles::final_reads(world, history).await?;
-    history.check_linearizable()?;
     if let Some(locks) = &locks {
         locks.check_all().await?;
     }
+    oracles::final_reads(world, history).await?;
+    history.check_linearizable()?;
     oracles::check_quiescent(world, Some(tasks)).await?;
     handles::check_all_closed(&world.net).await
 }
