@@ -57,7 +57,11 @@ pub(crate) struct ApiRequest {
 impl ApiRequest {
     /// Creates a GET request for an object, or for the bucket if `key` is empty.
     pub(crate) fn s3(bucket: &str, key: &str, query: &[(&str, &str)]) -> Result<Self, Error> {
-        if bucket == RESERVED_BUCKET || BucketName::parse(bucket).is_err() {
+        if bucket == RESERVED_BUCKET {
+            let message = "This bucket name is reserved. Choose another one.";
+            return Err(S3Error::new(ErrorCode::InvalidBucketName, message).into());
+        }
+        if BucketName::parse(bucket).is_err() {
             return Err(S3Error::from(ErrorCode::InvalidBucketName).into());
         }
         Ok(Self {

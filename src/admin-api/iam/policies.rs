@@ -29,7 +29,13 @@ pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
     let legal = |c: char| c != ',' && !c.is_control();
     match name.trim() == name && name.len() <= NAME_LEN_MAX && name.chars().all(legal) {
         true => Ok(()),
-        false => Err(ErrorCode::XMinioAdminInvalidArgument.into()),
+        false => Err(S3Error::new(
+            ErrorCode::XMinioAdminInvalidArgument,
+            format!(
+                "The name is invalid. Use at most {NAME_LEN_MAX} bytes, without commas, control \
+                 characters, or spaces at either end."
+            ),
+        )),
     }
 }
 
