@@ -319,6 +319,7 @@ async fn import_setting(
                 S3Error::new(ErrorCode::MalformedPolicy, error.to_string())
             };
             Policy::validate_for_bucket(&text, &owner).map_err(malformed)?;
+            iam::check_policy_level(&ctx.state, Some(&text))?;
             if let Some(existing) = ctx.state.buckets.get(name) {
                 check_policy_not_blocked(existing, &owner, &text)?;
             }

@@ -7,7 +7,7 @@ pub(crate) mod idp;
 use std::collections::BTreeSet;
 
 use admin_types::config::{ConfigHelp, ConfigHistoryEntry, KeyHelp};
-use cluster_state::{Command, Revision, SettingsChange};
+use cluster_state::{Command, CommandError, FormatLevel, Revision, SettingsChange};
 use http::{HeaderValue, Method};
 use s3_types::{ErrorCode, Query, S3Error};
 
@@ -209,6 +209,7 @@ pub(crate) async fn update_settings(
     let mut settings = old.clone();
     change(&mut settings)?;
     settings.restore_secrets(&old)?;
+    check_format_level(&settings, ctx.state.format_level)?;
     let checked = ctx.deployment.validate_settings(&settings);
     checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))?;
     let probed = ctx.deployment.probe_providers(&old, &settings).await;
@@ -223,6 +224,16 @@ pub(crate) async fn update_settings(
     let applied = HeaderValue::from_static("true");
     response.headers_mut().insert(APPLIED_HEADER, applied);
     Ok(response)
+}
+
+/// Rejects the settings that nodes of an earlier release would ignore.
+fn check_format_level(settings: &Settings, level: FormatLevel) -> Result<(), S3Error> {
+    let variables = settings.to_env();
+    let mut recent = ["API_CORS_ALLOW_ORIGIN", "API_ROOT_ACCESS"].into_iter();
+    match level < FormatLevel::OBJECT_LOCK && recent.any(|name| variables.contains_key(name)) {
+        true => Err(config_error(CommandError::FormatLevelTooLow.to_string())),
+        false => Ok(()),
+    }
 }
 
 async fn propose(change: SettingsChange, ctx: &AdminContext) -> Result<(), S3Error> {

@@ -5,7 +5,7 @@ use std::fmt;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-/// The public half of a credential: 1 to 128 printable ASCII characters without `,` and `=`,
+/// The public half of a credential: 1 to 128 bytes of visible characters other than `,` and `=`,
 /// which delimit it in an `Authorization` header.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessKey(String);
@@ -16,9 +16,9 @@ impl AccessKey {
 
     /// Parses an access key. Returns `None` if its length or a character is invalid.
     pub fn parse(text: &str) -> Option<Self> {
-        let legal = |b: u8| b.is_ascii_graphic() && b != b',' && b != b'=';
+        let legal = |c: char| is_visible(c) && c != ',' && c != '=';
         let fits = !text.is_empty() && text.len() <= Self::LEN_MAX;
-        (fits && text.bytes().all(legal)).then(|| Self(text.to_owned()))
+        (fits && text.chars().all(legal)).then(|| Self(text.to_owned()))
     }
 
     /// Generates a key of upper-case letters and digits, like those of AWS, from random bytes.
@@ -30,6 +30,16 @@ impl AccessKey {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Returns whether a character is neither whitespace, nor a control character, nor one of the
+/// zero-width and bidirectional marks with which a name could imitate another.
+fn is_visible(character: char) -> bool {
+    let is_mark = matches!(
+        character,
+        '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}'
+    );
+    !is_mark && !character.is_control() && !character.is_whitespace()
 }
 
 impl fmt::Display for AccessKey {
@@ -96,13 +106,23 @@ mod tests {
 
     #[test]
     fn rejects_access_keys_that_would_break_a_header() {
-        for bad in ["", "a,b", "a=b", "a b", "ü", "a\n", &"a".repeat(129)] {
+        for bad in [
+            "",
+            "a,b",
+            "a=b",
+            "a b",
+            "a\u{a0}",
+            "a\u{202e}",
+            "a\n",
+            &"a".repeat(129),
+        ] {
             assert_eq!(AccessKey::parse(bad), None, "{bad:?}");
         }
         for good in [
             "minioadmin",
             "AKIAIOSFODNN7EXAMPLE",
             "a/b+c",
+            "büro",
             &"a".repeat(128),
         ] {
             assert!(AccessKey::parse(good).is_some(), "{good}");

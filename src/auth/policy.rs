@@ -9,6 +9,7 @@ mod built_in;
 mod condition;
 mod context;
 mod document;
+mod foreign;
 mod index;
 mod keys;
 mod network;
@@ -23,6 +24,7 @@ pub use self::built_in::{BUILT_IN, built_in};
 use self::condition::Condition;
 pub use self::context::ConditionValues;
 use self::document::{Document, OneOrMany};
+pub use self::foreign::has_foreign_elements;
 use self::index::Index;
 pub use self::keys::JWT_CLAIMS;
 pub use self::network::Network;
@@ -308,6 +310,29 @@ impl Policy {
         statements.any(|statement| statement.could_allow_anonymous(action, &prefix, context))
     }
 
+    /// Returns the prefixes in the `s3:prefix` conditions of statements that may allow listing
+    /// `bucket`. They are only candidates: each listing must still be authorized.
+    pub fn listing_prefixes(&self, bucket: &BucketName, context: &ConditionValues) -> Vec<String> {
+        /// Each candidate costs the caller a decision.
+        const PREFIXES_MAX: usize = 8;
+        let resource = Resource::Bucket(bucket.clone());
+        let request = AccessRequest::new(None, Action::ListBucket, &resource, context);
+        let entries = self.index.candidates(&request.arn);
+        let entries = entries.take_while(|_| context.spend(1).is_some());
+        entries
+            .filter(|it| it.effect == Effect::Allow && it.actions.contains(Action::ListBucket))
+            .filter_map(|entry| self.statements.get(entry.position))
+            .flat_map(|statement| {
+                let conditions = statement.conditions.iter();
+                let on_prefix = conditions.filter(|it| it.key() == "s3:prefix");
+                // The values of a condition are alternatives, so a few of them suffice.
+                on_prefix.flat_map(|it| it.string_patterns().iter().take(PREFIXES_MAX / 2))
+            })
+            .filter_map(|pattern| pattern.expand_prefix(context))
+            .take(PREFIXES_MAX)
+            .collect()
+    }
+
     /// Returns a policy with only the Deny statements of this one.
     #[must_use]
     pub fn only_denials(&self) -> Self {
@@ -346,9 +371,10 @@ impl Policy {
     pub fn is_public(&self) -> bool {
         self.statements.iter().any(|statement| {
             let restricts_caller = |condition: &Condition| {
-                condition.is_allowlist()
-                    && condition.has_fixed_values()
-                    && CALLER_KEYS.contains(&condition.key())
+                condition.is_never_true()
+                    || condition.is_allowlist()
+                        && condition.has_fixed_values()
+                        && CALLER_KEYS.contains(&condition.key())
             };
             statement.effect == Effect::Allow
                 && statement
@@ -396,7 +422,8 @@ fn check_identity(
         let mut names = action_names::all().filter(|name| name.starts_with(prefix));
         names.any(|name| action.matches(name, &context))
     };
-    if !actions.items.iter().all(|action| matches_known(action, "")) {
+    let is_known = |action: &Pattern| matches_known(action, "") || foreign::is_action(action);
+    if !actions.items.iter().all(is_known) {
         return Err(MalformedPolicy::new("Policy has invalid action"));
     }
     let on_resources = actions.negated
@@ -409,7 +436,9 @@ fn check_identity(
         return Err(MalformedPolicy::new("Missing required field Resource"));
     }
     let is_valid = |pattern: &Pattern| {
-        pattern.can_start_with(S3_ARN_PREFIX) || pattern.can_start_with(KMS_ARN_PREFIX)
+        pattern.can_start_with(S3_ARN_PREFIX)
+            || pattern.can_start_with(KMS_ARN_PREFIX)
+            || foreign::is_resource(pattern.literal_prefix())
     };
     match resources.iter().all(is_valid) {
         true => Ok(()),
@@ -440,7 +469,11 @@ fn check_bucket(
     }
     for action in &actions.items {
         let matches_known = |on_objects| {
-            let mut names = action_names::s3_actions(on_objects);
+            let foreign = match on_objects {
+                true => foreign::OBJECT_ACTIONS,
+                false => foreign::BUCKET_ACTIONS,
+            };
+            let mut names = action_names::s3_actions(on_objects).chain(foreign.split_whitespace());
             names.any(|name| action.matches(name, &context))
         };
         let (on_bucket, on_objects) = (matches_known(false), matches_known(true));

@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use s3_types::{Query, parse_request_date, signed_query_headers};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
 use types::Timestamp;
@@ -21,22 +22,28 @@ use crate::sigv4::{
 };
 
 /// The signed query parameters, sorted: subresources and response overrides.
-const SIGNED_PARAMS: [&str; 34] = [
+const SIGNED_PARAMS: [&str; 42] = [
     "accelerate",
     "acl",
     "analytics",
+    "attributes",
     "cors",
     "defaultObjectAcl",
     "delete",
+    "encryption",
     "inventory",
+    "legal-hold",
     "lifecycle",
     "location",
     "logging",
     "metrics",
     "notification",
     "object-lock",
+    "ownershipControls",
     "partNumber",
     "policy",
+    "policyStatus",
+    "publicAccessBlock",
     "replication",
     "requestPayment",
     "response-cache-control",
@@ -46,6 +53,7 @@ const SIGNED_PARAMS: [&str; 34] = [
     "response-content-type",
     "response-expires",
     "restore",
+    "retention",
     "select",
     "select-type",
     "storageClass",
@@ -56,6 +64,7 @@ const SIGNED_PARAMS: [&str; 34] = [
     "versionId",
     "versioning",
     "versions",
+    "website",
 ];
 
 /// Parameters that are accepted unsigned: those of the signature itself, and listing options.
@@ -115,7 +124,10 @@ impl ClaimV2 {
         // Only in presigned URLs do `x-amz-*` parameters act as headers. Here, an attacker could
         // disable a header by moving it to the query, and the signature would still match.
         let mut names = query_pairs(view.query)?.into_iter().map(|(name, _)| name);
-        if let Some(moved) = names.find(|name| name.starts_with(AMZ_PREFIX)) {
+        // `AWSAccessKeyId` would make the parser take further headers from the query.
+        if let Some(moved) =
+            names.find(|name| name.starts_with(AMZ_PREFIX) || name == "AWSAccessKeyId")
+        {
             return Err(Error::HeadersNotSigned(moved));
         }
         let date = single_header(view.headers, DATE)?.or(single_header(view.headers, "date")?);
@@ -123,7 +135,8 @@ impl ClaimV2 {
             access_key: AccessKey::parse(key).ok_or_else(malformed)?,
             signature: signature.to_owned(),
             validity: Validity::SignedAt(
-                date.and_then(parse_header_date).ok_or(Error::MissingDate)?,
+                date.and_then(|text| parse_date(text).or_else(|| parse_request_date(text)))
+                    .ok_or(Error::MissingDate)?,
             ),
             token: session_token(view.headers, None)?,
         })
@@ -193,10 +206,12 @@ impl ClaimV2 {
             headers: &headers,
             ..*view
         };
-        let (text, query) = (self.string_to_sign(view, bucket)?, signed_query(view)?);
+        let (text, queries) = (self.string_to_sign(view, bucket)?, signed_queries(view)?);
         let is_signed = |suffix: &str| {
-            let text = [&text, suffix.as_bytes(), query.as_bytes()].concat();
-            signature_matches(secret, &text, &self.signature)
+            queries.iter().any(|query| {
+                let text = [&text, suffix.as_bytes(), query.as_bytes()].concat();
+                signature_matches(secret, &text, &self.signature)
+            })
         };
         // Some clients sign a bucket path with a trailing slash even if they send it without.
         let is_bucket = bucket.is_none() && view.path.rfind('/') == Some(0) && view.path != "/";
@@ -211,7 +226,7 @@ impl ClaimV2 {
         })
     }
 
-    /// Returns the request's headers together with the `x-amz-*` parameters of its query.
+    /// Returns the request's headers together with those in its query.
     fn merged_headers<'a>(&self, view: &RequestView<'a>) -> Result<Cow<'a, HeaderMap>, Error> {
         let mut headers = Cow::Borrowed(view.headers);
         let query = query_pairs(view.query)?;
@@ -225,6 +240,12 @@ impl ClaimV2 {
                 return Err(Error::HeadersNotSigned(name.clone()));
             };
             headers.to_mut().entry(header).or_insert(value);
+        }
+        if let (Validity::Expires(_), Ok(query)) = (&self.validity, Query::parse(view.query)) {
+            let moved = signed_query_headers(&query, view.headers);
+            if !moved.is_empty() {
+                headers.to_mut().extend(moved);
+            }
         }
         if let Some(token) = &self.token {
             // The token is signed as a header even if it is sent in the query.
@@ -285,11 +306,12 @@ impl ClaimV2 {
     }
 }
 
-/// Returns the signed part of the query.
+/// Returns the signed part of the query: as sent, and with each of the equivalent spellings `name`
+/// and `name=` for parameters without a value.
 ///
 /// Rejects parameters that are neither signed nor harmless, which would let the holder of a
 /// presigned URL change its operation.
-fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
+fn signed_queries(view: &RequestView<'_>) -> Result<Vec<String>, Error> {
     let mut signed = query_pairs(view.query)?;
     for (name, _) in &signed {
         let known =
@@ -300,6 +322,25 @@ fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
     }
     signed.retain(|(name, _)| SIGNED_PARAMS.contains(&name.as_str()));
     signed.sort();
+    let respelled = |empty: Option<&str>| {
+        let mut pairs = signed.clone();
+        for (_, value) in &mut pairs {
+            if value.as_ref().is_none_or(String::is_empty) {
+                *value = empty.map(str::to_owned);
+            }
+        }
+        format_query(&pairs)
+    };
+    let mut queries = vec![
+        format_query(&signed)?,
+        respelled(None)?,
+        respelled(Some(""))?,
+    ];
+    queries.dedup();
+    Ok(queries)
+}
+
+fn format_query(signed: &[(String, Option<String>)]) -> Result<String, Error> {
     let mut out = String::new();
     for (i, (name, value)) in signed.iter().enumerate() {
         out.push(if i == 0 { '?' } else { '&' });
@@ -319,22 +360,6 @@ fn signed_query(view: &RequestView<'_>) -> Result<String, Error> {
         }
     }
     Ok(out)
-}
-
-/// Parses `Tue, 27 Mar 2007 19:36:42 GMT` (or `+0000`), or a SigV4 timestamp.
-fn parse_header_date(text: &str) -> Option<Timestamp> {
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
-    let words: Vec<&str> = text.split_ascii_whitespace().collect();
-    let [_, day, month, year, time, "GMT" | "UTC" | "+0000" | "-0000"] = words[..] else {
-        return parse_date(text);
-    };
-    let month = MONTHS.iter().position(|name| *name == month)? + 1;
-    parse_date(&format!(
-        "{year}{month:02}{day:0>2}T{}Z",
-        time.replace(':', "")
-    ))
 }
 
 /// Returns the decoded names and values of a query.

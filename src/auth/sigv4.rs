@@ -7,6 +7,7 @@ mod date;
 mod digest;
 mod form;
 mod payload;
+mod proxied;
 mod sign;
 mod signing_key;
 mod verify;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use auth::{
@@ -39,7 +40,7 @@ pub struct Iam {
     pauses: PauseDetector,
     unknown_key_lookups: Semaphore,
     staleness_max: Option<Duration>,
-    root_disabled: bool,
+    root_disabled: AtomicBool,
 }
 
 /// The reason for rejecting a metrics request.
@@ -123,16 +124,13 @@ impl Iam {
             sessions: SessionRegistry::default(),
             pauses: PauseDetector::default(),
             staleness_max,
-            root_disabled: false,
+            root_disabled: AtomicBool::new(false),
         }
     }
 
     /// Sets whether to reject the root credential, and root's sessions and service accounts.
-    pub fn with_root_disabled(self, root_disabled: bool) -> Self {
-        Self {
-            root_disabled,
-            ..self
-        }
+    pub fn set_root_disabled(&self, root_disabled: bool) {
+        self.root_disabled.store(root_disabled, Ordering::Relaxed);
     }
 
     /// Sets the identity providers whose users are accepted.
@@ -146,8 +144,10 @@ impl Iam {
 
     fn check_enabled(&self, key_owner: &AccessKeyOwner, now: Timestamp) -> Result<(), S3Error> {
         let reason = match key_owner.provider() {
-            _ if self.root_disabled && matches!(key_owner.owner, Owner::Root) => {
-                "Root access is disabled by API_ROOT_ACCESS=off; use another administrator."
+            _ if self.root_disabled.load(Ordering::Relaxed)
+                && matches!(key_owner.owner, Owner::Root) =>
+            {
+                "Root access is disabled by API_ROOT_ACCESS=off or `api root_access=off`; use another administrator."
             }
             _ if !key_owner.is_enabled(now) => {
                 "Your account is disabled; please contact your administrator."

@@ -1,6 +1,10 @@
 //! Maps authentication and KMS errors to S3 errors.
 
+use http::HeaderName;
 use s3_types::{ErrorCode, S3Error};
+
+/// The response header from which SDKs learn the region to sign for.
+pub const BUCKET_REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 
 /// Converts an authentication error to an S3 error.
 pub fn map_auth_error(error: &auth::Error) -> S3Error {
@@ -34,7 +38,10 @@ pub fn map_auth_error(error: &auth::Error) -> S3Error {
         _ => S3Error::new(code, capitalize(&error.to_string())),
     };
     match error {
-        Error::RegionMismatch { expected, .. } => mapped.with_detail("Region", expected.clone()),
+        // A response to HEAD has no body, so SDKs also read the header.
+        Error::RegionMismatch { expected, .. } => mapped
+            .with_detail("Region", expected.clone())
+            .with_header(BUCKET_REGION, expected.clone()),
         _ => mapped,
     }
 }

@@ -43,10 +43,11 @@ pub use admission::{Admission, RequestSlotFuture, admission_of};
 pub use authenticator::{AuthenticatedRequest, Iam, ScrapeError};
 pub use bucket_settings::{check_policy_not_blocked, set_versioning_command, versioning_document};
 pub use encryption::{bucket_encryption, set_encryption_command};
-pub use error::{map_auth_error, map_kms_error};
+pub use error::{BUCKET_REGION, map_auth_error, map_kms_error};
 pub use incoming::{ConsoleRequest, IncomingBody};
 pub use key_owner::LDAP_PROVIDER;
 pub use network::client_network;
+pub use policy_cache::check_policy_level;
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
 pub use request_context::{ClientConnection, RequestContext, base_conditions};
 pub use request_info::{

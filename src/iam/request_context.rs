@@ -23,6 +23,8 @@ use crate::simulator::AccessSimulator;
 
 /// How long a loop over buckets or keys may evaluate policies before it yields.
 const TIME_SLICE: Duration = Duration::from_millis(1);
+/// How many prefixes are tried to find one that the caller may list.
+const LISTING_PREFIXES_MAX: usize = 16;
 const TIME_KEYS: [&str; 2] = ["aws:CurrentTime", "aws:EpochTime"];
 const GROUP_KEYS: [&str; 2] = ["aws:groups", "ldap:groups"];
 
@@ -211,6 +213,41 @@ impl RequestContext {
             context.to_mut().extend(extra);
         }
         self.decide(|| authorize(&self.identity, action, resource, policy_set, &context))
+    }
+
+    /// Authorizes a listing of the keys that start with `prefix`, with or without `/` as the
+    /// delimiter.
+    pub fn authorize_listing(
+        &self,
+        policy_set: &PolicySet,
+        bucket: &BucketName,
+        prefix: &str,
+    ) -> Option<Permit> {
+        let mut keys = ConditionValues::default();
+        keys.set("s3:prefix", prefix);
+        keys.set("s3:max-keys", "1000");
+        let list = |keys: &ConditionValues| {
+            let resource = Resource::Bucket(bucket.clone());
+            self.authorize_with(policy_set, Action::ListBucket, resource, keys)
+                .ok()
+        };
+        list(&keys).or_else(|| {
+            keys.set("s3:delimiter", "/");
+            list(&keys)
+        })
+    }
+
+    /// Authorizes a listing of some prefix that the caller's policies name.
+    pub fn authorize_named_prefix(&self, state: &State, bucket: &BucketName) -> Option<Permit> {
+        let policy_set = self
+            .policy_set(state, &Resource::Bucket(bucket.clone()))
+            .ok()?;
+        let policies = policy_set.inline.iter().chain(policy_set.user.iter());
+        policies
+            .chain(&policy_set.bucket)
+            .flat_map(|policy| policy.listing_prefixes(bucket, &self.context))
+            .take(LISTING_PREFIXES_MAX)
+            .find_map(|prefix| self.authorize_listing(&policy_set, bucket, &prefix))
     }
 
     /// Authorizes an action on the caller's own account, which is allowed by default.

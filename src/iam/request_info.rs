@@ -117,7 +117,7 @@ pub async fn run_to_completion<T: Send + 'static>(
 pub fn claimed_key<'a>(headers: &'a HeaderMap, uri: &'a Uri) -> &'a str {
     let signed = headers
         .get(AUTHORIZATION)
-        .and_then(|value| value.to_str().ok());
+        .and_then(|value| str::from_utf8(value.as_bytes()).ok());
     if let Some((key, _)) = signed.and_then(|value| value.strip_prefix("AWS ")?.split_once(':')) {
         return key;
     }

@@ -120,7 +120,7 @@ pub(crate) fn head(
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     Ok(S3Response::empty(StatusCode::OK)
-        .with_header_str("x-amz-bucket-region", handler.region())
+        .with_header(iam::BUCKET_REGION, handler.region())
         .with_header(CONTENT_LENGTH, "0"))
 }
 

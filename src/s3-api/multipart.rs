@@ -21,6 +21,7 @@ use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum, to_stored_kind};
 use crate::object::lock::check_new_lock;
 use crate::object::{new_metadata, preconditions, store_versioning, with_version};
+use crate::request::authorization::look_up;
 use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::S3Response;
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode, SseTarget};
@@ -481,7 +482,17 @@ pub(crate) async fn abort(
         .multipart()
         .abort(bucket, &op.key, id.seq, req.now)
         .await;
-    aborted.map_err(|error| map_store_error(&error))?;
+    match aborted {
+        // The tag proves that the upload existed, so this may be a retry after a lost response. But
+        // success would suggest that the key is unchanged, which is false after a completion.
+        Err(store::Error::NoSuchUpload) if id.is_tagged => {
+            let current = look_up(handler, bucket, &op.key, None).await?;
+            if current.is_some_and(|found| found.metadata.upload == Some(id.seq)) {
+                return Err(ErrorCode::NoSuchUpload.into());
+            }
+        }
+        aborted => aborted.map_err(|error| map_store_error(&error))?,
+    }
     Ok(S3Response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -440,7 +440,8 @@ fn add_object_headers(
         response = response.with_header_str(name, value);
     }
     for (name, value) in &metadata.user {
-        response = response.with_header_str(&format!("x-amz-meta-{name}"), value);
+        let value = s3_types::encode_metadata_value(value);
+        response = response.with_header_str(&format!("x-amz-meta-{name}"), &value);
     }
     response = with_version(response, plan.versioned, header.version);
     let target = (&op.bucket, &op.key, op.version);

@@ -5,7 +5,7 @@ mod stale;
 
 use std::sync::Arc;
 
-use auth::{Identity, RequestView};
+use auth::{Endpoint, Identity, RequestView};
 use cluster_state::BucketSetting;
 use futures_util::future::BoxFuture;
 use http::header::{CONNECTION, EXPECT, HeaderName, SERVER, X_CONTENT_TYPE_OPTIONS};
@@ -109,16 +109,19 @@ impl S3Handler {
             query,
             headers: &head.headers,
         };
-        let authenticate = |now| {
-            self.iam
-                .authenticate(&view, &self.domains, self.endpoint(), now)
+        // Errors in the request are reported only after those in its signature.
+        let request = s3_types::parse(&head.method, path, query, &head.headers, &self.domains);
+        let endpoint = match &request {
+            Ok(request) if precedes_region_lookup(&request.op) => Endpoint::s3(None),
+            _ => self.endpoint(),
         };
+        let authenticate = |now| self.iam.authenticate(&view, &self.domains, endpoint, now);
         let mut is_stale = is_stale(&self.cluster_state);
         let mut authenticated = authenticate(now).await?;
         body_state
             .admission
             .record_identity(&authenticated.identity);
-        let request = s3_types::parse(&head.method, path, query, &head.headers, &self.domains)?;
+        let request = request?;
         info.operation = Some(request.op.name());
         if let Op::PostObject(op) = &request.op {
             request.check_requirements(&self.owner)?;
@@ -145,7 +148,7 @@ impl S3Handler {
             .authorize_request((head, request), authenticated, (client, now), body, info)
             .await?;
         let (ctx, state) = (Arc::clone(&req.ctx), Arc::clone(&req.state));
-        let bucket = op.bucket().cloned();
+        let object = authorization::looked_up_key(&op);
         let stale_check = StaleBucketCheck::for_op(&op, &state, is_stale);
         let mut result = match req.extension.take() {
             None => self.dispatch(op, req, || request_url(head, client)).await,
@@ -154,7 +157,7 @@ impl S3Handler {
         if let Some(stale_check) = stale_check {
             result = Box::pin(stale_check.verify(self, result)).await;
         }
-        result.map_err(|error| authorization::mask_not_found(&ctx, &state, bucket, error))
+        result.map_err(|error| authorization::mask_not_found(&ctx, &state, object, error))
     }
 
     #[expect(clippy::too_many_lines, reason = "one match arm per operation")]
@@ -287,7 +290,10 @@ impl S3Handler {
             S3Response::empty(status)
         } else if head.method == Method::HEAD {
             // MinIO's SDKs use this header to distinguish a missing bucket from a missing key.
-            S3Response::empty(status).with_header_str("x-minio-error-code", error.code.as_str())
+            S3Response::empty(status)
+                .with_header_str("x-minio-error-code", error.code.as_str())
+                // AWS's SDKs look up a bucket's region with an anonymous HeadBucket.
+                .with_header(iam::BUCKET_REGION, self.region())
         } else {
             let document = error.to_xml(head.uri.path(), request_id, &self.owner.id);
             S3Response::xml(status, document)
@@ -297,4 +303,13 @@ impl S3Handler {
         }
         response
     }
+}
+
+/// Returns whether clients send an operation before they know the server's region, so that its
+/// signature may name any.
+fn precedes_region_lookup(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::ListBuckets(_) | Op::CreateBucket(_) | Op::HeadBucket(_) | Op::GetBucketLocation(_)
+    )
 }

@@ -4,6 +4,7 @@ use http::HeaderMap;
 use types::{ObjectLock, StorageClass};
 
 use crate::checksum::{ChecksumAlgorithm, ChecksumType};
+use crate::encoded_word::decode_metadata_value;
 use crate::error::{ErrorCode, S3Error};
 use crate::header_value::{lenient_header_text, non_empty_header};
 use crate::object_lock::lock_from_headers;
@@ -102,6 +103,8 @@ fn user_metadata(headers: &HeaderMap) -> Result<Vec<(String, String)>, S3Error> 
             continue;
         };
         let value = lenient_header_text(headers, name.as_str()).unwrap_or_default();
+        // Copying tools send back the encoded value, which could exceed the size limit.
+        let value = decode_metadata_value(&value).unwrap_or(value);
         size += suffix.len() + value.len();
         metadata.push((suffix.to_owned(), value));
     }

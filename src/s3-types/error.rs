@@ -139,7 +139,7 @@ codes! {
     XMinioAdminConfigInvalidIDPType BAD_REQUEST "The identity provider type must be openid or ldap."
     XMinioAdminConfigTooLarge BAD_REQUEST "The request body exceeds the maximum allowed size."
     XMinioAdminGroupNotEmpty BAD_REQUEST "The group is not empty. Remove its members first."
-    XMinioAdminInvalidAccessKey BAD_REQUEST "The access key is invalid. Use 3 to 128 printable ASCII characters, without commas, \
+    XMinioAdminInvalidAccessKey BAD_REQUEST "The access key is invalid. Use 3 to 128 bytes of printable characters, without commas, \
          equals signs or spaces."
     XMinioAdminInvalidArgument BAD_REQUEST "An argument is missing or invalid."
     XMinioAdminInvalidSecretKey BAD_REQUEST "The secret key is invalid. Use 8 to 256 characters."

@@ -27,6 +27,7 @@ mod chunked;
 mod condition;
 mod copy;
 mod cors;
+mod encoded_word;
 mod encryption;
 mod error;
 mod form;
@@ -35,6 +36,7 @@ mod object_lock;
 mod op;
 mod parse;
 mod percent;
+mod presigned;
 mod query;
 mod range;
 mod sse_c;
@@ -59,6 +61,7 @@ pub use chunked::{ChunkEvent, ChunkedDecoder, Framing, Trailers};
 pub use condition::{EtagMatch, ReadConditions, WriteConditions};
 pub use copy::{CopyRange, CopySource, Directive};
 pub use cors::{CorsRequest, CorsRule, cors_configuration, parse_cors};
+pub use encoded_word::{decode_metadata_value, encode_metadata_value};
 pub use encryption::{
     BucketEncryption, Encryption, check_context, encryption_configuration, key_arn, key_name,
     parse_encryption,
@@ -78,12 +81,13 @@ pub use op::{
 };
 pub use parse::{ExplicitFields, Extension, Feature, Request, SnowballOptions, parse};
 pub use percent::decode_path;
+pub use presigned::signed_query_headers;
 pub use query::Query;
 pub use range::IfRange;
 pub use sse_c::{CustomerKey, CustomerKeys};
 pub use tags::{TagSet, TagTarget};
 pub use target::Domains;
-pub use time::{http_date, iso8601, parse_http_date, parse_iso8601};
+pub use time::{http_date, iso8601, parse_http_date, parse_iso8601, parse_request_date};
 pub use token::continuation_token;
 pub use unset_config::UnsetConfiguration;
 pub use xml::{

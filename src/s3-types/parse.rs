@@ -19,6 +19,7 @@ use crate::object_lock::{BYPASS_GOVERNANCE, flag_header};
 use crate::op::{ListBuckets, NotImplemented, Op};
 use crate::parse::bucket::bucket_op;
 use crate::parse::object::object_op;
+use crate::presigned::signed_query_headers;
 use crate::query::Query;
 use crate::sse_c::CustomerKeys;
 use crate::target::{Domains, Target};
@@ -38,6 +39,14 @@ const SIGNER_PARAMETERS: [&str; 8] = [
     "x-amz-signature",
     "x-amz-security-token",
     "x-amz-sdk-checksum-algorithm",
+];
+
+/// Optional headers, by prefix, that clients send with an empty value when their setting is unset.
+const IGNORED_IF_EMPTY: [&str; 4] = [
+    "x-amz-grant-",
+    "x-amz-max-parts",
+    "x-amz-part-number-marker",
+    "x-amz-website-redirect-location",
 ];
 
 /// A parsed request.
@@ -117,7 +126,11 @@ pub fn parse(
     domains: &Domains,
 ) -> Result<Request, S3Error> {
     let query = Query::parse(query)?;
-    let headers = merge_query_headers(headers, &query);
+    let headers = without_empty_options(merge_query_headers(headers, &query));
+    // Its path would otherwise be rejected as an invalid bucket name.
+    if method == Method::POST && path == "/WriteGetObjectResponse" {
+        return Err(S3Error::not_implemented("WriteGetObjectResponse"));
+    }
     let target = Target::parse(path, &headers, domains)?;
     let head = RequestHead {
         method,
@@ -200,8 +213,8 @@ impl RequestHead<'_> {
     }
 }
 
-/// Adds the `x-amz-*` parameters of a presigned URL to the headers (S3 API Reference,
-/// "Authenticating requests: using query parameters"). A real header takes precedence.
+/// Adds the signed headers and `x-amz-*` parameters in a presigned URL to the headers (S3 API
+/// Reference, "Authenticating requests: using query parameters"). A real header takes precedence.
 ///
 /// Skips `x-amz-sdk-checksum-algorithm`, which signers add without knowing the body, and the
 /// checksum of an empty body, which the JavaScript SDK adds by default.
@@ -209,6 +222,10 @@ fn merge_query_headers<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, Hea
     let mut headers = Cow::Borrowed(headers);
     if !is_presigned(query) {
         return headers;
+    }
+    let signed = signed_query_headers(query, &headers);
+    if !signed.is_empty() {
+        headers.to_mut().extend(signed);
     }
     for (name, value) in query.pairs() {
         let lower = name.to_ascii_lowercase();
@@ -230,6 +247,19 @@ fn merge_query_headers<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, Hea
         if !headers.contains_key(&name) {
             headers.to_mut().insert(name, value);
         }
+    }
+    headers
+}
+
+fn without_empty_options(mut headers: Cow<'_, HeaderMap>) -> Cow<'_, HeaderMap> {
+    let is_unset = |name: &&HeaderName| {
+        let mut prefixes = IGNORED_IF_EMPTY.iter();
+        prefixes.any(|prefix| name.as_str().starts_with(prefix))
+            && headers.get_all(*name).iter().all(HeaderValue::is_empty)
+    };
+    let unset: Vec<HeaderName> = headers.keys().filter(is_unset).cloned().collect();
+    for name in unset {
+        headers.to_mut().remove(name);
     }
     headers
 }

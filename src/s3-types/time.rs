@@ -2,6 +2,7 @@
 //!
 //! The parsers split the text themselves, because those of `jiff` accept other inputs than S3 does.
 
+use jiff::fmt::rfc2822::DateTimeParser;
 use jiff::fmt::temporal::DateTimePrinter;
 use types::Timestamp;
 
@@ -51,6 +52,18 @@ pub fn parse_http_date(text: &str) -> Option<Timestamp> {
     };
     let month = MONTHS.iter().position(|name| name == month)?;
     to_timestamp([year, i16::try_from(month).ok()? + 1, number(day)?], clock)
+}
+
+/// Parses the `Date` of a signed request: an HTTP date, an RFC 2822 date in any zone, or ISO 8601.
+pub fn parse_request_date(text: &str) -> Option<Timestamp> {
+    let parse_rfc2822 = || {
+        let parser = DateTimeParser::new().relaxed_weekday(true);
+        let millis = parser.parse_timestamp(text).ok()?.as_millisecond();
+        millis.try_into().ok().map(Timestamp::from_millis)
+    };
+    parse_http_date(text)
+        .or_else(parse_rfc2822)
+        .or_else(|| parse_iso8601(text))
 }
 
 /// Parses `2009-10-12T17:50:30Z`, or the same with a UTC offset. An optional fraction of up to nine
@@ -178,6 +191,19 @@ mod tests {
     }
 
     #[test]
+    fn request_dates_may_have_any_zone() {
+        for text in [
+            "Sunday, 06-Nov-94 08:49:37 GMT",
+            "Sun, 06 Nov 1994 08:49:37 -0000",
+            "Sun, 6 Nov 1994 10:49:37 +0200",
+            "06 Nov 1994 03:49:37 EST",
+            "1994-11-06T08:49:37Z",
+        ] {
+            assert_eq!(parse_request_date(text), Some(secs(784_111_777)), "{text}");
+        }
+    }
+
+    #[test]
     fn formats_known_timestamps() {
         let table = [
             (0, "1970-01-01T00:00:00.000Z"),
@@ -208,7 +234,7 @@ mod tests {
 
         #[test]
         fn no_text_panics(text in any::<String>(), millis in any::<u64>()) {
-            let _ = (parse_http_date(&text), parse_iso8601(&text));
+            let _ = (parse_http_date(&text), parse_iso8601(&text), parse_request_date(&text));
             let _ = (iso8601(Timestamp::from_millis(millis)), http_date(Timestamp::from_millis(millis)));
         }
     }

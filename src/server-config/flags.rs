@@ -156,10 +156,6 @@ pub(crate) struct ServerFlags {
     pub(crate) config_dir: Option<String>,
     #[arg(long, hide = true)]
     pub(crate) interface: Option<String>,
-    #[arg(long, hide = true)]
-    pub(crate) ftp: Vec<String>,
-    #[arg(long, hide = true)]
-    pub(crate) sftp: Vec<String>,
     /// How long a stopping server waits for requests, such as 30s.
     #[arg(long, value_name = "DURATION")]
     pub(crate) shutdown_timeout: Option<String>,
@@ -176,10 +172,11 @@ pub(crate) struct ServerFlags {
 }
 
 /// Flags of `minio server` without an equivalent. They are accepted with a warning.
-const IGNORED_FLAGS: [&str; 11] = [
+const IGNORED_FLAGS: [&str; 13] = [
     "conn-user-timeout",
     "crossdomain-xml",
     "dns-cache-ttl",
+    "ftp",
     "listeners",
     "log-dir",
     "log-prefix",
@@ -188,6 +185,7 @@ const IGNORED_FLAGS: [&str; 11] = [
     "memlimit",
     "recv-buf-size",
     "send-buf-size",
+    "sftp",
 ];
 /// Ignored flags that take no value.
 const IGNORED_SWITCHES: [&str; 3] = ["compat", "log-compress", "no-compat"];
@@ -361,6 +359,8 @@ mod tests {
         let flags = read("sarsen server --memlimit 8GB /d --no-compat --log-dir=/x").unwrap();
         assert_eq!(flags.ignored, ["log-dir", "memlimit", "no-compat"]);
         assert_eq!(flags.server.drives, ["/d"]);
+        let repeated = read("sarsen server --ftp=address=:1 --ftp tls=a --sftp address=:2 /d");
+        assert_eq!(repeated.unwrap().ignored, ["ftp", "sftp"]);
         assert_eq!(read("sarsen server /d").unwrap().ignored, [""; 0]);
     }
 

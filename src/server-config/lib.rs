@@ -269,11 +269,9 @@ fn certs_dir(flags: &Flags, settings: &Settings<'_>) -> Option<String> {
     configured.or(config_dir.map(|directory| format!("{directory}/certs")))
 }
 
-/// Rejects the MinIO flags whose features are not implemented.
+/// Rejects the MinIO flags that are not implemented, and that it would be unsafe to ignore.
 fn reject_unsupported_flags(flags: &Flags) -> Result<(), Error> {
     let unsupported = [
-        ("--ftp", !flags.server.ftp.is_empty()),
-        ("--sftp", !flags.server.sftp.is_empty()),
         ("--config", flags.server.config.is_some()),
         ("--interface", flags.server.interface.is_some()),
     ];

@@ -13,7 +13,7 @@ use types::parse_duration;
 use crate::error::Error;
 use crate::settings::{Setting, Settings};
 use crate::values::parse_bool;
-use crate::{Config, Limits, drives, identity, webhooks};
+use crate::{Config, CorsOrigins, Limits, drives, identity, trust, webhooks};
 
 /// The environment at startup, kept to be merged with runtime settings. It contains secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -81,6 +81,8 @@ impl Config {
                 queue_timeout,
                 ..self.limits.clone()
             },
+            cors_origins: CorsOrigins::read(&settings, &mut warnings),
+            trust: trust::read(&settings)?,
             maintenance: maintenance_config(&settings)?,
             state_limits: state_limits(&settings)?,
             identity: identity::read(
@@ -101,6 +103,11 @@ impl Config {
     ///
     /// Fails if a setting is invalid, with or without the overrides.
     pub fn validate_settings(&self, stored: &admin_api::Settings) -> Result<Self, Error> {
+        // As a variable, `capacity` only causes a warning. A stored setting must take effect.
+        if stored.to_env().contains_key("STORAGE_CLASS_OPTIMIZE") {
+            let problem = "only availability is supported";
+            return Err(Error::setting("MINIO_STORAGE_CLASS_OPTIMIZE", problem));
+        }
         let without_env = Self {
             region: None,
             startup_env: StartupEnv::default(),
@@ -322,6 +329,8 @@ mod tests {
         assert_eq!(invalid.to_string(), expected);
         for invalid in [
             "scanner speed=5",
+            "api root_access=maybe",
+            "storage_class optimize=capacity",
             "limits state_size=449MiB",
             "limits user_bucket_size=8",
             "identity_openid config_url=https://idp",

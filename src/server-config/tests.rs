@@ -17,8 +17,6 @@ fn read(line: &str, pairs: &[(&str, &str)]) -> Result<Config, String> {
 #[test]
 fn rejects_invalid_flags() {
     let flags = [
-        ("server --ftp address=:8021 /d", "--ftp: not implemented"),
-        ("server --sftp address=:8022 /d", "--sftp: not implemented"),
         ("server --config c.yaml", "--config: not implemented"),
         ("server --interface eth0 /d", "--interface: not implemented"),
         (

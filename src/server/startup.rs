@@ -365,7 +365,8 @@ fn build_node(
         Arc::clone(&started.cluster_state),
         config.trust.staleness_max,
     );
-    let iam = Arc::new(iam.with_root_disabled(config.trust.root_disabled));
+    iam.set_root_disabled(config.trust.root_disabled);
+    let iam = Arc::new(iam);
     if started.cluster_handle.is_some() {
         let iam = Arc::clone(&iam);
         tokio::spawn(async move { iam.run_pause_detector().await });
@@ -512,6 +513,7 @@ fn build_service(
     let reloadable = Reloadable::new(config.clone(), &started.cluster_state, move |config| {
         rate.send_replace(config.maintenance);
         node.cluster_state.set_limits(config.state_limits);
+        node.iam.set_root_disabled(config.trust.root_disabled);
         for pool in &config.pools {
             if let Some(set) = node.topology.sets.iter().find(|it| it.pattern == pool.args) {
                 node.store.set_classes(set.id.0, pool.classes);

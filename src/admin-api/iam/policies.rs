@@ -54,6 +54,7 @@ pub(crate) async fn put(name: String, text: String, ctx: &AdminContext) -> Resul
         S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
     };
     Policy::validate_for_identity(&text).map_err(malformed)?;
+    iam::check_policy_level(&ctx.state, Some(&text))?;
     let text = PolicyText::new(&text);
     ctx.change_iam(IdentityChange::SetPolicy { name, text })
         .await

@@ -120,10 +120,10 @@ mod tests {
     #[test]
     fn rejects_unsupported_non_default_settings() {
         let customized =
-            MINIO_EXPORT.replace("root_access=on", "root_access=off") + "etcd endpoints=a";
+            MINIO_EXPORT.replace("sync_events=off", "sync_events=on") + "etcd endpoints=a";
         let reason = import_text(&customized).unwrap_err();
         assert!(
-            reason.ends_with(": api root_access, etcd endpoints"),
+            reason.ends_with(": api sync_events, etcd endpoints"),
             "{reason}"
         );
     }

@@ -129,7 +129,7 @@ const WEBHOOK: &[SettingKey] = &[
 pub const SUBSYSTEMS: [Subsystem; 12] = [
     Subsystem {
         name: "api",
-        description: "request limits and cleanup of stale multipart uploads",
+        description: "request limits, CORS, root access and cleanup of stale multipart uploads",
         multiple_targets: false,
         keys: &[
             SettingKey::new(
@@ -155,6 +155,18 @@ pub const SUBSYSTEMS: [Subsystem; 12] = [
                 "6h",
                 "duration",
                 "interval between scans for stale uploads",
+            ),
+            SettingKey::new(
+                "cors_allow_origin",
+                "*",
+                "csv",
+                "origins that may send cross-origin requests, such as https://*.example.org",
+            ),
+            SettingKey::new(
+                "root_access",
+                "on",
+                "on|off",
+                "accept the root credential; create another administrator before turning it off",
             ),
         ],
     },
@@ -411,6 +423,12 @@ pub const SUBSYSTEMS: [Subsystem; 12] = [
                 "STANDARD parity, such as EC:4; the default depends on the erasure set size",
             ),
             SettingKey::new("rrs", "", "string", "REDUCED_REDUNDANCY parity"),
+            SettingKey::new(
+                "optimize",
+                "availability",
+                "string",
+                "must be availability: parity is always raised while drives are offline",
+            ),
             COMMENT,
         ],
     },

@@ -1,5 +1,6 @@
 //! The action names that policies may contain.
 
+use super::pattern::wildcard_match;
 use crate::action::Action;
 
 /// Bucket actions that policies may name even if they are not implemented. All `EXTRA_` lists
@@ -78,7 +79,13 @@ pub(super) fn s3_actions(on_objects: bool) -> impl Iterator<Item = &'static str>
         .chain(extra.iter().copied())
 }
 
-/// Returns all valid action names.
+/// Returns whether a name, possibly with wildcards, matches one of [`all`].
+pub(super) fn is_known(pattern: &str) -> bool {
+    let pattern = pattern.to_ascii_lowercase();
+    all().any(|name| wildcard_match(&pattern, &name.to_ascii_lowercase()))
+}
+
+/// Returns the names of all actions of Sarsen and MinIO.
 pub(super) fn all() -> impl Iterator<Item = &'static str> {
     let implemented = Action::ALL.iter().map(|action| action.as_str());
     let extra = EXTRA_BUCKET_ACTIONS.into_iter().chain(EXTRA_OBJECT_ACTIONS);

@@ -48,6 +48,8 @@ enum Predicate {
     Network(Vec<Network>),
     /// `Null`: whether there must be no value.
     Null(Vec<bool>),
+    /// The same result for every request.
+    Constant(bool),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,6 +133,19 @@ impl Condition {
         }
     }
 
+    /// Replaces the test with a result that holds for every request.
+    pub(super) fn with_result(self, result: bool) -> Self {
+        Self {
+            predicate: Predicate::Constant(result),
+            ..self
+        }
+    }
+
+    /// Returns whether the condition is known to be false for every request.
+    pub(super) fn is_never_true(&self) -> bool {
+        self.predicate == Predicate::Constant(false)
+    }
+
     /// Returns the condition key in lower case.
     pub(super) fn key(&self) -> &str {
         &self.key
@@ -173,6 +188,9 @@ impl Condition {
     }
 
     pub(super) fn evaluate(&self, context: &ConditionValues) -> bool {
+        if let Predicate::Constant(result) = self.predicate {
+            return context.spend(1).is_some() && result;
+        }
         let mut actual = context.get_all(&self.key).peekable();
         let is_absent = actual.peek().is_none();
         if let Predicate::Null(expected) = &self.predicate {
@@ -288,6 +306,7 @@ impl Predicate {
             Self::Number(_, values) => values.len(),
             Self::Date(_, values) => values.len(),
             Self::Network(values) => values.len(),
+            Self::Constant(_) => 0,
         }
     }
 
@@ -325,7 +344,7 @@ impl Predicate {
             Self::Network(networks) => value
                 .parse()
                 .is_ok_and(|address| networks.iter().any(|network| network.contains(address))),
-            Self::Null(_) => false,
+            Self::Null(_) | Self::Constant(_) => false,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The supported condition keys. Others are rejected, because they would never have a value.
+//! The supported condition keys. Others never have a value; see `foreign` for those of AWS.
 
 use crate::action::Action;
 

@@ -6,6 +6,7 @@ use super::context::ConditionValues;
 use super::document::{
     OneOrMany, Pairs, Principal as RawPrincipal, Scalar, Statement as RawStatement,
 };
+use super::foreign::{self, ForeignKey};
 use super::keys;
 use super::pattern::{Pattern, Syntax};
 use super::{AccessRequest, Effect, KMS_ARN_PREFIX, MalformedPolicy, PolicyKind, S3_ARN_PREFIX};
@@ -37,6 +38,26 @@ pub(super) enum Principal {
     Anyone,
     /// A user by name.
     User(String),
+    /// Every user, but no anonymous caller.
+    Authenticated,
+    /// An identity that no caller has.
+    Nonexistent,
+}
+
+impl Principal {
+    /// Parses `*` or `arn:aws:iam::123456789012:user/alice`. The account is ignored; wildcards are
+    /// not allowed in the name.
+    pub(super) fn parse_local(kind: &str, name: &str) -> Option<Self> {
+        match name {
+            _ if kind != "AWS" => None,
+            "*" => Some(Self::Anyone),
+            _ => {
+                let (_, user) = name.strip_prefix("arn:aws:iam::")?.split_once(":user/")?;
+                let is_valid = !user.is_empty() && !user.contains(['*', '?']);
+                is_valid.then(|| Self::User(user.to_owned()))
+            }
+        }
+    }
 }
 
 impl<T> Element<T> {
@@ -106,14 +127,12 @@ impl Statement {
             parse_patterns(&names, |name| Pattern::parse(name, syntax))
         };
         let actions = Element::parse(raw.action, raw.not_action, "Action", parse_actions)?;
+        let is_denied = (effect == Effect::Deny) != raw.not_principal.is_some();
         let statement = Self {
             effect,
-            principals: Element::parse(
-                principal,
-                raw.not_principal,
-                "Principal",
-                parse_principals,
-            )?,
+            principals: Element::parse(principal, raw.not_principal, "Principal", |raw| {
+                parse_principals(raw, is_denied)
+            })?,
             actions: resolve_actions(&actions, effect, policy_kind),
             resources: Element::parse(resource, raw.not_resource, "Resource", parse_resources)?,
             conditions: parse_conditions(raw.condition, effect, variables)?,
@@ -205,6 +224,8 @@ impl Statement {
         self.principals.matches(|principal| match principal {
             Principal::Anyone => true,
             Principal::User(name) => user == Some(name),
+            Principal::Authenticated => user.is_some(),
+            Principal::Nonexistent => false,
         })
     }
 
@@ -288,26 +309,19 @@ fn parse_patterns(
     names.iter().map(|name| parse(name)).collect()
 }
 
-fn parse_principals(raw: RawPrincipal) -> Result<Vec<Principal>, String> {
+/// Parses a statement's principals. `is_denied` is whether being named takes access away.
+fn parse_principals(raw: RawPrincipal, is_denied: bool) -> Result<Vec<Principal>, String> {
     let RawPrincipal::Kinds(Pairs(kinds)) = raw else {
         return Ok(vec![Principal::Anyone]);
     };
-    let invalid = || "Invalid principal in policy".to_owned();
-    let invalid_user = || format!("{}: a user is arn:aws:iam:::user/NAME", invalid());
+    let invalid = || "Invalid principal in policy: a user is arn:aws:iam:::user/NAME".to_owned();
     let mut all = Vec::new();
     for (kind, OneOrMany(names)) in kinds {
         for name in names {
-            all.push(match name.as_str() {
-                _ if kind != "AWS" => return Err(invalid()),
-                "*" => Principal::Anyone,
-                // `arn:aws:iam::123456789012:user/alice`. The account is ignored; wildcards are not
-                // allowed in the name.
-                name => {
-                    let user = name.strip_prefix("arn:aws:iam::");
-                    let user = user.and_then(|user| user.split_once(":user/"));
-                    let user =
-                        user.filter(|(_, name)| !name.is_empty() && !name.contains(['*', '?']));
-                    Principal::User(user.ok_or_else(invalid_user)?.1.to_owned())
+            all.push(match Principal::parse_local(&kind, &name) {
+                Some(principal) => principal,
+                None => {
+                    foreign::resolve_principal(&kind, &name, is_denied).ok_or_else(invalid)??
                 }
             });
         }
@@ -329,13 +343,35 @@ fn parse_conditions(
             let values: Vec<String> = values.into_iter().map(|Scalar(value)| value).collect();
             let condition = Condition::parse(&operator, &key, &values, variables);
             let condition = condition.map_err(MalformedPolicy)?;
-            if !keys::is_known(condition.key()) {
-                return Err(MalformedPolicy(format!(
-                    "Policy has an invalid condition key: {key}"
-                )));
-            }
-            all.push(condition.for_effect(effect));
+            all.push(match keys::is_known(condition.key()) {
+                true => condition.for_effect(effect),
+                false => resolve_foreign(condition, &key, effect)?,
+            });
         }
     }
     Ok(all)
+}
+
+/// Decides a condition whose key exists only on AWS, or rejects it.
+fn resolve_foreign(
+    condition: Condition,
+    key: &str,
+    effect: Effect,
+) -> Result<Condition, MalformedPolicy> {
+    let result = match foreign::classify_key(condition.key()) {
+        Some(ForeignKey::Constant(values)) => condition.evaluate(&values),
+        Some(ForeignKey::Absent) if effect == Effect::Allow => false,
+        Some(ForeignKey::Absent) if condition.evaluate(&ConditionValues::default()) => true,
+        Some(ForeignKey::Absent) => {
+            return Err(MalformedPolicy(format!(
+                "This Deny would never apply, because no request has the condition key {key}. \
+                 Remove the condition or the statement."
+            )));
+        }
+        None => {
+            let reason = format!("Policy has an invalid condition key: {key}");
+            return Err(MalformedPolicy(reason));
+        }
+    };
+    Ok(condition.with_result(result))
 }

@@ -171,8 +171,8 @@ fn rejects_invalid_bucket_policy_with_reason() {
         ),
         (
             "{",
-            r#"{"Condition": {"Bool": {"aws:MultiFactorAuthPresent": "true"}}, "#,
-            "invalid condition key: aws:MultiFactorAuthPresent",
+            r#"{"Condition": {"Bool": {"aws:SecureTransprot": "true"}}, "#,
+            "invalid condition key: aws:SecureTransprot",
         ),
         (
             "{",

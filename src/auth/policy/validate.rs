@@ -5,6 +5,7 @@
 
 use super::context::ConditionValues;
 use super::document::{Document, OneOrMany, Statement};
+use super::foreign;
 use super::pattern::{Pattern, Syntax, wildcard_match};
 use super::statement::covers_all_resources;
 use super::{KMS_ARN_PREFIX, MalformedPolicy, PolicyKind, S3_ARN_PREFIX};
@@ -85,7 +86,16 @@ fn check_admin_resources(
     let mut resources = list(&statement.resource)
         .iter()
         .chain(list(&statement.not_resource));
-    if statement.effect == "Deny" || covers_all_resources(statement) || resources.any(applies) {
+    // Such a statement grants nothing, as its author would expect.
+    let is_foreign = statement.not_resource.is_none()
+        && list(&statement.resource)
+            .iter()
+            .all(|arn| foreign::is_resource(arn));
+    if statement.effect == "Deny"
+        || covers_all_resources(statement)
+        || is_foreign
+        || resources.any(applies)
+    {
         return Ok(());
     }
     Err(format!(
@@ -146,12 +156,16 @@ fn has_literal_key(arn: &str) -> bool {
         .is_some_and(|(_, key)| !key.is_empty())
 }
 
+fn can_match_s3(arn: &str) -> bool {
+    !arn.starts_with(KMS_ARN_PREFIX) && !foreign::is_resource(arn)
+}
+
 fn can_match_bucket(arn: &str) -> bool {
-    !arn.starts_with(KMS_ARN_PREFIX) && !has_literal_key(arn)
+    can_match_s3(arn) && !has_literal_key(arn)
 }
 
 fn can_match_object(arn: &str) -> bool {
-    !arn.starts_with(KMS_ARN_PREFIX) && (has_literal_key(arn) || arn.contains(PLACEHOLDERS))
+    can_match_s3(arn) && (has_literal_key(arn) || arn.contains(PLACEHOLDERS))
 }
 
 /// Returns whether requests for an action supply the service's condition key (in lower case).

@@ -74,6 +74,7 @@ fn boto3_urls_verify_only_unmodified() {
     );
     let headers = [("content-type", "text/plain"), ("x-amz-meta-who", " me ")];
     assert_eq!(verify_boto("PUT", &typed, &headers), Ok(()));
+    assert_eq!(verify_boto("PUT", &typed, &[]), Ok(()));
     for (method, target, headers) in [
         ("PUT", &get, &[][..]),
         ("GET", &get.replace("~x", "~y"), &[]),
@@ -85,7 +86,13 @@ fn boto3_urls_verify_only_unmodified() {
             &with_overrides.replace("versionId=abc", "versionId=abd"),
             &[],
         ),
-        ("PUT", &typed, &[headers[1]]),
+        ("PUT", &typed, &[("content-type", "text/html"), headers[1]]),
+        ("PUT", &typed.replace("plain", "html"), &[headers[1]]),
+        (
+            "PUT",
+            &typed.replace("content-type=text%2Fplain&", ""),
+            &[headers[1]],
+        ),
     ] {
         let result = verify_boto(method, target, headers);
         assert_eq!(result, Err(Error::SignatureMismatch), "{method} {target}");
@@ -108,7 +115,7 @@ fn rejects_additions_to_presigned_url() {
     let put = presigned_url("", "QLkf8TpJhKd%2FvLfat0dgBt%2FCEw8%3D");
     assert_eq!(verify_boto("PUT", &put, &[]), Ok(()));
     for extra in [
-        "legal-hold",
+        "renameObject",
         "X-Amz-Copy-Source=%2Fother%2Fkey",
         "X%2DAmz%2DSignature=0",
         "x-amz-meta-a=%0A",
@@ -120,6 +127,8 @@ fn rejects_additions_to_presigned_url() {
     for (extra, error) in [
         ("X-Amz-Signature=0", Error::MultipleCredentials),
         ("x-amz-copy-source=%2Fother%2Fkey", Error::SignatureMismatch),
+        ("content-type=text%2Fhtml", Error::SignatureMismatch),
+        ("legal-hold", Error::SignatureMismatch),
         (
             "x%2damz%2dcopy-source=%2Fother%2Fkey",
             Error::SignatureMismatch,

@@ -1,8 +1,10 @@
 //! Parses the unverified credential and signature of a request.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use http::{HeaderMap, header};
+use s3_types::parse_request_date;
 use sha2::{Digest, Sha256};
 use types::Timestamp;
 
@@ -35,7 +37,7 @@ pub struct ClaimV4 {
     pub(super) scope: Scope,
     pub(super) signed_headers: Vec<String>,
     pub(super) signature: [u8; 32],
-    /// The timestamp verbatim, because the text is signed.
+    /// The timestamp as it appears in the string to sign.
     pub(super) date: String,
     pub(super) signed_at: Timestamp,
     /// The lifetime of a presigned URL; `None` for header authentication.
@@ -67,9 +69,7 @@ impl SignatureClaim {
             (None, true) => parse_presigned(view, &query).map(|c| Self::V4(Box::new(c))),
             (None, false) => Ok(Self::Anonymous),
             (Some(value), false) => {
-                let text = value
-                    .to_str()
-                    .map_err(|_| Error::HeaderMalformed("non-ASCII characters"))?;
+                let text = &*decode_header(value.as_bytes());
                 match text.strip_prefix("AWS ") {
                     Some(text) => ClaimV2::from_header(view, text).map(|c| Self::V2(Box::new(c))),
                     None => parse_authorization(view, text).map(|c| Self::V4(Box::new(c))),
@@ -99,6 +99,14 @@ impl ClaimV4 {
             Some(_) => Error::QueryMalformed(reason),
             None => Error::HeaderMalformed(reason),
         }
+    }
+}
+
+/// Decodes a header as UTF-8, or else as ISO 8859-1, in which Python and browsers send access keys.
+fn decode_header(value: &[u8]) -> Cow<'_, str> {
+    match str::from_utf8(value) {
+        Ok(text) => Cow::Borrowed(text),
+        Err(_) => value.iter().copied().map(char::from).collect(),
     }
 }
 
@@ -172,14 +180,19 @@ pub(crate) fn session_token(
     }
 }
 
-/// Parses `x-amz-date`, or else `date` in the same format.
+/// Parses `x-amz-date`, or else `date`. Also returns the time in the format of the string to sign.
 fn header_date(headers: &HeaderMap) -> Result<(String, Timestamp), Error> {
     let text = match single_header(headers, "x-amz-date")? {
         Some(text) => Some(text),
         None => single_header(headers, "date")?,
     };
-    text.and_then(|text| Some((text.to_owned(), date::parse(text)?)))
-        .ok_or(Error::MissingDate)
+    let text = text.ok_or(Error::MissingDate)?;
+    match date::parse(text) {
+        Some(at) => Ok((text.to_owned(), at)),
+        None => parse_request_date(text)
+            .map(|at| (date::format(at), at))
+            .ok_or(Error::MissingDate),
+    }
 }
 
 /// Returns the value of a header that must not be repeated.

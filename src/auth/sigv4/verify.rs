@@ -1,5 +1,9 @@
 //! Verification of SigV4 signatures.
 
+use std::borrow::Cow;
+
+use http::HeaderMap;
+use s3_types::{Query, signed_query_headers};
 use subtle::ConstantTimeEq;
 use types::Timestamp;
 
@@ -11,10 +15,14 @@ use crate::sigv4::canonical::{self, Parts, RequestView};
 use crate::sigv4::chunk::ChunkSigner;
 use crate::sigv4::claim::ClaimV4;
 use crate::sigv4::payload::PayloadHash;
+use crate::sigv4::proxied::original_headers;
 use crate::sigv4::signing_key::{Scope, SigningKey};
 
 /// Maximum clock skew between client and server: 15 minutes.
 pub(crate) const SKEW_MS_MAX: u64 = 900_000;
+/// Maximum size of a canonical request whose variants are tried, in bytes. Bounds the work that a
+/// wrong signature causes.
+const RETRIED_REQUEST_LEN_MAX: usize = 16 << 10;
 
 /// MinIO's headers that make a request affect other objects than the one in its path.
 const EXTENSION_HEADERS: [&str; 2] = ["x-minio-extract", "x-minio-force-delete"];
@@ -204,9 +212,6 @@ impl ClaimV4 {
 
     /// Verifies the signature with a key derived for this claim's scope and access key.
     ///
-    /// The canonical path is tried first, then the path as sent. Clients differ in what they
-    /// escape, and both forms decode to the same bytes.
-    ///
     /// # Errors
     ///
     /// The errors of [`Self::check`], or [`Error::SignatureMismatch`].
@@ -221,22 +226,7 @@ impl ClaimV4 {
         if key.scope() != &self.scope {
             return Err(Error::SignatureMismatch);
         }
-        let without = self.expires_secs.map(|_| "X-Amz-Signature");
-        let query = canonical::query(view.query, without);
-        let payload = self.payload.to_text();
-        let path = canonical::path(view.path);
-        let is_valid = |path: &str| {
-            let parts = Parts {
-                path,
-                query: &query,
-                signed_headers: &self.signed_headers,
-                payload: &payload,
-            };
-            let canonical = canonical::request(view, &parts);
-            let signature = key.sign_request(&self.date, &canonical);
-            bool::from(signature.ct_eq(&self.signature))
-        };
-        if !is_valid(&path) && (path == view.path || !is_valid(view.path)) {
+        if !self.is_signed_by(view, key) {
             return Err(Error::SignatureMismatch);
         }
         let chunks = self
@@ -252,5 +242,55 @@ impl ClaimV4 {
                 Some(_) => AuthType::QueryV4(self.signed_at),
             },
         })
+    }
+
+    /// Returns whether the signature matches the request, or an equivalent one.
+    ///
+    /// The canonical path is tried first, then the path as sent. Clients differ in what they
+    /// escape, and both forms decode to the same bytes. Last come the headers as they may have been
+    /// before a proxy.
+    fn is_signed_by(&self, view: &RequestView<'_>, key: &SigningKey) -> bool {
+        let without = self.expires_secs.map(|_| "X-Amz-Signature");
+        let query = canonical::query(view.query, without);
+        let payload = self.payload.to_text();
+        let path = canonical::path(view.path);
+        let build = |headers: &HeaderMap, path: &str| {
+            let parts = Parts {
+                path,
+                query: &query,
+                signed_headers: &self.signed_headers,
+                payload: &payload,
+            };
+            canonical::request(&RequestView { headers, ..*view }, &parts)
+        };
+        let is_valid = |canonical: &[u8]| {
+            let signature = key.sign_request(&self.date, canonical);
+            bool::from(signature.ct_eq(&self.signature))
+        };
+        let is_valid_as_sent =
+            |headers: &HeaderMap| path != view.path && is_valid(&build(headers, view.path));
+        let headers = self.with_query_headers(view);
+        let canonical = build(&headers, &path);
+        if is_valid(&canonical) || is_valid_as_sent(&headers) {
+            return true;
+        }
+        canonical.len() <= RETRIED_REQUEST_LEN_MAX
+            && original_headers(&headers, &self.signed_headers)
+                .iter()
+                .any(|headers| is_valid(&build(headers, &path)) || is_valid_as_sent(headers))
+    }
+
+    /// Returns the request's headers, with the signed ones that a presigned URL has in its query.
+    fn with_query_headers<'a>(&self, view: &RequestView<'a>) -> Cow<'a, HeaderMap> {
+        let mut headers = Cow::Borrowed(view.headers);
+        let is_missing = |name: &String| !view.headers.contains_key(name);
+        if self.expires_secs.is_some()
+            && self.signed_headers.iter().any(is_missing)
+            && let Ok(query) = Query::parse(view.query)
+        {
+            let moved = signed_query_headers(&query, view.headers);
+            headers.to_mut().extend(moved);
+        }
+        headers
     }
 }

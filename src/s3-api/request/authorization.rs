@@ -107,6 +107,11 @@ pub(crate) async fn authorize_op(
         (Err(_), Op::CreateBucket(op)) if is_usable_bucket(ctx, state, &op.bucket) => {
             return Err(ErrorCode::BucketAlreadyOwnedByYou.into());
         }
+        // Clients check their bucket and its region first. A listing reveals as much.
+        (Err(error), Op::HeadBucket(op) | Op::GetBucketLocation(op)) => {
+            ctx.check_not_denied(state, action, &Resource::Bucket(op.bucket.clone()))?;
+            authorize_some_listing(ctx, state, &op.bucket).ok_or(error)?
+        }
         // MinIO policies name this action separately. A Deny of either one applies.
         (permit, Op::DeleteBucketCors(op)) => {
             let bucket = Resource::Bucket(op.bucket.clone());
@@ -280,15 +285,33 @@ fn version_conditions(version: Option<VersionId>, tags: &[(String, String)]) -> 
     context
 }
 
-/// Checks that a bucket is visible in `ListBuckets`, which needs `s3:ListBucket` or
-/// `s3:GetBucketLocation`.
+/// Checks that a bucket is visible in `ListBuckets`, which needs `s3:GetBucketLocation`, or
+/// `s3:ListBucket` for the bucket or a prefix.
 pub(crate) fn authorize_bucket_visibility(
     ctx: &RequestContext,
     state: &State,
     name: &BucketName,
 ) -> Result<Permit, S3Error> {
-    let authorize = |action| ctx.authorize(state, action, Resource::Bucket(name.clone()));
-    authorize(Action::ListBucket).or_else(|_| authorize(Action::GetBucketLocation))
+    match authorize_some_listing(ctx, state, name) {
+        Some(permit) => Ok(permit),
+        None => ctx.authorize(
+            state,
+            Action::GetBucketLocation,
+            Resource::Bucket(name.clone()),
+        ),
+    }
+}
+
+/// Authorizes a listing of the whole bucket, or else of a prefix that the caller's policies name.
+fn authorize_some_listing(
+    ctx: &RequestContext,
+    state: &State,
+    name: &BucketName,
+) -> Option<Permit> {
+    let whole = ctx.authorize(state, Action::ListBucket, Resource::Bucket(name.clone()));
+    whole
+        .ok()
+        .or_else(|| ctx.authorize_named_prefix(state, name))
 }
 
 /// Returns the permit for the first bucket that a listing shows to the caller.
@@ -306,20 +329,42 @@ async fn first_visible_bucket(
     Ok(None)
 }
 
-/// Replaces `NoSuchKey` and `NoSuchVersion` with `AccessDenied` if the caller may not list the
-/// bucket.
+/// Returns the bucket and key whose absence an operation reports as `NoSuchKey`.
+pub(crate) fn looked_up_key(op: &Op) -> Option<(BucketName, ObjectKey)> {
+    let (bucket, key) = match op {
+        Op::CopyObject(op) => (&op.source.bucket, &op.source.key),
+        Op::UploadPartCopy(op) => (&op.source.bucket, &op.source.key),
+        _ => (op.bucket()?, op.key()?),
+    };
+    Some((bucket.clone(), key.clone()))
+}
+
+/// Replaces `NoSuchKey` and `NoSuchVersion` with `AccessDenied`, unless the caller may send a
+/// listing that would show the key.
 pub(crate) fn mask_not_found(
     ctx: &RequestContext,
     state: &State,
-    bucket: Option<BucketName>,
+    object: Option<(BucketName, ObjectKey)>,
     error: S3Error,
 ) -> S3Error {
     let is_not_found = matches!(error.code, ErrorCode::NoSuchKey | ErrorCode::NoSuchVersion);
-    let Some(bucket) = bucket.filter(|_| is_not_found) else {
+    let Some((bucket, key)) = object.filter(|_| is_not_found) else {
         return error;
     };
-    let can_list = ctx.authorize(state, Action::ListBucket, Resource::Bucket(bucket));
-    can_list.err().unwrap_or(error)
+    let resource = Resource::Bucket(bucket.clone());
+    let Err(denied) = ctx.authorize(state, Action::ListBucket, resource.clone()) else {
+        return error;
+    };
+    let key = key.as_str();
+    let folder = key.trim_end_matches(|character| character != '/');
+    let can_list = ctx.policy_set(state, &resource).is_ok_and(|policy_set| {
+        let mut prefixes = [key, folder].into_iter();
+        prefixes.any(|prefix| {
+            ctx.authorize_listing(&policy_set, &bucket, prefix)
+                .is_some()
+        })
+    });
+    if can_list { error } else { denied }
 }
 
 pub(crate) fn set_request_tags(context: &mut ConditionValues, tags: &[(String, String)]) {

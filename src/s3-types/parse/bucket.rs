@@ -242,7 +242,7 @@ fn unimplemented_minio_names(selector: &str) -> [&'static str; 3] {
 
 fn list_objects(query: &Query, bucket: BucketName) -> Result<Op, S3Error> {
     let scope = list_scope(query, "max-keys")?;
-    let Some(kind) = query.value("list-type") else {
+    let Some(kind) = query.value("list-type").filter(|kind| !kind.is_empty()) else {
         return Ok(Op::ListObjects(ListObjects {
             bucket,
             scope,
@@ -254,16 +254,13 @@ fn list_objects(query: &Query, bucket: BucketName) -> Result<Op, S3Error> {
         return Err(S3Error::invalid_argument("list-type", kind, message));
     }
     let continuation_token = query.value("continuation-token").map(str::to_owned);
-    if continuation_token.as_deref() == Some("") {
-        let message = "The continuation token provided is incorrect";
-        return Err(S3Error::invalid_argument("continuation-token", "", message));
-    }
     Ok(Op::ListObjectsV2(ListObjectsV2 {
         bucket,
         scope,
         start_after: query.non_empty("start-after"),
         after: continuation_token
             .as_deref()
+            .filter(|token| !token.is_empty())
             .map(token_position)
             .transpose()?,
         continuation_token,

@@ -223,7 +223,7 @@ fn upload_part(
 }
 
 fn part_number(query: &Query) -> Result<Option<u32>, S3Error> {
-    let Some(text) = query.value("partNumber") else {
+    let Some(text) = query.value("partNumber").filter(|text| !text.is_empty()) else {
         return Ok(None);
     };
     match text.parse::<u32>() {

@@ -47,11 +47,6 @@ fn rejects_invalid_requests() {
         ),
         (
             "GET",
-            "/abc?list-type=2&continuation-token=",
-            ErrorCode::InvalidArgument,
-        ),
-        (
-            "GET",
             "/abc?list-type=2&continuation-token=%21",
             ErrorCode::InvalidArgument,
         ),

@@ -42,14 +42,12 @@ pub struct CompletedPart {
 ///
 /// # Errors
 ///
-/// - `InvalidRequest` if the body is empty, as in AWS.
 /// - `MalformedXML` unless it lists 1 to 10,000 parts.
 /// - `InvalidPartOrder` unless the part numbers ascend.
 pub fn parse_complete(body: &[u8]) -> Result<Vec<CompletedPart>, S3Error> {
     if body.trim_ascii().is_empty() {
-        return Err(S3Error::invalid_request(
-            "You must specify at least one part",
-        ));
+        let message = "You must specify at least one part";
+        return Err(S3Error::new(ErrorCode::MalformedXML, message));
     }
     // Some clients, including early JavaScript SDKs, name the root after its model type or field.
     let roots = [
@@ -315,7 +313,7 @@ mod tests {
             assert_eq!(parse(inner), Err(code), "{inner:.80}");
         }
         let empty = parse_complete(b"").map_err(|error| error.code);
-        assert_eq!(empty, Err(ErrorCode::InvalidRequest));
+        assert_eq!(empty, Err(ErrorCode::MalformedXML));
     }
 
     #[test]

@@ -13,19 +13,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 21] = [
+const LAYERS: [&[&str]; 22] = [
     &["types"],
     &[
         "erasure",
         "placement",
         "quorum",
-        "auth",
         "s3-types",
         "crypto",
         "admin-types",
         "release",
         "rollout",
     ],
+    &["auth"],
     &["http-client"],
     &["drive", "membership", "kms", "cli"],
     &["proto"],
@@ -47,7 +47,7 @@ const LAYERS: [&[&str]; 21] = [
     &["dev-features"],
 ];
 /// Crates up to this layer are pure: no I/O, clock or randomness.
-const PURE_LAYER_MAX: usize = 1;
+const PURE_LAYER_MAX: usize = 2;
 /// Crates with large futures that several other crates await.
 const BOXED_FUTURE_CRATES: [&str; 8] = [
     "cluster-state",
@@ -426,7 +426,7 @@ const VIOLATIONS: [Case; 20] = [
     ),
     (
         layer_violations,
-        "src/auth/Cargo.toml",
+        "src/s3-types/Cargo.toml",
         "[dependencies]\nquorum.workspace = true\n",
     ),
     (
