@@ -4,6 +4,7 @@
 //! handles graceful shutdown.
 
 mod handshake;
+mod header_case;
 mod request;
 mod timeouts;
 
@@ -19,7 +20,7 @@ use std::time::Duration;
 use admin_api::ClientCertificate;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::{Request, Response};
+use http::{Extensions, Request, Response};
 use http_body::Body;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -188,6 +189,8 @@ pub struct HttpServer<S> {
     shutdown_timeout: Duration,
     connections: Arc<Semaphore>,
     connections_max: u32,
+    /// Added to every response; see [`header_case`].
+    header_spellings: Arc<Extensions>,
 }
 
 impl<S> Clone for HttpServer<S> {
@@ -198,6 +201,7 @@ impl<S> Clone for HttpServer<S> {
             alpn_handlers: self.alpn_handlers.clone(),
             metrics: Arc::clone(&self.metrics),
             connections: Arc::clone(&self.connections),
+            header_spellings: Arc::clone(&self.header_spellings),
             ..*self
         }
     }
@@ -232,6 +236,7 @@ impl<S: Service> HttpServer<S> {
             shutdown_timeout: limits.shutdown_timeout,
             connections: Arc::new(Semaphore::new(connections_max as usize)),
             connections_max,
+            header_spellings: Arc::new(header_case::spellings()),
         }
     }
 
@@ -248,6 +253,7 @@ impl<S: Service> HttpServer<S> {
             shutdown_timeout: self.shutdown_timeout,
             connections: Arc::clone(&self.connections),
             connections_max: self.connections_max,
+            header_spellings: Arc::clone(&self.header_spellings),
         }
     }
 
@@ -437,7 +443,13 @@ impl<S: Service> HttpServer<S> {
             let admission = Arc::clone(admission_entry) as Arc<dyn Admission>;
             request.extensions_mut().insert(admission);
             let guard = InFlightGuard::new(Arc::clone(&activity), Arc::clone(&self.metrics));
-            respond(&*self.service, request, caller, guard)
+            respond(
+                &*self.service,
+                request,
+                caller,
+                guard,
+                &self.header_spellings,
+            )
         });
         let connection = http1::Builder::new()
             .half_close(false)

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::header::{CONNECTION, CONTENT_TYPE, HOST};
-use http::{HeaderValue, Request, Response, StatusCode, Version};
+use http::{Extensions, HeaderValue, Request, Response, StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
@@ -46,8 +46,9 @@ pub(super) async fn respond<S: Service>(
     request: Request<IncomingBody>,
     caller: Caller,
     guard: InFlightGuard,
+    header_spellings: &Extensions,
 ) -> Result<Response<GuardedBody>, Infallible> {
-    let response = if has_single_host(&request) {
+    let mut response = if has_single_host(&request) {
         let future = AssertUnwindSafe(async { service.call(request, caller).await });
         match future.catch_unwind().await {
             Ok(response) => response.map(|body| body.map_err(Into::into).boxed_unsync()),
@@ -63,6 +64,7 @@ pub(super) async fn respond<S: Service>(
         response.headers_mut().insert(CONNECTION, close);
         response
     };
+    response.extensions_mut().extend(header_spellings.clone());
     let is_large = response.body().size_hint().lower() > BUFFER_LEN_MAX as u64;
     guard.activity.begin_response(is_large);
     Ok(response.map(|body| GuardedBody {
