@@ -116,10 +116,18 @@ function Overview({ object }: { object: ObjectRef }) {
   );
 }
 
-/** Browsers decode header bytes as Latin-1, but the server sends metadata as UTF-8. */
+/** One RFC 2047 encoded word, and the space that separates it from the next. */
+const ENCODED_WORD =
+  /=\?UTF-8\?B\?((?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?)\?=(?: (?==\?))?/g;
+
+/**
+ * Decodes a header. The server sends user metadata as encoded words, and other headers as UTF-8,
+ * which browsers read as Latin-1.
+ */
 function decodeHeader(value = ""): string {
+  const bytes = value.replace(ENCODED_WORD, (_, base64: string) => atob(base64));
   return visible(
-    new TextDecoder().decode(Uint8Array.from(value, (character) => character.charCodeAt(0))),
+    new TextDecoder().decode(Uint8Array.from(bytes, (character) => character.charCodeAt(0))),
   );
 }
 
