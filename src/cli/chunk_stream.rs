@@ -113,6 +113,18 @@ impl ChunkStream {
         })
     }
 
+    /// Wraps a stream of chunks that has no checksum.
+    pub(crate) fn from_chunks(
+        name: String,
+        chunks: BoxStream<'static, Result<Bytes, Error>>,
+    ) -> Self {
+        Self {
+            name,
+            chunks,
+            verifier: None,
+        }
+    }
+
     /// Streams standard input. The length is unknown, so the chunk size doubles every 1,000 chunks
     /// to stay within [`MAX_PARTS`].
     pub(crate) fn from_stdin() -> Self {

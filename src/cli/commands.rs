@@ -15,6 +15,7 @@ mod legalhold;
 mod ls;
 mod mirror;
 mod objects;
+mod od;
 mod quota;
 mod retention;
 mod rm;
@@ -144,6 +145,8 @@ pub(crate) enum Command {
     Head(objects::HeadArgs),
     /// Upload standard input to an object.
     Pipe(objects::PipeArgs),
+    /// Measure the upload or download of a single stream.
+    Od(od::OdArgs),
     /// Show the metadata of objects, buckets or files.
     Stat(objects::StatArgs),
     /// Find objects and files by name, size or age.
@@ -258,6 +261,7 @@ impl Command {
             Self::Cat(cat) => cat.run(&session).await,
             Self::Head(head) => head.run(&session).await,
             Self::Pipe(pipe) => pipe.run(&session).await,
+            Self::Od(od) => od.run(&session).await,
             Self::Stat(stat) => stat.run(&session).await,
             Self::Find(find) => find.run(&session).await,
             Self::Du(du) => du.run(&session).await,
@@ -349,6 +353,10 @@ pub(crate) struct AgeFilter {
 }
 
 impl AgeFilter {
+    pub(crate) fn is_unset(self) -> bool {
+        self.older_than.is_none() && self.newer_than.is_none()
+    }
+
     pub(crate) fn matches(self, modified: Timestamp, now: Timestamp) -> bool {
         let age = Duration::from_millis(now.as_millis().saturating_sub(modified.as_millis()));
         self.older_than.is_none_or(|limit| age >= limit)

@@ -65,14 +65,27 @@ impl PresignedPost<'_> {
         let signed = client.sign_with(&region, |signer| signer.sign_form(now, policy));
         fields.extend(signed.into_iter().flatten());
         fields.push(("key", key.clone()));
-        // With -F, curl would treat a value that starts with @ as a file name.
-        let field = |(name, value): &(&str, String)| {
-            format!(" --form-string {name}='{}'", value.replace('\'', r"'\''"))
-        };
-        let fields: String = fields.iter().map(field).collect();
+        let fields: String = fields
+            .iter()
+            .map(|(name, value)| curl_field(name, value))
+            .collect();
         Ok(format!(
             "curl --fail {}{fields}{key_suffix} -F file=@<FILE>",
             client.object_url(bucket, "")
         ))
+    }
+}
+
+/// Formats a form field as arguments of `curl`.
+///
+/// Scripts run the command by word splitting, which keeps quotes, so a value is quoted only if a
+/// shell needs that.
+fn curl_field(name: &str, value: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "%+,-./:=@_".contains(c);
+    match value.chars().all(is_plain) {
+        true if !value.starts_with('@') => format!(" -F {name}={value}"),
+        // With -F, curl would treat the value as a file name.
+        true => format!(" --form-string {name}={value}"),
+        false => format!(" --form-string {name}='{}'", value.replace('\'', r"'\''")),
     }
 }

@@ -43,6 +43,16 @@ impl Session {
         Location::parse(text, |name| self.config.alias(name).is_some())
     }
 
+    /// Parses a path that is certainly local, because it starts with `/`, `.` or an existing
+    /// directory, or is a bare file name. Any other path may start with a mistyped alias.
+    pub(crate) fn parse_local(&self, text: &str) -> Option<PathBuf> {
+        let Location::Local(path) = self.parse_location(text) else {
+            return None;
+        };
+        let first = text.split_once('/').map_or("", |(first, _)| first);
+        (first.is_empty() || Path::new(first).is_dir()).then_some(path)
+    }
+
     /// Parses a path that must start with a known alias.
     pub(crate) fn parse_remote(&self, text: &str) -> Result<RemotePath, Error> {
         match self.parse_location(text) {

@@ -388,8 +388,23 @@ pub(crate) fn metadata_headers(headers: &HeaderMap) -> HeaderMap {
         .iter()
         .filter(|(name, _)| is_metadata_header(name.as_str()));
     headers
-        .map(|(name, value)| (name.clone(), value.clone()))
+        .map(|(name, value)| (name.clone(), decode_metadata(name.as_str(), value)))
         .collect()
+}
+
+/// Returns a header's value with the RFC 2047 encoding of user metadata removed, because MinIO
+/// would store the encoded text.
+pub(crate) fn decode_metadata(name: &str, value: &HeaderValue) -> HeaderValue {
+    let text = value
+        .to_str()
+        .ok()
+        .filter(|_| name.starts_with("x-amz-meta-"));
+    let decoded = text.and_then(s3_types::decode_metadata_value);
+    // HTTP would drop leading and trailing spaces.
+    let decoded = decoded.filter(|text| text.trim() == text);
+    decoded
+        .and_then(|text| text.parse().ok())
+        .unwrap_or_else(|| value.clone())
 }
 
 /// Returns whether a header is object metadata, as opposed to a property of the response.
@@ -408,9 +423,9 @@ pub(crate) fn is_metadata_header(name: &str) -> bool {
 /// Parses `--attr` (`name=value;name=value`). Non-standard names become user metadata.
 pub(crate) fn parse_attributes(text: &str) -> Result<HeaderMap, Error> {
     let mut headers = HeaderMap::new();
-    for pair in text
-        .split(';')
-        .map(str::trim)
+    for pair in split_attributes(text)
+        .iter()
+        .map(|pair| pair.trim())
         .filter(|pair| !pair.is_empty())
     {
         let invalid = || {
@@ -431,6 +446,28 @@ pub(crate) fn parse_attributes(text: &str) -> Result<HeaderMap, Error> {
         );
     }
     Ok(headers)
+}
+
+/// Splits at semicolons, except within a value in quotes, and removes those quotes.
+fn split_attributes(mut text: &str) -> Vec<String> {
+    let mut pairs = Vec::new();
+    while !text.is_empty() {
+        let quoted = |quote: char| {
+            let (name, rest) = text
+                .split_once('=')
+                .filter(|(name, _)| !name.contains(';'))?;
+            let (value, rest) = rest.strip_prefix(quote)?.split_once(quote)?;
+            let rest = rest.strip_prefix(';').or(rest.is_empty().then_some(rest))?;
+            Some((format!("{name}={value}"), rest))
+        };
+        let (pair, rest) = quoted('"').or_else(|| quoted('\'')).unwrap_or_else(|| {
+            let (pair, rest) = text.split_once(';').unwrap_or((text, ""));
+            (pair.to_owned(), rest)
+        });
+        pairs.push(pair);
+        text = rest;
+    }
+    pairs
 }
 
 #[cfg(test)]

@@ -138,7 +138,10 @@ impl RbArgs {
             };
             for bucket in buckets {
                 if self.force {
-                    empty_bucket(&client, &bucket).await?;
+                    match empty_bucket(&client, &bucket).await {
+                        Err(error) if error.code() == "NoSuchBucket" => continue,
+                        emptied => emptied?,
+                    }
                 }
                 client
                     .send(&ApiRequest::new(Method::DELETE, &bucket.bucket, ""))

@@ -71,6 +71,36 @@ pub(crate) struct MirrorArgs {
     pub(super) target: String,
 }
 
+/// Returns the buckets to mirror if the source or the target is a whole server. The subdirectories
+/// of a local source stand for buckets.
+async fn list_source_buckets(
+    session: &Session,
+    source: &Location,
+    target: &Location,
+) -> Result<Option<Vec<String>>, Error> {
+    match (source, target) {
+        (Location::Remote(server), _) if server.bucket.is_empty() => {
+            let buckets = buckets::list(&*session.client(&server.alias)?).await?;
+            Ok(Some(buckets.into_iter().map(|(name, _)| name).collect()))
+        }
+        (Location::Local(_), Location::Remote(server)) if server.bucket.is_empty() => {
+            let (mut list, mut names) = (session.list(source, Depth::Shallow)?, Vec::new());
+            while let Some(entry) = list.next().await? {
+                let Some(name) = entry.name.strip_suffix('/') else {
+                    return Err(Error::Usage(format!(
+                        "`{}` would be in no bucket: move it to a subdirectory, or mirror to \
+                         {target}/BUCKET",
+                        source.join(&entry.name)?
+                    )));
+                };
+                names.push(name.to_owned());
+            }
+            Ok(Some(names))
+        }
+        _ => Ok(None),
+    }
+}
+
 impl MirrorArgs {
     pub(crate) async fn run(mut self, session: &Arc<Session>) -> Result<(), Error> {
         self.overwrite |= self.watch;
@@ -103,10 +133,9 @@ impl MirrorArgs {
             ..self.transfer.copy_options()?
         };
         let mut copies = CopyQueue::new(session, options);
-        match &source {
-            Location::Remote(remote) if remote.bucket.is_empty() => {
-                let client = session.client(&remote.alias)?;
-                for (name, _) in buckets::list(&client).await? {
+        match list_source_buckets(session, &source, &target).await? {
+            Some(names) => {
+                for name in names {
                     if self
                         .exclude_bucket
                         .iter()
@@ -123,7 +152,7 @@ impl MirrorArgs {
                     .await?;
                 }
             }
-            _ => {
+            None => {
                 self.sync_folder(session, &mut copies, &source, &target)
                     .await?
             }

@@ -14,15 +14,17 @@ use crate::chunk_stream::{ChunkStream, RemoteObject};
 use crate::commands::cp::{MultipartArgs, NewObjectArgs};
 use crate::commands::{RewindArgs, VersionArgs, anonymous, version};
 use crate::error::Error;
+use crate::file_attrs::FileAttrs;
 use crate::list::{Depth, ListEntry, ListMode};
 use crate::location::{Location, RemotePath, base_name};
 use crate::output::{format_size, format_time};
 use crate::request::{ApiRequest, ApiResponse, child_text};
 use crate::s3_client::{S3Client, now};
+use crate::save::save_to_file;
 use crate::session::{Resource, Session};
 use crate::sse::SseReadArgs;
 use crate::tags;
-use crate::upload::is_metadata_header;
+use crate::upload::{decode_metadata, is_metadata_header};
 
 /// Arguments of `cat`.
 #[derive(Args)]
@@ -155,12 +157,26 @@ pub(crate) struct PipeArgs {
     pub(super) object: NewObjectArgs,
     #[command(flatten)]
     multipart: MultipartArgs,
-    /// ALIAS/BUCKET/KEY.
+    /// ALIAS/BUCKET/KEY, or a file.
     pub(super) path: String,
 }
 
 impl PipeArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let progress = ProgressBar::hidden();
+        let input = ChunkStream::from_stdin().with_progress(progress.clone());
+        match session.parse_local(&self.path) {
+            Some(path) => save_to_file(input, &path, &FileAttrs::default(), false).await?,
+            None => self.upload(session, input).await?,
+        }
+        let (len, target) = (progress.position(), &self.path);
+        session.output.print(
+            json!({ "target": target, "size": len }),
+            format!("{len} bytes -> `{target}`"),
+        )
+    }
+
+    async fn upload(&self, session: &Session, input: ChunkStream) -> Result<(), Error> {
         let (_, to) = session.resolve_bucket(&self.path)?;
         if to.key.is_empty() || to.key.ends_with('/') {
             return Err(Error::Usage(format!(
@@ -172,18 +188,7 @@ impl PipeArgs {
             .copy_options()?
             .new_upload(session, &to, HeaderMap::new())?;
         upload.parts = self.multipart.part_options();
-        let progress = ProgressBar::hidden();
-        upload
-            .run(
-                ChunkStream::from_stdin().with_progress(progress.clone()),
-                None,
-            )
-            .await?;
-        let len = progress.position();
-        session.output.print(
-            json!({ "target": self.path, "size": len }),
-            format!("{len} bytes -> `{to}`"),
-        )
+        upload.run(input, None).await
     }
 }
 
@@ -469,6 +474,7 @@ fn metadata_fields(headers: &HeaderMap) -> Map<String, Value> {
         {
             continue;
         }
+        let value = decode_metadata(name, value);
         // Use canonical header capitalization, which scripts expect.
         let name: Vec<String> = name.split('-').map(capitalize).collect();
         fields.insert(

@@ -1,6 +1,9 @@
-//! `rm`: removes objects, versions and incomplete uploads.
+//! `rm`: removes objects, versions, incomplete uploads and local files.
 
+use std::fmt::Display;
+use std::fs;
 use std::io::{BufRead, stdin};
+use std::path::Path;
 use std::sync::Arc;
 
 use clap::Args;
@@ -13,7 +16,7 @@ use crate::chunk_stream::RemoteObject;
 use crate::commands::{AgeFilter, parse_rewind};
 use crate::delete::{BatchDeleter, DeleteOutcome};
 use crate::error::Error;
-use crate::list::{BucketLister, Depth, ListEntry, ListMode};
+use crate::list::{BucketLister, Depth, EntryKind, ListEntry, ListMode};
 use crate::location::{Location, RemotePath};
 use crate::request::ApiRequest;
 use crate::s3_client::{S3Client, now};
@@ -62,7 +65,7 @@ pub(crate) struct RmArgs {
     stdin: bool,
     #[command(flatten)]
     age: AgeFilter,
-    /// ALIAS/BUCKET/KEY.
+    /// ALIAS/BUCKET/KEY, or a file.
     #[arg(value_name = "PATH", required_unless_present = "stdin")]
     paths: Vec<String>,
 }
@@ -81,10 +84,13 @@ impl RmArgs {
         }
         let mut failed = 0;
         for path in &self.paths {
-            let remote = session.parse_remote(path)?;
-            let result = match self.purge {
-                true => purge(session, &remote).await,
-                false => self.remove(session, &remote, &mut failed).await,
+            let result = match session.parse_local(path) {
+                _ if self.purge => purge(session, &session.parse_remote(path)?).await,
+                Some(file) => self.remove_file(session, &file),
+                None => {
+                    let remote = session.parse_remote(path)?;
+                    self.remove(session, &remote, &mut failed).await
+                }
             };
             if let Err(error) = result {
                 session.output.print_error(&session.program, &error);
@@ -94,6 +100,98 @@ impl RmArgs {
         match failed {
             0 => Ok(()),
             failed => Err(Error::PartialFailure(failed)),
+        }
+    }
+
+    /// Removes a local file or symbolic link. Directories are refused, because a path with an
+    /// undefined alias could name one.
+    fn remove_file(&self, session: &Session, path: &Path) -> Result<(), Error> {
+        let metadata = fs::symlink_metadata(path).map_err(Error::file(path))?;
+        let name = path.display();
+        if metadata.is_dir() {
+            return Err(Error::Usage(format!(
+                "`{name}` is a local directory, not an alias: remove it with the system's rm"
+            )));
+        }
+        if self.versions || self.non_current || self.incomplete || self.version_id.is_some() {
+            return Err(Error::Usage(format!(
+                "`{name}` is a local file, and has neither versions nor uploads"
+            )));
+        }
+        let modified = ListEntry::from_file(String::new(), &metadata).modified;
+        if !self.age.matches(modified, now()) {
+            return Ok(());
+        }
+        if self.dry_run {
+            return print_dry_run(session, &name, None, modified);
+        }
+        fs::remove_file(path).map_err(Error::file(path))?;
+        print_removed(session, &name, None, None)
+    }
+
+    /// Finds an object or version in a listing. HeadObject fails for an SSE-C object without its
+    /// key, and for a caller who may delete the object but not read it.
+    async fn find_listed(
+        &self,
+        client: &Arc<S3Client>,
+        target: &RemotePath,
+    ) -> Result<Option<ListEntry>, Error> {
+        let mode = match self.version_id {
+            Some(_) => ListMode::Versions,
+            None => ListMode::Objects,
+        };
+        let name = target.key.rsplit('/').next().unwrap_or_default();
+        let mut lister =
+            BucketLister::with_prefix(Arc::clone(client), target, mode, Depth::Shallow);
+        while let Some(entry) = lister.next().await? {
+            let version = entry.version.as_ref().map(|version| &version.id);
+            if entry.name == name && version == self.version_id.as_ref() {
+                return Ok(Some(entry));
+            }
+            // A key sorts before all keys that it is a prefix of.
+            if entry.name != name && entry.kind == EntryKind::File {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Looks up the object or version to remove. Returns `None` if it is missing and `--force`
+    /// allows that.
+    async fn find(
+        &self,
+        session: &Session,
+        client: &Arc<S3Client>,
+        target: &RemotePath,
+    ) -> Result<Option<ListEntry>, Error> {
+        let version = self.version_id.clone();
+        match RemoteObject::stat(Arc::clone(client), target.clone(), version).await {
+            Ok(object) => Ok(Some(object.entry)),
+            // The version is a delete marker.
+            Err(error) if self.version_id.is_some() && error.code() == "MethodNotAllowed" => {
+                Ok(Some(ListEntry::default()))
+            }
+            Err(error) if error.is_not_found() => {
+                let location = Location::Remote(target.clone());
+                let is_folder = self.version_id.is_none()
+                    && matches!(session.stat(&location, None).await, Ok(Resource::Folder));
+                match is_folder {
+                    true => Err(folder_error(target)),
+                    false if self.force => Ok(None),
+                    false => Err(error),
+                }
+            }
+            Err(Error::Api(error)) if matches!(error.status, 400 | 403) => {
+                match self.find_listed(client, target).await {
+                    Ok(Some(entry)) => Ok(Some(entry)),
+                    // Without an age filter the entry is not needed, and the server decides.
+                    Err(_) if self.age.is_unset() && !self.dry_run => {
+                        Ok(Some(ListEntry::default()))
+                    }
+                    _ => Err(Error::Api(error)),
+                }
+            }
+            Err(error) => Err(error),
         }
     }
 
@@ -117,41 +215,18 @@ impl RmArgs {
             }
             return Ok(());
         }
-        let folder_error = || {
-            Error::Usage(format!(
-                "`{target}` is a folder: add --recursive --force to remove its contents"
-            ))
-        };
         if self.recursive || self.versions || self.non_current || self.incomplete {
             return match (target.key.is_empty() || target.key.ends_with('/')) && !self.recursive {
-                true => Err(folder_error()),
+                true => Err(folder_error(target)),
                 false => self.remove_all(session, &client, target, failed).await,
             };
         }
         if target.key.is_empty() {
-            return Err(folder_error());
+            return Err(folder_error(target));
         }
-        let entry =
-            match RemoteObject::stat(Arc::clone(&client), target.clone(), self.version_id.clone())
-                .await
-            {
-                Ok(object) => object.entry,
-                // The version is a delete marker.
-                Err(error) if self.version_id.is_some() && error.code() == "MethodNotAllowed" => {
-                    ListEntry::default()
-                }
-                Err(error) if error.is_not_found() => {
-                    let location = Location::Remote(target.clone());
-                    let is_folder = self.version_id.is_none()
-                        && matches!(session.stat(&location, None).await, Ok(Resource::Folder));
-                    return match is_folder {
-                        true => Err(folder_error()),
-                        false if self.force => Ok(()),
-                        false => Err(error),
-                    };
-                }
-                Err(error) => return Err(error),
-            };
+        let Some(entry) = self.find(session, &client, target).await? else {
+            return Ok(());
+        };
         if !self.age.matches(entry.modified, now()) {
             return Ok(());
         }
@@ -271,6 +346,12 @@ impl RmArgs {
     }
 }
 
+fn folder_error(target: &RemotePath) -> Error {
+    Error::Usage(format!(
+        "`{target}` is a folder: add --recursive --force to remove its contents"
+    ))
+}
+
 /// Removes all versions at and below a key with MinIO's forced delete.
 async fn purge(session: &Session, target: &RemotePath) -> Result<(), Error> {
     if target.key.is_empty() {
@@ -287,7 +368,7 @@ async fn purge(session: &Session, target: &RemotePath) -> Result<(), Error> {
 /// Reports a removed object or version, or the delete marker that was created.
 fn print_removed(
     session: &Session,
-    object: &RemotePath,
+    object: &dyn Display,
     version: Option<&str>,
     marker: Option<&str>,
 ) -> Result<(), Error> {
@@ -306,7 +387,7 @@ fn print_removed(
 /// Reports what a dry run would remove.
 fn print_dry_run(
     session: &Session,
-    object: &RemotePath,
+    object: &dyn Display,
     version: Option<&str>,
     modified: Timestamp,
 ) -> Result<(), Error> {
@@ -318,7 +399,7 @@ fn print_dry_run(
         .print(record, format_line("Would remove", object, version))
 }
 
-fn format_line(action: &str, object: &RemotePath, version: Option<&str>) -> String {
+fn format_line(action: &str, object: &dyn Display, version: Option<&str>) -> String {
     match version {
         Some(version) => format!("{action} `{object}` (versionId={version})."),
         None => format!("{action} `{object}`."),

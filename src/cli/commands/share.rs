@@ -84,6 +84,8 @@ impl ShareCommand {
                 let mut objects = args.targets(session)?;
                 if recursive {
                     objects = list_objects(session, &objects).await?;
+                } else {
+                    check_exist(session, &objects, version_id.as_deref()).await?;
                 }
                 (
                     "download",
@@ -217,6 +219,25 @@ fn require_object(target: &RemotePath) -> Result<(), Error> {
         ))),
         false => Ok(()),
     }
+}
+
+/// Fails if an object is missing. Other errors are ignored: an SSE-C object cannot be inspected
+/// without its key, but can be shared.
+async fn check_exist(
+    session: &Session,
+    objects: &[RemotePath],
+    version: Option<&str>,
+) -> Result<(), Error> {
+    for object in objects {
+        match session
+            .stat(&Location::Remote(object.clone()), version)
+            .await
+        {
+            Err(error) if error.is_not_found() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 async fn list_objects(session: &Session, folders: &[RemotePath]) -> Result<Vec<RemotePath>, Error> {
