@@ -78,7 +78,9 @@ def measure_upload(options, server, console, bucket):
             bucket.s3.delete_object(Bucket=bucket.name, Key=path.name)
     client, browser = map(statistics.median, rates.values())
     print(f"Upload {options.upload_mib:,} MiB: {browser:.0f} MiB/s in the browser, {client:.0f} MiB/s with sarsen cp")
-    print(f"  ratio {browser / client:.2f}, target at least 0.7; peak heap {max(heap) / 1e6:.0f} MB, target at most 100")
+    print(
+        f"  ratio {browser / client:.2f}, target at least 0.7; peak heap {max(heap) / 1e6:.0f} MB, target at most 100"
+    )
 
 
 def main(bench, args):

@@ -9,7 +9,7 @@ S3 = [
     ("CreateBucket", "PUT", "/B", "", "CreateBucket"),
     ("HeadBucket", "HEAD", "/B", "", "ListBucket"),
     ("DeleteBucket", "DELETE", "/B", "", "DeleteBucket"),
-    ("GetBucketLocation", "GET", "/B", "location", "GetBucketLocation"),
+    ("GetBucketLocation", "GET", "/B", "location", "GetBucketLocation ListBucket"),
     ("GetBucketVersioning", "GET", "/B", "versioning", "GetBucketVersioning"),
     ("PutBucketVersioning", "PUT", "/B", "versioning", "PutBucketVersioning"),
     ("GetObjectLockConfiguration", "GET", "/B", "object-lock", "GetBucketObjectLockConfiguration"),

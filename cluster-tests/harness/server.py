@@ -14,6 +14,7 @@ import boto3
 from botocore.config import Config
 
 from harness.assertions import assert_equal
+from harness.headers import response_headers
 from harness.ports import free_port
 from harness.settings import BINARY, LOG_ENV, PASSWORD, REGION, SECRET, SECRET_NAME, START_SECONDS, TOOLS, USER
 from harness.signing import sign
@@ -174,7 +175,7 @@ class Server:
         try:
             connection.request(method, target, payload, headers or {})
             response = connection.getresponse()
-            return response.status, dict(response.getheaders()), response.read()
+            return response.status, response_headers(response), response.read()
         finally:
             connection.close()
 

@@ -16,14 +16,26 @@ def mac(key, text):
     return hmac.new(key, text.encode(), hashlib.sha256).digest()
 
 
-def signing_key(day, secret=PASSWORD):
+def signing_key(day, secret=PASSWORD, region=REGION):
     key = f"AWS4{secret}".encode()
-    for step in (day, REGION, "s3", "aws4_request"):
+    for step in (day, region, "s3", "aws4_request"):
         key = mac(key, step)
     return key
 
 
-def sign(method, host, path, query, headers, payload, secret=PASSWORD, user=USER, payload_hash=None, age=timedelta()):
+def sign(
+    method,
+    host,
+    path,
+    query,
+    headers,
+    payload,
+    secret=PASSWORD,
+    user=USER,
+    payload_hash=None,
+    age=timedelta(),
+    region=REGION,
+):
     """Returns the headers of a SigV4 request.
 
     `payload_hash` overrides x-amz-content-sha256, and `age` backdates the signature.
@@ -49,9 +61,9 @@ def sign(method, host, path, query, headers, payload, secret=PASSWORD, user=USER
             payload_hash,
         ]
     )
-    scope = f"{amz_date[:8]}/{REGION}/s3/aws4_request"
+    scope = f"{amz_date[:8]}/{region}/s3/aws4_request"
     string_to_sign = f"AWS4-HMAC-SHA256\n{amz_date}\n{scope}\n{sha256(canonical.encode())}"
-    signature = mac(signing_key(amz_date[:8], secret), string_to_sign).hex()
+    signature = mac(signing_key(amz_date[:8], secret, region), string_to_sign).hex()
     headers["authorization"] = (
         f"AWS4-HMAC-SHA256 Credential={user}/{scope}, SignedHeaders={';'.join(names)}, Signature={signature}"
     )

@@ -8,6 +8,7 @@ import ssl
 import subprocess
 
 from harness import Server
+from harness.headers import response_headers
 
 EXPIRY = "sarsen_certificate_expiry_timestamp_seconds{"
 
@@ -91,4 +92,4 @@ def fingerprint(connection):
 def send_request(connection, method, target, payload=None, headers=None):
     connection.request(method, target, payload, headers or {})
     response = connection.getresponse()
-    return response.status, dict(response.getheaders()), response.read()
+    return response.status, response_headers(response), response.read()

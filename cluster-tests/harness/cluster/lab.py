@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from harness import BINARY, LOG_ENV, PASSWORD, USER, Server, free_ports, wait_until
 from harness.cluster.clocks import Clock
 from harness.cluster.network import Network
+from harness.headers import response_headers
 from harness.healing import PUBLIC_METRICS, wait_healed, wipe_drive
 from harness.mounts import mount, run, shut_down
 
@@ -75,7 +76,7 @@ class Endpoint(Server):
         ) as connection:
             connection.request(method, target, payload, headers or {})
             response = connection.getresponse()
-            return response.status, dict(response.getheaders()), response.read()
+            return response.status, response_headers(response), response.read()
 
 
 class Node(Endpoint):

@@ -436,12 +436,12 @@ def alias_each_node(server):
 
 
 def restore_config(server):
-    mc = client(server)
+    mc, path = client(server), f"/{server.bucket()}"
 
     def change(status, verb, *args, **kwargs):
         mc("admin", "config", verb, ALIAS, *args, **kwargs)
         assert_status_on_all_nodes(
-            server, status, f"status of a request signed for the default region after config {verb}", "GET", "/"
+            server, status, f"status of a request signed for the default region after config {verb}", "GET", path
         )
 
     exported = mc.raw("admin", "config", "export", ALIAS)

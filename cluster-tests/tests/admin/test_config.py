@@ -17,8 +17,10 @@ from harness.scenarios.admin import ldap_args, manage_ldap_provider, manage_oidc
 
 
 def list_status(server):
-    """Returns the status of a ListBuckets request signed for the default region."""
-    return server.signed_request("GET", "/")[0]
+    """Returns the status of a listing that is signed for the default region."""
+    # Unlike the listing, CreateBucket accepts any region.
+    server.signed_request("PUT", "/listed")
+    return server.signed_request("GET", "/listed")[0]
 
 
 def test_config_applies_immediately_and_persists():
@@ -50,7 +52,7 @@ def test_config_applies_immediately_and_persists():
         result = mc(*args, "get", "mycluster1", "api")
         assert_equal(
             result,
-            "# MINIO_API_STALE_UPLOADS_EXPIRY=9h\napi requests_max=7 requests_deadline=10s stale_uploads_expiry=1h stale_uploads_cleanup_interval=6h",
+            "# MINIO_API_STALE_UPLOADS_EXPIRY=9h\napi requests_max=7 requests_deadline=10s stale_uploads_expiry=1h stale_uploads_cleanup_interval=6h cors_allow_origin=* root_access=on",
             "output of config get with an environment override",
         )
         for reason, *line in [

@@ -158,16 +158,17 @@ def test_user_changes_apply_immediately_on_all_nodes(lab):
 
 
 def test_config_applies_immediately_on_all_nodes(lab):
+    path = f"/{lab.front.bucket()}"
     for administrator in [admin(node) for node in lab.nodes]:
         administrator.config_set("site", {"region": "elsewhere"})
         assert_equal(
-            [node.signed_request("GET", "/")[0] for node in lab.nodes],
+            [node.signed_request("GET", path)[0] for node in lab.nodes],
             [400] * len(lab.nodes),
             "statuses of requests signed for another region",
         )
         administrator.config_reset("site")
         assert_equal(
-            [node.signed_request("GET", "/")[0] for node in lab.nodes],
+            [node.signed_request("GET", path)[0] for node in lab.nodes],
             [200] * len(lab.nodes),
             "statuses after the region was reset",
         )

@@ -13,6 +13,7 @@ from http.server import ThreadingHTTPServer
 from harness import assert_equal, free_port, wait_until
 from harness.certificates import create_ca, issue_certificate, openssl
 from harness.cluster.lab import Lab
+from harness.headers import response_headers
 from harness.identity_providers import Plugin, Provider, trust_ca, unsigned_sts
 from harness.key_rotation import json_request
 
@@ -23,7 +24,7 @@ def over_tls(node, context, method, target, payload=None, headers=None):
     ) as connection:
         connection.request(method, target, payload, headers or {})
         response = connection.getresponse()
-        return response.status, dict(response.getheaders()), response.read()
+        return response.status, response_headers(response), response.read()
 
 
 def enable_tls(lab, home):

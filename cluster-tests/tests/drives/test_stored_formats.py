@@ -170,7 +170,17 @@ def test_drives_of_an_earlier_build_are_readable_and_healable(name):
             secure.stop()
         run_census(server)
         assert_equal(admin_request(server.start(), "GET", "update/status")["formatLevel"], 1, "level before finalize")
+        # An earlier release would ignore the setting, and fail to parse the policy.
+        mc, other_service = client(server), {"Effect": "Allow", "Action": "sqs:*", "Resource": "*"}
+        (mc.home / "aws.json").write_text(json.dumps(policy(other_service)))
+        gated = [
+            ("config", "set", ALIAS, "api", "cors_allow_origin=null"),
+            ("policy", "create", ALIAS, "aws", "aws.json"),
+        ]
+        for command in gated:
+            mc.assert_fails("admin update finalize", "admin", *command)
         assert admin_request(server, "POST", "update/finalize")["formatLevel"] > 1
+        mc("admin", *gated[1])
         server.stop()
         verify_cluster_state(server.start())
 

@@ -159,7 +159,8 @@ def test_policy_conditions_are_evaluated(server):
     assert_error("AccessDenied", listing, "", IpAddress={"aws:SourceIp": "203.0.113.0/24"})
     assert_error("AccessDenied", listing, "", Bool={"aws:SecureTransport": "true"})
     assert_error("AccessDenied", listing, "", DateLessThan={"aws:CurrentTime": "2020-01-01T00:00:00Z"})
-    assert_error("MalformedPolicy", listing, "", Bool={"aws:MultiFactorAuthPresent": "true"})
+    assert_error("AccessDenied", listing, "", Bool={"aws:MultiFactorAuthPresent": "true"})
+    assert_error("MalformedPolicy", listing, "", Bool={"aws:NoSuchKey": "true"})
 
 
 def test_tag_conditions_control_reads_and_writes(server):

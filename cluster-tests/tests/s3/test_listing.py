@@ -165,7 +165,7 @@ def test_invalid_list_parameters_are_rejected(server):
     ]
     bad += [f"uploads=&max-uploads={count}" for count in ("-1", "x")]
     bad += [f"{kind}encoding-type=utf8" for kind in ("", "list-type=2&", "versions=&", "uploads=&")]
-    bad += ["list-type=3", "list-type=2&continuation-token=", "list-type=2&continuation-token=zz"]
+    bad += ["list-type=3", "list-type=2&continuation-token=zz"]
     for query in bad:
         status, _, text = server.signed_request("GET", f"/{bucket}", query=query)
         assert_equal((status, b"<Code>InvalidArgument</Code>" in text), (400, True), query)

@@ -162,7 +162,9 @@ def test_aborted_upload_is_gone_and_frees_its_space(server):
     upload_parts(s3, bucket, "k", upload, {number: body(str(number), PART) for number in range(1, 5)})
     s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
     assert_error("NoSuchUpload", s3.list_parts, Bucket=bucket, Key="k", UploadId=upload)
-    assert_error("NoSuchUpload", s3.abort_multipart_upload, Bucket=bucket, Key="k", UploadId=upload)
+    # A client repeats the request if the response is lost.
+    s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
+    assert_error("NoSuchUpload", s3.abort_multipart_upload, Bucket=bucket, Key="other", UploadId=upload)
     for _ in range(100):
         if shard_bytes(server) <= before:
             break

@@ -180,7 +180,7 @@ def test_invalid_xml_bodies_get_exact_codes(server):
             )
     assert_equal(
         send("POST", f"uploadId={upload}", b"", "/a"),
-        (400, ["InvalidRequest"]),
+        (400, ["MalformedXML"]),
         "response to CompleteMultipartUpload with an empty body",
     )
 

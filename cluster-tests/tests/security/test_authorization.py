@@ -5,6 +5,7 @@ import json
 import re
 
 from harness import PASSWORD, ROOT, SECRET, USER, Server, assert_equal, assert_error, sign
+from harness.headers import response_headers
 from harness.iam import admin, new_service_account, new_user
 from harness.routes import ADMIN, S3, source
 from harness.sts import ROLE, assume, sts_client
@@ -84,7 +85,7 @@ class Identities:
         response = connection.getresponse()
         text = response.read1()
         connection.close()
-        return response.status, dict(response.getheaders()), text
+        return response.status, response_headers(response), text
 
     def allowed_identities(self, method, path, query, headers, document=b""):
         """Returns the identities for which the request is authorized."""
