@@ -27,6 +27,7 @@ use crate::credentials::Credentials;
 use crate::mismatch::MismatchLogger;
 use crate::protocol;
 use crate::socket::{buffered_socket, enlarge_write_buffer};
+use crate::traffic::TrafficCounters;
 
 /// Timeout of a connection attempt, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -93,6 +94,7 @@ pub(crate) struct NotSent(pub(crate) Arc<str>);
 pub(crate) struct Channel {
     state: watch::Receiver<State>,
     task: AbortHandle,
+    pub(crate) traffic: Arc<TrafficCounters>,
 }
 
 impl Drop for Channel {
@@ -105,8 +107,14 @@ impl Channel {
     /// Starts connecting in the background.
     pub(crate) fn new(endpoint: Endpoint, class: TrafficClass) -> Self {
         let (sender, state) = watch::channel(State::Connecting);
-        let task = tokio::spawn(reconnect_loop(endpoint, class, sender)).abort_handle();
-        Self { state, task }
+        let traffic = Arc::default();
+        let reconnect = reconnect_loop(endpoint, class, sender, Arc::clone(&traffic));
+        let task = tokio::spawn(reconnect).abort_handle();
+        Self {
+            state,
+            task,
+            traffic,
+        }
     }
 
     /// Whether there is a connection now.
@@ -168,7 +176,12 @@ pub(crate) fn as_not_sent(status: &Status) -> Option<&NotSent> {
     None
 }
 
-async fn reconnect_loop(endpoint: Endpoint, class: TrafficClass, state: watch::Sender<State>) {
+async fn reconnect_loop(
+    endpoint: Endpoint,
+    class: TrafficClass,
+    state: watch::Sender<State>,
+    traffic: Arc<TrafficCounters>,
+) {
     let mut backoff = BACKOFF_MIN;
     let mismatches = MismatchLogger::default();
     // The DNS lookup outlives a timed-out attempt. If one name server is down, every lookup may
@@ -179,7 +192,7 @@ async fn reconnect_loop(endpoint: Endpoint, class: TrafficClass, state: watch::S
             let resolve = || Box::pin(lookup_host(endpoint.address.clone()));
             let addresses = lookup.get_or_insert_with(resolve).await;
             lookup = None;
-            connect(&endpoint, &addresses?.collect::<Vec<_>>(), class).await
+            connect(&endpoint, &addresses?.collect::<Vec<_>>(), class, &traffic).await
         };
         let reason = match timeout(CONNECT_TIMEOUT, attempt).await {
             Ok(Ok((sender, connection))) => {
@@ -189,6 +202,7 @@ async fn reconnect_loop(endpoint: Endpoint, class: TrafficClass, state: watch::S
                 let connected_at = Instant::now();
                 let ended = connection.await;
                 tracing::debug!(address = endpoint.address, ?class, ?ended, "disconnected");
+                traffic.record_disconnect();
                 state.send_replace(State::Connecting);
                 // Avoid a busy loop if the peer closes every connection immediately.
                 sleep_until(connected_at + BACKOFF_MIN).await;
@@ -211,6 +225,7 @@ async fn reconnect_loop(endpoint: Endpoint, class: TrafficClass, state: watch::S
             reason,
             "failed to connect"
         );
+        traffic.record_connect_failure();
         state.send_replace(State::Down(reason.into()));
         sleep(backoff).await;
         backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -222,6 +237,7 @@ async fn connect(
     endpoint: &Endpoint,
     addresses: &[SocketAddr],
     class: TrafficClass,
+    traffic: &Arc<TrafficCounters>,
 ) -> Result<
     (
         SendRequest<Body>,
@@ -248,7 +264,7 @@ async fn connect(
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(class.ping_timeout())
         .keep_alive_while_idle(true)
-        .handshake(TokioIo::new(stream))
+        .handshake(TokioIo::new(traffic.count(stream)))
         .await?;
     let ended = async move {
         tokio::select! {

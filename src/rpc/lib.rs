@@ -52,6 +52,7 @@ mod socket;
 mod stage;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod unary;
 mod watermarks;
 
@@ -66,3 +67,4 @@ pub use protocol::PROTOCOL_VERSIONS;
 pub use remote_drive::RemoteDrive;
 pub use server::{RelayRequest, RpcFuture, RpcHandler, RpcServer};
 pub use socket::{Socket, buffered_socket, enlarge_write_buffer};
+pub use traffic::Traffic;

@@ -21,6 +21,7 @@ use crate::credentials::Credentials;
 use crate::drive_error::Interner;
 use crate::node_client::PeerClient;
 use crate::remote_drive::{DriveClient, RemoteDrive};
+use crate::traffic::Traffic;
 use crate::unary;
 
 /// The reason why a call failed, which tells whether it may have been executed.
@@ -206,6 +207,13 @@ impl Peers {
             .values()
             .map(|node| (node.address.clone(), *node.round_trip.lock()))
             .collect()
+    }
+
+    /// Returns the totals of the connections to other nodes.
+    pub fn traffic(&self) -> Traffic {
+        let nodes = self.nodes.values();
+        let channels = nodes.flat_map(|it| [&it.control, &it.calls, &it.reads, &it.writes]);
+        channels.map(|channel| channel.traffic.read()).sum()
     }
 
     /// Returns the table of admitted drives. Any other remote drive is treated as offline.

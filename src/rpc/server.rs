@@ -27,6 +27,7 @@ use crate::peers::CallError;
 use crate::service::NodeService;
 use crate::shard_pins::FrameStreams;
 use crate::socket::{Socket, enlarge_write_buffer};
+use crate::traffic::{Traffic, TrafficCounters};
 
 /// Maximum number of concurrent streams per connection. Further requests wait at the caller.
 const STREAMS_MAX: u32 = 4096;
@@ -78,6 +79,7 @@ pub struct RpcServer {
     pub(crate) staging: watch::Sender<()>,
     reports_read_only: AtomicBool,
     hides_drives: AtomicBool,
+    traffic: Arc<TrafficCounters>,
 }
 
 impl RpcServer {
@@ -92,6 +94,7 @@ impl RpcServer {
             staging: watch::Sender::default(),
             reports_read_only: AtomicBool::new(false),
             hides_drives: AtomicBool::new(false),
+            traffic: Arc::default(),
         })
     }
 
@@ -128,6 +131,11 @@ impl RpcServer {
     /// Waits until no other node is staging a shard file here.
     pub async fn wait_staging_finished(&self) {
         self.staging.closed().await;
+    }
+
+    /// Returns the totals of the connections that other nodes have opened.
+    pub fn traffic(&self) -> Traffic {
+        self.traffic.read()
     }
 
     pub(crate) fn handler<R: Call>(&self) -> Option<Arc<dyn RpcHandler<R>>> {
@@ -171,6 +179,7 @@ impl RpcServer {
             tracing::warn!(node = %self.local_node, "rejected connection: certificate has no node ID");
             return;
         };
+        let stream = self.traffic.count(stream);
         let session = NodeService { server: self, from };
         let service = service_fn(move |request| session.clone().route(request));
         let result = http2::Builder::new(TokioExecutor::new())
