@@ -45,24 +45,34 @@ pub(crate) struct MetricsArgs {
     /// The version of the metrics API.
     #[arg(long, default_value = "v2", value_parser = ["v2", "v3"])]
     api_version: String,
+    /// Select the metrics of one bucket. Only for the version 3 groups `api` and `replication`.
+    #[arg(long)]
+    bucket: Option<String>,
 }
 
 impl MetricsArgs {
     fn path(&self) -> Result<String, Error> {
-        use MetricGroup::{Api, Audit, Bucket, Cluster, Node, Resource, System};
-        match (self.api_version.as_str(), self.metrics) {
-            ("v2", None) => Ok("minio/v2/metrics/cluster".to_owned()),
-            (_, None) => Ok("minio/metrics/v3".to_owned()),
-            ("v2", Some(group @ (Cluster | Node | Bucket | Resource))) => {
-                Ok(format!("minio/v2/metrics/{}", value_name(&group)))
+        use MetricGroup::{Api, Bucket, Cluster, Node, Replication, Resource};
+        let (version, is_v3) = (&self.api_version, self.api_version == "v3");
+        let group = self.metrics.as_ref().map(value_name).unwrap_or_default();
+        match (is_v3, self.metrics, &self.bucket) {
+            (true, Some(Api | Replication), Some(bucket)) => {
+                Ok(format!("minio/metrics/v3/bucket/{group}/{bucket}"))
             }
-            ("v3", Some(group @ (Cluster | Api | System | Audit))) => {
-                Ok(format!("minio/metrics/v3/{}", value_name(&group)))
+            (_, _, Some(_)) => Err(Error::Usage(
+                "--bucket needs --api-version v3 and the group api or replication".to_owned(),
+            )),
+            (false, None, None) => Ok("minio/v2/metrics/cluster".to_owned()),
+            (true, None, None) => Ok("minio/metrics/v3".to_owned()),
+            (false, Some(Cluster | Node | Bucket | Resource), None) => {
+                Ok(format!("minio/v2/metrics/{group}"))
             }
-            (version, Some(group)) => Err(Error::Usage(format!(
-                "metrics API {version} has no group {}; change --api-version",
-                value_name(&group)
-            ))),
+            (false, Some(_), None) | (true, Some(Node | Bucket | Resource), None) => {
+                Err(Error::Usage(format!(
+                    "metrics API {version} has no group {group}; change --api-version"
+                )))
+            }
+            (true, Some(_), None) => Ok(format!("minio/metrics/v3/{group}")),
         }
     }
 }
@@ -80,10 +90,22 @@ pub(crate) enum MetricGroup {
     Resource,
     /// S3 requests (version 3).
     Api,
-    /// Drives and the process (version 3).
+    /// Drives, CPU, memory, network and the process (version 3).
     System,
     /// Audit targets (version 3).
     Audit,
+    /// Lifecycle rules (version 3).
+    Ilm,
+    /// Log webhooks (version 3).
+    Logger,
+    /// Bucket usage counting (version 3).
+    Scanner,
+    /// MinIO's Go runtime (version 3). Empty in Sarsen.
+    Debug,
+    /// Bucket notifications (version 3). Empty in Sarsen.
+    Notification,
+    /// Replication (version 3). Empty in Sarsen.
+    Replication,
 }
 
 impl PrometheusCommand {
@@ -96,9 +118,9 @@ impl PrometheusCommand {
             return print_metrics(session, &alias, &entry, &path).await;
         };
         let (scheme, host) = entry.url.split_once("://").unwrap_or(("http", &entry.url));
-        let job = match args.metrics.unwrap_or(MetricGroup::Cluster) {
-            MetricGroup::Cluster => "minio-job".to_owned(),
-            other => format!("minio-job-{}", value_name(&other)),
+        let job = match (args.metrics, args.api_version.as_str()) {
+            (None, _) | (Some(MetricGroup::Cluster), "v2") => "minio-job".to_owned(),
+            (Some(group), _) => format!("minio-job-{}", value_name(&group)),
         };
         let mut record = json!({ "jobName": job, "metricsPath": format!("/{path}"), "scheme": scheme, "staticConfigs": [{ "targets": [host] }] });
         let mut bearer = String::new();
