@@ -14,6 +14,8 @@ use http_body::{Body, Frame};
 use http_body_util::{BodyExt, StreamBody};
 use s3_types::{Element, ErrorCode, S3Error, parse_http_date};
 use server_host::clock_ms;
+use server_http::console_counters::ZipResult;
+use server_http::counters::Metrics;
 use server_http::listen::BodyError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
@@ -42,8 +44,66 @@ pub(crate) async fn download(
     ctx: &RequestContext<'_>,
     client: ApiClient,
 ) -> Result<ConsoleResponse, Error> {
-    let bucket = ctx.required("bucket")?;
+    let mut record = DownloadRecord {
+        metrics: Arc::clone(&ctx.console.options.metrics),
+        result: ZipResult::Canceled,
+    };
     let prefix = ctx.query.value("prefix").unwrap_or_default();
+    let opened = open_archive(ctx, client, prefix).await;
+    let (first, archive) = opened.inspect_err(|_| record.result = ZipResult::Failed)?;
+    let path = format!("{}/{prefix}", archive.bucket);
+    let stream = try_unfold(
+        (first, archive, record),
+        |(first, mut archive, mut record)| async move {
+            let chunk = match first {
+                Some(chunk) => Ok(Some(chunk)),
+                None => archive.next_chunk().await,
+            };
+            record.observe(&chunk);
+            let chunk = chunk.map_err(|error| error.message)?;
+            Ok::<_, BodyError>(chunk.map(|chunk| (Frame::data(chunk), (None, archive, record))))
+        },
+    );
+    let mut response = Response::new(StreamBody::new(stream).boxed_unsync());
+    let file_name = format!("{}.zip", path.trim_end_matches('/'));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/zip"));
+    headers.insert(
+        CONTENT_DISPOSITION,
+        content_disposition("attachment", &file_name),
+    );
+    Ok(response)
+}
+
+/// Counts a download in the metrics when it is dropped.
+struct DownloadRecord {
+    metrics: Arc<Metrics>,
+    result: ZipResult,
+}
+
+impl DownloadRecord {
+    fn observe(&mut self, chunk: &Result<Option<Bytes>, Error>) {
+        match chunk {
+            Ok(Some(chunk)) => self.metrics.console.zip_bytes.inc_by(chunk.len() as u64),
+            Ok(None) => self.result = ZipResult::Completed,
+            Err(_) => self.result = ZipResult::Failed,
+        }
+    }
+}
+
+impl Drop for DownloadRecord {
+    fn drop(&mut self) {
+        self.metrics.console.record_zip_download(self.result);
+    }
+}
+
+/// Lists the selected keys, and returns the first bytes of the archive with the remainder.
+async fn open_archive(
+    ctx: &RequestContext<'_>,
+    client: ApiClient,
+    prefix: &str,
+) -> Result<(Option<Bytes>, Archive), Error> {
+    let bucket = ctx.required("bucket")?;
     let mut keys = KeyList::default();
     let memory = &ctx.console.archive_memory;
     for name in selected_names(ctx, prefix)? {
@@ -65,24 +125,7 @@ pub(crate) async fn download(
         is_finished: false,
     };
     // Opening the first object now lets a revoked session get an error response as well.
-    let first = archive.next_chunk().await?;
-    let stream = try_unfold((first, archive), |(first, mut archive)| async move {
-        let chunk = match first {
-            Some(chunk) => Some(chunk),
-            None => archive.next_chunk().await.map_err(|error| error.message)?,
-        };
-        Ok::<_, BodyError>(chunk.map(|chunk| (Frame::data(chunk), (None, archive))))
-    });
-    let mut response = Response::new(StreamBody::new(stream).boxed_unsync());
-    let path = format!("{bucket}/{prefix}");
-    let file_name = format!("{}.zip", path.trim_end_matches('/'));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/zip"));
-    headers.insert(
-        CONTENT_DISPOSITION,
-        content_disposition("attachment", &file_name),
-    );
-    Ok(response)
+    Ok((archive.next_chunk().await?, archive))
 }
 
 /// Returns the selected names relative to `prefix`. An empty one stands for the whole folder.

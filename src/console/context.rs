@@ -14,6 +14,8 @@ use iam::IncomingBody;
 use s3_types::Query;
 use serde::de::DeserializeOwned;
 use server_config::{ConsoleConfig, TrustedProxies};
+use server_http::console_counters::ConsoleCounters;
+use server_http::counters::Metrics;
 use server_http::listen::{Caller, Scheme};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -43,6 +45,8 @@ pub struct ConsoleOptions {
     pub s3_port: u16,
     /// The browser application.
     pub assets: AssetPack,
+    /// The node's counters.
+    pub metrics: Arc<Metrics>,
 }
 
 /// The HTTP service on the console port.
@@ -65,6 +69,10 @@ impl Console {
             sign_ins: getrandom::u32().unwrap_or_default().into(),
             archive_memory: Semaphore::new(ARCHIVE_MEMORY).into(),
         }
+    }
+
+    pub(crate) fn counters(&self) -> &ConsoleCounters {
+        &self.options.metrics.console
     }
 }
 

@@ -3,6 +3,7 @@
 use http::StatusCode;
 use s3_types::{ErrorCode, S3Error};
 use serde_json::json;
+use server_http::console_counters::AuthResult;
 
 use crate::response::{ConsoleResponse, json_response};
 
@@ -57,6 +58,16 @@ impl Error {
         let mut response = json_response(&json!({"Code": self.code, "Message": self.message}));
         *response.status_mut() = self.status;
         response
+    }
+}
+
+/// Classifies the result of checking a credential, for metrics.
+pub(crate) fn auth_result<T>(result: &Result<T, Error>) -> AuthResult {
+    match result {
+        Ok(_) => AuthResult::Success,
+        Err(error) if error.code == ErrorCode::SlowDown.as_str() => AuthResult::Throttled,
+        Err(error) if error.status.is_client_error() => AuthResult::Rejected,
+        Err(_) => AuthResult::Error,
     }
 }
 

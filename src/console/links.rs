@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 
 use crate::api_client::{ApiClient, ApiRequest, Credentials, read_document};
 use crate::context::{RequestContext, accepts_html};
-use crate::error::Error;
+use crate::error::{Error, auth_result};
 use crate::gateway;
 use crate::response::{ConsoleResponse, redirect};
 
@@ -19,6 +19,12 @@ pub(crate) struct Link {
 impl Link {
     /// Verifies a token. An access key that is not a link is rejected.
     pub(crate) async fn resolve(ctx: &RequestContext<'_>, token: &str) -> Result<Self, Error> {
+        let result = Self::fetch(ctx, token).await;
+        ctx.console.counters().record_link_use(auth_result(&result));
+        result
+    }
+
+    async fn fetch(ctx: &RequestContext<'_>, token: &str) -> Result<Self, Error> {
         let unknown = || {
             let message = "This link has expired or was revoked. Ask its sender for a new one.";
             Error::new(StatusCode::NOT_FOUND, "NoSuchLink", message)

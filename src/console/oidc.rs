@@ -10,6 +10,7 @@ use s3_types::{ErrorCode, S3Error};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use server_host::clock_ms;
+use server_http::console_counters::AuthResult;
 
 use crate::backend::ApiSettings;
 use crate::context::{RequestContext, read_json};
@@ -58,6 +59,7 @@ enum Failure {
     UnknownState,
     Refused,
     Unavailable,
+    Throttled,
     InvalidToken,
     NoPolicy,
     TooLarge,
@@ -68,7 +70,7 @@ impl Failure {
         match self {
             Self::UnknownState => "oidc-state",
             Self::Refused => "oidc-refused",
-            Self::Unavailable => "oidc-unavailable",
+            Self::Unavailable | Self::Throttled => "oidc-unavailable",
             Self::InvalidToken => "oidc-token",
             Self::NoPolicy => "oidc-no-policy",
             Self::TooLarge => "oidc-too-large",
@@ -143,12 +145,22 @@ pub(crate) async fn start(
 pub(crate) async fn callback(ctx: &RequestContext<'_>) -> ConsoleResponse {
     let report = |failure: Failure| redirect(&format!("./#/sign-in?error={}", failure.code()));
     let pending = ctx.cookies().get::<PendingSignIn>();
-    let mut response = match pending {
+    let result = match pending {
         Some(pending) if ctx.query.value("state") == Some(&pending.request.state) => {
-            finish(ctx, &pending).await.unwrap_or_else(report)
+            finish(ctx, &pending).await
         }
-        _ => report(Failure::UnknownState),
+        _ => Err(Failure::UnknownState),
     };
+    let outcome = match result {
+        Ok(_) => AuthResult::Success,
+        Err(Failure::Throttled) => AuthResult::Throttled,
+        Err(Failure::Unavailable | Failure::TooLarge) => AuthResult::Error,
+        Err(_) => AuthResult::Rejected,
+    };
+    ctx.console
+        .counters()
+        .record_sign_in(SignInMethod::Oidc.name(), outcome);
+    let mut response = result.unwrap_or_else(report);
     ctx.cookies()
         .remove::<PendingSignIn>(response.headers_mut());
     response
@@ -171,7 +183,7 @@ async fn finish(
         .throttle
         .admit(ctx.caller.address.ip(), &pending.request.state)
         .await;
-    let attempt = attempt.map_err(|_| Failure::Unavailable)?;
+    let attempt = attempt.map_err(|_| Failure::Throttled)?;
     let tokens = provider
         .redeem_code(&pending.request, code)
         .await

@@ -38,6 +38,9 @@ impl Service for Console {
             let result = route(self, &head, body, caller).await;
             let mut response = result.unwrap_or_else(Error::into_response);
             add_default_headers(response.headers_mut());
+            let path = head.uri.path();
+            let label = route_label(strip_sub_path(self, path).unwrap_or(path));
+            self.counters().record_request(label, response.status());
             response
         });
         response
@@ -60,12 +63,10 @@ async fn route(
         query: Query::parse(head.uri.query().unwrap_or_default())?,
         caller: resolve_caller(&console.options.proxies, caller, &head.headers),
     };
-    // A proxy may or may not have removed the sub-path.
-    let (path, sub_path) = (head.uri.path(), console.options.config.sub_path());
-    let path = match sub_path.and_then(|sub_path| path.strip_prefix(sub_path)) {
+    let path = head.uri.path();
+    let path = match strip_sub_path(console, path) {
         Some("") => return Ok(redirect(&format!("{path}/"))),
-        Some(rest) if rest.starts_with('/') => rest,
-        _ => path,
+        rest => rest.unwrap_or(path),
     };
     let path = path.trim_start_matches('/');
     match path.split_once('/') {
@@ -74,6 +75,28 @@ async fn route(
         _ if !is_read(ctx) => Err(Error::not_found()),
         _ if path == oidc::CALLBACK_PATH => Ok(oidc::callback(ctx).await),
         _ => assets::serve(ctx, path).await,
+    }
+}
+
+/// Removes the configured sub-path, unless a proxy has done so.
+fn strip_sub_path<'a>(console: &Console, path: &'a str) -> Option<&'a str> {
+    let rest = path.strip_prefix(console.options.config.sub_path()?)?;
+    (rest.is_empty() || rest.starts_with('/')).then_some(rest)
+}
+
+/// Returns the value of the `route` label in metrics.
+fn route_label(path: &str) -> &'static str {
+    let mut segments = path.trim_start_matches('/').split('/');
+    match (segments.next(), segments.next()) {
+        (Some("api"), Some("s3")) => "s3",
+        (Some("api"), Some("admin" | "kms")) => "admin",
+        (Some("api"), Some("download")) => "download",
+        (Some("api"), Some("zip")) => "zip",
+        (Some("api"), Some("config" | "session" | "oidc")) | (Some(oidc::CALLBACK_PATH), None) => {
+            "session"
+        }
+        (Some("s"), Some(_)) => "link",
+        _ => "other",
     }
 }
 

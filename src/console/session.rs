@@ -13,7 +13,7 @@ use crate::api_client::{
 };
 use crate::context::{RequestContext, read_json};
 use crate::cookie::Cookie;
-use crate::error::Error;
+use crate::error::{Error, auth_result};
 use crate::response::{ConsoleResponse, empty_response, json_response};
 
 /// The number of `TokenRevokeType` values that sessions use in turn.
@@ -30,6 +30,17 @@ pub(crate) enum SignInMethod {
     Password,
     Ldap,
     Oidc,
+}
+
+impl SignInMethod {
+    /// Returns the value of the `method` label in metrics.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Password => "password",
+            Self::Ldap => "ldap",
+            Self::Oidc => "oidc",
+        }
+    }
 }
 
 /// The contents of the session cookie. Nodes of adjacent releases must be able to read it.
@@ -123,12 +134,25 @@ pub(crate) async fn sign_in(
     ctx: &RequestContext<'_>,
     body: IncomingBody,
 ) -> Result<ConsoleResponse, Error> {
+    let request: SignInRequest = read_json(body).await?;
+    let method = request.method.name();
+    let result = sign_in_with_password(ctx, request).await;
+    ctx.console
+        .counters()
+        .record_sign_in(method, auth_result(&result));
+    result
+}
+
+async fn sign_in_with_password(
+    ctx: &RequestContext<'_>,
+    request: SignInRequest,
+) -> Result<ConsoleResponse, Error> {
     let SignInRequest {
         username,
         password,
         method,
         page_url,
-    } = read_json(body).await?;
+    } = request;
     let base_url = ctx.base_url(&page_url)?;
     let created = match method {
         SignInMethod::Password => {

@@ -29,6 +29,7 @@
 
 mod buckets;
 mod config;
+mod distribution;
 mod environment;
 mod expiry;
 mod heal_job;
@@ -49,6 +50,7 @@ pub use buckets::{
     is_bucket_empty, sync_leaseholders,
 };
 pub use config::{MaintenanceConfig, MaintenanceConfigWatch};
+pub use distribution::ObjectDistribution;
 pub use environment::ClusterEnvironment;
 pub use heal_job::{HealJob, KeyHealResult};
 pub use lease_allocator::run_lease_allocator;

@@ -373,7 +373,7 @@ mod tests {
         for number in 0..=1_000 {
             put(&store, &format!("{number:04}"), 900).await;
         }
-        let usage = count_bucket_usage(&store, bucket, test_config())
+        let (usage, distribution) = count_bucket_usage(&store, bucket, test_config())
             .await
             .unwrap();
         assert_eq!(
@@ -381,6 +381,8 @@ mod tests {
             (1_001, 0, 0)
         );
         assert_eq!(usage.bytes, 900_900);
+        assert_eq!(distribution.sizes[0], 1_001);
+        assert_eq!(distribution.versions[0], 1_001);
         corrupt_shard(&store, &drives[0], "1000").await;
         let mut job = HealJob::new(&store, bucket, "1", HealDepth::Shards);
         let results = job.heal_batch().await.unwrap().unwrap();

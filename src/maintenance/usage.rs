@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, try_join_all};
 use store::{Error, ListedUpload, ListedVersion, Store, UploadsRequest};
 use tokio::time::Instant;
-use types::{BucketId, BucketUsage, ObjectKey};
+use types::{BucketId, BucketUsage, ObjectKey, RecordKind, VersionId};
 
 use crate::config::{MaintenanceConfig, throttle};
+use crate::distribution::ObjectDistribution;
 use crate::version_pages::VersionPages;
 
 /// Page size for listing uploads.
@@ -27,20 +28,32 @@ pub fn count_bucket_usage(
     store: &Store,
     bucket: BucketId,
     config: MaintenanceConfig,
-) -> BoxFuture<'_, Result<BucketUsage, Error>> {
+) -> BoxFuture<'_, Result<(BucketUsage, ObjectDistribution), Error>> {
     Box::pin(async move {
         let (mut usage, mut pages) = (BucketUsage::default(), VersionPages::new(store, bucket, ""));
+        // `versions` counts those of the current key, which may continue on the next page.
+        let (mut distribution, mut versions) = (ObjectDistribution::default(), None::<u64>);
         let mut started = Instant::now();
         while let Some(page) = pages.next_page().await? {
             for entry in &page {
                 if let ListedVersion::Version { header, latest, .. } = entry {
                     usage.add_version(header, *latest);
+                    if let Some(count) = versions.take_if(|_| *latest) {
+                        distribution.add_key(count);
+                    }
+                    *versions.get_or_insert(0) += u64::from(header.version != VersionId::Null);
+                    if *latest && matches!(header.kind, RecordKind::Object) {
+                        distribution.add_object(header.size);
+                    }
                 }
             }
             throttle(started, config.scrub_duty_percent).await;
             started = Instant::now();
         }
-        Ok(usage)
+        if let Some(count) = versions {
+            distribution.add_key(count);
+        }
+        Ok((usage, distribution))
     })
 }
 

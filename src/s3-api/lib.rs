@@ -30,6 +30,7 @@
 
 mod archive;
 mod bucket;
+mod bucket_stats;
 mod clock;
 mod copy;
 mod error;
@@ -47,6 +48,9 @@ mod router;
 mod sse;
 mod upload_id;
 
+pub use bucket_stats::{
+    BucketCounters, BucketRequest, BucketStats, OperationCounters, TTFB_SECONDS,
+};
 pub use handler::{S3Handler, S3HandlerConfig};
 pub use quota::{Quotas, ScannedUsage, UsageSource};
 pub use request::slow_client::SlowClientDetector;

@@ -56,8 +56,9 @@ impl S3Handler {
         let (head, incoming) = request.into_parts();
         let id = new_request_id();
         let (request_id, span) = (id.to_string(), request_span(id));
+        let tracker = head.extensions.get().cloned();
         let body_state = match admission_of(&head) {
-            Ok(admission) => BodyState::new(&incoming, self.body_idle_timeout, admission),
+            Ok(admission) => BodyState::new(&incoming, self.body_idle_timeout, admission, tracker),
             Err(error) => return self.error_response(&error, &head, &request_id).finish(),
         };
         // An empty body with `Preconditions` gets no `100 Continue`. awscli and boto3 then misread
@@ -123,6 +124,11 @@ impl S3Handler {
             .record_identity(&authenticated.identity);
         let request = request?;
         info.operation = Some(request.op.name());
+        if let (Some(tracker), Some(bucket)) = (&body_state.tracker, request.op.bucket())
+            && authenticated.state.buckets.contains_key(bucket.as_str())
+        {
+            tracker.begin(bucket.as_str(), request.op.name(), now);
+        }
         if let Op::PostObject(op) = &request.op {
             request.check_requirements(&self.owner)?;
             let form_request = (head, &op.bucket, &request.body);

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts};
+use s3_api::{BucketStats, TTFB_SECONDS};
 
 use crate::admission::AdmissionControl;
 use crate::client_load::ClientLoad;
-
-/// Upper bounds of the time-to-first-byte histogram buckets, in seconds.
-const TTFB_SECONDS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+use crate::console_counters::ConsoleCounters;
 
 /// Request and traffic counters since the process started.
 ///
@@ -38,6 +37,12 @@ pub struct Metrics {
     pub sent: IntCounter,
     /// Panics in request handlers and connection tasks.
     pub panics: IntCounter,
+    /// Signed requests whose date is too far from this node's clock.
+    pub skewed: IntCounter,
+    /// Requests and traffic by bucket.
+    pub buckets: Arc<BucketStats>,
+    /// The web console's activity.
+    pub console: ConsoleCounters,
 }
 
 impl Default for Metrics {
@@ -82,6 +87,12 @@ impl Metrics {
                 "sarsen_request_panics_total",
                 "Requests that ended in a panic.",
             )?,
+            skewed: IntCounter::new(
+                "minio_s3_requests_rejected_timestamp_total",
+                "S3 requests rejected because their date is too far from this node's clock.",
+            )?,
+            buckets: Arc::default(),
+            console: ConsoleCounters::new()?,
         })
     }
 

@@ -26,6 +26,7 @@
 
 pub mod admission;
 pub mod client_load;
+pub mod console_counters;
 pub mod cors;
 pub mod counters;
 pub mod listen;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster_state::{Bucket, ClusterState, IndexKey, Shared, State};
 use futures_util::future::BoxFuture;
-use maintenance::{MaintenanceConfigWatch, PartScan, count_bucket_usage};
+use maintenance::{MaintenanceConfigWatch, ObjectDistribution, PartScan, count_bucket_usage};
 use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
@@ -35,8 +35,8 @@ const METRICS_FETCH_INTERVAL: Duration = Duration::from_secs(20);
 const PART_SCAN_BUDGET: Duration = Duration::from_secs(2);
 /// Metadata key under which the drives store the last snapshot.
 const METADATA_KEY: &str = "upkeep/inventory";
-/// Buckets per response. At up to 200 bytes each, a page fits in one message between nodes.
-const PAGE_LEN: usize = 15_000;
+/// Buckets per response. At up to 400 bytes each, a page fits in one message between nodes.
+const PAGE_LEN: usize = 10_000;
 
 /// The usage of all buckets at the last count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +48,9 @@ pub struct UsageSnapshot {
     until_ms: u64,
     /// By bucket ID: objects, versions, delete markers, bytes.
     buckets: Shared<BTreeMap<u64, [u64; 4]>>,
+    /// By bucket ID. Only metrics need it, so it is not stored, and is empty until the first count.
+    #[serde(skip)]
+    distributions: Shared<BTreeMap<u64, ObjectDistribution>>,
     /// By bucket ID: bytes in the parts of open uploads. Only for buckets with a quota.
     #[serde(default)]
     parts: BTreeMap<u64, u64>,
@@ -84,7 +87,10 @@ impl UsageSnapshot {
             next.map_or(Unbounded, Excluded),
         );
         for (&id, &[objects, versions, delete_markers, bytes]) in self.buckets.range(ids) {
+            let distribution = self.distribution(id);
             let totals = BucketTotals {
+                size_counts: distribution.sizes.into(),
+                version_counts: distribution.versions.into(),
                 objects,
                 versions,
                 delete_markers,
@@ -134,12 +140,22 @@ impl UsageSnapshot {
             all.parts.extend(page.parts);
             all.next = page.next.filter(|next| *next > first);
         }
+        let to_distribution = |it: &BucketTotals| ObjectDistribution {
+            sizes: it.size_counts[..].try_into().unwrap_or_default(),
+            versions: it.version_counts[..].try_into().unwrap_or_default(),
+        };
+        let distributions = all
+            .buckets
+            .iter()
+            .map(|(id, it)| (*id, to_distribution(it)));
+        let distributions: BTreeMap<_, _> = distributions.collect();
         let to_array = |it: BucketTotals| [it.objects, it.versions, it.delete_markers, it.bytes];
         let buckets = all.buckets.into_iter().map(|(id, it)| (id, to_array(it)));
         Some(Self {
             counted_ms: all.counted_ms,
             until_ms: all.until_ms,
             buckets: buckets.collect::<BTreeMap<_, _>>().into(),
+            distributions: distributions.into(),
             parts: all.parts,
             stale: all.stale,
         })
@@ -153,18 +169,25 @@ impl UsageSnapshot {
             until_ms,
             ..Self::default()
         };
-        let mut buckets = BTreeMap::new();
+        let (mut buckets, mut distributions) = (BTreeMap::new(), BTreeMap::new());
         for (id, totals) in counts {
             if totals.is_none() {
                 next.stale.insert(id, self.until_ms_of(id));
             }
-            let last = || Some((*self.buckets.get(&id)?, self.part_bytes(id)));
-            if let Some((totals, parts)) = totals.or_else(last) {
+            let last = || {
+                Some((
+                    *self.buckets.get(&id)?,
+                    self.part_bytes(id),
+                    self.distribution(id),
+                ))
+            };
+            if let Some((totals, parts, distribution)) = totals.or_else(last) {
                 buckets.insert(id, totals);
+                distributions.insert(id, distribution);
                 next.parts.extend((parts > 0).then_some((id, parts)));
             }
         }
-        next.buckets = buckets.into();
+        (next.buckets, next.distributions) = (buckets.into(), distributions.into());
         next
     }
 
@@ -174,6 +197,10 @@ impl UsageSnapshot {
 
     fn part_bytes(&self, bucket: u64) -> u64 {
         self.parts.get(&bucket).copied().unwrap_or(0)
+    }
+
+    fn distribution(&self, bucket: u64) -> ObjectDistribution {
+        self.distributions.get(&bucket).copied().unwrap_or_default()
     }
 
     /// Returns the bytes in a bucket and the time up to which writes are included.
@@ -197,6 +224,7 @@ impl UsageSnapshot {
         let buckets = state.buckets.iter().map(|(name, bucket)| BucketMetrics {
             name: name.clone(),
             usage: totals.get(&bucket.id()).copied().unwrap_or_default(),
+            distribution: self.distribution(bucket.id().as_u64()),
             quota: bucket.quota,
         });
         (self.counted_ms > 0).then(|| Usage {
@@ -272,8 +300,11 @@ pub fn run_scanner(
     })
 }
 
-/// Each bucket's totals and open part bytes, or `None` if it could not be counted.
-type Counts = BTreeMap<u64, Option<([u64; 4], u64)>>;
+/// A bucket's totals, open part bytes and object distribution.
+type BucketCount = ([u64; 4], u64, ObjectDistribution);
+
+/// The count of each bucket, or `None` if it could not be counted.
+type Counts = BTreeMap<u64, Option<BucketCount>>;
 
 /// The unfinished scans of open uploads by bucket, and the time of the count that began each.
 type PartScans = BTreeMap<u64, (PartScan, u64)>;
@@ -311,7 +342,7 @@ async fn count_bucket(
     bucket: &Bucket,
     rate_limits: &MaintenanceConfigWatch,
     scan: &mut PartScan,
-) -> Result<Option<([u64; 4], u64)>, store::Error> {
+) -> Result<Option<BucketCount>, store::Error> {
     // Parts come first, so that an upload that completes during the scan is not missed.
     let parts = match bucket.quota {
         Some(_) => {
@@ -321,14 +352,15 @@ async fn count_bucket(
         None => Some(0),
     };
     let Some(parts) = parts else { return Ok(None) };
-    let totals = count_bucket_usage(store, bucket.id(), rate_limits.current()).await?;
+    let (totals, distribution) =
+        count_bucket_usage(store, bucket.id(), rate_limits.current()).await?;
     let figures = [
         totals.objects,
         totals.versions,
         totals.delete_markers,
         totals.bytes,
     ];
-    Ok(Some((figures, parts)))
+    Ok(Some((figures, parts, distribution)))
 }
 
 /// Periodically fetches usage from the leader, if that is another node. Never returns.
@@ -366,10 +398,14 @@ mod tests {
 
     #[tokio::test]
     async fn large_snapshot_is_sent_in_pages_and_only_once() {
+        let distribution = ObjectDistribution {
+            sizes: [u64::MAX; _],
+            versions: [u64::MAX; _],
+        };
         let figures = |id| {
             (
                 u64::MAX - id,
-                (id % 2 == 0).then_some(([u64::MAX; 4], u64::MAX)),
+                (id % 2 == 0).then_some(([u64::MAX; 4], u64::MAX, distribution)),
             )
         };
         let counts = (0..3 * PAGE_LEN as u64).map(figures).collect();
@@ -394,7 +430,9 @@ mod tests {
 
     #[test]
     fn failed_bucket_keeps_previous_totals_and_timestamp() {
-        let with_parts = |totals: Option<[u64; 4]>| totals.map(|totals| (totals, 2 * totals[3]));
+        let with_parts = |totals: Option<[u64; 4]>| {
+            totals.map(|totals| (totals, 2 * totals[3], ObjectDistribution::default()))
+        };
         let counts = |one, two| [(1, with_parts(one)), (2, with_parts(two))].into();
         let bytes = |snapshot: &UsageSnapshot, id| {
             let usage = snapshot.bytes(BucketId::from_u64(id));

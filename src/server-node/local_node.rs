@@ -29,7 +29,8 @@ use server_http::listen::{Caller, to_client_connection};
 use server_http::tls::Certificates;
 use server_telemetry::health::{HealthView, Phase, RaftMargin, SetHealth, WriteBlocker};
 use server_telemetry::metrics::{
-    DriveSnapshot, HealSnapshot, MetricsSnapshot, SampleBuffer, ScanProgress, StateUsage,
+    DriveSnapshot, HealSnapshot, MetricsSnapshot, PeerSnapshot, SampleBuffer, ScanProgress,
+    StateUsage,
 };
 use server_telemetry::router::MonitoredNode;
 use store::Store;
@@ -466,12 +467,18 @@ impl MonitoredNode for LocalNode {
             .collect();
         let state = self.cluster_state.view();
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
+        let classes = self.topology.sets.first().map(|set| self.classes(set));
         MetricsSnapshot {
             server: self.sources.node_info.node.clone(),
             health: self.health(),
             drives: self.drive_metrics(true, &[]),
             remote_drives: self.drive_metrics(false, &peers),
             nodes: (1 + peers.len(), nodes.len()),
+            peers: self.admin_client.as_ref().map(|client| PeerSnapshot {
+                traffic: client.traffic(),
+                round_trips: client.pings(),
+            }),
+            parity: classes.map_or((0, 0), |it| (it.standard.parity(), it.reduced.parity())),
             keys: self.keyring.health(),
             buckets: state.buckets.len(),
             state_usage: StateUsage::new(&state, &self.cluster_state.limits()),
@@ -490,6 +497,7 @@ impl MonitoredNode for LocalNode {
             certificate_expiry_s: self.certificate_expiry_s(),
             heal: self.heal_metrics(&peers),
             audit: self.sources.sinks.audit.stats(),
+            log_webhooks: self.sources.sinks.audit.log_stats(),
             auth_failures: self.sources.sinks.auth_failures.by_reason(),
             auth_delayed: self.sources.sinks.auth_failures.delayed_attempts(),
         }

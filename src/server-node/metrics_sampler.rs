@@ -1,4 +1,4 @@
-//! Samples this node's metrics for the metrics history.
+//! Samples this node's metrics for the metrics history, and prunes its per-bucket counters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,10 @@ use server_host::clock_ms;
 use server_http::counters::Metrics;
 use server_telemetry::metrics::MetricsReading;
 use tokio::time::timeout;
+use types::Timestamp;
 
 use crate::local_node::LocalNode;
+use crate::node_admin_client::NodeAdminClient;
 
 const INTERVAL_MS: u64 = MetricsSample::INTERVAL_SECS * 1000;
 
@@ -19,7 +21,14 @@ const INTERVAL_MS: u64 = MetricsSample::INTERVAL_SECS * 1000;
 pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
     let (node, metrics) = (Arc::clone(node), Arc::clone(metrics));
     tokio::spawn(async move {
-        let read = || MetricsReading::take(&metrics, &node.drive_metrics(true, &[]));
+        let read = || {
+            let peers = node.admin_client.as_ref().map(NodeAdminClient::traffic);
+            MetricsReading::take(
+                &metrics,
+                &node.drive_metrics(true, &[]),
+                peers.unwrap_or_default(),
+            )
+        };
         let (mut earlier, mut draining) = (read(), node.draining.clone());
         loop {
             let now_ms = clock_ms();
@@ -35,6 +44,11 @@ pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
             node.samples
                 .record((now_ms - elapsed_ms) / 1000, &earlier, &later);
             earlier = later;
+            let state = node.cluster_state.view();
+            let exists = |name: &str| state.buckets.contains_key(name);
+            metrics
+                .buckets
+                .prune(Timestamp::from_millis(now_ms), exists);
         }
     });
 }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use membership::{Member, Membership};
 use proto::Method;
 use proto::admin::Request;
-use rpc::Peers;
+use rpc::{Peers, RpcServer, Traffic};
 use server_cluster::ClusterHandle;
 use types::NodeId;
 
@@ -21,6 +21,7 @@ pub struct NodeAdminClient {
     node_id: NodeId,
     members: Arc<Membership>,
     peers: Arc<Peers>,
+    server: Arc<RpcServer>,
 }
 
 impl NodeAdminClient {
@@ -30,6 +31,7 @@ impl NodeAdminClient {
             node_id: cluster_handle.process.0,
             members: Arc::clone(&cluster_handle.publisher.members),
             peers: Arc::clone(&cluster_handle.peers),
+            server: Arc::clone(&cluster_handle.host),
         }
     }
 
@@ -46,6 +48,13 @@ impl NodeAdminClient {
     /// Returns the last round-trip time to each peer, by address.
     pub(crate) fn pings(&self) -> BTreeMap<String, Option<Duration>> {
         self.peers.round_trip_times()
+    }
+
+    /// Returns the totals of all connections to and from other nodes.
+    pub(crate) fn traffic(&self) -> Traffic {
+        [self.peers.traffic(), self.server.traffic()]
+            .into_iter()
+            .sum()
     }
 
     /// Returns the live nodes other than this one.

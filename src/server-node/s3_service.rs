@@ -3,12 +3,13 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Instant;
 
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use iam::IncomingBody;
-use s3_api::{ResponseBody, S3Handler};
+use s3_api::{BucketRequest, ResponseBody, S3Handler};
 use server_config::Limits;
 use server_http::client_load::ClientLoadGuard;
 use server_http::counters::Metrics;
@@ -60,28 +61,38 @@ impl S3Service {
 impl Service for S3Service {
     type Body = TrackedBody;
 
-    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<TrackedBody> {
+    async fn call(
+        &self,
+        mut request: Request<IncomingBody>,
+        caller: Caller,
+    ) -> Response<TrackedBody> {
+        let started = Instant::now();
         let caller = to_client_connection(caller);
         if *self.frozen.borrow() {
             // The sender lives as long as the process.
             let _ = self.frozen.clone().wait_for(|frozen| !frozen).await;
         }
         let load = self.metrics.demand.track_request();
+        let tracker = self.metrics.buckets.track_request();
+        request.extensions_mut().insert(tracker.clone());
         let response = self.handler.call(request, caller).await;
+        tracker.record_response(response.status().as_u16(), started.elapsed());
         let operation = operation(response.extensions());
         response.map(|body| TrackedBody {
             body,
             operation,
+            tracker,
             metrics: Arc::clone(&self.metrics),
             _load: load,
         })
     }
 }
 
-/// A response body that counts as client load until it ends.
+/// A response body that counts its bytes, and counts as client load until it ends.
 pub struct TrackedBody {
     body: ResponseBody,
     operation: Option<&'static str>,
+    tracker: BucketRequest,
     metrics: Arc<Metrics>,
     _load: ClientLoadGuard,
 }
@@ -97,6 +108,11 @@ impl Body for TrackedBody {
         let polled = Pin::new(&mut self.body).poll_frame(context);
         if let (Poll::Ready(Some(Err(_))), Some(operation)) = (&polled, self.operation) {
             self.metrics.record_aborted_response(operation);
+            self.tracker.record_aborted_response();
+        }
+        if let Poll::Ready(Some(Ok(frame))) = &polled {
+            self.tracker
+                .record_sent(frame.data_ref().map_or(0, Bytes::len));
         }
         polled
     }

@@ -1,19 +1,25 @@
 //! This node's counters and its Prometheus endpoints.
 //!
 //! Metrics use MinIO's version 2 names where the meaning is the same, so that existing dashboards
-//! keep working.
+//! keep working. Versions 1 and 3 serve the same values under other names.
 
+mod bucket_requests;
 mod history;
+mod host;
 mod page;
+mod peers;
 mod process;
 mod render;
 mod snapshot;
 mod state_usage;
 mod usage;
+mod v1;
 mod v3;
 
 pub use history::{MetricsReading, SampleBuffer};
-pub(crate) use render::render;
+pub(crate) use page::ListFormat;
+pub use peers::PeerSnapshot;
+pub(crate) use render::{render, render_list};
 pub(crate) use snapshot::Section;
 pub use snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, ScanProgress};
 pub use state_usage::StateUsage;

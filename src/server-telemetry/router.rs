@@ -9,12 +9,13 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, Status
 use http_body::Body;
 use http_body_util::{Either, Full};
 use iam::{Admission, IncomingBody, RequestInfo, ScrapeError};
+use s3_types::ErrorCode;
 use server_config::MetricsAccess;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, Service};
 
 use crate::health::{HealthView, Probe, evaluate};
-use crate::metrics::{MetricsSnapshot, Section, render};
+use crate::metrics::{ListFormat, MetricsSnapshot, Section, render, render_list};
 
 /// The node state that probes and metrics report.
 pub trait MonitoredNode: Send + Sync + 'static {
@@ -87,12 +88,22 @@ impl<N: MonitoredNode, S: Service> Router<N, S> {
         if let Err(error) = self.may_read_metrics(headers, caller) {
             return Some(forbidden(error));
         }
-        let page = render(section, &self.metrics, &self.node.metrics_snapshot());
+        let snapshot = self.node.metrics_snapshot();
+        let (page, kind) = match (section, list_format(query, headers)) {
+            (Section::V3(Some(_)), Some(format)) => (
+                render_list(section, &self.metrics, &snapshot, format),
+                format.content_type(),
+            ),
+            _ => (
+                render(section, &self.metrics, &snapshot),
+                "text/plain; version=0.0.4; charset=utf-8",
+            ),
+        };
         let mut response = Response::new(Full::from(page));
         if section == Section::V3(None) {
             *response.status_mut() = StatusCode::NOT_FOUND;
         }
-        let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+        let kind = HeaderValue::from_static(kind);
         response.headers_mut().insert(CONTENT_TYPE, kind);
         Some(response)
     }
@@ -158,9 +169,25 @@ impl<N: MonitoredNode, S: Service> Service for Router<N, S> {
         if let Some(operation) = operation(response.extensions()) {
             self.metrics
                 .record_request(operation, response.status().as_u16(), started.elapsed());
+            let info = response.extensions().get::<RequestInfo>();
+            if info.and_then(|it| it.error_code) == Some(ErrorCode::RequestTimeTooSkewed.as_str()) {
+                self.metrics.skewed.inc();
+            }
         }
         response.map(Either::Right)
     }
+}
+
+/// Returns the format of the metric descriptions, if the query asks for them with `list`.
+///
+/// As in MinIO, the request's `Content-Type` selects it.
+fn list_format(query: Option<&str>, headers: &HeaderMap) -> Option<ListFormat> {
+    let mut names = query?.split('&').filter_map(|pair| pair.split('=').next());
+    let format = match headers.get(CONTENT_TYPE) {
+        Some(kind) if kind == ListFormat::Json.content_type() => ListFormat::Json,
+        _ => ListFormat::Markdown,
+    };
+    names.any(|name| name == "list").then_some(format)
 }
 
 /// Evaluates a health probe and builds its HTTP response.
@@ -238,6 +265,8 @@ mod tests {
             MetricsSnapshot {
                 remote_drives: Vec::new(),
                 nodes: (1, 1),
+                peers: None,
+                parity: (2, 1),
                 server: "a:1".to_owned(),
                 health: self.health(),
                 drives,
@@ -259,6 +288,7 @@ mod tests {
                 certificate_expiry_s: None,
                 heal,
                 audit: Vec::new(),
+                log_webhooks: Vec::new(),
                 auth_failures: Vec::new(),
                 auth_delayed: 0,
             }

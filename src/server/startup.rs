@@ -230,12 +230,12 @@ async fn run(
         .admin_server
         .open(Arc::clone(&node), Arc::clone(&updater), host);
     server_node::metrics_sampler::spawn(&node, &metrics);
-    let (service, reloadable) = build_service(&config, &started, &node, &updater, metrics, rate_tx);
+    let (service, reloadable) =
+        build_service(&config, &started, &node, &updater, &metrics, rate_tx);
     tokio::spawn(reloadable.watch_settings());
     spawn_reporters(&node, ports.acceptor, started.previous_root.take());
-    ports
-        .startup_gate
-        .open(ports.console.open(&config, &node, service));
+    let service = ports.console.open(&config, &node, metrics, service);
+    ports.startup_gate.open(service);
     let transport = client_transport(ports.certificates.as_deref());
     let generated_root = started.generated_root.take();
     let console = ports.console.addresses;
@@ -497,7 +497,7 @@ fn build_service(
     started: &StartedNode,
     node: &Arc<LocalNode>,
     updater: &Arc<Updater>,
-    metrics: Arc<Metrics>,
+    metrics: &Arc<Metrics>,
     rate: watch::Sender<MaintenanceConfig>,
 ) -> (
     RequestLogger<Arc<Reloadable<ApiStack>>>,
@@ -509,7 +509,7 @@ fn build_service(
     let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
     let (slots, quotas) = (default_request_slots(memory_max()), Arc::new(quotas));
     let sinks = Arc::clone(&node.sources.sinks);
-    let node = Arc::clone(node);
+    let (node, metrics) = (Arc::clone(node), Arc::clone(metrics));
     let reloadable = Reloadable::new(config.clone(), &started.cluster_state, move |config| {
         rate.send_replace(config.maintenance);
         node.cluster_state.set_limits(config.state_limits);

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use server_certs::trust::client_config;
 use server_config::Config;
 use server_host::clock_ms;
+use server_http::counters::Metrics;
 use server_http::listen::{Caller, HttpServer, Service};
 use server_node::local_node::LocalNode;
 use server_node::reloadable::effective_config;
@@ -68,6 +69,7 @@ impl ConsoleListener {
         &self,
         config: &Config,
         node: &LocalNode,
+        metrics: Arc<Metrics>,
         api: S,
     ) -> BrowserSupport<Arc<S>> {
         let (api, port) = (Arc::new(api), self.addresses.first().map(SocketAddr::port));
@@ -85,6 +87,7 @@ impl ConsoleListener {
                 deployment: node.cluster_state.view().deployment.clone(),
                 s3_port: node.listening.first().map_or(0, SocketAddr::port),
                 assets: ASSETS,
+                metrics,
             };
             self.gate.open(Console::new(options, backend));
         }

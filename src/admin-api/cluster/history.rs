@@ -70,16 +70,17 @@ fn sum_nodes(nodes: &SamplesByNode, times: Vec<u64>, step_secs: u64) -> MetricsH
         }
         sums
     };
-    let per_request = |(total, requests): (Option<f64>, Option<f64>)| {
-        Some(total? / requests.filter(|count| *count > 0.0)?)
+    let mean = |total: &str, count: &str| {
+        let pairs = sum(total).into_iter().zip(sum(count));
+        pairs
+            .map(|(total, count)| Some(total? / count.filter(|count| *count > 0.0)?))
+            .collect()
     };
     let series = MetricsSample::NAMES.map(|name| {
         let values = match name {
-            "ttfbMs" => sum(name)
-                .into_iter()
-                .zip(sum("requests"))
-                .map(per_request)
-                .collect(),
+            "ttfbMs" => mean(name, "requests"),
+            "driveReadMs" => mean(name, "readingDrives"),
+            "driveWriteMs" => mean(name, "writingDrives"),
             _ => sum(name),
         };
         (name.to_owned(), values)

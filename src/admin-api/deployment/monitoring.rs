@@ -44,8 +44,9 @@ impl MetricsSample {
     /// How long nodes keep their samples, in seconds.
     pub const RETENTION_SECS: u64 = 24 * 3600;
     /// The names of the rates, then those of the gauges. `ttfbMs` is the total time to first byte
-    /// of the requests of one second.
-    pub const NAMES: [&str; 11] = [
+    /// of the requests of one second. `driveReadMs` and `driveWriteMs` are sums of the mean
+    /// latencies of `readingDrives` and `writingDrives` drives.
+    pub const NAMES: [&str; 19] = [
         "requests",
         "ttfbMs",
         "clientErrors",
@@ -53,9 +54,17 @@ impl MetricsSample {
         "receivedBytes",
         "sentBytes",
         "cpuCores",
+        "peerReceivedBytes",
+        "peerSentBytes",
         "memoryBytes",
         "usedBytes",
         "totalBytes",
         "onlineDrives",
+        "driveReadMs",
+        "readingDrives",
+        "driveWriteMs",
+        "writingDrives",
+        "activeRequests",
+        "waitingRequests",
     ];
 }

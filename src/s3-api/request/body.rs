@@ -19,6 +19,7 @@ use store::{INLINE_MAX, ObjectMetadata};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
+use crate::bucket_stats::BucketRequest;
 use crate::metadata::to_stored_checksum;
 use crate::request::slow_client::SlowClientDetector;
 
@@ -47,6 +48,7 @@ pub(crate) struct BodyState {
     complete: Arc<AtomicBool>,
     idle_timeout: Duration,
     pub(crate) admission: Arc<dyn Admission>,
+    pub(crate) tracker: Option<BucketRequest>,
 }
 
 impl BodyState {
@@ -54,11 +56,13 @@ impl BodyState {
         incoming: &IncomingBody,
         idle_timeout: Duration,
         admission: &Arc<dyn Admission>,
+        tracker: Option<BucketRequest>,
     ) -> Self {
         Self {
             complete: Arc::new(AtomicBool::new(incoming.is_end_stream())),
             idle_timeout,
             admission: Arc::clone(admission),
+            tracker,
         }
     }
 
@@ -334,7 +338,11 @@ impl RequestBody {
                 let data = frame
                     .as_ref()
                     .and_then(|frame| frame.as_ref().ok()?.data_ref());
-                self.slow_client.record(data.map_or(0, Bytes::len), waited);
+                let len = data.map_or(0, Bytes::len);
+                self.slow_client.record(len, waited);
+                if let Some(tracker) = &self.body_state.tracker {
+                    tracker.record_received(len);
+                }
                 return Ok(frame);
             }
             let should_evict =

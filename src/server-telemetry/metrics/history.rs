@@ -18,8 +18,8 @@ use crate::metrics::process::ProcessStats;
 type Values = [f64; MetricsSample::NAMES.len()];
 
 /// How many of the first values are counters. The others are gauges.
-const COUNTERS: usize = 7;
-/// Maximum number of samples, which take 96 bytes each.
+const COUNTERS: usize = 9;
+/// Maximum number of samples, which take 160 bytes each.
 const SAMPLES_MAX: usize = (MetricsSample::RETENTION_SECS / MetricsSample::INTERVAL_SECS) as usize;
 
 /// The values of the counters and gauges at one moment.
@@ -29,8 +29,9 @@ pub struct MetricsReading {
 }
 
 impl MetricsReading {
-    /// Reads the request counters, the process statistics and the local `drives`.
-    pub fn take(metrics: &Metrics, drives: &[DriveSnapshot]) -> Self {
+    /// Reads the request counters, the process statistics and the local `drives`. `peers` is the
+    /// traffic with other nodes.
+    pub fn take(metrics: &Metrics, drives: &[DriveSnapshot], peers: rpc::Traffic) -> Self {
         let (mut requests, mut ttfb_secs) = (0, 0.0);
         for metric in metrics.ttfb.collect().iter().flat_map(|it| it.get_metric()) {
             requests += metric.get_histogram().get_sample_count();
@@ -53,10 +54,18 @@ impl MetricsReading {
                 metrics.received.get() as f64,
                 metrics.sent.get() as f64,
                 process.cpu_seconds,
+                peers.received_bytes as f64,
+                peers.sent_bytes as f64,
                 process.resident_bytes as f64,
                 sum(|drive| drive.total_bytes.saturating_sub(drive.free_bytes)),
                 sum(|drive| drive.total_bytes),
                 sum(|drive| drive.online.into()),
+                sum(|drive| drive.read_latency.as_micros() as u64) / 1000.0,
+                sum(|drive| (!drive.read_latency.is_zero()).into()),
+                sum(|drive| drive.write_latency.as_micros() as u64) / 1000.0,
+                sum(|drive| (!drive.write_latency.is_zero()).into()),
+                metrics.in_flight.get() as f64,
+                metrics.admission.waiting_requests() as f64,
             ],
         }
     }
@@ -80,6 +89,9 @@ impl SampleBuffer {
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
+        // Growth by doubling would allocate almost twice the maximum.
+        let missing = SAMPLES_MAX - samples.len();
+        samples.reserve_exact(missing);
         samples.push_back((time_secs, values));
     }
 

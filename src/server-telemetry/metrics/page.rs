@@ -5,8 +5,42 @@ use std::collections::BTreeSet;
 use prometheus::TextEncoder;
 use prometheus::core::Collector;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
+use serde_json::{Value, json};
 
-use crate::metrics::v3;
+use crate::metrics::{v1, v3};
+
+/// The version of MinIO's metrics API whose names a page uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Version {
+    V1,
+    V2,
+    /// Only the groups at or below this path.
+    V3(&'static str),
+}
+
+/// The format of a list of metric descriptions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ListFormat {
+    Markdown,
+    Json,
+}
+
+impl ListFormat {
+    pub(crate) fn content_type(self) -> &'static str {
+        match self {
+            Self::Markdown => "text/plain",
+            Self::Json => "application/json",
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Description {
+    name: String,
+    kind: &'static str,
+    help: String,
+    labels: Vec<String>,
+}
 
 /// Builds a metrics response. Every sample gets a `server` label.
 ///
@@ -15,26 +49,36 @@ use crate::metrics::v3;
 pub(crate) struct Page {
     text: String,
     server: LabelPair,
-    /// The requested path, if this is a version 3 page.
-    v3_path: Option<&'static str>,
-    /// The version 3 families so far. Version 2 has some on several pages.
-    v3_written: BTreeSet<String>,
+    version: Version,
+    /// The families so far. Versions 1 and 3 combine pages that have some in common.
+    written: BTreeSet<String>,
+    /// Replaces `text` if the page only describes its families.
+    descriptions: Option<Vec<Description>>,
 }
 
 impl Page {
-    /// Creates a page. With a `v3_path`, it converts metrics to version 3 and keeps only those
-    /// below that path.
-    pub(crate) fn new(server: &str, v3_path: Option<&'static str>) -> Self {
+    /// Creates a page that converts version 2 names to `version`, and drops those that it lacks.
+    pub(crate) fn new(server: &str, version: Version) -> Self {
         Self {
             text: String::new(),
             server: label("server", server),
-            v3_path,
-            v3_written: BTreeSet::new(),
+            version,
+            written: BTreeSet::new(),
+            descriptions: None,
+        }
+    }
+
+    /// Makes the page collect descriptions for [`Self::into_list`] instead of samples.
+    pub(crate) fn describing(self) -> Self {
+        let descriptions = Some(Vec::new());
+        Self {
+            descriptions,
+            ..self
         }
     }
 
     pub(crate) fn is_v3(&self) -> bool {
-        self.v3_path.is_some()
+        matches!(self.version, Version::V3(_))
     }
 
     /// Returns the label value for an S3 operation, which version 2 writes in lower case.
@@ -53,18 +97,36 @@ impl Page {
         help: &str,
         samples: impl IntoIterator<Item = Metric>,
     ) {
-        let name = match self.v3_path {
-            Some(path) => v3::rename(name, path).filter(|it| self.v3_written.insert(it.clone())),
-            None => Some(name.to_owned()),
+        let name = match self.version {
+            Version::V1 => v1::rename(name).map(str::to_owned),
+            Version::V2 => Some(name.to_owned()),
+            Version::V3(path) => v3::rename(name, path),
         };
-        let Some(name) = name else { return };
+        let Some(name) = name.filter(|it| self.written.insert(it.clone())) else {
+            return;
+        };
         let mut family = MetricFamily::default();
         for mut sample in samples {
             let mut labels = sample.take_label();
-            if self.is_v3() {
-                v3::relabel(&name, &mut labels);
+            match self.version {
+                Version::V1 => v1::relabel(&mut labels),
+                Version::V2 => {}
+                Version::V3(_) => v3::relabel(&name, &mut labels),
             }
             labels.push(self.server.clone());
+            if let Some(descriptions) = &mut self.descriptions {
+                descriptions.push(Description {
+                    name,
+                    kind: if kind == MetricType::COUNTER {
+                        "counter"
+                    } else {
+                        "gauge"
+                    },
+                    help: help.to_owned(),
+                    labels: labels.iter().map(|it| it.name().to_owned()).collect(),
+                });
+                return;
+            }
             sample.set_label(labels);
             family.mut_metric().push(sample);
         }
@@ -99,6 +161,30 @@ impl Page {
     pub(crate) fn into_text(self) -> String {
         self.text
     }
+
+    /// Returns the descriptions in the format of MinIO's `?list`.
+    pub(crate) fn into_list(self, format: ListFormat) -> String {
+        let all = self.descriptions.into_iter().flatten();
+        let to_json = |it: Description| json!({"name": it.name, "help": it.help, "type": it.kind, "labels": it.labels});
+        let to_row = |Description {
+                          name,
+                          kind,
+                          help,
+                          labels,
+                      }| {
+            format!(
+                "| `{name}` | `{kind}` | {help} | `{}` |\n",
+                labels.join(",")
+            )
+        };
+        match format {
+            ListFormat::Json => all.map(to_json).collect::<Value>().to_string(),
+            ListFormat::Markdown => {
+                let rows: String = all.map(to_row).collect();
+                format!("| Name | Type | Help | Labels |\n| ---- | ---- | ---- | ------ |\n{rows}")
+            }
+        }
+    }
 }
 
 /// Creates a sample that suits both a counter and a gauge family.
@@ -126,7 +212,7 @@ mod tests {
 
     #[test]
     fn labels_are_escaped() {
-        let mut page = Page::new("a:1", None);
+        let mut page = Page::new("a:1", Version::V2);
         let samples = [sample(&[("drive", "/a\"\\\n")], 3.0)];
         page.family("x_total", MetricType::COUNTER, "Help.", samples);
         let expected = "# HELP x_total Help.\n# TYPE x_total counter\n\
@@ -136,7 +222,7 @@ mod tests {
 
     #[test]
     fn large_integers_have_no_exponent_and_empty_families_are_omitted() {
-        let mut page = Page::new("a:1", None);
+        let mut page = Page::new("a:1", Version::V2);
         page.family("empty", MetricType::GAUGE, "Help.", []);
         page.gauge("x", "Help.", 1_u64 << 53);
         let expected = "# HELP x Help.\n# TYPE x gauge\nx{server=\"a:1\"} 9007199254740992\n";

@@ -16,6 +16,8 @@ pub(crate) struct ProcessStats {
     pub(crate) files_max: u64,
     pub(crate) read_bytes: u64,
     pub(crate) written_bytes: u64,
+    pub(crate) storage_read_bytes: u64,
+    pub(crate) storage_written_bytes: u64,
     pub(crate) read_calls: u64,
     pub(crate) write_calls: u64,
 }
@@ -40,6 +42,8 @@ impl ProcessStats {
         }
         if let Ok(io) = Io::from_file(directory.join("io")) {
             (stats.read_bytes, stats.written_bytes) = (io.rchar, io.wchar);
+            (stats.storage_read_bytes, stats.storage_written_bytes) =
+                (io.read_bytes, io.write_bytes);
             (stats.read_calls, stats.write_calls) = (io.syscr, io.syscw);
         }
         stats
@@ -63,7 +67,7 @@ mod tests {
         };
         amend("status", "VmSize:\t    2048 kB\nVmRSS:\t    1024 kB\n");
         amend("limits", "Max open files   1024   4096   files\n");
-        let storage = "read_bytes: 0\nwrite_bytes: 0\ncancelled_write_bytes: 0\n";
+        let storage = "read_bytes: 3\nwrite_bytes: 4\ncancelled_write_bytes: 0\n";
         write(
             "io",
             &format!("rchar: 5\nwchar: 6\nsyscr: 7\nsyscw: 8\n{storage}"),
@@ -78,6 +82,8 @@ mod tests {
             files_max: 1024,
             read_bytes: 5,
             written_bytes: 6,
+            storage_read_bytes: 3,
+            storage_written_bytes: 4,
             read_calls: 7,
             write_calls: 8,
         };

@@ -4,33 +4,61 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use prometheus::core::Collector;
-use prometheus::proto::MetricType::{self, COUNTER, GAUGE};
+use prometheus::proto::MetricType::{self, COUNTER, GAUGE, HISTOGRAM};
 use server_delivery::OutboxStats;
 use server_http::admission::{AdmissionControl, Limit};
 use server_http::counters::Metrics;
 
 use crate::health::SetHealth;
-use crate::metrics::page::{Page, sample};
+use crate::metrics::page::{ListFormat, Page, Version, sample};
 use crate::metrics::process::ProcessStats;
 use crate::metrics::snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Section};
+use crate::metrics::{bucket_requests, host, v1};
 
 /// Renders the response of a metrics endpoint.
 pub(crate) fn render(section: Section, metrics: &Metrics, snapshot: &MetricsSnapshot) -> String {
-    let v3_path = match section {
-        Section::V3(path) => path,
-        _ => None,
-    };
-    let mut page = Page::new(&snapshot.server, v3_path);
+    let mut page = new_page(section, snapshot);
     write_section(&mut page, section, metrics, snapshot);
     page.into_text()
+}
+
+/// Describes the metrics that an endpoint currently has samples of.
+pub(crate) fn render_list(
+    section: Section,
+    metrics: &Metrics,
+    snapshot: &MetricsSnapshot,
+    format: ListFormat,
+) -> String {
+    let mut page = new_page(section, snapshot).describing();
+    write_section(&mut page, section, metrics, snapshot);
+    page.into_list(format)
+}
+
+fn new_page(section: Section, snapshot: &MetricsSnapshot) -> Page {
+    let version = match section {
+        Section::V1 => Version::V1,
+        Section::V3(Some(selection)) => Version::V3(selection.path),
+        _ => Version::V2,
+    };
+    Page::new(&snapshot.server, version)
 }
 
 fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot: &MetricsSnapshot) {
     match section {
         Section::V3(None) => {}
-        Section::V3(Some(_)) => {
-            for section in [Section::Cluster, Section::Node, Section::Bucket] {
+        Section::V3(Some(selection)) if selection.is_per_bucket() => {
+            bucket_requests::write(page, &metrics.buckets, selection.bucket);
+        }
+        Section::V1 | Section::V3(Some(_)) => {
+            for section in [Section::Cluster, Section::Node, Section::Resource] {
                 write_section(page, section, metrics, snapshot);
+            }
+            if let Some(usage) = &snapshot.usage {
+                usage.write_per_bucket(page);
+            }
+            if section == Section::V1 {
+                let ttfb = metrics.ttfb.collect().remove(0).take_metric();
+                page.family(v1::TTFB, HISTOGRAM, "Time to first byte.", ttfb);
             }
         }
         Section::Cluster => {
@@ -42,18 +70,19 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             }
             kms_health(page, &snapshot.keys);
             node_ca(page, snapshot.node_ca);
-            requests(page, metrics);
+            node_activity(page, metrics, snapshot);
         }
         Section::Node => {
             software(page);
-            node_process(page, metrics);
+            node_activity(page, metrics, snapshot);
+            node_settings(page, snapshot);
             certificate(page, snapshot);
             gossip(page, snapshot);
             drives(page, snapshot);
-            requests(page, metrics);
-            audit(page, &snapshot.audit);
             object_lock(page, snapshot);
-            auth_failures(page, &snapshot.auth_failures, snapshot.auth_delayed);
+            for collector in metrics.console.collectors() {
+                page.collect(collector);
+            }
         }
         Section::Bucket => {
             software(page);
@@ -61,9 +90,40 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             if let Some(usage) = &snapshot.usage {
                 usage.write_per_bucket(page);
             }
+            bucket_requests::write(page, &metrics.buckets, None);
         }
-        Section::Resource => drives(page, snapshot),
+        Section::Resource => {
+            drives(page, snapshot);
+            host::write(page);
+        }
     }
+}
+
+/// Writes the metrics of this node that MinIO's dashboards also expect on the cluster page.
+fn node_activity(page: &mut Page, metrics: &Metrics, snapshot: &MetricsSnapshot) {
+    node_process(page, metrics);
+    requests(page, metrics);
+    if let Some(peers) = &snapshot.peers {
+        peers.write(page);
+    }
+    audit(page, &snapshot.audit);
+    log_webhooks(page, &snapshot.log_webhooks);
+    auth_failures(page, &snapshot.auth_failures, snapshot.auth_delayed);
+}
+
+fn node_settings(page: &mut Page, snapshot: &MetricsSnapshot) {
+    let (standard, reduced) = snapshot.parity;
+    let help = "Parity of the STANDARD storage class in the first pool.";
+    page.gauge(
+        "minio_node_storage_class_standard_parity",
+        help,
+        standard as u64,
+    );
+    let help = "Parity of the REDUCED_REDUNDANCY storage class in the first pool.";
+    page.gauge("minio_node_storage_class_rrs_parity", help, reduced as u64);
+    let help = "How long this node may have been missing changes to users and policies.";
+    let staleness_ms = snapshot.staleness_secs.saturating_mul(1000);
+    page.gauge("minio_node_iam_since_last_sync_millis", help, staleness_ms);
 }
 
 fn software(page: &mut Page) {
@@ -104,6 +164,7 @@ fn requests(page: &mut Page, metrics: &Metrics) {
     page.collect(&metrics.received);
     page.collect(&metrics.sent);
     page.collect(&metrics.panics);
+    page.collect(&metrics.skewed);
     page.collect(&metrics.in_flight);
     let name = "minio_s3_requests_waiting_total";
     let waiting = metrics.admission.waiting_requests() as u64;
@@ -289,6 +350,27 @@ fn audit(page: &mut Page, outboxes: &[OutboxStats]) {
         let to_sample = |it: &OutboxStats| sample(&[("target_id", &it.name)], value(it) as f64);
         page.family(name, kind, help, outboxes.iter().map(to_sample));
     }
+}
+
+fn log_webhooks(page: &mut Page, outboxes: &[OutboxStats]) {
+    let mut family = |suffix: &str, kind, help: &str, value: fn(&OutboxStats) -> u64| {
+        let samples = outboxes
+            .iter()
+            .map(|it| sample(&[("name", &it.name)], value(it) as f64));
+        page.family(
+            &format!("minio_cluster_webhook_{suffix}"),
+            kind,
+            help,
+            samples,
+        );
+    };
+    family("total_messages", COUNTER, "Log lines produced.", |it| {
+        it.total
+    });
+    let help = "Log lines that were dropped or could not be delivered.";
+    family("failed_messages", COUNTER, help, |it| it.lost);
+    let help = "Log lines waiting for delivery.";
+    family("queue_length", GAUGE, help, |it| it.queued);
 }
 
 fn auth_failures(page: &mut Page, failed: &[(&str, u64)], delayed: u64) {
@@ -604,6 +686,13 @@ fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
         });
         page.family(&name, GAUGE, help, samples);
     }
+    let quorum = sets.iter().map(|set| set.write_quorum(set.online)).max();
+    let help = "Highest write quorum of any set.";
+    page.gauge(
+        "minio_cluster_write_quorum",
+        help,
+        quorum.unwrap_or(0) as u64,
+    );
 }
 
 fn node_process(page: &mut Page, metrics: &Metrics) {
@@ -653,6 +742,14 @@ fn node_process(page: &mut Page, metrics: &Metrics) {
         "minio_node_io_wchar_bytes",
         "Bytes written by the process.",
         process.written_bytes,
+    );
+    let help = "Bytes that the process read from storage.";
+    page.counter("minio_node_io_read_bytes", help, process.storage_read_bytes);
+    let help = "Bytes that the process wrote to storage.";
+    page.counter(
+        "minio_node_io_write_bytes",
+        help,
+        process.storage_written_bytes,
     );
     page.counter(
         "minio_node_syscall_read_total",

@@ -6,11 +6,11 @@ use server_delivery::OutboxStats;
 use types::Geometry;
 
 use crate::health::HealthView;
-use crate::metrics::{StateUsage, Usage, v3};
+use crate::metrics::{PeerSnapshot, StateUsage, Usage, v3};
 
 /// A metrics endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Section {
+pub(crate) enum Section<'a> {
     /// The cluster: capacity, drives, health, repair.
     Cluster,
     /// This node: its process, its drives and its requests.
@@ -19,15 +19,20 @@ pub(crate) enum Section {
     Bucket,
     /// Resources of this node, drive by drive.
     Resource,
-    /// The version 3 groups at or below this path. `None` if there are none.
-    V3(Option<&'static str>),
+    /// The single page of version 1.
+    V1,
+    /// Some version 3 groups. `None` if the path names none.
+    V3(Option<v3::Selection<'a>>),
 }
 
-impl Section {
+impl<'a> Section<'a> {
     /// Returns the endpoint at `path`, if any.
-    pub(crate) fn parse(path: &str) -> Option<Self> {
+    pub(crate) fn parse(path: &'a str) -> Option<Self> {
+        if path == "/minio/prometheus/metrics" {
+            return Some(Self::V1);
+        }
         if let Some(group) = path.strip_prefix("/minio/metrics/v3") {
-            return Some(Self::V3(v3::find_path(group)));
+            return Some(Self::V3(v3::Selection::parse(group)));
         }
         match path.strip_prefix("/minio/v2/metrics/")? {
             "cluster" => Some(Self::Cluster),
@@ -52,6 +57,10 @@ pub struct MetricsSnapshot {
     pub remote_drives: Vec<DriveSnapshot>,
     /// The number of online nodes, and of all nodes.
     pub nodes: (usize, usize),
+    /// The connections to other nodes. `None` in a single-node deployment.
+    pub peers: Option<PeerSnapshot>,
+    /// The parity of the `STANDARD` and `REDUCED_REDUNDANCY` classes in the first pool.
+    pub parity: (usize, usize),
     /// The request statistics of the key sources.
     pub keys: kms::KeySourceHealth,
     /// How many buckets there are.
@@ -88,6 +97,8 @@ pub struct MetricsSnapshot {
     pub heal: HealSnapshot,
     /// Statistics of each audit target.
     pub audit: Vec<OutboxStats>,
+    /// Statistics of each log webhook.
+    pub log_webhooks: Vec<OutboxStats>,
     /// Authentication failures by error code.
     pub auth_failures: Vec<(&'static str, u64)>,
     /// Authentication attempts that were delayed after failures from their address.

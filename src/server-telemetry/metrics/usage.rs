@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use maintenance::ObjectDistribution;
 use prometheus::proto::MetricType::GAUGE;
 use types::BucketUsage;
 
@@ -24,6 +25,8 @@ pub struct BucketMetrics {
     pub name: String,
     /// Its objects, versions and bytes at the last count.
     pub usage: BucketUsage,
+    /// Its object sizes and version counts at the last count.
+    pub distribution: ObjectDistribution,
     /// The quota in bytes.
     pub quota: Option<u64>,
 }
@@ -40,16 +43,61 @@ const FAMILIES: [Family; 4] = [
     }),
 ];
 
+/// A distribution's name suffix, help text, ranges and counts.
+type Distribution = (
+    &'static str,
+    &'static str,
+    &'static [(u64, &'static str)],
+    fn(&ObjectDistribution) -> &[u64],
+);
+
+const DISTRIBUTIONS: [Distribution; 2] = [
+    (
+        "objects_size_distribution",
+        "Objects by size.",
+        &ObjectDistribution::SIZE_RANGES,
+        |it| &it.sizes,
+    ),
+    (
+        "objects_version_distribution",
+        "Keys by number of versions.",
+        &ObjectDistribution::VERSION_RANGES,
+        |it| &it.versions,
+    ),
+];
+
 impl Usage {
+    /// Writes the time since the last count, under the names of the page's version.
+    fn write_age(&self, page: &mut Page, v2_name: &str, v3_names: &[&str]) {
+        let (names, age) = match page.is_v3() {
+            true => (v3_names, self.age.as_secs_f64()),
+            false => (&[v2_name][..], self.age.as_nanos() as f64),
+        };
+        for name in names {
+            let help = "Time since bucket usage was last counted.";
+            page.family(name, GAUGE, help, [sample(&[], age)]);
+        }
+    }
+
     /// Writes the totals over all buckets.
     pub(super) fn write_totals(&self, page: &mut Page) {
         for (suffix, help, value) in FAMILIES {
             let sum: u64 = self.buckets.iter().map(|bucket| value(&bucket.usage)).sum();
             page.gauge(&format!("minio_cluster_usage_{suffix}"), help, sum);
         }
-        let name = "minio_usage_last_activity_nano_seconds";
-        let help = "Time since bucket usage was last counted.";
-        page.family(name, GAUGE, help, [sample(&[], self.age.as_nanos() as f64)]);
+        let mut total = ObjectDistribution::default();
+        self.buckets.iter().for_each(|it| total += it.distribution);
+        for (suffix, help, ranges, counts) in DISTRIBUTIONS {
+            let samples = ranges.iter().zip(counts(&total));
+            let samples =
+                samples.map(|((_, range), count)| sample(&[("range", range)], *count as f64));
+            page.family(&format!("minio_cluster_{suffix}"), GAUGE, help, samples);
+        }
+        let v3_names = [
+            "minio_cluster_usage_objects_since_last_update_seconds",
+            "minio_scanner_last_activity_seconds",
+        ];
+        self.write_age(page, "minio_usage_last_activity_nano_seconds", &v3_names);
     }
 
     /// Writes the usage and quota of each bucket.
@@ -68,5 +116,22 @@ impl Usage {
         family("minio_bucket_quota_total_bytes", help, &|bucket| {
             bucket.quota
         });
+        for (suffix, help, ranges, counts) in DISTRIBUTIONS {
+            // Omitting empty ranges saves most of the 17 series of each bucket.
+            let samples = self.buckets.iter().flat_map(|bucket| {
+                let all = ranges.iter().zip(counts(&bucket.distribution));
+                all.filter(|(_, count)| **count > 0)
+                    .map(|((_, range), count)| {
+                        sample(&[("bucket", &bucket.name), ("range", range)], *count as f64)
+                    })
+            });
+            page.family(&format!("minio_bucket_{suffix}"), GAUGE, help, samples);
+        }
+        let v3_names = ["minio_cluster_usage_buckets_since_last_update_seconds"];
+        self.write_age(
+            page,
+            "minio_bucket_usage_last_activity_nano_seconds",
+            &v3_names,
+        );
     }
 }

@@ -6,12 +6,14 @@ use crate::metrics::page::label;
 
 /// The group of metrics that have no version 3 equivalent. They keep their names.
 const OTHER_GROUP: &str = "/sarsen";
+/// The parent of the groups whose paths may end in a bucket name. The root does not include them.
+const BUCKET_GROUPS: &str = "/bucket";
 
 /// A version 2 name without `minio_`, and the version 3 name without its group's prefix. A name
 /// that ends in `_` is a prefix. The first match applies.
 type Rename = (&'static str, &'static str);
 
-/// Groups by their path below `/minio/metrics/v3`.
+/// Groups by their path below `/minio/metrics/v3`. Those for features that only MinIO has are empty.
 const GROUPS: &[(&str, &[Rename])] = &[
     (
         "/api/requests",
@@ -19,8 +21,15 @@ const GROUPS: &[(&str, &[Rename])] = &[
     ),
     ("/audit", &[("audit_", "")]),
     (
+        "/bucket/api",
+        &[("bucket_requests_", ""), ("bucket_traffic_", "traffic_")],
+    ),
+    ("/bucket/replication", &[]),
+    ("/cluster/config", &[("node_storage_class_", "")]),
+    (
         "/cluster/erasure-set",
         &[
+            ("cluster_write_quorum", "overall_write_quorum"),
             ("cluster_health_status", "overall_health"),
             (
                 "cluster_health_erasure_set_online_drives",
@@ -45,9 +54,18 @@ const GROUPS: &[(&str, &[Rename])] = &[
             ("cluster_nodes_offline_total", "nodes_offline_count"),
         ],
     ),
+    ("/cluster/iam", &[("node_iam_", "")]),
     (
         "/cluster/usage/buckets",
         &[
+            (
+                "bucket_objects_size_distribution",
+                "object_size_distribution",
+            ),
+            (
+                "bucket_objects_version_distribution",
+                "object_version_count_distribution",
+            ),
             ("bucket_usage_total_bytes", "total_bytes"),
             ("bucket_usage_object_total", "objects_count"),
             ("bucket_usage_version_total", "versions_count"),
@@ -63,6 +81,27 @@ const GROUPS: &[(&str, &[Rename])] = &[
             ("cluster_usage_version_total", "versions_count"),
             ("cluster_usage_deletemarker_total", "delete_markers_count"),
             ("cluster_bucket_total", "buckets_count"),
+            ("cluster_objects_size_distribution", "size_distribution"),
+            (
+                "cluster_objects_version_distribution",
+                "version_count_distribution",
+            ),
+        ],
+    ),
+    ("/debug/go", &[]),
+    ("/ilm", &[("node_ilm_", "")]),
+    ("/logger/webhook", &[("cluster_webhook_", "")]),
+    ("/notification", &[]),
+    ("/replication", &[]),
+    ("/scanner", &[("node_scanner_", "")]),
+    (
+        "/system/cpu",
+        &[
+            ("node_cpu_avg_idle", "avg_idle"),
+            ("node_cpu_avg_iowait", "avg_iowait"),
+            ("node_cpu_avg_load1", "load"),
+            ("node_cpu_avg_load1_perc", "load_perc"),
+            ("node_cpu_avg_", ""),
         ],
     ),
     (
@@ -81,6 +120,16 @@ const GROUPS: &[(&str, &[Rename])] = &[
             ("node_drive_", ""),
         ],
     ),
+    ("/system/memory", &[("node_mem_", "")]),
+    (
+        "/system/network/internode",
+        &[
+            ("inter_node_traffic_sent_bytes", "sent_bytes_total"),
+            ("inter_node_traffic_received_bytes", "recv_bytes_total"),
+            ("inter_node_traffic_dial_errors", "dial_errors_total"),
+            ("inter_node_traffic_", ""),
+        ],
+    ),
     (
         "/system/process",
         &[
@@ -94,14 +143,43 @@ const GROUPS: &[(&str, &[Rename])] = &[
     (OTHER_GROUP, &[]),
 ];
 
-/// Returns `path` without trailing slashes if it names a group or a parent of groups.
-pub(super) fn find_path(path: &str) -> Option<&'static str> {
-    let path = path.trim_end_matches('/');
+/// The metrics that a path below `/minio/metrics/v3` selects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Selection<'a> {
+    /// A group, or a parent of groups.
+    pub(super) path: &'static str,
+    /// The only bucket to report.
+    pub(super) bucket: Option<&'a str>,
+}
+
+impl<'a> Selection<'a> {
+    /// Returns `None` if `path` names no group.
+    pub(super) fn parse(path: &'a str) -> Option<Self> {
+        let path = path.trim_end_matches('/');
+        if let Some(path) = find_path(path) {
+            return Some(Self { path, bucket: None });
+        }
+        let (parent, bucket) = path.rsplit_once('/')?;
+        let path = find_path(parent).filter(|path| is_below(path, BUCKET_GROUPS))?;
+        let bucket = Some(bucket);
+        Some(Self { path, bucket })
+    }
+
+    /// Returns whether the selection is of per-bucket groups.
+    pub(super) fn is_per_bucket(self) -> bool {
+        is_below(self.path, BUCKET_GROUPS)
+    }
+}
+
+/// Returns `path` if it names a group or a parent of groups.
+fn find_path(path: &str) -> Option<&'static str> {
     let (group, _) = GROUPS.iter().find(|(group, _)| is_below(group, path))?;
     group.get(..path.len())
 }
 
 /// Returns the version 3 name of a metric, or `None` if it is not served at `path`.
+///
+/// A metric that only version 3 has can be given under its own name.
 pub(super) fn rename(v2_name: &str, path: &str) -> Option<String> {
     let apply = |(from, to): &Rename| {
         let rest = v2_name.strip_prefix("minio_")?.strip_prefix(from)?;
@@ -109,18 +187,23 @@ pub(super) fn rename(v2_name: &str, path: &str) -> Option<String> {
     };
     let found = GROUPS.iter().find_map(|(group, renames)| {
         let name = renames.iter().find_map(apply)?;
-        Some((
-            *group,
-            format!("minio{}_{name}", group.replace(['/', '-'], "_")),
-        ))
+        Some((*group, name_prefix(group) + name.as_str()))
     });
-    let (group, name) = found.unwrap_or_else(|| (OTHER_GROUP, v2_name.to_owned()));
+    let (group, name) = found.unwrap_or_else(|| {
+        let mut groups = GROUPS.iter().map(|(group, _)| *group);
+        let own = groups.find(|group| v2_name.starts_with(&name_prefix(group)));
+        (own.unwrap_or(OTHER_GROUP), v2_name.to_owned())
+    });
     is_below(group, path).then_some(name)
+}
+
+fn name_prefix(group: &str) -> String {
+    format!("minio{}_", group.replace(['/', '-'], "_"))
 }
 
 /// Converts the labels of the metric with this version 3 name.
 pub(super) fn relabel(name: &str, labels: &mut Vec<LabelPair>) {
-    let is_request = name.starts_with("minio_api_");
+    let is_request = name.starts_with("minio_api_") || name.starts_with("minio_bucket_api_");
     let is_set = name.starts_with("minio_cluster_erasure_set_");
     for label in labels.iter_mut() {
         match label.name() {

@@ -200,6 +200,15 @@ impl Audit {
     pub fn stats(&self) -> Vec<OutboxStats> {
         self.targets().iter().map(|target| target.stats()).collect()
     }
+
+    /// Returns the delivery counters of each log webhook.
+    pub fn log_stats(&self) -> Vec<OutboxStats> {
+        self.log
+            .active()
+            .iter()
+            .map(|target| target.stats())
+            .collect()
+    }
 }
 
 /// Forwards every log line to the log webhooks.

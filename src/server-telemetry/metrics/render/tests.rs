@@ -59,6 +59,8 @@ fn test_snapshot() -> MetricsSnapshot {
         drives: vec![drive("/d1", true), drive("/d2", false)],
         remote_drives: Vec::new(),
         nodes: (1, 1),
+        peers: None,
+        parity: (1, 1),
         keys: kms::KeySourceHealth::default(),
         buckets: 3,
         state_usage: crate::metrics::StateUsage::default(),
@@ -76,6 +78,7 @@ fn test_snapshot() -> MetricsSnapshot {
         gossip_rejected: 4,
         snapshots: SNAPSHOTS,
         audit: Vec::new(),
+        log_webhooks: Vec::new(),
         auth_failures: Vec::new(),
         auth_delayed: 0,
         heal: HealSnapshot {
@@ -202,6 +205,8 @@ fn every_sample_belongs_to_the_family_before_it() {
         Section::Node,
         Section::Bucket,
         Section::Resource,
+        Section::V1,
+        Section::parse("/minio/metrics/v3").unwrap(),
     ] {
         let metrics = Metrics::new();
         metrics.record_request("GetObject", 200, Duration::ZERO);

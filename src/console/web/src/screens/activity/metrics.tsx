@@ -19,6 +19,7 @@ const RANGES: Record<string, number> = {
 
 const formatNumber = (value: number) =>
   value.toLocaleString(undefined, { maximumSignificantDigits: 3, notation: "compact" });
+const formatMs = (ms: number) => `${formatNumber(ms)} ms`;
 
 const CHARTS: ChartSpec[] = [
   {
@@ -40,9 +41,34 @@ const CHARTS: ChartSpec[] = [
   },
   {
     title: "Time to first byte",
-    format: (ms) => `${formatNumber(ms)} ms`,
+    format: formatMs,
     lines: [{ name: "ttfbMs", label: "Mean" }],
   },
+  {
+    title: "Requests in progress",
+    format: formatNumber,
+    lines: [
+      { name: "activeRequests", label: "All" },
+      { name: "waitingRequests", label: "Queued", color: "warning" },
+    ],
+  },
+  {
+    title: "Drive latency",
+    format: formatMs,
+    lines: [
+      { name: "driveWriteMs", label: "Write" },
+      { name: "driveReadMs", label: "Read", color: "muted" },
+    ],
+  },
+  {
+    title: "Traffic between nodes",
+    format: formatBytes,
+    lines: [
+      { name: "peerSentBytes", label: "Sent per second" },
+      { name: "peerReceivedBytes", label: "Received", color: "muted" },
+    ],
+  },
+  { title: "Drives", format: formatNumber, lines: [{ name: "onlineDrives", label: "Online" }] },
   {
     title: "Raw space",
     format: formatBytes,

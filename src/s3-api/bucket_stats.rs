@@ -1,0 +1,229 @@
+//! Request and traffic counters for each bucket and operation (decision 0059).
+//!
+//! Only buckets that exist get counters, and the number of counters is limited, so that clients
+//! cannot inflate the metrics.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use types::Timestamp;
+
+/// Upper bounds of the time-to-first-byte histogram buckets, in seconds.
+pub const TTFB_SECONDS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+
+/// Maximum number of pairs of bucket and operation that are counted separately.
+const PAIRS_MAX: usize = 4096;
+/// Stands for all buckets beyond [`PAIRS_MAX`]. It is not a valid bucket name.
+const OVERFLOW_BUCKET: &str = "_other";
+/// Time without requests after which a bucket is evicted from a full table.
+const IDLE_SECS_MAX: u64 = 3600;
+
+/// The counters of one operation on one bucket.
+#[derive(Debug, Default)]
+pub struct OperationCounters {
+    /// Responses by the first bound in [`TTFB_SECONDS`] that they met, then all slower ones.
+    pub responses: [AtomicU64; TTFB_SECONDS.len() + 1],
+    /// Responses with a 4xx status.
+    pub client_errors: AtomicU64,
+    /// Responses with a 5xx status, and those aborted by a server error.
+    pub server_errors: AtomicU64,
+    /// Requests whose client disconnected before the response began.
+    pub canceled: AtomicU64,
+    /// Requests that have not ended.
+    pub in_flight: AtomicU64,
+    /// Bytes of request bodies.
+    pub received_bytes: AtomicU64,
+    /// Bytes of response bodies.
+    pub sent_bytes: AtomicU64,
+    last_request_secs: AtomicU64,
+}
+
+/// The counters of one bucket, by operation.
+pub type BucketCounters = BTreeMap<&'static str, Arc<OperationCounters>>;
+
+/// The request counters of all buckets on this node.
+#[derive(Debug, Default)]
+pub struct BucketStats(RwLock<Table>);
+
+#[derive(Debug, Default)]
+struct Table {
+    buckets: BTreeMap<String, BucketCounters>,
+    /// The number of counters in `buckets`.
+    pairs: usize,
+}
+
+impl Table {
+    /// Returns the name under which requests are counted, and the counters if they exist.
+    fn find<'a>(
+        &self,
+        bucket: &'a str,
+        operation: &str,
+    ) -> (&'a str, Option<Arc<OperationCounters>>) {
+        let get = |bucket: &str| self.buckets.get(bucket)?.get(operation).cloned();
+        match get(bucket) {
+            None if self.pairs >= PAIRS_MAX => (OVERFLOW_BUCKET, get(OVERFLOW_BUCKET)),
+            found => (bucket, found),
+        }
+    }
+}
+
+impl BucketStats {
+    /// Returns a tracker for one request, to be added to its extensions.
+    pub fn track_request(self: &Arc<Self>) -> BucketRequest {
+        BucketRequest(Arc::new(RequestState {
+            stats: Arc::clone(self),
+            counters: OnceLock::new(),
+            has_response: AtomicBool::new(false),
+        }))
+    }
+
+    /// Returns the counters of one bucket, or of all.
+    pub fn select(&self, bucket: Option<&str>) -> Vec<(String, BucketCounters)> {
+        let table = self.0.read();
+        let all = table.buckets.iter();
+        all.filter(|(name, _)| bucket.is_none_or(|bucket| bucket == *name))
+            .map(|(name, counters)| (name.clone(), counters.clone()))
+            .collect()
+    }
+
+    /// Removes the counters of deleted buckets, and of idle ones if the table is full.
+    ///
+    /// Buckets are removed as a whole, because their traffic is the sum over their operations.
+    pub fn prune(&self, now: Timestamp, exists: impl Fn(&str) -> bool) {
+        let is_idle = |counters: &Arc<OperationCounters>| {
+            let idle_secs = now
+                .as_secs()
+                .saturating_sub(counters.last_request_secs.load(Relaxed));
+            counters.in_flight.load(Relaxed) == 0 && idle_secs > IDLE_SECS_MAX
+        };
+        // Search under the read lock, which does not block requests.
+        let table = self.0.read();
+        let obsolete = table.buckets.iter().filter(|(name, counters)| {
+            let is_evicted = table.pairs >= PAIRS_MAX && counters.values().all(is_idle);
+            *name != OVERFLOW_BUCKET && (is_evicted || !exists(name))
+        });
+        let obsolete: Vec<String> = obsolete.map(|(name, _)| name.clone()).collect();
+        drop(table);
+        for name in obsolete {
+            let mut table = self.0.write();
+            let removed = table.buckets.remove(&name);
+            table.pairs -= removed.map_or(0, |counters| counters.len());
+        }
+    }
+
+    fn get_or_create(&self, bucket: &str, operation: &'static str) -> Arc<OperationCounters> {
+        if let (_, Some(counters)) = self.0.read().find(bucket, operation) {
+            return counters;
+        }
+        let mut table = self.0.write();
+        let (bucket, found) = table.find(bucket, operation);
+        found.unwrap_or_else(|| {
+            table.pairs += 1;
+            let counters = table.buckets.entry(bucket.to_owned()).or_default();
+            Arc::clone(counters.entry(operation).or_default())
+        })
+    }
+}
+
+/// Counts one request towards its bucket. The request is in flight until all clones are dropped.
+///
+/// Nothing is counted unless the S3 handler finds that the bucket exists.
+#[derive(Clone)]
+pub struct BucketRequest(Arc<RequestState>);
+
+struct RequestState {
+    stats: Arc<BucketStats>,
+    counters: OnceLock<Arc<OperationCounters>>,
+    has_response: AtomicBool,
+}
+
+impl BucketRequest {
+    /// Selects the counters. The caller must have checked that the bucket exists.
+    pub(crate) fn begin(&self, bucket: &str, operation: &'static str, now: Timestamp) {
+        self.0.counters.get_or_init(|| {
+            let counters = self.0.stats.get_or_create(bucket, operation);
+            counters.in_flight.fetch_add(1, Relaxed);
+            counters.last_request_secs.store(now.as_secs(), Relaxed);
+            counters
+        });
+    }
+
+    fn add(&self, counter: impl Fn(&OperationCounters) -> &AtomicU64, amount: usize) {
+        if let Some(counters) = self.0.counters.get() {
+            counter(counters).fetch_add(amount as u64, Relaxed);
+        }
+    }
+
+    /// Records bytes of the request body.
+    pub(crate) fn record_received(&self, len: usize) {
+        self.add(|it| &it.received_bytes, len);
+    }
+
+    /// Records bytes of the response body.
+    pub fn record_sent(&self, len: usize) {
+        self.add(|it| &it.sent_bytes, len);
+    }
+
+    /// Records the status and the time to first byte.
+    pub fn record_response(&self, status: u16, first_byte: Duration) {
+        self.0.has_response.store(true, Relaxed);
+        let index = TTFB_SECONDS.partition_point(|bound| *bound < first_byte.as_secs_f64());
+        self.add(|it| &it.responses[index], 1);
+        match status {
+            400..500 => self.add(|it| &it.client_errors, 1),
+            500.. => self.add(|it| &it.server_errors, 1),
+            _ => {}
+        }
+    }
+
+    /// Records a server error that interrupted a response already counted as successful.
+    pub fn record_aborted_response(&self) {
+        self.add(|it| &it.server_errors, 1);
+    }
+}
+
+impl Drop for RequestState {
+    fn drop(&mut self) {
+        if let Some(counters) = self.counters.get() {
+            counters.in_flight.fetch_sub(1, Relaxed);
+            if !*self.has_response.get_mut() {
+                counters.canceled.fetch_add(1, Relaxed);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_table_overflows_until_idle_buckets_are_evicted() {
+        let stats = Arc::new(BucketStats::default());
+        let at = |secs: u64| Timestamp::from_millis(secs * 1000);
+        let begin = |bucket: &str, secs| {
+            let request = stats.track_request();
+            request.begin(bucket, "GetObject", at(secs));
+            request
+        };
+        let names = || -> Vec<String> { stats.select(None).into_iter().map(|it| it.0).collect() };
+        let _running = begin("running", 0);
+        for number in 0..2 * PAIRS_MAX {
+            begin(&format!("b{number}"), 0);
+        }
+        stats.prune(at(IDLE_SECS_MAX), |_| true);
+        assert_eq!(names().len(), PAIRS_MAX + 1);
+        let overflow = &stats.select(Some(OVERFLOW_BUCKET))[0].1["GetObject"];
+        assert_eq!(overflow.canceled.load(Relaxed), PAIRS_MAX as u64 + 1);
+
+        begin("b0", 10);
+        stats.prune(at(IDLE_SECS_MAX + 1), |_| true);
+        begin("new", 0);
+        assert_eq!(names(), [OVERFLOW_BUCKET, "b0", "new", "running"]);
+        stats.prune(at(10 * IDLE_SECS_MAX), |name| name == "new");
+        assert_eq!(names(), [OVERFLOW_BUCKET, "new"]);
+    }
+}
