@@ -118,6 +118,8 @@ def test_tarball_has_the_files_of_a_prefix_owned_by_root(dist):
         "share/bash-completion/completions/sarsen": 0o644,
         "share/doc/sarsen/LICENSE": 0o644,
         "share/doc/sarsen/sarsen.env": 0o644,
+        "share/sarsen/sarsen-dashboard.json": 0o644,
+        "share/sarsen/sarsen-rules.yml": 0o644,
         "share/fish/vendor_completions.d/sarsen.fish": 0o644,
         "share/man/man1/sarsen.1.gz": 0o644,
         "share/zsh/site-functions/_sarsen": 0o644,
