@@ -66,6 +66,16 @@ require_full_test_tools() {
     require 'command -v pebble && command -v pebble-challtestsrv' pebble
     require 'command -v chromium && command -v nginx' chromium fonts-liberation nginx-light
     require 'command -v minisign' minisign
+    require_prometheus
+}
+
+# Installs Prometheus and promtool. The tests start their own server, so a new service is disabled.
+require_prometheus() {
+    local probe='command -v prometheus && command -v promtool'
+    if sh -c "$probe" >/dev/null; then return; fi
+    require "$probe" prometheus
+    PATH=$PATH:/usr/sbin:/sbin sh -c 'service prometheus stop; update-rc.d prometheus disable' \
+        >/dev/null 2>&1 || true
 }
 
 require_release_tools() {

@@ -88,6 +88,7 @@ def test_history_accounts_for_requests_and_traffic():
         wait_until("the requests are sampled", lambda: total("clientErrors") > 19, 60)
         assert total("requests") == pytest.approx(41, rel=0.1)
         assert total("receivedBytes") == pytest.approx(20 * MIB, rel=0.1)
+        assert total("driveWriteMs") > 0
 
 
 def test_history_has_at_most_360_points_and_rejects_invalid_parameters(server):

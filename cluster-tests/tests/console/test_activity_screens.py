@@ -27,6 +27,7 @@ def test_requests_appear_in_the_trace_and_the_charts(server, console):
     console.click("Metrics", "link")
     expect(console.region("Traffic per second").get_by_role("img")).to_have_accessible_name(re.compile("Peak: "))
     expect(console.region("Requests per second").get_by_role("img")).not_to_have_accessible_name("Peak: 0")
+    expect(console.region("Drive latency").get_by_role("img")).not_to_have_accessible_name("Peak: 0 ms")
     console.audit("metrics")
 
 
