@@ -12,13 +12,13 @@ def test_sign_ins_requests_links_and_archives_are_counted():
         def count(label, name, **labels):
             return MetricsPage(server, "v2/metrics/node").by(label, f"sarsen_console_{name}_total", **labels)
 
-        root, guest, bucket = Gateway(server).sign_in(), Gateway(server), server.bucket()
+        root, anonymous, bucket = Gateway(server).sign_in(), Gateway(server), server.bucket()
         succeed(root.put(f"api/s3?bucket={bucket}&key=small/k", data=b"data"))
         assert root.get(f"api/download?bucket={bucket}&key=missing").status_code == 404
         request = {"kind": "object", "bucket": bucket, "key": "small/k", "expiresSecs": 3600}
         link = succeed(root.post("api/admin/share-links", json=request)).json()["token"]
-        succeed(guest.get(f"s/{link}"))
-        assert guest.get("s/unknown").status_code == 404
+        succeed(anonymous.get(f"s/{link}"))
+        assert anonymous.get("s/unknown").status_code == 404
         assert count("result", "share_link_uses") == {"success": 1, "rejected": 1}
 
         archive = succeed(root.get(f"api/zip?bucket={bucket}&prefix=small/")).content
@@ -33,7 +33,7 @@ def test_sign_ins_requests_links_and_archives_are_counted():
         root.get(f"api/zip?bucket={bucket}&prefix=large/", stream=True).close()
         wait_until("the download is canceled", lambda: count("result", "zip_downloads").get("canceled") == 1, 60)
 
-        assert guest.try_sign_in(password="incorrect").status_code == 403
+        assert anonymous.try_sign_in(password="incorrect").status_code == 403
         assert count("result", "sign_ins", method="password") == {"success": 1, "rejected": 1}
-        guest.get("oauth_callback?state=unknown")
+        anonymous.get("oauth_callback?state=unknown")
         assert count("result", "sign_ins", method="oidc") == {"rejected": 1}
