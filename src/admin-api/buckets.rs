@@ -1,5 +1,6 @@
 //! Export and import of bucket configuration in MinIO's archive format, with one folder per bucket.
 
+pub(crate) mod dry_run;
 pub(crate) mod quota;
 
 use std::collections::BTreeMap;
@@ -15,8 +16,8 @@ use iam::{
 };
 use s3_types::{
     Element, Encryption, ErrorCode, S3Error, TagSet, TagTarget, encryption_configuration,
-    object_lock_configuration, parse_encryption, parse_object_lock, parse_tagging,
-    parse_versioning,
+    lifecycle_configuration, object_lock_configuration, parse_encryption, parse_lifecycle,
+    parse_object_lock, parse_tagging, parse_versioning,
 };
 use serde_json::json;
 use types::{BucketId, BucketName};
@@ -32,6 +33,7 @@ const ENCRYPTION: &str = "bucket-encryption.xml";
 const TAGS: &str = "tagging.xml";
 const VERSIONING: &str = "versioning.xml";
 const OBJECT_LOCK: &str = "object-lock.xml";
+const LIFECYCLE: &str = "lifecycle.xml";
 const QUOTA: &str = "quota.json";
 const CORS: &str = "cors.xml";
 const PUBLIC_ACCESS_BLOCK: &str = "public-access-block.xml";
@@ -45,7 +47,7 @@ const REPORT_KEYS: [(&str, &str); 13] = [
     (VERSIONING, "versioning"),
     (OBJECT_LOCK, "olock"),
     (ENCRYPTION, "sse"),
-    ("lifecycle.xml", "lifecycle"),
+    (LIFECYCLE, "lifecycle"),
     (NOTIFICATION, "notification"),
     (QUOTA, "quota"),
     (CORS, "cors"),
@@ -99,8 +101,10 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let lock = bucket
         .object_lock
         .map(|it| (OBJECT_LOCK, object_lock_configuration(it)));
+    let rules = bucket.lifecycle.as_ref();
+    let lifecycle = rules.map(|it| (LIFECYCLE, lifecycle_configuration(it)));
     let all = [
-        versioning, lock, cors, block, ownership, tags, policy, encryption, quota,
+        versioning, lock, cors, block, ownership, tags, policy, encryption, lifecycle, quota,
     ];
     Ok(all.into_iter().flatten().collect())
 }
@@ -112,7 +116,10 @@ pub(crate) async fn import(
 ) -> Result<AdminResponse, S3Error> {
     let mut report: BTreeMap<String, BucketImportResult> = BTreeMap::new();
     let mut ids: BTreeMap<String, BucketId> = BTreeMap::new();
-    for (path, file) in unpack(&ctx.body)? {
+    // Lifecycle rules come last: until versioning is enabled, they delete permanently.
+    let mut files: Vec<_> = unpack(&ctx.body)?.into_iter().collect();
+    files.sort_by_key(|(path, _)| path.ends_with(LIFECYCLE));
+    for (path, file) in files {
         let Some((name, setting)) = path.split_once('/') else {
             continue;
         };
@@ -161,11 +168,13 @@ pub(crate) async fn import(
             bucket.settings.insert(setting_name.to_owned(), result);
         }
     }
-    // Leaseholders apply these two settings.
+    // Leaseholders apply these settings.
     let enforced: Vec<_> = report
         .values_mut()
         .flat_map(|bucket| &mut bucket.settings)
-        .filter(|(name, setting)| matches!(name.as_str(), "versioning" | "olock") && setting.is_set)
+        .filter(|(name, setting)| {
+            matches!(name.as_str(), "versioning" | "olock" | "lifecycle") && setting.is_set
+        })
         .collect();
     if !enforced.is_empty()
         && let Err(reason) = ctx.deployment.sync_leaseholders().await
@@ -288,21 +297,19 @@ async fn import_setting(
     file: &[u8],
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
+    let unknown = || unsupported::feature_error(unsupported::BUCKET_SETTING_MESSAGE);
     let action = match setting {
         POLICY => Action::PutBucketPolicy,
         ENCRYPTION => Action::PutEncryptionConfiguration,
         TAGS => Action::PutBucketTagging,
+        LIFECYCLE => Action::PutLifecycleConfiguration,
         VERSIONING => Action::PutBucketVersioning,
         OBJECT_LOCK => Action::PutBucketObjectLockConfiguration,
         QUOTA => Action::SetBucketQuota,
         CORS => Action::PutBucketCORS,
         PUBLIC_ACCESS_BLOCK => Action::PutBucketPublicAccessBlock,
         OWNERSHIP => Action::PutBucketOwnershipControls,
-        _ => {
-            return Err(unsupported::feature_error(
-                unsupported::BUCKET_SETTING_MESSAGE,
-            ));
-        }
+        _ => return Err(unknown()),
     };
     check_not_denied(action, name, ctx)?;
     let bucket = name.to_owned();
@@ -334,6 +341,7 @@ async fn import_setting(
             let tags = parse_tagging(file, TagTarget::Bucket)?.pairs().to_vec();
             Command::SetBucketTags { name: bucket, tags }
         }
+        LIFECYCLE => set(BucketSetting::Lifecycle(Some(parse_lifecycle(file)?))),
         VERSIONING => set_versioning_command(bucket, parse_versioning(file)?),
         CORS => set(BucketSetting::Cors(Some(
             s3_types::parse_cors(file)?.into(),
@@ -349,11 +357,7 @@ async fn import_setting(
             name: bucket,
             quota: quota::parse(file)?,
         },
-        _ => {
-            return Err(unsupported::feature_error(
-                unsupported::BUCKET_SETTING_MESSAGE,
-            ));
-        }
+        _ => return Err(unknown()),
     };
     ctx.propose(command.for_bucket(name, id)).await
 }

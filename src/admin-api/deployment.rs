@@ -8,6 +8,7 @@ pub(crate) mod damage;
 pub(crate) mod diagnostics;
 pub(crate) mod heal;
 pub(crate) mod host_metrics;
+pub(crate) mod lifecycle_preview;
 pub(crate) mod monitoring;
 pub(crate) mod rollout;
 
@@ -22,6 +23,7 @@ use types::{BucketId, BucketUsage, Geometry, Timestamp};
 use self::damage::DamageControl;
 use self::diagnostics::Diagnostics;
 use self::heal::{HealJobError, HealReport, HealRequest};
+use self::lifecycle_preview::LifecyclePreview;
 use self::monitoring::Monitoring;
 use self::rollout::RolloutControl;
 use crate::settings::Settings;
@@ -30,7 +32,9 @@ use crate::settings::Settings;
 pub type AdminFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Cluster-wide status and control, available through any node.
-pub trait Deployment: DamageControl + Diagnostics + Monitoring + RolloutControl {
+pub trait Deployment:
+    DamageControl + Diagnostics + LifecyclePreview + Monitoring + RolloutControl
+{
     /// Returns the pools in order.
     fn pools(&self) -> Vec<Pool>;
 

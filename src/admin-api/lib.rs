@@ -50,6 +50,7 @@ pub use deployment::heal::{
     HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey,
 };
 pub use deployment::host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
+pub use deployment::lifecycle_preview::LifecyclePreview;
 pub use deployment::monitoring::{AssumedFailures, MetricsSample, Monitoring, SamplesByNode};
 pub use deployment::rollout::{ReleaseSource, RolloutAction, RolloutControl, RolloutOptions};
 pub use deployment::{

@@ -37,6 +37,7 @@ pub mod iam;
 pub mod iam_archive;
 pub mod info;
 pub mod kms;
+pub mod lifecycle;
 pub mod links;
 pub mod node_ca;
 pub mod pools;

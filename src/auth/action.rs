@@ -241,6 +241,8 @@ actions! {
         PutBucketVersioning
         /// Set or delete a bucket's default encryption.
         PutEncryptionConfiguration
+        /// Set or delete a bucket's lifecycle rules.
+        PutLifecycleConfiguration
         /// Write an object, including by multipart upload.
         PutObject
         /// Set an object's ACL.

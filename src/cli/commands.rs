@@ -11,6 +11,7 @@ mod encrypt;
 mod find;
 mod health;
 mod idp;
+mod ilm;
 mod legalhold;
 mod ls;
 mod mirror;
@@ -187,6 +188,9 @@ pub(crate) enum Command {
     /// Manage default bucket encryption.
     #[command(subcommand)]
     Encrypt(encrypt::EncryptCommand),
+    /// Manage lifecycle rules, which expire objects.
+    #[command(subcommand)]
+    Ilm(Box<ilm::IlmCommand>),
     /// Manage batch key rotation jobs.
     #[command(subcommand)]
     Batch(batch::BatchCommand),
@@ -277,6 +281,7 @@ impl Command {
             Self::Version(subcommand) => subcommand.run(&session).await,
             Self::Cors(subcommand) => subcommand.run(&session).await,
             Self::Encrypt(subcommand) => subcommand.run(&session).await,
+            Self::Ilm(subcommand) => subcommand.run(&session).await,
             Self::Batch(subcommand) => subcommand.run(&session).await,
             Self::Quota(subcommand) => subcommand.run(&session).await,
             Self::Ready(ready) => ready.run(&session).await,

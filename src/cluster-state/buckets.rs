@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use lifecycle::Rules;
 use s3_types::{CorsRule, ObjectOwnership, PublicAccessBlock, VersioningExclusions};
 use serde::{Deserialize, Serialize};
 use types::{BucketId, Epoch, ObjectLockConfig};
@@ -39,6 +40,8 @@ pub enum Encryption {
 pub enum BucketSetting {
     /// Enables object lock, which cannot be undone, and replaces the default retention.
     ObjectLock(ObjectLockConfig),
+    /// The lifecycle rules.
+    Lifecycle(Option<Rules>),
     /// The CORS rules.
     Cors(Option<Shared<Vec<CorsRule>>>),
     /// The public access block.
@@ -54,6 +57,7 @@ impl BucketSetting {
     pub(crate) fn is_removal(&self) -> bool {
         match self {
             Self::ObjectLock(_) => false,
+            Self::Lifecycle(rules) => rules.is_none(),
             Self::Cors(rules) => rules.is_none(),
             Self::PublicAccessBlock(block) => block.is_none(),
             Self::Ownership(ownership) => ownership.is_none(),
@@ -64,6 +68,7 @@ impl BucketSetting {
     fn apply(&self, bucket: &mut Bucket) {
         match self {
             Self::ObjectLock(config) => bucket.object_lock = Some(*config),
+            Self::Lifecycle(rules) => bucket.lifecycle.clone_from(rules),
             Self::Cors(rules) => bucket.cors.clone_from(rules),
             Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
             Self::Ownership(ownership) => bucket.ownership = *ownership,
@@ -114,6 +119,9 @@ pub struct Bucket {
     /// The maximum total size of all versions, in bytes.
     #[serde(default)]
     pub quota: Option<u64>,
+    /// The lifecycle rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lifecycle: Option<Rules>,
     /// Whether the bucket is closed to new writes while a deletion checks that it is empty.
     pub deleting: bool,
     /// The epoch at which `deleting` was last set.
@@ -185,6 +193,7 @@ impl IndexedRecord for Bucket {
         let mut keys = BTreeSet::from([IndexKey::BucketId(self.id)]);
         keys.extend(self.deleting.then_some(IndexKey::Deleting));
         keys.extend(self.quota.map(|_| IndexKey::HasQuota));
+        keys.extend(self.lifecycle.as_ref().map(|_| IndexKey::HasLifecycle));
         keys
     }
 
@@ -245,6 +254,7 @@ impl State {
             encryption: None,
             bucket_key: None,
             quota: None,
+            lifecycle: None,
             deleting: false,
             closed_epoch: 0,
             charged_to: None,

@@ -26,6 +26,8 @@ pub enum IndexKey {
     Deleting,
     /// A bucket with a quota.
     HasQuota,
+    /// A bucket with lifecycle rules.
+    HasLifecycle,
     /// The user who owns an access key; `None` is root.
     Owner(Option<String>),
     /// A group of a user.

@@ -345,6 +345,8 @@ impl State {
                         // restore must not disable object lock or shorten the default retention.
                         let mut saved = saved.clone();
                         saved.versioning = current.versioning;
+                        // A rule that was removed since must not delete objects again.
+                        saved.lifecycle.clone_from(&current.lifecycle);
                         saved.object_lock = current.object_lock.or(saved.object_lock);
                         if saved.object_lock.is_some() {
                             saved.enable_object_lock();
@@ -441,6 +443,17 @@ mod tests {
             let restored = backup.clone().merge_for_restore(known);
             assert_eq!(restored.buckets["same"], locked.buckets["same"]);
         }
+    }
+
+    #[test]
+    fn restore_does_not_bring_back_removed_lifecycle_rules() {
+        let known = state(&[("same", 2)], "drive");
+        let (mut backup, rules) = (known.clone(), vec![lifecycle::Rule::default()]);
+        backup
+            .update_bucket("same", |bucket| bucket.lifecycle = Some(rules.into()))
+            .unwrap();
+        let restored = backup.merge_for_restore(&known);
+        assert_eq!(restored.buckets["same"].lifecycle, None);
     }
 
     #[test]

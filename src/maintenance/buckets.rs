@@ -202,6 +202,15 @@ pub fn handle_forwarded<'a>(
     })
 }
 
+/// Converts a bucket's versioning to the store's type.
+pub fn store_versioning(versioning: cluster_state::Versioning) -> Versioning {
+    match versioning {
+        cluster_state::Versioning::Off => Versioning::Off,
+        cluster_state::Versioning::Suspended => Versioning::Suspended,
+        cluster_state::Versioning::Enabled => Versioning::Enabled,
+    }
+}
+
 /// Provides the store with bucket state from this node's copy of the cluster state.
 pub struct ClusterBucketState {
     cluster_state: Arc<ClusterState>,
@@ -252,10 +261,6 @@ impl BucketStateSource for ClusterBucketState {
         let state = self.cluster_state.view();
         let (_, bucket) = state.buckets.by_id(id)?;
         let is_open = !bucket.deleting || lease.as_u64() < bucket.closed_epoch;
-        is_open.then_some(match bucket.versioning {
-            cluster_state::Versioning::Off => Versioning::Off,
-            cluster_state::Versioning::Suspended => Versioning::Suspended,
-            cluster_state::Versioning::Enabled => Versioning::Enabled,
-        })
+        is_open.then_some(store_versioning(bucket.versioning))
     }
 }

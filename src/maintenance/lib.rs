@@ -2,6 +2,7 @@
 //!
 //! - **Healing.** Keys that reads and writes report as damaged (hints) are healed immediately. The
 //!   heal scan finds what hints miss, and the scrub periodically verifies every shard.
+//! - **Expiry** of objects by lifecycle rules, and of abandoned multipart uploads.
 //! - **Coordination** between the store and the cluster state: leases, pool migration, bucket
 //!   deletion and key re-wraps.
 //!
@@ -36,6 +37,7 @@ mod heal_job;
 mod heal_scan;
 mod lease_allocator;
 mod lease_renewal;
+mod lifecycle_scan;
 mod migration;
 mod rewrap;
 mod scrub;
@@ -47,7 +49,7 @@ mod version_pages;
 
 pub use buckets::{
     ClusterBucketState, DeleteBucketError, cancel_stale_deletions, delete_bucket, handle_forwarded,
-    is_bucket_empty, sync_leaseholders,
+    is_bucket_empty, store_versioning, sync_leaseholders,
 };
 pub use config::{MaintenanceConfig, MaintenanceConfigWatch};
 pub use distribution::ObjectDistribution;
@@ -55,6 +57,7 @@ pub use environment::ClusterEnvironment;
 pub use heal_job::{HealJob, KeyHealResult};
 pub use lease_allocator::run_lease_allocator;
 pub use lease_renewal::renew_leases;
+pub use lifecycle_scan::LifecycleScanner;
 pub use migration::{migrate_keys, slot_owners};
 pub use rewrap::{Rewrapper, fail_mismatched_rewraps};
 pub use stats::MaintenanceStats;

@@ -1,5 +1,6 @@
 //! Bucket operations. Buckets and their configuration are part of the cluster state.
 
+pub(crate) mod lifecycle;
 pub(crate) mod object_lock;
 pub(crate) mod policy;
 pub(crate) mod settings;

@@ -13,6 +13,7 @@ use store::{ObjectMetadata, PutParams, PutPartParams, WriteError};
 use types::{ByteRange, RecordHeader, VersionId};
 
 use crate::error::map_store_error;
+use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum};
 use crate::multipart::{
@@ -238,7 +239,7 @@ pub(crate) async fn object(
     if op.tagging == Directive::Copy && !body.metadata.tags.is_empty() {
         Box::pin(authorize_copied_tags(handler, req, op, &body.metadata.tags)).await?;
     }
-    let object_ref = (bucket.id(), &op.key);
+    let (object_ref, tags) = ((bucket.id(), &op.key), body.metadata.tags.clone());
     let mut sse_mode =
         sse::for_new_object(handler, (&bucket, &op.key), req, &mut body.metadata).await?;
     let extent = (0, source.range.len());
@@ -277,6 +278,8 @@ pub(crate) async fn object(
     let etag = sse::decrypt_etag(handler, (bucket.id(), op.key.as_str()), written.etag);
     let document = s3_types::copy_object_result(etag, modified, checksum.as_ref());
     let response = sse::add_headers(copy_response(document, source.version), sse_mode);
+    let expiration = expiration_of(handler, (&bucket, &op.key), extent.1, &tags, modified);
+    let response = with_expiration(response, expiration);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     Ok(with_version(response, versioned, written.version))
 }

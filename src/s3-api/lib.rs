@@ -34,6 +34,7 @@ mod bucket_stats;
 mod clock;
 mod copy;
 mod error;
+mod expiration;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod handler;

@@ -17,6 +17,7 @@ use types::{BucketId, Etag, ObjectKey, SequenceNumber, Timestamp};
 
 use self::complete::{expected_etag, validate_completion};
 use crate::error::map_store_error;
+use crate::expiration::{expiration_of, with_abort_date, with_expiration};
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum, to_stored_kind};
 use crate::object::lock::check_new_lock;
@@ -125,6 +126,7 @@ pub(crate) async fn create(
     let document = s3_types::initiate_result(&op.bucket, &op.key, &id);
     let mut response =
         sse::add_headers(S3Response::xml(StatusCode::OK, document), sse_mode.as_ref());
+    response = with_abort_date(response, handler, (&bucket, &op.key), req.now);
     if let Some(spec) = op.checksum {
         response = response
             .with_header_str("x-amz-checksum-algorithm", spec.algorithm.as_str())
@@ -242,7 +244,8 @@ pub(crate) async fn list_parts(
     op: &ListParts,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let bucket = req.bucket(&op.bucket)?.id();
+    let bucket_state = req.bucket(&op.bucket)?;
+    let bucket = bucket_state.id();
     let (id, upload) = find_upload(handler, bucket, &op.key, &op.upload_id).await?;
     let after = to_part_number(op.part_number_marker)?;
     let max = usize::try_from(op.parts_max).unwrap_or(0);
@@ -267,7 +270,9 @@ pub(crate) async fn list_parts(
     }
     let listed: Vec<ListedPart> = parts.iter().map(to_listed_part).collect();
     let document = s3_types::part_list(op, description, &listed, &handler.owner);
-    Ok(S3Response::xml(StatusCode::OK, document))
+    let response = S3Response::xml(StatusCode::OK, document);
+    let (object, initiated) = ((&bucket_state, &op.key), upload.header.modified);
+    Ok(with_abort_date(response, handler, object, initiated))
 }
 
 fn extents(parts: &mut [Part]) -> impl Iterator<Item = &mut Extent> {
@@ -304,6 +309,7 @@ pub(crate) async fn complete(
         .parse(object.0, object.1.as_str(), &op.upload_id)?;
     let (id, mut attempts) = (presented.seq, 0);
     let mut sse_mode;
+    let mut expiration = None;
     let written = loop {
         attempts += 1;
         let found = match load_with_parts(handler, bucket.id(), &op.key, id).await {
@@ -324,17 +330,15 @@ pub(crate) async fn complete(
         let mut checksum = validated.checksum.map(|sum| to_stored_checksum(&sum));
         sse::encrypt_part_digests(handler, object, sse_mode, extents(&mut validated.parts))?;
         sse::encrypt_checksums(sse_mode, &mut checksum)?;
-        let encrypt_etag = sse_mode.is_some_and(SseMode::encrypts_etag);
         let sizes = validated.parts.iter().map(|part| part.extent.plain_size());
-        handler.quotas.check_completion(&bucket, sizes.sum())?;
+        let (size, tags) = (sizes.sum(), &upload.metadata.tags);
+        handler.quotas.check_completion(&bucket, size)?;
+        expiration = expiration_of(handler, (&bucket, &op.key), size, tags, now);
         let complete = CompleteParams {
             versioning: store_versioning(&bucket, &op.key),
             preconditions: conditions.clone(),
             parts: validated.parts,
-            etag: match encrypt_etag {
-                true => sse::encrypt_etag(handler, object, validated.etag),
-                false => validated.etag,
-            },
+            etag: stored_etag(handler, object, sse_mode, validated.etag),
             checksum,
             now,
         };
@@ -354,8 +358,21 @@ pub(crate) async fn complete(
     sse::decrypt_checksums(sse_mode.as_ref(), &mut written.checksums)?;
     written.etag = sse::decrypt_etag(handler, (bucket.id(), op.key.as_str()), written.etag);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
-    let response = complete_response(op, url, &written, versioned);
+    let response = with_expiration(complete_response(op, url, &written, versioned), expiration);
     Ok(sse::add_headers(response, sse_mode.as_ref()))
+}
+
+/// Returns an ETag in the form in which the drives store it.
+fn stored_etag(
+    handler: &S3Handler,
+    object: ObjectRef<'_>,
+    sse_mode: Option<&SseMode>,
+    etag: Etag,
+) -> Etag {
+    match sse_mode.is_some_and(SseMode::encrypts_etag) {
+        true => sse::encrypt_etag(handler, object, etag),
+        false => etag,
+    }
 }
 
 /// Returns the encryption for a completion. An SSE-C key is required only if the object's checksum

@@ -28,6 +28,7 @@ use types::{
 };
 
 use crate::error::map_store_error;
+use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
 use crate::request::body::RequestBody;
@@ -131,6 +132,7 @@ pub(crate) async fn write(
     let class = op.new.storage_class;
     let now = req.now;
     body.metadata = new_metadata(op.new);
+    let tags = body.metadata.tags.clone();
     body.ensure_checksum(ChecksumAlgorithm::DEFAULT);
     let object_ref = (bucket.id(), &op.key);
     let mut sse_mode =
@@ -175,10 +177,12 @@ pub(crate) async fn write(
     })?;
     body.rewrap_if_outdated(written.version).await?;
     let etag = body.client_etag(written.etag);
+    let modified = store::Body::finished_at(&body).unwrap_or(now);
     let sse_mode = sse_mode.as_ref();
     sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
     let response = S3Response::empty(StatusCode::OK).with_header(ETAG, &format!("\"{etag}\""));
-    let response = sse::add_headers(response, sse_mode);
+    let expiration = expiration_of(handler, (&bucket, &op.key), extent.1, &tags, modified);
+    let response = sse::add_headers(with_expiration(response, expiration), sse_mode);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     let mut response = with_version(response, versioned, written.version);
     for checksum in &written.checksums {
@@ -202,6 +206,8 @@ struct ReadPlan {
     sse_mode: Option<SseMode>,
     /// The checksums to report, each with the object's checksum type.
     checksums: Vec<(ObjectChecksum, ChecksumType)>,
+    /// The value of `x-amz-expiration`.
+    expiration: Option<String>,
 }
 
 /// Looks up a version and decrypts its ETag. Also returns whether the bucket has ever been
@@ -323,7 +329,14 @@ async fn plan_read(
         )?,
         false => Vec::new(),
     };
+    // A version that is requested by ID may be noncurrent, and then expires by other rules.
+    let bucket = req.state.buckets.get(op.bucket.as_str());
+    let (tags, modified) = (&found.metadata.tags, found.header.modified);
+    let expiration = bucket
+        .filter(|_| op.version.is_none())
+        .and_then(|bucket| expiration_of(handler, (bucket, &op.key), size, tags, modified));
     Ok(ReadPlan {
+        expiration,
         checksums,
         found,
         range,
@@ -446,6 +459,7 @@ fn add_object_headers(
     response = with_version(response, plan.versioned, header.version);
     let target = (&op.bucket, &op.key, op.version);
     response = lock::add_headers(response, req, target, &plan.found);
+    response = with_expiration(response, plan.expiration.clone());
     if !metadata.tags.is_empty() {
         response =
             response.with_header_str("x-amz-tagging-count", &metadata.tags.len().to_string());

@@ -196,6 +196,9 @@ impl S3Handler {
             Op::GetBucketEncryption(op) => bucket::get_encryption(self, &op, &req),
             Op::PutBucketEncryption(op) => bucket::put_encryption(self, op, req).await,
             Op::DeleteBucketEncryption(op) => bucket::delete_encryption(self, &op, &req).await,
+            Op::GetBucketLifecycleConfiguration(op) => bucket::lifecycle::get(&op, &req),
+            Op::PutBucketLifecycleConfiguration(op) => bucket::lifecycle::put(self, op, req).await,
+            Op::DeleteBucketLifecycle(op) => bucket::lifecycle::delete(self, &op, &req).await,
             Op::GetBucketCors(op) => settings::get_cors(&op, &req),
             Op::PutBucketCors(op) => settings::put_cors(self, op, req).await,
             Op::DeleteBucketCors(op) => {

@@ -101,3 +101,4 @@ pub use xml::{
     parse_versioning, part_list, policy_status, tagging, upload_list, version_list,
     versioning_configuration, versioning_configuration_with_exclusions,
 };
+pub use xml::{expiration_header, lifecycle_configuration, parse_lifecycle, rule_id_header};

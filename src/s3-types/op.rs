@@ -91,6 +91,12 @@ ops! {
     bucket PutBucketEncryption(BucketTarget),
     /// `DELETE /bucket?encryption`.
     bucket DeleteBucketEncryption(BucketTarget),
+    /// `GET /bucket?lifecycle`.
+    bucket GetBucketLifecycleConfiguration(BucketTarget),
+    /// `PUT /bucket?lifecycle`; the body is read by `parse_lifecycle`.
+    bucket PutBucketLifecycleConfiguration(BucketTarget),
+    /// `DELETE /bucket?lifecycle`.
+    bucket DeleteBucketLifecycle(BucketTarget),
     /// `GET /bucket?cors`.
     bucket GetBucketCors(BucketTarget),
     /// `PUT /bucket?cors`; the body is read by `parse_cors`.

@@ -11,8 +11,6 @@ use crate::xml::Document;
 pub enum UnsetConfiguration {
     /// `?accelerate`.
     Accelerate,
-    /// `?lifecycle`.
-    Lifecycle,
     /// `?logging`.
     Logging,
     /// `?notification`.
@@ -41,7 +39,6 @@ impl UnsetConfiguration {
                 document.text("Payer", "BucketOwner");
                 Ok(document.finish())
             }
-            Self::Lifecycle => Err(ErrorCode::NoSuchLifecycleConfiguration),
             Self::Replication => Err(ErrorCode::ReplicationConfigurationNotFoundError),
             Self::Website => Err(ErrorCode::NoSuchWebsiteConfiguration),
         }

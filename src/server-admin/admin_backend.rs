@@ -3,6 +3,7 @@
 
 mod damage;
 mod diagnostics;
+mod lifecycle_preview;
 mod monitoring;
 mod providers;
 

@@ -48,6 +48,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use lifecycle::DayLength;
 use maintenance::MaintenanceConfig;
 use server_host::fs_check::FsPolicy;
 use types::{NodeId, parse_duration};
@@ -114,6 +115,8 @@ pub struct Config {
     pub trust: TrustConfig,
     /// The schedule and rate limits of background maintenance.
     pub maintenance: MaintenanceConfig,
+    /// The length of a day in lifecycle rules.
+    pub lifecycle_day: DayLength,
     /// Limits on the cluster state, for changes made through this node.
     pub state_limits: cluster_state::Limits,
     /// The external identity providers.
@@ -243,6 +246,7 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
         metrics: metrics_access(settings)?,
         trust: trust::read(settings)?,
         maintenance: maintenance_config(settings)?,
+        lifecycle_day: lifecycle_day(settings, dev)?,
         state_limits: state_limits(settings)?,
         identity: identity::read(settings, certs_dir, &mut warnings)?,
         webhooks: webhooks::read(settings, certs_dir)?,
@@ -368,6 +372,16 @@ fn output(flags: &Flags, settings: &Settings<'_>) -> Result<Output, Error> {
         filter,
         banner,
     })
+}
+
+/// Reads the length of a day. A short one would delete production data early.
+fn lifecycle_day(settings: &Settings<'_>, dev: bool) -> Result<DayLength, Error> {
+    let parser = |text: &str| DayLength::new(parse_duration(text)?);
+    match settings.value("LIFECYCLE_DAY") {
+        None => Ok(DayLength::default()),
+        Some(setting) if dev => setting.parse_with(parser, "a duration from 1s to 24h"),
+        Some(setting) => Err(setting.error("allowed only with SARSEN_DEV=on")),
+    }
 }
 
 fn metrics_access(settings: &Settings<'_>) -> Result<MetricsAccess, Error> {

@@ -89,6 +89,7 @@ const NAMES: &[(&str, Support)] = &[
     ("KMS_SECRET_KEY", Supported),
     ("KMS_SECRET_KEY_FILE", Supported),
     ("KMS_SOURCE", Supported),
+    ("LIFECYCLE_DAY", Supported),
     ("LIMITS_STATE_SIZE", Supported),
     ("LIMITS_USER_ACCESS_KEYS", Supported),
     ("LIMITS_USER_ACCESS_KEY_SIZE", Supported),

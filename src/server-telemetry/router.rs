@@ -287,6 +287,7 @@ mod tests {
                 snapshots: cluster_state::SnapshotStats::default(),
                 certificate_expiry_s: None,
                 heal,
+                lifecycle: store::LifecycleStats::default(),
                 audit: Vec::new(),
                 log_webhooks: Vec::new(),
                 auth_failures: Vec::new(),

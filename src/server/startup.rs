@@ -13,7 +13,7 @@ use cluster_state::{ClusterState, Credential};
 use drive::AUDIT_QUEUES;
 use futures_util::future::join_all;
 use kms::Keyring;
-use maintenance::{Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
+use maintenance::{LifecycleScanner, Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
 use s3_api::Quotas;
 use s3_types::Domains;
@@ -639,9 +639,8 @@ impl BackgroundTasks {
             ..
         } = &*started;
         let admin_client = cluster_handle.as_ref().map(NodeAdminClient::new);
-        let conditions = ClusterConditions::new(cluster_handle.as_ref(), &metrics.demand);
-        let maintenance =
-            Maintenance::start_with_environment(Arc::clone(store), rate_limits.clone(), conditions);
+        let mut tasks = spawn_drive_monitors(started, control);
+        let maintenance = start_maintenance(config, rate_limits, metrics, started, &mut tasks);
         tokio::spawn(rebuild::run(
             Arc::clone(topology),
             Arc::clone(cluster_state),
@@ -650,7 +649,6 @@ impl BackgroundTasks {
             admin_client.clone(),
             maintenance.up_to_date_drives(),
         ));
-        let mut tasks = spawn_drive_monitors(started, control);
         if let Some(follower) = follower {
             let (cluster_state, store) = (Arc::clone(cluster_state), Arc::clone(store));
             tasks.spawn(follower.run(cluster_state, store, watch::Sender::new(0)));
@@ -700,6 +698,25 @@ impl BackgroundTasks {
         flush_bootstrap_files(&started.topology, &started.cluster_state, used).await;
         self.maintenance.stop().await;
     }
+}
+
+/// Starts healing, scrubbing and upload expiry, and spawns the lifecycle scanner on `tasks`.
+fn start_maintenance(
+    config: &Config,
+    rate_limits: &MaintenanceConfigWatch,
+    metrics: &Metrics,
+    started: &StartedNode,
+    tasks: &mut JoinSet<()>,
+) -> Maintenance {
+    let conditions = ClusterConditions::new(started.cluster_handle.as_ref(), &metrics.demand);
+    let scanner = LifecycleScanner::new(
+        Arc::clone(&started.cluster_state),
+        Arc::clone(&started.store),
+        Arc::<ClusterConditions>::clone(&conditions),
+        config.lifecycle_day,
+    );
+    tasks.spawn(scanner.run());
+    Maintenance::start_with_environment(Arc::clone(&started.store), rate_limits.clone(), conditions)
 }
 
 /// Starts the tasks that reattach drives, and restart a read-only node once it has enough of them.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use drive::RecordKey;
+use lifecycle::ActionKind;
 use parking_lot::Mutex;
 use types::RecordHeader;
 
@@ -24,6 +25,19 @@ pub struct HealEvent<'a> {
 
 type HealObserver = Box<dyn Fn(&HealEvent<'_>) + Send + Sync>;
 
+/// What lifecycle rules have done on this process.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LifecycleStats {
+    /// Changes made as a leaseholder, in the order of [`ActionKind::ALL`].
+    pub actions: [u64; ActionKind::ALL.len()],
+    /// Versions and uploads that scans have evaluated.
+    pub scanned: u64,
+    /// Pages that could not be read, and nominations that failed.
+    pub failures: u64,
+    /// Finished scans of one bucket in one set.
+    pub scans: u64,
+}
+
 /// Cumulative counters since the store was created.
 #[derive(Default)]
 pub struct Counters {
@@ -37,6 +51,7 @@ pub struct Counters {
     damage_changes: AtomicU64,
     lock_denials: AtomicU64,
     governance_bypasses: AtomicU64,
+    lifecycle: Mutex<LifecycleStats>,
     unreported_moves: Mutex<BTreeMap<u16, [u64; 3]>>,
     heal_observer: OnceLock<HealObserver>,
 }
@@ -99,6 +114,25 @@ impl Counters {
 
     pub(crate) fn count_governance_bypass(&self) {
         self.governance_bypasses.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the counters of lifecycle rules.
+    pub fn lifecycle(&self) -> LifecycleStats {
+        *self.lifecycle.lock()
+    }
+
+    /// Records one page of a lifecycle scan.
+    pub fn count_lifecycle_page(&self, scanned: u64, failures: u64, is_last: bool) {
+        let mut stats = self.lifecycle.lock();
+        stats.scanned += scanned;
+        stats.failures += failures;
+        stats.scans += u64::from(is_last);
+    }
+
+    pub(crate) fn count_lifecycle_action(&self, kind: ActionKind) {
+        if let Some(count) = self.lifecycle.lock().actions.get_mut(kind as usize) {
+            *count += 1;
+        }
     }
 
     pub(crate) fn count_presumed_listing(&self) {

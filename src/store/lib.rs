@@ -25,9 +25,10 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Migrator`]; routing and forwarding |
+//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Migrator`], [`Expirer`]; routing |
 //! | `migration` | Ownership and relocation of a key that has two sets |
 //! | `heal` | Repair of a key, heal scans and damage resolution |
+//! | `expiry` | Lifecycle rules, applied to one key |
 //! | `metadata_update` | Tag, lock and envelope changes of versions and uploads |
 //! | `multipart` | Uploads and their parts within a set |
 //! | `list` | Index scans and listings |
@@ -67,6 +68,7 @@ mod commit;
 mod counters;
 mod encoding;
 mod error;
+mod expiry;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod heal;
@@ -81,7 +83,7 @@ mod set;
 mod shards;
 mod store;
 
-pub use counters::{Counters, HealEvent};
+pub use counters::{Counters, HealEvent, LifecycleStats};
 pub use encoding::digest::md5_of;
 pub use error::{Cause, Error, WriteError};
 pub use heal::scan::{HealScan, ScanStats};
@@ -102,12 +104,14 @@ pub use record::metadata::{
 };
 pub use set::SetConfig;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
+pub use set::lifecycle_source::LifecycleSource;
 pub use shards::Verification;
 pub use shards::staging::Body;
 pub use shards::stream::StoredVersion;
 pub use store::Store;
 pub use store::drain::BucketWriteGuard;
 pub use store::drives::DriveInspection;
+pub use store::expirer::{DueAction, DueKey, Expirer, ExpiryPage, ExpiryScan, ScanPosition};
 pub use store::forward::IncomingRequest;
 pub use store::healer::Healer;
 pub use store::migrator::{MigrationPassStats, Migrator};

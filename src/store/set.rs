@@ -8,6 +8,7 @@ pub(crate) mod file_check;
 pub(crate) mod heal_queue;
 pub(crate) mod key_locks;
 pub(crate) mod leaseholder;
+pub(crate) mod lifecycle_source;
 mod presumption;
 pub(crate) mod stragglers;
 mod under_replicated;
@@ -46,6 +47,7 @@ use crate::set::bucket_state::{BucketStateSource, ClusterClock};
 use crate::set::file_check::FullFileCheck;
 use crate::set::heal_queue::HealQueue;
 use crate::set::leaseholder::{FENCED, Lease, Leaseholder, is_lease_error};
+use crate::set::lifecycle_source::LifecycleSource;
 use crate::set::presumption::PresumptionDelay;
 use crate::set::stragglers::Stragglers;
 use crate::set::under_replicated::UnderReplicated;
@@ -116,6 +118,7 @@ pub(crate) struct ErasureSet {
     pub(crate) version_mac: OnceLock<Arc<VersionMac>>,
     pub(crate) bucket_state: OnceLock<Arc<dyn BucketStateSource>>,
     pub(crate) clock: OnceLock<Arc<dyn ClusterClock>>,
+    pub(crate) lifecycle: OnceLock<Arc<dyn LifecycleSource>>,
     /// The transport to the leaseholders of other slots.
     pub(crate) transport: Arc<dyn ForwardTransport>,
     /// The slots that are migrating out of this set's pool.
@@ -221,6 +224,7 @@ impl ErasureSet {
             version_mac: OnceLock::new(),
             bucket_state: OnceLock::new(),
             clock: OnceLock::new(),
+            lifecycle: OnceLock::new(),
             transport: Arc::clone(&shared.transport),
             deployment: config.deployment,
             pool: config.pool,

@@ -4,6 +4,7 @@
 
 pub(crate) mod drain;
 pub(crate) mod drives;
+pub(crate) mod expirer;
 pub(crate) mod forward;
 pub(crate) mod healer;
 pub(crate) mod migrator;
@@ -46,6 +47,7 @@ use crate::shards::inline::KeyRef;
 use crate::shards::staging::Body;
 use crate::shards::stream::StoredVersion;
 use crate::store::drain::ActiveWrites;
+use crate::store::expirer::Expirer;
 use crate::store::healer::Healer;
 use crate::store::migrator::Migrator;
 use crate::store::multipart::Multipart;
@@ -171,6 +173,11 @@ impl Store {
     /// Returns the handle for heal operations.
     pub fn healer(&self) -> Healer<'_> {
         Healer { store: self }
+    }
+
+    /// Returns the handle for lifecycle rules.
+    pub fn expirer(&self) -> Expirer<'_> {
+        Expirer { store: self }
     }
 
     /// Returns the handle for migration between pools.

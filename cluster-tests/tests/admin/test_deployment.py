@@ -252,7 +252,7 @@ def test_bucket_metadata_imports_into_another_deployment():
             {f"{one}/{name}" for name in ("policy.json", "tagging.xml", "versioning.xml")},
             "file names in the export",
         )
-        packed[f"{one}/lifecycle.xml"] = b"<LifecycleConfiguration/>"
+        packed[f"{one}/replication.xml"] = b"<ReplicationConfiguration/>"
         packed[f"{one}/notification.xml"] = (
             b'<NotificationConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"></NotificationConfiguration>'
         )
@@ -267,7 +267,7 @@ def test_bucket_metadata_imports_into_another_deployment():
         result, encrypted = result[one], result["sealed"]
         assert_equal(
             result.pop("error"),
-            "lifecycle: This bucket setting is not supported yet.",
+            "replication: This bucket setting is not supported yet.",
             "error message for an unsupported setting",
         )
         assert_equal(
@@ -281,7 +281,7 @@ def test_bucket_metadata_imports_into_another_deployment():
         )
         assert_equal(
             {name: done["isSet"] for name, done in result.items()},
-            {"policy": True, "tagging": True, "versioning": True, "lifecycle": False},
+            {"policy": True, "tagging": True, "versioning": True, "replication": False},
             "applied settings",
         )
         s3 = new.client()

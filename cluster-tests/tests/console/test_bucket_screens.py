@@ -5,9 +5,11 @@ import json
 import pytest
 from playwright.sync_api import expect
 
-from harness import MIB, assert_error
+from harness import MIB, assert_error, wait_until
 from harness.browser import run_shell
 from harness.iam import new_user, policy, statement
+from harness.lifecycle import EXPIRY_SECONDS, PAST, put_rules, rule
+from harness.s3 import list_keys
 
 
 def test_general_settings_take_effect(server, console):
@@ -117,6 +119,45 @@ def test_connect_snippets_run_unchanged(server, open_console, access):
 
 
 @pytest.mark.slow
+def test_lifecycle_rule_is_previewed_before_it_is_saved(server, console):
+    s3, bucket = server.client(), server.bucket()
+    conditions = {"And": {"Prefix": "<&", "Tags": [{"Key": "a", "Value": ""}], "ObjectSizeGreaterThan": 0}}
+    noncurrent = {"NoncurrentDays": 2, "NewerNoncurrentVersions": 3}
+    other = rule("other", conditions, Expiration={"Days": 9}, NoncurrentVersionExpiration=noncurrent)
+    put_rules(s3, bucket, other)
+    for key in ("kept", "tmp/a"):
+        s3.put_object(Bucket=bucket, Key=key, Body=b"x")
+
+    def rules():
+        return s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+
+    console.goto(f"/bucket/lifecycle?bucket={bucket}")
+    console.click("Add rule")
+    console.fill("Name", "scratch")
+    console.fill("Key prefix", "tmp/")
+    console.field("Current versions").select_option("date")
+    console.fill("Date", "2020-01-01")
+    console.audit("bucket-lifecycle-rule")
+    console.click("Preview")
+    console.expect_text("1 change would start at once")
+    expect(console.row("tmp/a")).to_contain_text("Delete permanently")
+    console.audit("bucket-lifecycle-preview")
+    assert "1 of 1" in run_shell(server, f"{console.copy_command()} --dry-run")
+    assert (rules(), list_keys(s3, bucket)) == ([other], ["kept", "tmp/a"])
+
+    console.submit("Save rule")
+    assert rules() == [other, rule("scratch", {"Prefix": "tmp/"}, Expiration={"Date": PAST})]
+    wait_until("tmp/a expires", lambda: list_keys(s3, bucket) == ["kept"], EXPIRY_SECONDS)
+    console.audit("bucket-lifecycle")
+    console.click("Edit other")
+    console.click("Enabled", "checkbox")
+    console.click("Preview")
+    console.submit("Save rule")
+    console.click("Remove scratch")
+    console.submit("Remove rule")
+    assert rules() == [{**other, "Status": "Disabled"}]
+
+
 def test_incomplete_upload_is_aborted(server, console):
     s3, bucket = server.client(), server.bucket()
     for key in ("a b+c%/../d", "kept"):

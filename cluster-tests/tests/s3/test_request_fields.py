@@ -26,6 +26,10 @@ ENCRYPTION = (
     "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>"
     "</ApplyServerSideEncryptionByDefault>%s</Rule></ServerSideEncryptionConfiguration>"
 )
+LIFECYCLE = (
+    "<LifecycleConfiguration><Rule><Status>Disabled</Status><Expiration><Days>1</Days></Expiration></Rule>"
+    "</LifecycleConfiguration>"
+)
 
 # Requests that succeed as they are: method, target, headers and body.
 REQUESTS = {
@@ -34,6 +38,7 @@ REQUESTS = {
     "DeleteBucket": ("DELETE", "/{bucket}-empty", {}, ""),
     "PutBucketVersioning": ("PUT", "/{bucket}?versioning", {}, VERSIONING % ""),
     "PutBucketEncryption": ("PUT", "/{bucket}?encryption", {}, ENCRYPTION % ""),
+    "PutBucketLifecycleConfiguration": ("PUT", "/{bucket}?lifecycle", {}, LIFECYCLE),
     "DeleteBucketPolicy": ("DELETE", "/{bucket}?policy", {}, ""),
     "ListObjects": ("GET", "/{bucket}", {}, ""),
     "ListObjectsV2": ("GET", "/{bucket}?list-type=2", {}, ""),
@@ -199,6 +204,7 @@ IGNORED_FIELDS = [
     ("DeleteObject", "x-amz-mfa", "serial 123456"),
     ("GetObject PutObject", "x-amz-request-payer", "requester"),
     ("DeleteBucketPolicy", "x-amz-confirm-remove-self-bucket-access", "true"),
+    ("PutBucketLifecycleConfiguration", "x-amz-transition-default-minimum-object-size", "varies_by_storage_class"),
     ("CopyObject", "x-amz-object-annotation-directive", "EXCLUDE"),
     ("CopyObject", "x-amz-annotation-directive", "EXCLUDE"),
     (LISTINGS, "x-amz-optional-object-attributes", "RestoreStatus"),

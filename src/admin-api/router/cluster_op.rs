@@ -7,7 +7,7 @@ use http::Method;
 use s3_types::{ErrorCode, Query, S3Error, decode_path};
 use types::BucketName;
 
-use crate::buckets::{self, quota};
+use crate::buckets::{self, dry_run, quota};
 use crate::cluster::damage::DamageRequest;
 use crate::cluster::heal::{self, HealOp};
 use crate::cluster::service::{self, ServiceReply};
@@ -21,7 +21,7 @@ use crate::deployment::rollout::RolloutOptions;
 use crate::diagnostics::DiagnosticOp;
 use crate::iam::import::{self, ImportResponse};
 use crate::iam::{account, export};
-use crate::request::split_names;
+use crate::request::{parse_bucket, split_names};
 use crate::response::AdminResponse;
 use crate::router::op::RequiredAccess;
 
@@ -40,6 +40,11 @@ fn parse_service(query: &Query) -> Result<ClusterOp, S3Error> {
         _ => ServiceReply::Empty,
     };
     Ok(ClusterOp::Service(action, reply, parse_options(query)?))
+}
+
+fn parse_dry_run(bucket: &str, query: &Query) -> Result<ClusterOp, S3Error> {
+    let marker = query.value("marker").map(str::to_owned);
+    Ok(ClusterOp::DryRunLifecycle(parse_bucket(bucket)?, marker))
 }
 
 /// Parses a heal request. `path` is a bucket, optionally followed by a key prefix.
@@ -72,6 +77,8 @@ pub(crate) enum ClusterOp {
     DataUsage,
     GetQuota(String),
     SetQuota(String),
+    /// Evaluates the lifecycle rules in the body, from a marker on.
+    DryRunLifecycle(BucketName, Option<String>),
     Diagnostic(DiagnosticOp),
     /// Exports users, groups, policies and service accounts.
     ExportIam,
@@ -142,6 +149,7 @@ impl ClusterOp {
             ("GET", "datausageinfo") => Self::DataUsage,
             ("GET", "get-bucket-quota") => Self::GetQuota(required_bucket()?),
             ("PUT", "set-bucket-quota") => Self::SetQuota(required_bucket()?),
+            ("POST", "lifecycle/dry-run") => parse_dry_run(&required_bucket()?, query)?,
             ("GET", "export-iam") => Self::ExportIam,
             ("PUT", "import-iam") => Self::ImportIam(ImportResponse::StatusOnly),
             ("PUT", "import-iam-v2") => Self::ImportIam(ImportResponse::Report),
@@ -184,6 +192,7 @@ impl ClusterOp {
             Self::DataUsage => &[Action::DataUsageInfo],
             Self::GetQuota(_) => &[Action::GetBucketQuota],
             Self::SetQuota(_) => &[Action::SetBucketQuota],
+            Self::DryRunLifecycle(..) => &[Action::PutLifecycleConfiguration],
             Self::Diagnostic(op) => op.required_actions(),
             Self::ExportIam => &[Action::ExportIAM],
             Self::ImportIam(_) => &[Action::ImportIAM],
@@ -221,6 +230,7 @@ impl ClusterOp {
             | Self::SetQuota(name)
             | Self::ExportBuckets(Some(name))
             | Self::ImportBuckets(Some(name)) => BucketName::parse(name).ok(),
+            Self::DryRunLifecycle(name, _) => Some(name.clone()),
             _ => None,
         }
     }
@@ -238,6 +248,7 @@ impl ClusterOp {
             Self::DataUsage => info::data_usage(ctx).await,
             Self::GetQuota(bucket) => quota::info(&bucket, ctx),
             Self::SetQuota(bucket) => quota::set(bucket, ctx).await,
+            Self::DryRunLifecycle(bucket, marker) => dry_run::lifecycle(bucket, marker, ctx).await,
             Self::Diagnostic(op) => op.handle(ctx).await,
             Self::ExportIam => export::export_iam(ctx),
             Self::ImportIam(format) => import::import_iam(format, ctx).await,

@@ -340,6 +340,7 @@ impl Op {
             self,
             Self::Access(_)
                 | Self::Cluster(ClusterOp::BackgroundHealStatus)
+                | Self::Cluster(ClusterOp::DryRunLifecycle(..))
                 | Self::Cluster(ClusterOp::Heal(HealOp::Status(_)))
         )
     }

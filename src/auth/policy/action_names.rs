@@ -5,14 +5,13 @@ use crate::action::Action;
 
 /// Bucket actions that policies may name even if they are not implemented. All `EXTRA_` lists
 /// come from the S3 Service Authorization Reference and from MinIO.
-const EXTRA_BUCKET_ACTIONS: [&str; 8] = [
+const EXTRA_BUCKET_ACTIONS: [&str; 7] = [
     "s3:HeadBucket",
     "s3:ListenBucketNotification",
     "s3:PutAccelerateConfiguration",
     "s3:PutBucketLogging",
     "s3:PutBucketNotification",
     "s3:PutBucketWebsite",
-    "s3:PutLifecycleConfiguration",
     "s3:PutReplicationConfiguration",
 ];
 const EXTRA_OBJECT_ACTIONS: [&str; 7] = [

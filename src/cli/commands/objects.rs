@@ -311,12 +311,40 @@ async fn print_stat(session: &Session, resource: Resource, name: &str) -> Result
         .map(|head| metadata_fields(&head.headers))
         .unwrap_or_default();
     let version = version.or_else(|| head.as_deref().and_then(version_of));
+    let mut lines = summary_lines(name, &entry, version.as_deref());
+    let expiration = head.as_ref().map(|head| head.header("x-amz-expiration"));
+    let expiration = expiration.and_then(super::ilm::parse_expiration);
+    lines.extend(expiration.iter().map(|(date, id)| {
+        format!(
+            "Expiration: {} (lifecycle-rule-id: {id})",
+            format_time(*date)
+        )
+    }));
+    let checksums = head.as_deref().map(checksum_fields).unwrap_or_default();
+    lines.extend(checksums.iter().map(checksum_line));
+    lines.extend(metadata_lines(&fields));
+    let mut record = json!({
+        "name": name, "lastModified": s3_types::iso8601(entry.modified), "size": entry.size, "etag": entry.etag, "type": "file", "metadata": fields,
+        "versionID": version.unwrap_or_default(), "checksum": checksums,
+    });
+    if let Some((date, id)) = expiration {
+        record["expiration"] = s3_types::iso8601(date).into();
+        record["expirationRuleID"] = id.into();
+    }
+    if entry.is_delete_marker() {
+        record["deleteMarker"] = true.into();
+    }
+    session.output.print(record, lines.join("\n") + "\n")
+}
+
+/// Returns the lines of `stat` that a listing entry provides.
+fn summary_lines(name: &str, entry: &ListEntry, version: Option<&str>) -> Vec<String> {
     let ListEntry {
         size: bytes,
         modified,
         etag,
         ..
-    } = &entry;
+    } = entry;
     let mut lines = vec![
         format!("Name      : {name}"),
         format!("Date      : {}", format_time(*modified)),
@@ -325,7 +353,7 @@ async fn print_stat(session: &Session, resource: Resource, name: &str) -> Result
     if !etag.is_empty() {
         lines.push(format!("ETag      : {etag}"));
     }
-    if let Some(version) = &version {
+    if let Some(version) = version {
         let suffix = if entry.is_delete_marker() {
             " (delete-marker)"
         } else {
@@ -334,22 +362,12 @@ async fn print_stat(session: &Session, resource: Resource, name: &str) -> Result
         lines.push(format!("VersionID : {version}{suffix}"));
     }
     lines.push("Type      : file".to_owned());
-    let checksums = head.as_deref().map(checksum_fields).unwrap_or_default();
-    lines.extend(checksums.iter().map(|(name, checksum)| {
-        format!(
-            "Checksum  : {name}:{}",
-            checksum.as_str().unwrap_or_default()
-        )
-    }));
-    lines.extend(metadata_lines(&fields));
-    let mut record = json!({
-        "name": name, "lastModified": s3_types::iso8601(*modified), "size": bytes, "etag": etag, "type": "file", "metadata": fields,
-        "versionID": version.unwrap_or_default(), "checksum": checksums,
-    });
-    if entry.is_delete_marker() {
-        record["deleteMarker"] = true.into();
-    }
-    session.output.print(record, lines.join("\n") + "\n")
+    lines
+}
+
+fn checksum_line((name, checksum): (&String, &Value)) -> String {
+    let checksum = checksum.as_str().unwrap_or_default();
+    format!("Checksum  : {name}:{checksum}")
 }
 
 fn version_of(head: &ApiResponse) -> Option<String> {

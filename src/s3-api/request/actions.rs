@@ -30,6 +30,10 @@ pub(crate) fn required_action(op: &Op) -> Option<Action> {
         Op::PutBucketEncryption(_) | Op::DeleteBucketEncryption(_) => {
             Action::PutEncryptionConfiguration
         }
+        Op::GetBucketLifecycleConfiguration(_) => Action::GetLifecycleConfiguration,
+        Op::PutBucketLifecycleConfiguration(_) | Op::DeleteBucketLifecycle(_) => {
+            Action::PutLifecycleConfiguration
+        }
         Op::GetBucketCors(_) => Action::GetBucketCORS,
         Op::PutBucketCors(_) | Op::DeleteBucketCors(_) => Action::PutBucketCORS,
         Op::GetPublicAccessBlock(_) => Action::GetBucketPublicAccessBlock,
@@ -114,7 +118,6 @@ fn by_version(version: Option<VersionId>, current: Action, explicit: Action) -> 
 fn unset_config_action(kind: UnsetConfiguration) -> Action {
     match kind {
         UnsetConfiguration::Accelerate => Action::GetAccelerateConfiguration,
-        UnsetConfiguration::Lifecycle => Action::GetLifecycleConfiguration,
         UnsetConfiguration::Logging => Action::GetBucketLogging,
         UnsetConfiguration::Notification => Action::GetBucketNotification,
         UnsetConfiguration::Replication => Action::GetReplicationConfiguration,

@@ -87,6 +87,9 @@ pub(super) fn bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op
         (&Method::GET, "encryption") => Op::GetBucketEncryption(target),
         (&Method::PUT, "encryption") => Op::PutBucketEncryption(target),
         (&Method::DELETE, "encryption") => Op::DeleteBucketEncryption(target),
+        (&Method::GET, "lifecycle") => Op::GetBucketLifecycleConfiguration(target),
+        (&Method::PUT, "lifecycle") => Op::PutBucketLifecycleConfiguration(target),
+        (&Method::DELETE, "lifecycle") => Op::DeleteBucketLifecycle(target),
         (&Method::GET, "cors") => Op::GetBucketCors(target),
         (&Method::PUT, "cors") => Op::PutBucketCors(target),
         (&Method::DELETE, "cors") => Op::DeleteBucketCors(target),
@@ -141,7 +144,6 @@ fn plain_bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op, S3E
 fn unset_config(selector: &str) -> Option<UnsetConfiguration> {
     Some(match selector {
         "accelerate" => UnsetConfiguration::Accelerate,
-        "lifecycle" => UnsetConfiguration::Lifecycle,
         "logging" => UnsetConfiguration::Logging,
         "notification" => UnsetConfiguration::Notification,
         "replication" => UnsetConfiguration::Replication,
@@ -191,11 +193,6 @@ fn unimplemented_names(selector: &str) -> [&'static str; 3] {
             "GetBucketInventoryConfiguration",
             "PutBucketInventoryConfiguration",
             "DeleteBucketInventoryConfiguration",
-        ],
-        "lifecycle" => [
-            "",
-            "PutBucketLifecycleConfiguration",
-            "DeleteBucketLifecycle",
         ],
         "logging" => ["", "PutBucketLogging", ""],
         "metadataAnnotationTable" => ["", "UpdateBucketMetadataAnnotationTableConfiguration", ""],

@@ -113,6 +113,7 @@ fn every_route_has_its_operation() {
         ("DELETE", "/abc?tagging", "DeleteBucketTagging"),
         ("GET", "/abc?encryption", "GetBucketEncryption"),
         ("PUT", "/abc?encryption", "PutBucketEncryption"),
+        ("PUT", "/abc?lifecycle", "PutBucketLifecycleConfiguration"),
         ("DELETE", "/abc?encryption", "DeleteBucketEncryption"),
         ("PUT", "/abc?cors", "PutBucketCors"),
         ("DELETE", "/abc?cors", "DeleteBucketCors"),
@@ -168,7 +169,6 @@ fn every_route_has_its_operation() {
 fn identifies_unimplemented_operations() {
     let table = [
         ("POST", "/", "AssumeRole"),
-        ("PUT", "/abc?lifecycle", "PutBucketLifecycleConfiguration"),
         ("GET", "/abc?inventory", "GetBucketInventoryConfiguration"),
         (
             "GET",

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use lifecycle::ActionKind;
 use prometheus::core::Collector;
 use prometheus::proto::MetricType::{self, COUNTER, GAUGE, HISTOGRAM};
 use server_delivery::OutboxStats;
@@ -78,6 +79,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             node_settings(page, snapshot);
             certificate(page, snapshot);
             gossip(page, snapshot);
+            lifecycle(page, &snapshot.lifecycle);
             drives(page, snapshot);
             object_lock(page, snapshot);
             for collector in metrics.console.collectors() {
@@ -157,6 +159,19 @@ fn gossip(page: &mut Page, snapshot: &MetricsSnapshot) {
     let name = "sarsen_gossip_rejected_total";
     let help = "Gossip messages rejected as malformed, too large or from an unknown node.";
     page.counter(name, help, snapshot.gossip_rejected);
+}
+
+fn lifecycle(page: &mut Page, stats: &store::LifecycleStats) {
+    let actions = ActionKind::ALL.iter().zip(stats.actions);
+    let samples = actions.map(|(kind, count)| sample(&[("action", kind.as_str())], count as f64));
+    let help = "Changes that this node made for lifecycle rules.";
+    page.family("sarsen_lifecycle_actions_total", COUNTER, help, samples);
+    let help = "Versions and uploads that this node checked against lifecycle rules.";
+    page.counter("minio_node_ilm_versions_scanned", help, stats.scanned);
+    let help = "Finished lifecycle scans of one bucket in one erasure set.";
+    page.counter("sarsen_lifecycle_scans_total", help, stats.scans);
+    let help = "Listings and keys for which a lifecycle scan failed. They are retried.";
+    page.counter("sarsen_lifecycle_failures_total", help, stats.failures);
 }
 
 fn requests(page: &mut Page, metrics: &Metrics) {

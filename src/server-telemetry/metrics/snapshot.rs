@@ -95,6 +95,8 @@ pub struct MetricsSnapshot {
     pub certificate_expiry_s: Option<u64>,
     /// Heal statistics.
     pub heal: HealSnapshot,
+    /// What lifecycle rules have done on this node.
+    pub lifecycle: store::LifecycleStats,
     /// Statistics of each audit target.
     pub audit: Vec<OutboxStats>,
     /// Statistics of each log webhook.

@@ -15,6 +15,7 @@ use source::{Source, count_word, production, repository_files, test_modules};
 /// The crates by layer. A crate may import only lower layers.
 const LAYERS: [&[&str]; 22] = [
     &["types"],
+    &["lifecycle"],
     &[
         "erasure",
         "placement",

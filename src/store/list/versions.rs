@@ -143,6 +143,25 @@ pub(crate) async fn list_versions(
     Ok(page)
 }
 
+/// Returns keys with all their versions, newest first. The page ends with the key that brings the
+/// number of versions to the request's limit.
+pub(crate) async fn list_histories(
+    sets: &[Arc<ErasureSet>],
+    locator: &KeyLocator,
+    request: &ListRequest,
+) -> Result<Vec<(String, Vec<RecordHeader>)>, Error> {
+    let start = ListStart::AfterMarker;
+    let mut merge = MergedListing::<AllVersionsView>::start(sets, locator, request, start).await?;
+    let (mut histories, mut versions) = (Vec::new(), 0);
+    while versions < request.max_entries
+        && let Some(MergeItem::Key(key, headers)) = merge.next().await?
+    {
+        versions += headers.len();
+        histories.push((key, headers));
+    }
+    Ok(histories)
+}
+
 impl ListedVersion {
     /// Returns whether the entry is a delete marker.
     pub fn is_marker(&self) -> bool {

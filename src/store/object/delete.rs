@@ -19,7 +19,7 @@ use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
-use crate::set::leaseholder::Lease;
+use crate::set::leaseholder::{LEASE_LOST, Lease};
 
 /// Returns whether `delete` removes the version that it selected, instead of hiding it.
 fn removes_version(delete: &DeleteParams, selected: &RecordHeader) -> bool {
@@ -59,6 +59,18 @@ impl ErasureSet {
         delete: &DeleteParams,
     ) -> Result<DeleteOutput, Error> {
         let guard = self.leaseholder.lock(&loc.record_key).await?;
+        self.delete_locked(loc, guard, None, delete).await
+    }
+
+    /// Like [`Self::delete`], for a caller that holds the key's lock. If the caller chose the
+    /// deletion by a read under `read_lease`, it fails unless that lease is still current.
+    pub(crate) async fn delete_locked(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: KeyGuard,
+        read_lease: Option<Lease>,
+        delete: &DeleteParams,
+    ) -> Result<DeleteOutput, Error> {
         let lease = self.leaseholder.lease(loc.slot)?;
         let versioning = self.effective_versioning(loc, lease, delete.versioning)?;
         let delete = &DeleteParams {
@@ -73,18 +85,15 @@ impl ErasureSet {
                 .await?;
         }
         let selector = delete.selector();
-        let mut recovered = recover_key_presuming(
-            self,
-            &guard,
-            &loc.record_key,
-            loc.slot,
-            selector,
-            WaitFor::Quorum,
-        )
-        .await?;
+        let (key, slot) = (&loc.record_key, loc.slot);
+        let mut recovered =
+            recover_key_presuming(self, &guard, key, slot, selector, WaitFor::Quorum).await?;
         let mut confirmed = true;
         if selector == VersionSelector::Null && recovered.history.current().is_none() {
             (recovered, confirmed) = self.confirm_absent(&guard, loc, delete, recovered).await?;
+        }
+        if read_lease.is_some_and(|read_lease| read_lease != recovered.lease) {
+            return Err(LEASE_LOST);
         }
         recovered.check_preconditions(&delete.preconditions)?;
         let RecoveredKey { lease, history, .. } = recovered;

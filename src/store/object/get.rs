@@ -330,7 +330,7 @@ fn inline_frames(header: &RecordHeader, responses: &DriveResponses) -> Vec<Optio
 }
 
 /// Returns the headers of the versions that are not tombstones.
-fn live_versions(versions: Vec<DecidedRecord>) -> Vec<RecordHeader> {
+pub(crate) fn live_versions(versions: Vec<DecidedRecord>) -> Vec<RecordHeader> {
     let live = versions.iter().filter(|version| !version.is_tombstone());
     live.map(|version| version.header).collect()
 }

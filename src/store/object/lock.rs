@@ -185,7 +185,7 @@ impl ErasureSet {
         })
     }
 
-    fn majority_time(&self) -> Option<Timestamp> {
+    pub(crate) fn majority_time(&self) -> Option<Timestamp> {
         self.clock.get()?.majority_time()
     }
 

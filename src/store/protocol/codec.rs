@@ -62,6 +62,7 @@ convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
     HealDryRun(depth) => HealDryRun(depth),
     FindDamage(depth) => FindDamage(depth),
     ResolveDamage(resolution) => ResolveDamage(resolution),
+    Expire => Expire(Empty {}),
 });
 convert_oneof!(Preconditions => pb::Preconditions, pb::preconditions::Kind {
     Unconditional => Unconditional(Empty {}),
@@ -103,6 +104,7 @@ convert_oneof!(ForwardedResponse => pb::Output, pb::output::Kind {
     ScanCoverage(drives) => ScanCoverage(pb::ScanCoverage { drives }),
     UnhealedKeys(record_keys) => UnhealedKeys(pb::UnhealedKeyList { record_keys }),
     Damage(versions) => Damage(pb::DamageList { versions }),
+    Expired(is_unfinished) => ExpiryUnfinished(is_unfinished),
 });
 convert_struct!(PutOutput => pb::PutOutput { version, etag, seq, checksums });
 convert_struct!(DeleteOutput => pb::DeleteOutput { version, marker });

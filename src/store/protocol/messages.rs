@@ -70,6 +70,8 @@ pub(crate) enum KeyOp {
     FindDamage(HealDepth),
     /// Revert or delete a damaged version.
     ResolveDamage(Box<Resolution>),
+    /// Apply the bucket's lifecycle rules to this object or upload.
+    Expire,
 }
 
 /// A version that has no sequence number yet. Its shards are staged on drives or carried inline.
@@ -105,6 +107,8 @@ pub(crate) enum ForwardedResponse {
     ScanCoverage(Vec<DriveCoverage>),
     UnhealedKeys(Vec<Arc<RecordKey>>),
     Damage(Vec<DamagedVersion>),
+    /// Whether lifecycle rules require more changes to the key.
+    Expired(bool),
 }
 
 impl KeyOp {
@@ -132,7 +136,7 @@ impl KeyOp {
             Self::Put(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CompleteUpload(_) => {
                 true
             }
-            Self::Delete(_) | Self::ResolveDamage(_) => true,
+            Self::Delete(_) | Self::ResolveDamage(_) | Self::Expire => true,
             Self::FindDamage(_) => false,
             Self::UpdateMetadata(..) | Self::FindCompletedUpload(..) | Self::AbortUpload(_) => {
                 false

@@ -148,6 +148,7 @@ impl ErasureSet {
                 SetUploads::new(self).abort(&upload()?, *now).await?;
                 ForwardedResponse::Done
             }
+            KeyOp::Expire => ForwardedResponse::Expired(self.expire(&loc, &key).await?),
             KeyOp::ReadVersion(selector) => {
                 let decided = self.read_version_fenced(&loc, *selector).await?;
                 ForwardedResponse::Current(decided.map(|(header, _)| header))

@@ -81,6 +81,7 @@ fn test_snapshot() -> MetricsSnapshot {
         log_webhooks: Vec::new(),
         auth_failures: Vec::new(),
         auth_delayed: 0,
+        lifecycle: store::LifecycleStats::default(),
         heal: HealSnapshot {
             scanned: 9,
             healed: 2,

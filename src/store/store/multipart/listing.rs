@@ -94,6 +94,23 @@ impl<'a> Multipart<'a> {
         })
     }
 
+    /// Returns a page of the open uploads in `sets`, without reading their metadata.
+    pub(crate) async fn list_headers(
+        self,
+        sets: &[Arc<ErasureSet>],
+        request: &UploadsRequest,
+    ) -> Result<Vec<(UploadLocation, RecordHeader)>, Error> {
+        let mut found = Vec::new();
+        for set in sets {
+            let entries = self.scan_uploads(set, request).await?.into_iter();
+            let uploads = entries.filter_map(|(_, upload)| upload);
+            found.extend(uploads.map(|(header, upload_loc, _)| (upload_loc, header)));
+        }
+        found.sort_by(|(a, _), (b, _)| (a.key.as_str(), a.id).cmp(&(b.key.as_str(), b.id)));
+        found.truncate(request.max_entries);
+        Ok(found)
+    }
+
     /// Returns one set's entries for a page, plus one more to detect truncation.
     async fn scan_uploads(
         self,
@@ -143,7 +160,7 @@ impl<'a> Multipart<'a> {
     }
 
     /// Aborts the uploads created before `before` in all buckets, including deleted ones, and
-    /// returns their number.
+    /// returns their number. Uploads that a lifecycle rule covers are left to that rule.
     ///
     /// # Errors
     ///
@@ -206,7 +223,9 @@ impl<'a> Multipart<'a> {
             while expired.len() < ABORT_BATCH_LEN
                 && let Some((upload_loc, header)) = self.next_upload(set, &mut scan).await?
             {
-                expired.extend((header.modified < before).then_some(upload_loc));
+                let is_expired =
+                    header.modified < before && !set.has_abort_rule(&upload_loc, &header);
+                expired.extend(is_expired.then_some(upload_loc));
             }
             if expired.is_empty() {
                 return last_error.map_or(Ok(aborted), Err);

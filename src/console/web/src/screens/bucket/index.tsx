@@ -7,6 +7,7 @@ import { Access } from "./access";
 import { ConnectDialog } from "./connect";
 import { Cors } from "./cors";
 import { General } from "./general";
+import { Lifecycle } from "./lifecycle";
 import { BucketPolicy } from "./policy";
 import { Uploads } from "./uploads";
 
@@ -17,6 +18,7 @@ const TABS: Tab[] = [
   { id: "access", label: "Access", view: () => <Access bucket={currentBucket()} /> },
   { id: "policy", label: "Policy", view: () => <BucketPolicy bucket={currentBucket()} /> },
   { id: "cors", label: "CORS", view: () => <Cors bucket={currentBucket()} /> },
+  { id: "lifecycle", label: "Lifecycle", view: () => <Lifecycle bucket={currentBucket()} /> },
   { id: "uploads", label: "Incomplete uploads", view: () => <Uploads bucket={currentBucket()} /> },
 ];
 

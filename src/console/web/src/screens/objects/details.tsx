@@ -133,6 +133,7 @@ function decodeHeader(value = ""): string {
 
 function Metadata({ head: { size, etag, headers } }: { head: ObjectHead }) {
   const text = (name: string) => decodeHeader(headers[name]);
+  const expiry = /expiry-date="(.*?)"/.exec(text("x-amz-expiration"))?.[1];
   const custom = Object.keys(headers).filter((name) => name.startsWith(METADATA_PREFIX));
   return (
     <>
@@ -140,6 +141,7 @@ function Metadata({ head: { size, etag, headers } }: { head: ObjectHead }) {
         items={[
           ["Size", <span title={plural(size, "byte")}>{formatBytes(size)}</span>],
           ["Modified", <Time value={headers["last-modified"]} />],
+          ["Expires", expiry && <Time value={expiry} />],
           ["Type", text("content-type")],
           ["Encoding", text("content-encoding")],
           ["Disposition", text("content-disposition")],

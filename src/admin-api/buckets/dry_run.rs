@@ -1,0 +1,31 @@
+//! The dry run of lifecycle rules.
+
+use auth::{Action, Resource};
+use s3_types::{ErrorCode, S3Error, parse_lifecycle};
+use types::BucketName;
+
+use crate::context::AdminContext;
+use crate::response::{AdminResponse, json_response};
+
+/// Reports what the rules in the request body would change, from `marker` on.
+///
+/// The report names keys, so the caller must also be allowed to list what the rules cover.
+pub(crate) async fn lifecycle(
+    name: BucketName,
+    marker: Option<String>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let authorize = |action| {
+        let resource = Resource::Bucket(name.clone());
+        ctx.requester.authorize(&ctx.state, action, resource)
+    };
+    authorize(Action::ListBucketVersions)?;
+    let bucket = ctx.state.buckets.get(name.as_str());
+    let bucket = bucket.ok_or(ErrorCode::NoSuchBucket)?;
+    let rules = parse_lifecycle(&ctx.body)?;
+    if !rules.upload_prefixes().is_empty() {
+        authorize(Action::ListBucketMultipartUploads)?;
+    }
+    let report = ctx.deployment.dry_run_lifecycle(bucket, rules, marker);
+    json_response(&report.await?)
+}

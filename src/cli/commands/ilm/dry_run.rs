@@ -1,0 +1,69 @@
+//! `--dry-run`: asks the server what lifecycle rules would change now.
+
+use admin_types::lifecycle::DryRunReport;
+use http::Method;
+use serde_json::{Value, json};
+
+use super::document::rules_to_xml;
+use super::table::format_table;
+use crate::admin::AdminRequest;
+use crate::error::Error;
+use crate::output::format_size;
+use crate::session::Session;
+
+/// Evaluates `rules` against the whole bucket, and prints the result.
+pub(super) async fn run(session: &Session, path: &str, rules: &[Value]) -> Result<(), Error> {
+    let (client, remote) = session.resolve_bucket(path)?;
+    let (document, mut report) = (rules_to_xml(rules)?, DryRunReport::default());
+    loop {
+        let mut request = AdminRequest::new(&client, Method::POST, "lifecycle/dry-run")
+            .query("bucket", &remote.bucket)
+            .raw_body(document.clone().into_bytes());
+        if let Some(marker) = &report.next_marker {
+            request = request.query("marker", marker);
+        }
+        report.merge(request.read_json().await?);
+        if report.next_marker.is_none() {
+            let record = json!({ "target": path, "dryRun": report });
+            return session.output.print(record, format_report(&report));
+        }
+    }
+}
+
+fn format_report(report: &DryRunReport) -> String {
+    let due: u64 = report.totals.values().map(|total| total.count).sum();
+    let mut sections = Vec::new();
+    if due > 0 {
+        let examples = report.examples.iter().map(|it| {
+            let version = it.version_id.as_deref().filter(|id| *id != "null");
+            let version = version.map(|id| format!(" ({id})")).unwrap_or_default();
+            let name = format!("{}{version}", it.key.escape_debug());
+            [
+                it.action.clone(),
+                it.last_modified.clone(),
+                format_size(it.size),
+                name,
+            ]
+        });
+        let mut table = format_table(["ACTION", "MODIFIED", "SIZE", "KEY"], examples.collect());
+        if let more @ 1.. = due.saturating_sub(report.examples.len() as u64) {
+            table += &format!("\n... and {more} more");
+        }
+        let totals = report.totals.iter().map(|(action, total)| {
+            [
+                action.clone(),
+                total.count.to_string(),
+                format_size(total.bytes),
+            ]
+        });
+        sections = vec![
+            table,
+            format_table(["TOTAL", "COUNT", "SIZE"], totals.collect()),
+        ];
+    }
+    let scanned = report.scanned;
+    sections.push(format!(
+        "{due} of {scanned} versions and uploads are due now. Nothing was saved or deleted."
+    ));
+    sections.join("\n\n")
+}

@@ -1,0 +1,296 @@
+import { CalendarClock, Pencil, Plus, Trash2 } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { ALIAS, command, formatBytes, formatCount, plural, visible } from "../../format";
+import {
+  Async,
+  Button,
+  Checkbox,
+  Dialog,
+  Empty,
+  ErrorNotice,
+  Facts,
+  Form,
+  IconButton,
+  Notice,
+  PairsEditor,
+  Select,
+  Table,
+  TextField,
+  Time,
+  confirmAction,
+  openDialog,
+  useCloseDialog,
+  useQuery,
+} from "../../ui";
+import { option } from "../common/commands";
+import { useFields } from "../common/fields";
+import { EnabledStatus, Intro } from "../common/layout";
+import {
+  type DryRun,
+  EMPTY_FIELDS,
+  type Rule,
+  changeRules,
+  describeActions,
+  describeFilter,
+  dryRun,
+  fetchRules,
+} from "./lifecycle-rules";
+
+const ACTION_LABELS: Record<string, string> = {
+  "delete-object": "Delete permanently",
+  "add-delete-marker": "Hide behind a delete marker",
+  "delete-version": "Delete noncurrent version",
+  "remove-delete-marker": "Remove delete marker",
+  "abort-upload": "Abort upload",
+};
+
+const EXPIRATIONS = [
+  { value: "", label: "Keep" },
+  { value: "days", label: "Expire after a number of days" },
+  { value: "date", label: "Expire from a date on" },
+  { value: "markers", label: "Only remove delete markers that hide no version" },
+];
+
+export function Lifecycle({ bucket }: { bucket: string }) {
+  const query = useQuery((signal) => fetchRules(bucket, signal), [bucket]);
+  const edit = (rule?: Rule) => openDialog(<RuleDialog bucket={bucket} stored={rule} />);
+  const remove = ({ id }: Rule) =>
+    confirmAction({
+      title: "Remove this rule?",
+      message: `${visible(id)} stops expiring objects. What it has deleted is not restored.`,
+      submitLabel: "Remove rule",
+      success: "Rule removed",
+      command: command("ilm", "rule", "rm", "--id", id, `${ALIAS}/${bucket}`),
+      onSubmit: () => changeRules(bucket, (rules) => rules.filter((rule) => rule.id !== id)),
+    });
+  return (
+    <>
+      <Intro text="Rules delete objects, old versions and incomplete uploads in the background. Days end at midnight UTC.">
+        <Button variant="primary" icon={Plus} onClick={() => edit()}>
+          Add rule
+        </Button>
+      </Intro>
+      <Async query={query}>
+        {(rules) => (
+          <Table
+            label="Lifecycle rules"
+            rows={rules}
+            rowKey={(rule) => rule.id}
+            empty={<Empty icon={CalendarClock} title="No lifecycle rules" />}
+            columns={[
+              { header: "Name", cell: (rule) => visible(rule.id) },
+              {
+                header: "Status",
+                cell: (rule) => <EnabledStatus enabled={rule.status === "Enabled"} />,
+              },
+              { header: "Applies to", cell: describeFilter },
+              {
+                header: "Effect",
+                cell: (rule) => describeActions(rule).map((text) => <div key={text}>{text}</div>),
+                optional: true,
+              },
+              {
+                header: "",
+                cell: (rule) => (
+                  <>
+                    <IconButton
+                      icon={Pencil}
+                      label={`Edit ${visible(rule.id)}`}
+                      onClick={() => edit(rule)}
+                    />
+                    <IconButton
+                      icon={Trash2}
+                      label={`Remove ${visible(rule.id)}`}
+                      onClick={() => remove(rule)}
+                    />
+                  </>
+                ),
+              },
+            ]}
+          />
+        )}
+      </Async>
+    </>
+  );
+}
+
+function expirationKind({ days, date, markers }: Rule): string {
+  if (days) return "days";
+  if (date) return "date";
+  return markers === "true" ? "markers" : "";
+}
+
+/** Edits a rule, and then shows its dry run before it can be saved. */
+function RuleDialog({ bucket, stored }: { bucket: string; stored?: Rule }) {
+  const close = useCloseDialog();
+  const { tags: storedTags, ...storedFields } = stored ?? { ...EMPTY_FIELDS, tags: [] };
+  const [fields, bind] = useFields(storedFields);
+  const [tags, setTags] = useState(storedTags);
+  const [expiration, setExpiration] = useState(stored ? expirationKind(stored) : "days");
+  const [isReviewing, setReviewing] = useState(false);
+  const rule: Rule = {
+    ...fields,
+    tags,
+    days: expiration === "days" ? fields.days : "",
+    date: expiration === "date" ? fields.date : "",
+    markers: expiration === "markers" ? "true" : "",
+  };
+  const save = async () => {
+    await changeRules(bucket, (rules) =>
+      rules.some(({ id }) => id === stored?.id)
+        ? rules.map((other) => (other.id === stored?.id ? rule : other))
+        : [...rules, rule],
+    );
+    close();
+  };
+  const count = { type: "number", min: 1, step: 1 };
+  return (
+    <Dialog title={stored ? "Edit rule" : "Add rule"} wide>
+      {isReviewing ? (
+        <Form
+          key="review"
+          submitLabel="Save rule"
+          success="Rule saved"
+          command={stored ? undefined : addCommand(bucket, rule)}
+          onSubmit={save}
+          onCancel={close}
+        >
+          <Review bucket={bucket} rule={rule} />
+          <div>
+            <Button onClick={() => setReviewing(false)}>Change rule</Button>
+          </div>
+        </Form>
+      ) : (
+        <Form
+          key="edit"
+          submitLabel="Preview"
+          disabled={describeActions(rule).length === 0}
+          onSubmit={() => setReviewing(true)}
+          onCancel={close}
+        >
+          <TextField label="Name" required maxLength={255} {...bind("id")} />
+          <h3>Applies to</h3>
+          <TextField label="Key prefix" placeholder="All keys" {...bind("prefix")} />
+          <div class="field-columns">
+            <TextField label="Larger than (bytes)" {...count} min={0} {...bind("largerThan")} />
+            <TextField label="Smaller than (bytes)" {...count} {...bind("smallerThan")} />
+          </div>
+          <PairsEditor noun="tag" pairs={tags} onChange={setTags} />
+          <h3>Effect</h3>
+          <div class="field-columns">
+            <Select
+              label="Current versions"
+              options={EXPIRATIONS}
+              value={expiration}
+              onChange={setExpiration}
+            />
+            {expiration === "days" && (
+              <TextField label="Days" required {...count} {...bind("days")} />
+            )}
+            {expiration === "date" && (
+              <TextField label="Date" type="date" required {...bind("date")} />
+            )}
+          </div>
+          <div class="field-columns">
+            <TextField
+              label="Delete noncurrent versions after (days)"
+              {...count}
+              {...bind("noncurrentDays")}
+            />
+            <TextField label="Noncurrent versions to keep" {...count} max={100} {...bind("keep")} />
+          </div>
+          <TextField
+            label="Abort incomplete uploads after (days)"
+            {...count}
+            {...bind("uploadDays")}
+          />
+          <Checkbox
+            label="Enabled"
+            checked={fields.status === "Enabled"}
+            onChange={(isOn) => bind("status").onChange(isOn ? "Enabled" : "Disabled")}
+          />
+        </Form>
+      )}
+    </Dialog>
+  );
+}
+
+function addCommand(bucket: string, rule: Rule): string | undefined {
+  // The CLI has no way to escape its separators.
+  if (rule.tags.some(({ key, value }) => /[=&]/.test(key) || value.includes("&"))) return undefined;
+  return command(
+    ...["ilm", "rule", "add", `${ALIAS}/${bucket}`],
+    ...option("id", rule.id),
+    ...option("prefix", rule.prefix),
+    ...option("tags", rule.tags.map(({ key, value }) => `${key}=${value}`).join("&")),
+    ...option("size-gt", rule.largerThan),
+    ...option("size-lt", rule.smallerThan),
+    ...option("expire-days", rule.days),
+    ...option("expiry-date", rule.date),
+    rule.markers === "true" && "--expire-delete-marker",
+    ...option("noncurrent-expire-days", rule.noncurrentDays),
+    ...option("noncurrent-expire-newer", rule.keep),
+    ...option("abort-upload-days", rule.uploadDays),
+    rule.status !== "Enabled" && "--disable",
+  );
+}
+
+/** Shows what a rule would change now. The result grows while the bucket is being scanned. */
+function Review({ bucket, rule }: { bucket: string; rule: Rule }) {
+  const [result, setResult] = useState<DryRun>({ scanned: 0, totals: {}, examples: [] });
+  const query = useQuery((signal) => dryRun(bucket, rule, signal, setResult), []);
+  const totals = Object.entries(result.totals);
+  const due = totals.reduce((sum, [, { count }]) => sum + count, 0);
+  const checked = `${plural(result.scanned, "version or upload", "versions and uploads")} checked`;
+  return (
+    <>
+      <Facts
+        items={[
+          ["Applies to", describeFilter(rule)],
+          ["Effect", describeActions(rule).join(". ")],
+          ["Status", rule.status],
+        ]}
+      />
+      {query.error !== undefined ? (
+        <ErrorNotice title="The preview failed" error={query.error} retry={query.reload} />
+      ) : (
+        <div role="status">
+          <Notice
+            tone={due > 0 ? "warning" : "info"}
+            title={
+              query.loading
+                ? `Scanning the bucket: ${formatCount(due)} due so far`
+                : due > 0
+                  ? `${plural(due, "change")} would start at once`
+                  : "Nothing is due now"
+            }
+          >
+            {totals.map(([action, { count, bytes }]) => (
+              <p key={action}>
+                {ACTION_LABELS[action]}: {formatCount(count)} ({formatBytes(bytes)})
+              </p>
+            ))}
+            <p class="small muted">{checked}. More become due as they age.</p>
+          </Notice>
+        </div>
+      )}
+      {due > 0 && (
+        <Table
+          label="First changes"
+          rows={result.examples}
+          rowKey={(example) => result.examples.indexOf(example)}
+          columns={[
+            { header: "Key", cell: ({ key }) => visible(key) },
+            { header: "Change", cell: ({ action }) => ACTION_LABELS[action] },
+            { header: "Size", cell: ({ size }) => formatBytes(size), align: "right" },
+            {
+              header: "Modified",
+              cell: ({ lastModified }) => <Time value={lastModified} />,
+              optional: true,
+            },
+          ]}
+        />
+      )}
+    </>
+  );
+}

@@ -1,0 +1,330 @@
+//! Lifecycle configurations (S3 API Reference, `PutBucketLifecycleConfiguration`).
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+use lifecycle::{Deadline, Expiration, Filter, NoncurrentExpiration, Rule, Rules, Tag};
+use md5::{Digest, Md5};
+use types::Timestamp;
+
+use crate::error::{ErrorCode, S3Error};
+use crate::percent::encode_into;
+use crate::tags::{TagSet, TagTarget};
+use crate::time::{http_date, parse_iso8601};
+use crate::xml::read::Element;
+use crate::xml::write::Document;
+
+/// Maximum body size. Even with every character escaped, the rules fit into one Raft message.
+const BODY_MAX: usize = 448 << 10;
+const RULES_MAX: usize = 1000;
+const ID_CHARS_MAX: usize = 255;
+const PREFIX_LEN_MAX: usize = 1024;
+const KEPT_VERSIONS_MAX: u32 = 100;
+const DAY_MS: u64 = 86_400_000;
+
+const LARGER_THAN: &str = "ObjectSizeGreaterThan";
+const SMALLER_THAN: &str = "ObjectSizeLessThan";
+const ABORT_UPLOAD: &str = "AbortIncompleteMultipartUpload";
+const NONCURRENT: &str = "NoncurrentVersionExpiration";
+const DELETE_MARKER: &str = "ExpiredObjectDeleteMarker";
+/// An extension of MinIO.
+const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
+
+/// Parses and validates the body of `PutBucketLifecycleConfiguration`.
+///
+/// # Errors
+///
+/// - `MalformedXML` if the document violates the schema.
+/// - `InvalidArgument`, `InvalidRequest` or `InvalidTag` for an invalid value or combination.
+/// - `NotImplemented` for transitions, and for MinIO's actions that remove all versions at once.
+pub fn parse_lifecycle(body: &[u8]) -> Result<Rules, S3Error> {
+    let roots = ["LifecycleConfiguration", "BucketLifecycleConfiguration"];
+    let root = Element::parse_any(body, &roots, BODY_MAX)?;
+    // MinIO's exports contain the time of the last change.
+    root.allow_only(&["Rule", "ExpiryUpdatedAt"])?;
+    let elements = root.children.iter().filter(|child| child.name == "Rule");
+    let mut rules = elements.map(parse_rule).collect::<Result<Vec<_>, _>>()?;
+    if rules.is_empty() {
+        return Err(ErrorCode::MalformedXML.into());
+    }
+    if rules.len() > RULES_MAX {
+        let message = format!("A lifecycle configuration can have at most {RULES_MAX} rules.");
+        return Err(S3Error::invalid_request(message));
+    }
+    let (digest, mut ids) = (hex::encode(Md5::digest(body)), BTreeSet::new());
+    for (number, rule) in (1..).zip(&mut rules) {
+        if rule.id.is_empty() {
+            rule.id = format!("{digest:.16}-{number}");
+        }
+        if !ids.insert(rule.id.clone()) {
+            let message = "Rule ID must be unique. Found same ID for more than one rule";
+            return Err(S3Error::invalid_argument("ID", &rule.id, message));
+        }
+    }
+    Ok(rules.into())
+}
+
+fn parse_rule(element: &Element) -> Result<Rule, S3Error> {
+    for child in &element.children {
+        match child.name.as_str() {
+            "Transition" | "NoncurrentVersionTransition" => {
+                let message = "Lifecycle transitions are not implemented, because there are no \
+                               storage tiers. Remove the transition from the rule.";
+                return Err(S3Error::new(ErrorCode::NotImplemented, message));
+            }
+            "DelMarkerExpiration" => return Err(all_versions_error(&child.name)),
+            "ID" | "Status" | "Filter" | "Prefix" | "Expiration" | NONCURRENT | ABORT_UPLOAD => {}
+            _ => return Err(ErrorCode::MalformedXML.into()),
+        }
+    }
+    let (filter, has_legacy_prefix) = match (element.child("Filter")?, element.child("Prefix")?) {
+        (Some(_), Some(_)) => return Err(ErrorCode::MalformedXML.into()),
+        (Some(filter), None) => (parse_filter(filter)?, false),
+        (None, legacy) => (parse_conditions(element)?, legacy.is_some()),
+    };
+    let id = element.child("ID")?.map(Element::raw_text).transpose()?;
+    let expiration = element.child("Expiration")?.map(parse_expiration);
+    let noncurrent = element.child(NONCURRENT)?.map(parse_noncurrent);
+    let abort_upload_days = element.child(ABORT_UPLOAD)?.map(|abort| {
+        abort.allow_only(&["DaysAfterInitiation"])?;
+        parse_count(abort, "DaysAfterInitiation")?.ok_or(S3Error::from(ErrorCode::MalformedXML))
+    });
+    let rule = Rule {
+        id: id.unwrap_or_default().to_owned(),
+        enabled: match element.required_child("Status")?.trimmed_text()? {
+            "Enabled" => true,
+            "Disabled" => false,
+            _ => return Err(ErrorCode::MalformedXML.into()),
+        },
+        filter,
+        has_legacy_prefix,
+        expiration: expiration.transpose()?,
+        noncurrent: noncurrent.transpose()?,
+        abort_upload_days: abort_upload_days.transpose()?,
+    };
+    validate_rule(&rule)?;
+    Ok(rule)
+}
+
+fn all_versions_error(element: &str) -> S3Error {
+    let message = format!(
+        "{element} is not implemented. Combine Expiration with NoncurrentVersionExpiration instead."
+    );
+    S3Error::new(ErrorCode::NotImplemented, message)
+}
+
+fn validate_rule(rule: &Rule) -> Result<(), S3Error> {
+    let invalid = |message: &str| Err(S3Error::invalid_request(message.to_owned()));
+    let filter = &rule.filter;
+    if rule.id.chars().count() > ID_CHARS_MAX {
+        let message = "ID length should not exceed allowed limit of 255";
+        return Err(S3Error::invalid_argument("ID", &rule.id, message));
+    }
+    if rule.expiration.is_none() && rule.noncurrent.is_none() && rule.abort_upload_days.is_none() {
+        return invalid("At least one action needs to be specified in a rule");
+    }
+    if filter.key_prefix().len() > PREFIX_LEN_MAX {
+        return invalid("The maximum size of a prefix is 1024");
+    }
+    if let (Some(lower), Some(upper)) = (filter.larger_than, filter.smaller_than)
+        && lower >= upper
+    {
+        return invalid(
+            "'ObjectSizeLessThan' has to be a value greater than 'ObjectSizeGreaterThan'.",
+        );
+    }
+    if rule.has_legacy_prefix && rule.noncurrent.is_some_and(|it| it.keep.is_some()) {
+        return invalid("NewerNoncurrentVersions can only be used in a rule that has a Filter.");
+    }
+    let action = match (rule.abort_upload_days, rule.expiration) {
+        (Some(_), _) => ABORT_UPLOAD,
+        (_, Some(Expiration::DeleteMarker(true))) => DELETE_MARKER,
+        _ => return Ok(()),
+    };
+    match (filter.tags.is_empty(), filter.has_size_bound()) {
+        (false, _) => invalid(&format!("{action} cannot be specified with Tags.")),
+        (_, true) => invalid(&format!("{action} cannot be specified with Object Size.")),
+        (true, false) => Ok(()),
+    }
+}
+
+fn parse_filter(filter: &Element) -> Result<Filter, S3Error> {
+    let conditions = filter.child("And")?.unwrap_or(filter);
+    // A prefix without its element must not become a filter that matches everything.
+    let has_text = conditions.trimmed_text().is_ok_and(|text| !text.is_empty());
+    if filter.children.len() > 1 || has_text {
+        return Err(ErrorCode::MalformedXML.into());
+    }
+    conditions.allow_only(&["Prefix", "Tag", LARGER_THAN, SMALLER_THAN])?;
+    parse_conditions(conditions)
+}
+
+fn parse_conditions(parent: &Element) -> Result<Filter, S3Error> {
+    let mut tags: Vec<Tag> = Vec::new();
+    let mut keys = BTreeSet::new();
+    for tag in parent.children.iter().filter(|child| child.name == "Tag") {
+        tag.allow_only(&["Key", "Value"])?;
+        let key = tag.required_child("Key")?.raw_text()?;
+        if !keys.insert(key) {
+            return Err(S3Error::invalid_request(
+                "Duplicate Tag Keys are not allowed.",
+            ));
+        }
+        let value = tag.child("Value")?.map(Element::raw_text).transpose()?;
+        tags.push((key.to_owned(), value.unwrap_or_default().to_owned()));
+    }
+    let size = |name: &'static str, min: i64| match parse_child::<i64>(parent, name)? {
+        Some(size) if size < min => {
+            let message = format!("'{name}' must be at least {min}.");
+            Err(S3Error::new(ErrorCode::InvalidArgument, message))
+        }
+        size => Ok(size.map(i64::unsigned_abs)),
+    };
+    let prefix = parent.child("Prefix")?.map(Element::raw_text).transpose()?;
+    Ok(Filter {
+        prefix: prefix.map(str::to_owned),
+        tags: TagSet::new(tags, TagTarget::Object)?.pairs().to_vec(),
+        larger_than: size(LARGER_THAN, 0)?,
+        smaller_than: size(SMALLER_THAN, 1)?,
+    })
+}
+
+fn parse_expiration(element: &Element) -> Result<Expiration, S3Error> {
+    element.allow_only(&["Days", "Date", DELETE_MARKER, ALL_VERSIONS])?;
+    if parse_child(element, ALL_VERSIONS)? == Some(true) {
+        return Err(all_versions_error(ALL_VERSIONS));
+    }
+    let date = element.child("Date")?.map(parse_date).transpose()?;
+    match (
+        parse_count(element, "Days")?,
+        date,
+        parse_child(element, DELETE_MARKER)?,
+    ) {
+        (Some(days), None, None | Some(false)) => Ok(Expiration::Days(days)),
+        (None, Some(date), None | Some(false)) => Ok(Expiration::Date(date)),
+        (None, None, Some(is_enabled)) => Ok(Expiration::DeleteMarker(is_enabled)),
+        _ => Err(ErrorCode::MalformedXML.into()),
+    }
+}
+
+fn parse_date(element: &Element) -> Result<u64, S3Error> {
+    let text = element.trimmed_text()?;
+    let date = parse_iso8601(text).ok_or(ErrorCode::MalformedXML)?;
+    if !date.as_millis().is_multiple_of(DAY_MS) {
+        let message = "'Date' must be at midnight GMT";
+        return Err(S3Error::invalid_argument("Date", text, message));
+    }
+    Ok(date.as_millis())
+}
+
+/// S3 requires `NoncurrentDays`, but `mc ilm rule add --noncurrent-expire-newer` omits it.
+fn parse_noncurrent(element: &Element) -> Result<NoncurrentExpiration, S3Error> {
+    element.allow_only(&["NoncurrentDays", "NewerNoncurrentVersions"])?;
+    let days = parse_count(element, "NoncurrentDays")?;
+    match parse_count(element, "NewerNoncurrentVersions")? {
+        None if days.is_none() => Err(ErrorCode::MalformedXML.into()),
+        Some(keep) if keep > KEPT_VERSIONS_MAX => Err(S3Error::new(
+            ErrorCode::InvalidArgument,
+            format!("'NewerNoncurrentVersions' must be at most {KEPT_VERSIONS_MAX}"),
+        )),
+        keep => Ok(NoncurrentExpiration { days, keep }),
+    }
+}
+
+/// Parses an optional child that must be a positive 32-bit integer.
+fn parse_count(action: &Element, name: &'static str) -> Result<Option<u32>, S3Error> {
+    match parse_child::<i32>(action, name)? {
+        Some(count @ ..=0) => Err(S3Error::invalid_argument(
+            name,
+            &count.to_string(),
+            format!(
+                "'{name}' for {} action must be a positive integer",
+                action.name
+            ),
+        )),
+        count => Ok(count.map(i32::unsigned_abs)),
+    }
+}
+
+fn parse_child<T: FromStr>(parent: &Element, name: &str) -> Result<Option<T>, S3Error> {
+    let Some(child) = parent.child(name)? else {
+        return Ok(None);
+    };
+    let value = child.trimmed_text()?.parse();
+    value.map(Some).map_err(|_| ErrorCode::MalformedXML.into())
+}
+
+/// Serializes the `GetBucketLifecycleConfiguration` response.
+pub fn lifecycle_configuration(rules: &Rules) -> String {
+    let mut document = Document::new("LifecycleConfiguration");
+    for rule in rules.iter() {
+        document.element("Rule", |d| write_rule(d, rule));
+    }
+    document.finish()
+}
+
+fn write_rule(document: &mut Document, rule: &Rule) {
+    document.text("ID", &rule.id);
+    match rule.has_legacy_prefix {
+        true => write_conditions(document, &rule.filter),
+        false => document.element("Filter", |d| write_filter(d, &rule.filter)),
+    }
+    document.text("Status", if rule.enabled { "Enabled" } else { "Disabled" });
+    if let Some(expiration) = rule.expiration {
+        document.element("Expiration", |d| match expiration {
+            Expiration::Days(days) => d.unescaped_text("Days", days),
+            Expiration::Date(millis) => d.time("Date", Timestamp::from_millis(millis)),
+            Expiration::DeleteMarker(is_enabled) => d.unescaped_text(DELETE_MARKER, is_enabled),
+        });
+    }
+    if let Some(noncurrent) = rule.noncurrent {
+        document.element(NONCURRENT, |d| {
+            write_number(d, "NoncurrentDays", noncurrent.days);
+            write_number(d, "NewerNoncurrentVersions", noncurrent.keep);
+        });
+    }
+    if let Some(days) = rule.abort_upload_days {
+        document.element(ABORT_UPLOAD, |d| {
+            d.unescaped_text("DaysAfterInitiation", days);
+        });
+    }
+}
+
+fn write_filter(document: &mut Document, filter: &Filter) {
+    let bounds = filter.larger_than.iter().chain(&filter.smaller_than);
+    match filter.prefix.iter().count() + filter.tags.len() + bounds.count() {
+        0 | 1 => write_conditions(document, filter),
+        _ => document.element("And", |d| write_conditions(d, filter)),
+    }
+}
+
+fn write_conditions(document: &mut Document, filter: &Filter) {
+    document.optional("Prefix", filter.prefix.as_deref());
+    for (key, value) in &filter.tags {
+        document.element("Tag", |d| {
+            d.text("Key", key);
+            d.text("Value", value);
+        });
+    }
+    write_number(document, LARGER_THAN, filter.larger_than);
+    write_number(document, SMALLER_THAN, filter.smaller_than);
+}
+
+fn write_number(document: &mut Document, name: &str, number: Option<impl Into<u64>>) {
+    if let Some(number) = number {
+        document.unescaped_text(name, number.into());
+    }
+}
+
+/// Returns the value of the `x-amz-expiration` header.
+pub fn expiration_header(deadline: Deadline<'_>) -> String {
+    let (date, id) = (http_date(deadline.at), rule_id_header(deadline.rule));
+    format!("expiry-date=\"{date}\", rule-id=\"{id}\"")
+}
+
+/// Returns a rule's ID in the percent-encoding that response headers use.
+pub fn rule_id_header(rule: &Rule) -> String {
+    let mut encoded = String::new();
+    encode_into(&mut encoded, &rule.id);
+    encoded.replace('+', "%20")
+}

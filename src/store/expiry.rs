@@ -1,0 +1,242 @@
+//! Applies lifecycle rules to one key or multipart upload (decision 0055).
+//!
+//! A scanner only nominates the key. The leaseholder reads its history under the key's lock,
+//! evaluates its own copy of the rules, and deletes as for a client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use drive::{KeySpace, VersionSelector};
+use lifecycle::{Action, ActionKind, Clock, Rules, Version};
+use types::{BucketId, ObjectKey, RecordHeader, RecordKind};
+
+use crate::commit::recovery::{UNDECIDABLE, recover_key};
+use crate::error::Error;
+use crate::multipart::SetUploads;
+use crate::object::get::live_versions;
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::write::{DeleteParams, Versioning};
+use crate::record::location::{KeyLocation, UploadLocation};
+use crate::record::metadata::ObjectMetadata;
+use crate::set::{DriveResponses, ErasureSet};
+
+/// How many changes one request makes to a key, so that it ends well within a forwarding timeout.
+const ACTIONS_PER_REQUEST_MAX: usize = 100;
+
+/// The inputs of an evaluation that are the same for all keys of a bucket.
+pub(crate) struct Evaluation<'a> {
+    pub(crate) rules: &'a Rules,
+    pub(crate) versioning: Versioning,
+    pub(crate) clock: Clock,
+}
+
+impl<'a> Evaluation<'a> {
+    /// Returns the changes that are due if no version has tags, and the indices of the versions
+    /// whose tags could add more.
+    pub(crate) fn without_tags(
+        &self,
+        key: &str,
+        headers: &[RecordHeader],
+    ) -> (Vec<Action<'a>>, BTreeSet<usize>) {
+        let mut needed = BTreeSet::new();
+        let actions = self.due_actions(key, headers, |index| {
+            needed.insert(index);
+            &[]
+        });
+        (actions, needed)
+    }
+
+    fn due_actions<'t>(
+        &self,
+        key: &str,
+        headers: &[RecordHeader],
+        tags_of: impl FnMut(usize) -> &'t [lifecycle::Tag],
+    ) -> Vec<Action<'a>> {
+        let versions: Vec<Version> = headers.iter().map(Version::from).collect();
+        let versioning = match self.versioning {
+            Versioning::Off => lifecycle::Versioning::Off,
+            Versioning::Suspended => lifecycle::Versioning::Suspended,
+            Versioning::Enabled => lifecycle::Versioning::Enabled,
+        };
+        self.rules
+            .due_actions(key, &versions, versioning, self.clock, tags_of)
+    }
+}
+
+impl ErasureSet {
+    /// Returns the changes that are due for a key with the live versions `headers`, newest first.
+    ///
+    /// Reads only the metadata that decides the result, from `responses` if they have it.
+    pub(crate) async fn due_actions<'a>(
+        self: &Arc<Self>,
+        (loc, key): (&KeyLocation, &str),
+        headers: &[RecordHeader],
+        responses: &DriveResponses,
+        evaluation: &Evaluation<'a>,
+    ) -> Result<Vec<Action<'a>>, Error> {
+        let (mut actions, needed) = evaluation.without_tags(key, headers);
+        let load = |index: usize| self.load_metadata(loc, headers.get(index), responses);
+        if !needed.is_empty() {
+            let mut tags = BTreeMap::new();
+            for index in needed {
+                tags.extend(load(index).await?.map(|metadata| (index, metadata.tags)));
+            }
+            let tags_of = |index| tags.get(&index).map_or(&[][..], Vec::as_slice);
+            actions = evaluation.due_actions(key, headers, tags_of);
+        }
+        if self.lock_config(loc).is_none() {
+            return Ok(actions);
+        }
+        // Deletion enforces the lock. Checking it here keeps protected versions out of dry runs,
+        // and avoids nominating them in every scan.
+        let is_unprotected = |ObjectMetadata { lock, .. }| {
+            let is_retained = lock
+                .retention
+                .is_some_and(|it| it.until > evaluation.clock.now);
+            !is_retained && lock.legal_hold != Some(true)
+        };
+        let mut allowed = Vec::new();
+        for action in actions {
+            let is_object = |header: &RecordHeader| header.kind == RecordKind::Object;
+            let removes_object = action.kind != ActionKind::AddDeleteMarker
+                && headers.get(action.index).is_some_and(is_object);
+            if !removes_object || load(action.index).await?.is_some_and(is_unprotected) {
+                allowed.push(action);
+            }
+        }
+        Ok(allowed)
+    }
+
+    /// Returns a version's metadata, or `None` if it is corrupt or has just been replaced. Such a
+    /// version is left alone, and must not keep the others from expiring.
+    async fn load_metadata(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        header: Option<&RecordHeader>,
+        responses: &DriveResponses,
+    ) -> Result<Option<ObjectMetadata>, Error> {
+        let header = header.ok_or(Error::Damaged)?;
+        let record = self.load_record(loc, header, responses).await;
+        match record.and_then(|record| Ok(ObjectMetadata::decode(&record.metadata)?)) {
+            Err(Error::Damaged) => Ok(None),
+            metadata => metadata.map(Some),
+        }
+    }
+
+    /// Returns the time for evaluating rules, unless too few nodes report theirs.
+    pub(crate) fn lifecycle_clock(&self) -> Option<Clock> {
+        let day = self.lifecycle.get()?.day();
+        self.majority_time().map(|now| Clock { now, day })
+    }
+
+    fn rules_and_clock(&self, bucket: BucketId) -> Option<(Rules, Clock)> {
+        let rules = self.lifecycle.get()?.rules(bucket);
+        rules.zip(self.lifecycle_clock())
+    }
+
+    /// Makes the changes that are due for an object or upload. Returns whether it stopped before
+    /// the last one.
+    pub(crate) async fn expire(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        key: &ObjectKey,
+    ) -> Result<bool, Error> {
+        if loc.record_key.space() == KeySpace::Objects {
+            return Box::pin(self.expire_versions(loc, key.as_str())).await;
+        }
+        let upload_loc = UploadLocation::from_record_key(self.deployment, &loc.record_key);
+        Box::pin(self.expire_upload(&upload_loc.ok_or(Error::Damaged)?)).await?;
+        Ok(false)
+    }
+
+    async fn expire_versions(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        key: &str,
+    ) -> Result<bool, Error> {
+        let guard = self.leaseholder.lock(&loc.record_key).await?;
+        let all = VersionSelector::All;
+        let recovered = recover_key(self, &guard, &loc.record_key, loc.slot, all).await?;
+        if !recovered.history.presumed.is_empty() {
+            return Err(UNDECIDABLE);
+        }
+        let Some((rules, clock)) = self.rules_and_clock(loc.record_key.bucket()) else {
+            return Ok(false);
+        };
+        let (lease, headers) = (recovered.lease, live_versions(recovered.history.versions));
+        let evaluation = Evaluation {
+            rules: &rules,
+            versioning: self.effective_versioning(loc, lease, Versioning::Off)?,
+            clock,
+        };
+        let actions = self.due_actions((loc, key), &headers, &recovered.responses, &evaluation);
+        for (done, action) in actions.await?.into_iter().enumerate() {
+            if done == ACTIONS_PER_REQUEST_MAX || done > 0 && guard.has_waiting_client() {
+                return Ok(true);
+            }
+            let header = headers.get(action.index).ok_or(Error::Damaged)?;
+            let delete = DeleteParams {
+                versioning: evaluation.versioning,
+                version: match action.kind {
+                    ActionKind::DeleteObject | ActionKind::AddDeleteMarker => None,
+                    _ => Some(header.version),
+                },
+                preconditions: Preconditions::Unconditional,
+                now: clock.now,
+                bypass_governance: false,
+            };
+            match self
+                .delete_locked(loc, guard.clone(), Some(lease), &delete)
+                .await
+            {
+                Ok(_) => self.counters.count_lifecycle_action(action.kind),
+                Err(Error::ObjectLocked) => continue,
+                Err(error) => return Err(error),
+            }
+            tracing::debug!(
+                object = self.object_name(&loc.record_key),
+                version = %header.version,
+                action = action.kind.as_str(),
+                rule = action.rule.id,
+                "applied lifecycle rule"
+            );
+        }
+        Ok(false)
+    }
+
+    /// Aborts an upload if that is due. The result depends only on its key and its creation time,
+    /// which never change.
+    async fn expire_upload(self: &Arc<Self>, upload_loc: &UploadLocation) -> Result<(), Error> {
+        let loc = &upload_loc.upload;
+        let found = self.read_version(loc, VersionSelector::Latest).await?;
+        let context = self.rules_and_clock(loc.record_key.bucket());
+        let Some(((header, _), (rules, clock))) = found.zip(context) else {
+            return Ok(());
+        };
+        let deadline = rules.upload_deadline(upload_loc.key.as_str(), header.modified, clock.day);
+        if deadline.is_none_or(|deadline| deadline.at > clock.now) {
+            return Ok(());
+        }
+        match SetUploads::new(self).abort(upload_loc, clock.now).await {
+            Ok(()) => self
+                .counters
+                .count_lifecycle_action(ActionKind::AbortUpload),
+            Err(Error::NoSuchUpload) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Returns whether a lifecycle rule determines when an upload is aborted.
+    pub(crate) fn has_abort_rule(
+        &self,
+        upload_loc: &UploadLocation,
+        header: &RecordHeader,
+    ) -> bool {
+        self.lifecycle.get().is_some_and(|source| {
+            let rules = source.rules(upload_loc.upload.record_key.bucket());
+            let (key, day) = (upload_loc.key.as_str(), source.day());
+            rules.is_some_and(|rules| rules.upload_deadline(key, header.modified, day).is_some())
+        })
+    }
+}
