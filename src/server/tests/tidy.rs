@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 22] = [
+const LAYERS: [&[&str]; 23] = [
     &["types"],
     &["lifecycle"],
     &[
@@ -48,7 +48,7 @@ const LAYERS: [&[&str]; 22] = [
     &["dev-features"],
 ];
 /// Crates up to this layer are pure: no I/O, clock or randomness.
-const PURE_LAYER_MAX: usize = 2;
+const PURE_LAYER_MAX: usize = 3;
 /// Crates with large futures that several other crates await.
 const BOXED_FUTURE_CRATES: [&str; 8] = [
     "cluster-state",
