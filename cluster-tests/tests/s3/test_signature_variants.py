@@ -107,6 +107,17 @@ def test_signatures_survive_nginx(server, proxy_port):
     assert send(proxy_port, "GET", path, sign("GET", "s3.example.test:9000", path, "", {}, b"")) == 403
 
 
+def test_second_port_cannot_redirect_a_signature_to_another_bucket():
+    with Server(drives=1, variables={"SARSEN_DOMAIN": "s3.test"}) as server:
+        s3, host = server.client(), "photos.s3.test:9000"
+        for bucket in ("photos", "private"):
+            s3.create_bucket(Bucket=bucket)
+        s3.put_object(Bucket="private", Key="k")
+        signed = sign("GET", host, "/private/k", "", {}, b"")
+        assert send(server.port, "GET", "/private/k", signed) == 404
+        assert send(server.port, "GET", "/private/k", {**signed, "host": f"{host}:80"}) == 403
+
+
 def test_sdks_work_through_nginx(server, proxy_port, tmp_path):
     bucket, file = server.bucket(), tmp_path / "file"
     file.write_bytes(b"data")

@@ -62,9 +62,13 @@ fn equivalent_hosts(headers: &HeaderMap) -> Vec<HeaderValue> {
         return Vec::new();
     };
     // The colons of an IPv6 address are within brackets.
-    let has_port = host.contains(':') && !host.ends_with(']');
-    let equivalent = |port: &str| match has_port {
-        true => host.strip_suffix(port)?.parse().ok(),
+    let has_port = |host: &str| host.contains(':') && !host.ends_with(']');
+    let equivalent = |port: &str| match has_port(host) {
+        true => {
+            // `bucket.domain:9000:80` names no bucket, so the path would select another one.
+            let name = host.strip_suffix(port).filter(|name| !has_port(name))?;
+            name.parse().ok()
+        }
         false => format!("{host}{port}").parse().ok(),
     };
     DEFAULT_PORTS.into_iter().filter_map(equivalent).collect()
@@ -98,6 +102,7 @@ mod tests {
         );
         assert_eq!(originals("host", &[("host", "a:443")]), ["a"]);
         assert_eq!(originals("host", &[("host", "a:8080")]), [""; 0]);
+        assert_eq!(originals("host", &[("host", "a:9000:80")]), [""; 0]);
     }
 
     #[test]
