@@ -4,6 +4,7 @@ import json
 
 import pytest
 from minio import Minio
+from minio.error import MinioAdminException
 
 from harness import SECRET, assert_error
 from harness.iam import new_policy, new_user, policy, statement
@@ -101,3 +102,12 @@ def test_session_policy_may_have_statements_for_aws_kms(server):
     s3 = server.client(keys["SecretAccessKey"], keys["AccessKeyId"], keys["SessionToken"])
     s3.put_object(Bucket=bucket, Key="table/k")
     assert_error("AccessDenied", s3.put_object, Bucket=bucket, Key="k")
+
+
+def test_excluding_iam_actions_does_not_grant_administration(server):
+    power_user = {"Effect": "Allow", "NotAction": ["iam:*"], "Resource": "*"}
+    for statements in ([power_user], [statement("Allow", "*", "*"), statement("Deny", "iam:*", "*")]):
+        with pytest.raises(MinioAdminException, match="Excluding iam"):
+            new_policy(server, *statements)
+    user, _ = new_user(server, new_policy(server, {**power_user, "NotAction": ["iam:*", "admin:*"]}))
+    assert statuses(server, user, "GET /", "GET /minio/admin/v3/list-users") == [200, 403]

@@ -59,6 +59,7 @@ fn check_statement(statement: &Statement, kind: PolicyKind) -> Result<(), String
     if statement.effect == "Deny" {
         check_denial(statement, &actions)?;
     }
+    check_iam_exclusion(statement)?;
     let operators = statement.condition.0.iter();
     for (key, _) in operators.flat_map(|(_, keys)| &keys.0) {
         let folded = key.to_ascii_lowercase();
@@ -69,6 +70,28 @@ fn check_statement(statement: &Statement, kind: PolicyKind) -> Result<(), String
         }
     }
     Ok(())
+}
+
+/// Rejects a statement that withholds AWS's `iam:` actions but not their counterparts here.
+///
+/// Otherwise AWS's policy for power users, an Allow with `"NotAction": "iam:*"`, would let its
+/// holders administer users.
+fn check_iam_exclusion(statement: &Statement) -> Result<(), String> {
+    let withheld = match statement.effect == "Deny" {
+        true => list(&statement.action),
+        false => list(&statement.not_action),
+    };
+    let find = |prefix: &str| {
+        let mut names = withheld.iter();
+        names.find(|name| name.to_ascii_lowercase().starts_with(prefix))
+    };
+    match (find("iam:"), find("admin:")) {
+        (Some(name), None) => Err(format!(
+            "Excluding {name} has no effect, because admin actions manage users and policies. \
+             Add admin:* to the same list."
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Rejects an Allow that limits admin, KMS or STS actions to resources that they do not act on.
