@@ -206,6 +206,13 @@ def test_dry_run_reveals_only_what_the_caller_may_list(server):
         admin_request(server, "POST", "lifecycle/dry-run", payload, query, code, user=user, secret=SECRET)
 
 
+def test_dry_run_is_denied_like_a_listing_of_the_whole_bucket(server):
+    bucket, payload = server.bucket(), document(rule("a", **DAYS))
+    denial = statement("Deny", "s3:ListBucketVersions", bucket, Condition={"StringEquals": {"s3:prefix": ""}})
+    user, _ = new_user(server, new_policy(server, statement("Allow", "s3:*", bucket), denial))
+    admin_request(server, "POST", "lifecycle/dry-run", payload, f"bucket={bucket}", 403, user=user, secret=SECRET)
+
+
 @pytest.mark.also_on_cluster
 def test_long_history_is_trimmed_by_one_scan(server):
     s3 = server.client()

@@ -1,6 +1,6 @@
 //! The dry run of lifecycle rules.
 
-use auth::{Action, Resource};
+use auth::{Action, ConditionValues, Resource};
 use s3_types::{ErrorCode, S3Error, parse_lifecycle};
 use types::BucketName;
 
@@ -15,9 +15,13 @@ pub(crate) async fn lifecycle(
     marker: Option<String>,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
+    // The scan can reach every key, as a listing with an empty prefix does.
+    let mut keys = ConditionValues::default();
+    keys.set("s3:prefix", "");
+    let requester = ctx.requester.with_keys(&keys);
     let authorize = |action| {
         let resource = Resource::Bucket(name.clone());
-        ctx.requester.authorize(&ctx.state, action, resource)
+        requester.authorize(&ctx.state, action, resource)
     };
     authorize(Action::ListBucketVersions)?;
     let bucket = ctx.state.buckets.get(name.as_str());
