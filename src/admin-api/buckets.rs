@@ -56,6 +56,8 @@ const REPORT_KEYS: [(&str, &str); 13] = [
     ("replication.xml", "replication"),
     (REMOTE_TARGETS, "remoteTargets"),
 ];
+const LIFECYCLE_SKIPPED_MESSAGE: &str = "The rules were skipped, because they could delete objects \
+    permanently without the archive's versioning and object lock. Correct those, and import again.";
 
 /// Exports the configuration of one bucket, or of all.
 pub(crate) fn export(only: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -140,31 +142,13 @@ pub(crate) async fn import(
         let known = REPORT_KEYS.iter().find(|(file, _)| *file == setting);
         let setting_name = known.map_or(path.as_str(), |(_, name)| name);
         if let Some((bucket, id)) = report.get_mut(name).zip(ids.get(name)) {
-            let (is_set, error) = match import_setting(name, *id, setting, &file, ctx).await {
-                Ok(()) => (
-                    true,
-                    missing_key_warning(setting, &file, ctx)
-                        .await
-                        .unwrap_or_default(),
-                ),
-                // Keeping too many versions can be corrected later; keeping none cannot.
-                Err(error) if setting == VERSIONING && has_exclusions(&file) => {
-                    let enabled =
-                        s3_types::versioning_configuration(Some(s3_types::Versioning::Enabled));
-                    match import_setting(name, *id, setting, enabled.as_bytes(), ctx).await {
-                        Ok(()) => (
-                            true,
-                            format!(
-                                "Versioning is enabled without exclusions. {}",
-                                error.message
-                            ),
-                        ),
-                        Err(error) => (false, error.message.to_string()),
-                    }
-                }
-                Err(error) => (false, error.message.to_string()),
+            let result = match setting == LIFECYCLE && lacks_protection(bucket) {
+                true => SettingImportResult {
+                    is_set: false,
+                    error: LIFECYCLE_SKIPPED_MESSAGE.to_owned(),
+                },
+                false => import_and_report(name, *id, setting, &file, ctx).await,
             };
-            let result = SettingImportResult { is_set, error };
             bucket.settings.insert(setting_name.to_owned(), result);
         }
     }
@@ -185,6 +169,46 @@ pub(crate) async fn import(
     }
     report.values_mut().for_each(summarize_errors);
     json_response(&BucketImportReport { buckets: report })
+}
+
+/// Imports one setting, and returns its entry in the report.
+async fn import_and_report(
+    name: &str,
+    id: BucketId,
+    setting: &str,
+    file: &[u8],
+    ctx: &AdminContext,
+) -> SettingImportResult {
+    let (is_set, error) = match import_setting(name, id, setting, file, ctx).await {
+        Ok(()) => (
+            true,
+            missing_key_warning(setting, file, ctx)
+                .await
+                .unwrap_or_default(),
+        ),
+        // Keeping too many versions can be corrected later; keeping none cannot.
+        Err(error) if setting == VERSIONING && has_exclusions(file) => {
+            let enabled = s3_types::versioning_configuration(Some(s3_types::Versioning::Enabled));
+            match import_setting(name, id, setting, enabled.as_bytes(), ctx).await {
+                Ok(()) => (
+                    true,
+                    format!(
+                        "Versioning is enabled without exclusions. {}",
+                        error.message
+                    ),
+                ),
+                Err(error) => (false, error.message.to_string()),
+            }
+        }
+        Err(error) => (false, error.message.to_string()),
+    };
+    SettingImportResult { is_set, error }
+}
+
+/// Returns whether the import of a bucket's versioning or object lock has failed.
+fn lacks_protection(bucket: &BucketImportResult) -> bool {
+    let mut settings = bucket.settings.iter();
+    settings.any(|(name, result)| matches!(name.as_str(), "versioning" | "olock") && !result.is_set)
 }
 
 /// Repeats the errors of a bucket's settings as the bucket's error, which `mc` prints.

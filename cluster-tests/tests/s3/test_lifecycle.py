@@ -269,6 +269,16 @@ def test_rules_are_exported_and_imported_with_the_bucket(server):
     assert "transitions are not implemented" in report[f"{bucket}-tiered"]["error"]
 
 
+@pytest.mark.parametrize("rejected", ["versioning.xml", "object-lock.xml"])
+def test_import_skips_rules_if_versioning_or_object_lock_is_rejected(server, rejected):
+    s3, bucket = server.client(), server.bucket()
+    files = {f"{bucket}/{rejected}": b"<Invalid/>", f"{bucket}/lifecycle.xml": document(rule("a", **NOW))}
+    report = admin_request(server, "PUT", "import-bucket-metadata", build_zip(files))["buckets"]
+    assert not report[bucket]["lifecycle"]["isSet"], report
+    with pytest.raises(s3.exceptions.ClientError, match="NoSuchLifecycleConfiguration"):
+        s3.get_bucket_lifecycle_configuration(Bucket=bucket)
+
+
 def test_minio_sdk_sets_and_reads_rules(server):
     bucket = server.bucket()
     client = minio.Minio(server.address, access_key=USER, secret_key=PASSWORD, secure=False, region=REGION)
