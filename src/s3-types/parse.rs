@@ -148,6 +148,11 @@ pub fn parse(
     };
     let keys = CustomerKeys::from_headers(&headers)?;
     let extension = Extension::parse(&headers, &mut op)?;
+    if extension == Some(Extension::ForceDelete) && query.value("prefix").is_some() {
+        return Err(S3Error::invalid_request(
+            "A forced delete has no prefix parameter. Put the prefix in the path.",
+        ));
+    }
     // Only validated: SSE-KMS always uses a bucket key.
     extension::flag(&headers, "x-amz-server-side-encryption-bucket-key-enabled")?;
     Ok(Request {

@@ -90,6 +90,7 @@ def test_forced_delete_removes_all_versions_at_and_below_a_key(server):
     assert server.signed_request("DELETE", f"/{bucket}/e/", headers=FORCE)[0] == 204
     assert versions(s3, bucket) == ["a.txt", "ab", "e"]
 
+    assert server.signed_request("DELETE", f"/{bucket}", headers=FORCE, query="prefix=a")[0] == 400
     s3.create_multipart_upload(Bucket=bucket, Key="upload")
     assert server.signed_request("DELETE", f"/{bucket}", headers=FORCE)[0] == 204
     assert_error("NoSuchBucket", s3.list_objects_v2, Bucket=bucket)

@@ -151,8 +151,7 @@ fn validate_rule(rule: &Rule) -> Result<(), S3Error> {
 fn parse_filter(filter: &Element) -> Result<Filter, S3Error> {
     let conditions = filter.child("And")?.unwrap_or(filter);
     // A prefix without its element must not become a filter that matches everything.
-    let has_text = conditions.trimmed_text().is_ok_and(|text| !text.is_empty());
-    if filter.children.len() > 1 || has_text {
+    if filter.children.len() > 1 || filter.has_text() || conditions.has_text() {
         return Err(ErrorCode::MalformedXML.into());
     }
     conditions.allow_only(&["Prefix", "Tag", LARGER_THAN, SMALLER_THAN])?;

@@ -58,6 +58,11 @@ impl Element {
         self.raw_text().map(str::trim)
     }
 
+    /// Returns whether the element has text other than whitespace, also between its children.
+    pub(crate) fn has_text(&self) -> bool {
+        !self.text.trim().is_empty()
+    }
+
     /// Returns the text untrimmed, as object keys need.
     ///
     /// # Errors
