@@ -279,6 +279,17 @@ def test_import_skips_rules_if_versioning_or_object_lock_is_rejected(server, rej
         s3.get_bucket_lifecycle_configuration(Bucket=bucket)
 
 
+def test_misplaced_prefix_never_widens_a_rule(server):
+    bucket, valid = server.bucket(), document(rule("a", {"Prefix": "x"}, **DAYS))
+    for stray in (b"a/<Prefix/>", b"<And>a/<Prefix/></And>"):
+        payload = valid.replace(b"<Prefix>x</Prefix>", stray)
+        admin_request(server, "POST", "lifecycle/dry-run", payload, f"bucket={bucket}", 400)
+    client, path = Client(server), f"local/{bucket}/logs/"
+    client.variables["MC_HOST_local"] = f"http://{USER}:{PASSWORD}@{server.address}"
+    client.assert_fails("different prefixes", "ilm", "rule", "add", path, "--prefix", "tmp/", "--expire-days", 1)
+    client.assert_fails("whole bucket", "ilm", "rule", "import", path)
+
+
 def test_minio_sdk_sets_and_reads_rules(server):
     bucket = server.bucket()
     client = minio.Minio(server.address, access_key=USER, secret_key=PASSWORD, secure=False, region=REGION)

@@ -223,6 +223,10 @@ impl RemoveArgs {
 async fn import(target: &Target, session: &Session) -> Result<(), Error> {
     let path = &target.path;
     let (client, remote) = session.resolve_bucket(path)?;
+    if !remote.key.is_empty() {
+        let message = "imported rules apply to the whole bucket; remove the prefix from the path";
+        return Err(Error::Usage(message.to_owned()));
+    }
     let text = read_to_string(stdin()).map_err(Error::Input)?;
     let config: Value = serde_json::from_str(&text)
         .map_err(|error| Error::Usage(format!("the input is not valid JSON: {error}")))?;

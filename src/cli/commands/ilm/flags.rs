@@ -70,6 +70,10 @@ impl RuleFlags {
     pub(super) fn apply(&self, rule: &mut Value, path_prefix: &str) -> Result<(), Error> {
         let path_prefix = Some(path_prefix).filter(|prefix| !prefix.is_empty());
         let prefix = self.prefix.as_deref().or(path_prefix);
+        if path_prefix.is_some() && prefix != path_prefix {
+            let message = "the path and `--prefix` name different prefixes; use only one of them";
+            return Err(Error::Usage(message.to_owned()));
+        }
         let mut conditions = filter_conditions(rule);
         if let Some(text) = &self.tags {
             let tags = tags::parse(text, TagTarget::Object)?;
