@@ -280,12 +280,11 @@ def test_import_skips_rules_if_versioning_or_object_lock_is_rejected(server, rej
 
 
 def test_misplaced_prefix_never_widens_a_rule(server):
-    bucket, valid = server.bucket(), document(rule("a", {"Prefix": "x"}, **DAYS))
+    client, bucket, target = client_and_bucket(server)
+    valid, path = document(rule("a", {"Prefix": "x"}, **DAYS)), f"{target}/logs/"
     for stray in (b"a/<Prefix/>", b"<And>a/<Prefix/></And>"):
         payload = valid.replace(b"<Prefix>x</Prefix>", stray)
         admin_request(server, "POST", "lifecycle/dry-run", payload, f"bucket={bucket}", 400)
-    client, path = Client(server), f"local/{bucket}/logs/"
-    client.variables["MC_HOST_local"] = f"http://{USER}:{PASSWORD}@{server.address}"
     client.assert_fails("different prefixes", "ilm", "rule", "add", path, "--prefix", "tmp/", "--expire-days", 1)
     client.assert_fails("whole bucket", "ilm", "rule", "import", path)
 
