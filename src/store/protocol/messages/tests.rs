@@ -341,17 +341,17 @@ fn retry_decision_depends_on_the_numeric_code() {
 /// Protobuf skips unknown fields, which must not turn a conditional delete into a plain one.
 #[test]
 fn unknown_operation_precondition_or_enum_value_is_rejected() {
-    // The keys of length-delimited fields with the numbers 1, 2 and 15.
-    let (unconditional, delete, unknown) = (0x0a, 0x12, 0x7a);
-    let decode = |op: u8, versioning: u8, condition: u8| {
-        let bytes = [op, 6, 0x08, versioning, 0x1a, 2, condition, 0];
+    // The keys of length-delimited fields with the numbers 1, 2, 15 and 2047.
+    let (unconditional, delete, unknown, unknown_op) = (0x0a, &[0x12], 0x7a, &[0xfa, 0x7f]);
+    let decode = |op: &[u8], versioning: u8, condition: u8| {
+        let bytes = [op, &[6, 0x08, versioning, 0x1a, 2, condition, 0]].concat();
         KeyOp::from_proto(proto::forward::KeyOperation::decode(&bytes[..]).unwrap())
     };
     assert!(matches!(
         decode(delete, 1, unconditional),
         Some(KeyOp::Delete(_))
     ));
-    assert_eq!(decode(unknown, 1, unconditional), None);
+    assert_eq!(decode(unknown_op, 1, unconditional), None);
     assert_eq!(decode(delete, 99, unconditional), None);
     assert_eq!(decode(delete, 1, unknown), None);
 }
