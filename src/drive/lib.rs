@@ -43,6 +43,7 @@ mod os_error;
 mod record_key;
 #[cfg(any(test, feature = "suite"))]
 mod suite;
+mod upload_pool;
 
 pub use api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveFuture, DriveRecord, DriveRecords,
@@ -66,6 +67,7 @@ pub use memory::{Fault, MemoryDrive};
 pub use record_key::{KeySpace, RecordKey};
 #[cfg(any(test, feature = "suite"))]
 pub use suite::{DriveFactory, run_conformance_suite};
+pub use upload_pool::{UploadBuffer, UploadPool};
 
 /// Name of the directory in which the node keeps its audit queues. The engine never reads it, and
 /// its presence does not make a drive foreign.

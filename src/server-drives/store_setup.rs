@@ -35,7 +35,8 @@ pub fn open_store(
     let sets: Vec<SetConfig> = topology.sets.iter().map(config).collect();
     let spans_nodes = |set: &SetConfig| set.nodes.iter().any(|it| Some(it) != set.nodes.first());
     let can_be_partitioned = sets.iter().any(spans_nodes);
-    let store = Store::new(topology.deployment, sets, leaseholders);
+    let buffers = topology.options.limits.upload_pool.clone();
+    let store = Store::with_upload_pool(topology.deployment, sets, leaseholders, buffers);
     if can_be_partitioned {
         store.delay_presumed_listings(PRESUMED_LISTING_DELAY);
     }

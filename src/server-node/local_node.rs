@@ -468,6 +468,7 @@ impl MonitoredNode for LocalNode {
         let state = self.cluster_state.view();
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
         let classes = self.topology.sets.first().map(|set| self.classes(set));
+        let upload_pool = &self.topology.options.limits.upload_pool;
         MetricsSnapshot {
             server: self.sources.node_info.node.clone(),
             health: self.health(),
@@ -483,6 +484,7 @@ impl MonitoredNode for LocalNode {
             buckets: state.buckets.len(),
             state_usage: StateUsage::new(&state, &self.cluster_state.limits()),
             usage: self.usage.borrow().to_metrics(&state),
+            upload_memory: (upload_pool.used(), upload_pool.capacity()),
             keys_moved: self.store.counters().moved_keys(),
             lock_denials: self.store.counters().lock_denials(),
             governance_bypasses: self.store.counters().governance_bypasses(),

@@ -273,6 +273,7 @@ mod tests {
                 buckets,
                 state_usage: crate::metrics::StateUsage::default(),
                 usage: None,
+                upload_memory: (0, 0),
                 keys_moved: 0,
                 lock_denials: 0,
                 governance_bypasses: 0,

@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crypto::VersionMac;
-use drive::{Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, VersionSelector};
+use drive::{Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, UploadPool, VersionSelector};
 use erasure::Codec;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -36,7 +36,6 @@ use tokio::time::Instant;
 use types::{DeploymentId, Epoch, Geometry, NodeId, RecordHeader, RecordKind, Slot};
 
 use crate::counters::Counters;
-use crate::encoding::buffers::BufferPool;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Cause, Error};
 use crate::protocol::transport::ForwardTransport;
@@ -98,7 +97,7 @@ pub(crate) struct ErasureSet {
     /// The geometries of new objects.
     pub(crate) classes: parking_lot::RwLock<StorageClasses>,
     pub(crate) leaseholder: Leaseholder,
-    pub(crate) buffers: BufferPool,
+    pub(crate) buffers: UploadPool,
     pub(crate) md5: Arc<Md5Pool>,
     pub(crate) data_ids: DataIdGenerator,
     pub(crate) heal_queue: HealQueue,
@@ -134,7 +133,7 @@ pub(crate) struct ErasureSet {
 
 /// Resources that all sets of a store share.
 pub(crate) struct SharedResources {
-    pub(crate) buffers: BufferPool,
+    pub(crate) buffers: UploadPool,
     pub(crate) md5: Arc<Md5Pool>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) transport: Arc<dyn ForwardTransport>,

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crypto::{Envelope, VersionMac};
-use drive::{RecordKey, VersionSelector};
+use drive::{RecordKey, UploadPool, VersionSelector};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, VersionId};
@@ -25,7 +25,6 @@ use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, Versio
 use crate::commit::rewrite::fetch_record;
 use crate::commit::{BackgroundCommitter, run_watermark_loop};
 use crate::counters::Counters;
-use crate::encoding::buffers::BufferPool;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Error, WriteError};
 use crate::heal::coverage::ScanCoverage;
@@ -82,9 +81,20 @@ impl Store {
         sets: Vec<SetConfig>,
         transport: Arc<dyn ForwardTransport>,
     ) -> Self {
+        Self::with_upload_pool(deployment, sets, transport, UploadPool::default())
+    }
+
+    /// Like [`Self::new`], but encodes uploads in buffers from `buffers`, which the local drives
+    /// should share.
+    pub fn with_upload_pool(
+        deployment: DeploymentId,
+        sets: Vec<SetConfig>,
+        transport: Arc<dyn ForwardTransport>,
+        buffers: UploadPool,
+    ) -> Self {
         let counters = Arc::new(Counters::default());
         let shared = SharedResources {
-            buffers: BufferPool::new(),
+            buffers,
             md5: Arc::new(Md5Pool::new()),
             counters: Arc::clone(&counters),
             transport: Arc::clone(&transport),

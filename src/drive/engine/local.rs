@@ -78,7 +78,8 @@ impl LocalDrive {
             stages: StagingQueue::new(
                 Arc::clone(&shared.shards),
                 limits.write_timeout,
-                limits.gather_buffers,
+                limits.upload_pool.clone(),
+                limits.queued_frame_bytes,
             ),
             shared,
             checkpointer,

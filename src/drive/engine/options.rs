@@ -7,6 +7,12 @@ use super::segment::SEGMENT_LEN;
 use crate::encryption::Secret;
 use crate::failpoint::Failpoints;
 use crate::files::MAX_OPEN_FILES;
+use crate::upload_pool::UploadPool;
+
+/// The upload memory of a process in bytes, if its memory limit allows: this much, plus
+/// [`UPLOAD_MEMORY_PER_DRIVE`] for each drive.
+const UPLOAD_MEMORY_BASE: u64 = 128 << 20;
+const UPLOAD_MEMORY_PER_DRIVE: u64 = 4 << 20;
 
 /// Timeouts and resource limits of a drive.
 #[derive(Debug, Clone)]
@@ -30,8 +36,10 @@ pub struct Limits {
     pub max_deletions: usize,
     /// Shard files kept open for reading.
     pub open_files: usize,
-    /// Number of 2 MiB buffers that coalesce small frames into large writes.
-    pub gather_buffers: usize,
+    /// The buffers in which small frames are coalesced. All drives and the store share them.
+    pub upload_pool: UploadPool,
+    /// Bytes of frames that may wait for a writer thread without being in `upload_pool`.
+    pub queued_frame_bytes: usize,
     /// Maximum length of a new log segment in bytes. An entry that does not fit fails as if the
     /// disk were full, so values below 16 MiB are only for tests.
     pub max_segment_len: u64,
@@ -41,14 +49,17 @@ impl Limits {
     /// Returns the limits for one of `drives` drives in a process that may use `descriptors` file
     /// descriptors and `memory` bytes.
     ///
-    /// Together the drives use at most a quarter of the descriptors for open shard files, and an
-    /// eighth of the memory for write buffers.
+    /// Together the drives use at most a quarter of the descriptors for open shard files. Uploads
+    /// use at most a quarter of the memory: three parts for the pool, and one for queued frames.
     pub fn shared_by(drives: usize, descriptors: u64, memory: u64) -> Self {
         let per_drive = |total: u64| usize::try_from(total).unwrap_or(usize::MAX) / drives.max(1);
         let defaults = Self::default();
+        let upload_memory = UPLOAD_MEMORY_BASE + UPLOAD_MEMORY_PER_DRIVE * drives as u64;
+        let upload_memory = upload_memory.min(memory / 4);
         Self {
             open_files: per_drive(descriptors / 4).clamp(1, defaults.open_files),
-            gather_buffers: per_drive(memory / 8 / (2 << 20)).min(defaults.gather_buffers),
+            upload_pool: UploadPool::new(upload_memory / 4 * 3),
+            queued_frame_bytes: per_drive(upload_memory / 4),
             ..defaults
         }
     }
@@ -67,7 +78,8 @@ impl Default for Limits {
             cache_bytes: 2 << 20,
             max_deletions: 100_000,
             open_files: MAX_OPEN_FILES,
-            gather_buffers: 6,
+            upload_pool: UploadPool::default(),
+            queued_frame_bytes: 8 << 20,
             max_segment_len: SEGMENT_LEN,
         }
     }
@@ -126,10 +138,11 @@ mod tests {
     fn divides_process_limits_among_drives() {
         let limits_for = |drives, descriptors, memory| {
             let limits = Limits::shared_by(drives, descriptors, memory);
-            (limits.open_files, limits.gather_buffers)
+            let pool_mib = limits.upload_pool.capacity() >> 20;
+            (limits.open_files, pool_mib, limits.queued_frame_bytes >> 10)
         };
-        assert_eq!(limits_for(16, 4096, 512 << 20), (64, 2));
-        assert_eq!(limits_for(60, 64, 256 << 20), (1, 0));
-        assert_eq!(limits_for(4, u64::MAX, u64::MAX), (256, 6));
+        assert_eq!(limits_for(16, 4096, 512 << 20), (64, 96, 2048));
+        assert_eq!(limits_for(60, 64, 256 << 20), (1, 48, 273));
+        assert_eq!(limits_for(4, u64::MAX, u64::MAX), (256, 108, 9216));
     }
 }

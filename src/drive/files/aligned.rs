@@ -1,29 +1,21 @@
 //! Aligned buffers for `O_DIRECT` I/O.
 
-use std::alloc::{Layout, handle_alloc_error};
 use std::os::fd::OwnedFd;
 
 use bytes::Bytes;
-use memmap2::{Advice, MmapMut};
 use rustix::fs::OFlags;
 use rustix::io::{Errno, pread, retry_on_intr};
 
 /// Alignment of the offsets, lengths and addresses of direct I/O: the largest common logical block
 /// size.
 pub(super) const ALIGNMENT: usize = 4096;
-/// The huge page size on x86-64 and most ARM systems. A write from a huge page reaches the device
-/// as one contiguous range.
-pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
-/// Length of the part of a buffer that uses normal pages. No huge page is allocated for a buffer
-/// that only joins frame ends, or that holds one frame of a code with eight or more data shards.
-const SMALL_PAGE_PREFIX_LEN: usize = (128 << 10) + 2 * ALIGNMENT;
 
 /// A buffer aligned to [`ALIGNMENT`]. Each drive shares a few among its writes, so that memory does
 /// not grow with the number of open files.
 #[derive(Debug)]
 pub(crate) struct AlignedBuffer {
-    // Pages are allocated on first write. The buffer begins at `start`.
-    bytes: MmapMut,
+    // The buffer begins at `start`.
+    bytes: Vec<u8>,
     start: usize,
     capacity: usize,
     len: usize,
@@ -36,14 +28,8 @@ impl AlignedBuffer {
             capacity > 0 && capacity.is_multiple_of(ALIGNMENT),
             "capacity must be a non-zero multiple of the alignment"
         );
-        let huge_len = capacity.next_multiple_of(HUGE_PAGE_LEN);
-        let bytes = MmapMut::map_anon(SMALL_PAGE_PREFIX_LEN + HUGE_PAGE_LEN + huge_len)
-            .unwrap_or_else(|_| handle_alloc_error(Layout::new::<[u8; HUGE_PAGE_LEN]>()));
-        let start = bytes[SMALL_PAGE_PREFIX_LEN..]
-            .as_ptr()
-            .align_offset(HUGE_PAGE_LEN);
-        // Huge pages are only an optimization.
-        let _ = bytes.advise_range(Advice::HugePage, start + SMALL_PAGE_PREFIX_LEN, huge_len);
+        let bytes = vec![0; capacity + ALIGNMENT];
+        let start = bytes.as_ptr().align_offset(ALIGNMENT);
         Self {
             bytes,
             start,
@@ -72,7 +58,7 @@ impl AlignedBuffer {
     }
 
     /// Returns the buffered bytes.
-    pub(super) fn content(&self) -> &[u8] {
+    fn content(&self) -> &[u8] {
         &self.bytes[self.start..self.start + self.len]
     }
 

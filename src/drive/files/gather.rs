@@ -1,145 +1,122 @@
-//! Coalesces the small frames of a shard file into large writes.
+//! Coalesces the frames of a shard file into large, aligned writes.
 //!
 //! With twelve data shards a frame is 85 KiB, and waking a thread to write it costs far more than
 //! copying it. Frames are copied instead of referenced, because a frame keeps its whole stripe in
 //! memory while other uploads wait for that memory.
-
-use std::sync::{Arc, Weak};
+//!
+//! If the pool is short of memory, frames are written individually, so that a slow client cannot
+//! block other uploads.
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 
-use super::aligned::{ALIGNMENT, AlignedBuffer, HUGE_PAGE_LEN};
+use super::aligned::ALIGNMENT;
+use super::workers::THREAD_BUFFER_LEN;
+use crate::upload_pool::{UploadBuffer, UploadPool};
 
-/// Larger frames are written directly.
+/// Larger frames are written directly, if they are aligned.
 const MAX_GATHERED_FRAME_LEN: usize = 384 << 10;
 
-/// A stack of idle buffers. `None` stands for a buffer that has not been allocated yet.
-pub(super) type FreeList = Mutex<Vec<Option<AlignedBuffer>>>;
-
-/// The gather buffers of one drive, which are freed once no stager or writer thread remains.
-///
-/// If all are in use, frames are written individually, so that a slow client cannot block other
-/// uploads.
-#[derive(Debug)]
-pub(super) struct GatherPool {
-    count: usize,
-    free: Mutex<Weak<FreeList>>,
-}
-
-impl GatherPool {
-    /// Creates a pool of at most `count` buffers.
-    pub(super) fn new(count: usize) -> Self {
-        let free = Mutex::default();
-        Self { count, free }
-    }
-
-    /// Returns a gatherer for a new file.
-    pub(super) fn gatherer(&self) -> Gatherer {
-        let mut weak = self.free.lock();
-        let allocate = || Arc::new(Mutex::new((0..self.count).map(|_| None).collect()));
-        let free = weak.upgrade().unwrap_or_else(allocate);
-        *weak = Arc::downgrade(&free);
-        Gatherer {
-            free,
-            current: None,
-            offset: 0,
-        }
-    }
+/// Bytes that are ready to be written.
+pub(super) enum Chunk {
+    /// Frames in a buffer of the upload pool.
+    Gathered(Bytes),
+    /// Frames in the caller's memory.
+    Borrowed(Bytes),
 }
 
 /// Buffered frames, with the same alignment in memory as they will have in the file.
 struct GatherBuffer {
-    /// `None` once the buffer has been returned.
-    buffer: Option<AlignedBuffer>,
-    /// Bytes of padding before the first frame.
-    padding: usize,
-    free: Arc<FreeList>,
-}
-
-impl AsRef<[u8]> for GatherBuffer {
-    fn as_ref(&self) -> &[u8] {
-        let buffer = self.buffer.as_ref();
-        buffer.map_or(&[], |buffer| &buffer.content()[self.padding..])
-    }
-}
-
-impl Drop for GatherBuffer {
-    fn drop(&mut self) {
-        self.free.lock().push(self.buffer.take());
-    }
+    buffer: UploadBuffer,
+    /// The range of `buffer` that holds frames.
+    start: usize,
+    end: usize,
 }
 
 /// Gathers the frames of one file.
 pub(super) struct Gatherer {
-    free: Arc<FreeList>,
+    pool: UploadPool,
     current: Option<GatherBuffer>,
     /// Total bytes received.
     offset: usize,
 }
 
 impl Gatherer {
+    pub(super) fn new(pool: UploadPool) -> Self {
+        Self {
+            pool,
+            current: None,
+            offset: 0,
+        }
+    }
+
     /// Adds frames, and returns the chunks that are ready to be written, in order.
-    pub(super) fn add(&mut self, frames: Bytes) -> [Option<Bytes>; 2] {
+    pub(super) fn add(&mut self, frames: Bytes) -> [Option<Chunk>; 2] {
         let offset = self.offset;
         self.offset = offset.wrapping_add(frames.len());
-        // Many files have only one frame, so the first is never copied.
-        if offset == 0 || frames.len() > MAX_GATHERED_FRAME_LEN {
-            return [self.take(), Some(frames)];
+        if !should_gather(offset, &frames) {
+            let gathered = self.take().map(Chunk::Gathered);
+            return [gathered, Some(Chunk::Borrowed(frames))];
         }
         if self.try_buffer(&frames) {
             return [None, None];
         }
-        let full = self.take();
-        self.current = self.acquire(offset % ALIGNMENT);
-        [full, (!self.try_buffer(&frames)).then_some(frames)]
-    }
-
-    /// Returns a reference that keeps the buffers allocated for later files. A new buffer initially
-    /// costs more than it saves.
-    pub(super) fn buffers(&self) -> Arc<FreeList> {
-        Arc::clone(&self.free)
+        let full = self.take().map(Chunk::Gathered);
+        let start = offset % ALIGNMENT;
+        self.current = self.pool.try_acquire_optional().map(|buffer| GatherBuffer {
+            buffer,
+            start,
+            end: start,
+        });
+        let rest = (!self.try_buffer(&frames)).then_some(Chunk::Borrowed(frames));
+        [full, rest]
     }
 
     /// Takes the frames gathered so far.
     pub(super) fn take(&mut self) -> Option<Bytes> {
-        self.current.take().map(Bytes::from_owner)
+        let GatherBuffer { buffer, start, end } = self.current.take()?;
+        (start < end).then(|| Bytes::from_owner(buffer).slice(start..end))
     }
 
     /// Copies `frames` into the current buffer. Returns `false` if there is none or they do not
     /// fit.
     fn try_buffer(&mut self, frames: &[u8]) -> bool {
-        let buffer = self
-            .current
-            .as_mut()
-            .and_then(|current| current.buffer.as_mut());
-        let buffer = buffer.filter(|buffer| buffer.content().len() + frames.len() <= HUGE_PAGE_LEN);
-        buffer.is_some_and(|buffer| buffer.fill(frames).is_empty())
+        let Some(GatherBuffer { buffer, end, .. }) = &mut self.current else {
+            return false;
+        };
+        let Some(free) = buffer.as_mut().get_mut(*end..*end + frames.len()) else {
+            return false;
+        };
+        free.copy_from_slice(frames);
+        *end += frames.len();
+        true
     }
+}
 
-    fn acquire(&self, padding: usize) -> Option<GatherBuffer> {
-        let idle = self.free.lock().pop()?;
-        let mut buffer = idle.unwrap_or_else(|| AlignedBuffer::new(HUGE_PAGE_LEN));
-        buffer.clear();
-        buffer.fill(&[0; ALIGNMENT][..padding]);
-        Some(GatherBuffer {
-            buffer: Some(buffer),
-            padding,
-            free: Arc::clone(&self.free),
-        })
-    }
+/// Returns whether copying the frames at `offset` of a file saves writes.
+fn should_gather(offset: usize, frames: &[u8]) -> bool {
+    // Frames from another node are unaligned. A writer thread would copy and write them in pieces.
+    let is_aligned = frames.as_ptr().addr() % ALIGNMENT == offset % ALIGNMENT;
+    let needs_pieces = !is_aligned && frames.len() + ALIGNMENT > THREAD_BUFFER_LEN;
+    // Many files have only one frame, so the first is not gathered for being small.
+    needs_pieces || offset > 0 && frames.len() <= MAX_GATHERED_FRAME_LEN
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::upload_pool::UNIT_LEN;
 
-    /// Returns the writes for `count` frames of a code with twelve data shards.
-    fn writes(buffers: &GatherPool, count: u8) -> Vec<Bytes> {
-        let frames: Vec<Bytes> = (0..count).map(|index| vec![index; 87_414].into()).collect();
-        let mut gatherer = buffers.gatherer();
+    /// The frame length of a code with twelve data shards.
+    const SMALL_FRAME_LEN: usize = 87_414;
+
+    /// Returns the writes for `count` unaligned frames of `len` bytes.
+    fn writes(pool: &UploadPool, count: u8, len: usize) -> Vec<Bytes> {
+        let frame = |index| Bytes::from(vec![index; len + 1]).slice(1..);
+        let frames: Vec<Bytes> = (0..count).map(frame).collect();
+        let mut gatherer = Gatherer::new(pool.clone());
         let ready = frames.iter().flat_map(|frame| gatherer.add(frame.clone()));
-        let mut writes: Vec<Bytes> = ready.flatten().collect();
+        let bytes = |(Chunk::Gathered(bytes) | Chunk::Borrowed(bytes))| bytes;
+        let mut writes: Vec<Bytes> = ready.flatten().map(bytes).collect();
         writes.extend(gatherer.take());
         assert!(writes.concat() == frames.concat());
         writes
@@ -147,7 +124,7 @@ mod tests {
 
     #[test]
     fn small_frames_become_few_aligned_writes() {
-        let writes = writes(&GatherPool::new(6), 64);
+        let writes = writes(&UploadPool::default(), 64, SMALL_FRAME_LEN);
         assert_eq!(writes.len(), 4);
         let mut offset = writes[0].len();
         for write in &writes[1..] {
@@ -157,13 +134,20 @@ mod tests {
     }
 
     #[test]
-    fn passes_frames_through_when_exhausted_and_frees_unused_pool() {
-        let buffers = GatherPool::new(6);
-        let mut unwritten = writes(&buffers, 200);
-        assert_eq!(writes(&buffers, 5).len(), 5);
+    fn large_unaligned_frames_are_gathered_if_they_fit() {
+        let pool = UploadPool::default();
+        assert_eq!(writes(&pool, 6, 524_320).len(), 2);
+        assert_eq!(writes(&pool, 2, UNIT_LEN + 2).len(), 2);
+    }
+
+    #[test]
+    fn passes_frames_through_when_pool_is_short() {
+        let pool = UploadPool::new(0);
+        let mut unwritten = writes(&pool, 200, SMALL_FRAME_LEN);
+        assert_eq!(writes(&pool, 5, SMALL_FRAME_LEN).len(), 5);
         unwritten.remove(1);
-        assert_eq!(writes(&buffers, 5).len(), 2);
+        assert_eq!(writes(&pool, 5, SMALL_FRAME_LEN).len(), 2);
         drop(unwritten);
-        assert!(buffers.free.lock().upgrade().is_none());
+        assert_eq!(pool.used(), 0);
     }
 }

@@ -12,39 +12,45 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 use types::DataId;
 
-use super::gather::{FreeList, GatherPool, Gatherer};
+use super::gather::{Chunk, Gatherer};
 use super::shards::ShardFiles;
 use super::staging::StagingFile;
-use super::workers::{BUFFER_LEN, Submitter, ThreadBuffer, Workers};
+use super::workers::{Submitter, ThreadBuffer, Workers};
 use crate::api::{DriveFuture, Error, ShardStager, StagedShard};
 use crate::record_key::RecordKey;
+use crate::upload_pool::UploadPool;
 
 /// Number of threads that write shard files: enough to fill the disk's queue, and for syncs to
 /// share a journal commit.
 pub(super) const MAX_WRITER_THREADS: usize = 4;
 /// Maximum size of the queued frames of all files on a drive, in KiB.
 const MAX_QUEUED_KIB: u32 = 8 << 10;
+/// A job takes no more frames once it has this many bytes.
+const BATCH_LEN: usize = 1 << 20;
 
 /// Stages shard files on one drive. Queued frames are still written after it is dropped.
 pub(crate) struct StagingQueue {
     files: Arc<ShardFiles>,
     workers: Workers,
-    buffers: GatherPool,
+    pool: UploadPool,
+    borrowed_bytes: usize,
     budget: Arc<Semaphore>,
     deadline: Duration,
 }
 
 impl StagingQueue {
-    /// Creates a queue with `buffers` gather buffers.
+    /// Creates a queue that gathers frames in buffers from `pool`, and queues at most
+    /// `borrowed_bytes` of other frames.
     ///
     /// An operation that exceeds `deadline` fails with [`Error::Timeout`]. A hung thread keeps the
     /// frames that it is writing.
-    pub(crate) fn new(files: Arc<ShardFiles>, deadline: Duration, buffers: usize) -> Self {
+    pub(crate) fn new(files: Arc<ShardFiles>, deadline: Duration, pool: UploadPool, borrowed_bytes: usize) -> Self {
         let budget = Arc::new(Semaphore::new(MAX_QUEUED_KIB as usize));
         Self {
             files,
             workers: Workers::new("drive-stage", MAX_WRITER_THREADS),
-            buffers: GatherPool::new(buffers),
+            pool,
+            borrowed_bytes,
             budget,
             deadline,
         }
@@ -60,9 +66,8 @@ impl StagingQueue {
         if self.busy_for() >= self.deadline {
             return Err(Error::Timeout);
         }
-        let gatherer = self.buffers.gatherer();
         let task = Arc::new(StagingTask {
-            buffers: gatherer.buffers(),
+            pool: self.pool.clone(),
             files: Arc::clone(&self.files),
             submitter: self.workers.submitter(),
             data,
@@ -71,7 +76,8 @@ impl StagingQueue {
         });
         Ok(Box::new(LocalShardStager {
             task,
-            gatherer,
+            gatherer: Gatherer::new(self.pool.clone()),
+            borrowed_bytes: self.borrowed_bytes,
             budget: Arc::clone(&self.budget),
             deadline: self.deadline,
             finished: false,
@@ -91,7 +97,7 @@ impl StagingQueue {
 
 /// The state of one file, shared by its stager and the writer threads.
 struct StagingTask {
-    buffers: Arc<FreeList>,
+    pool: UploadPool,
     files: Arc<ShardFiles>,
     submitter: Submitter,
     data: DataId,
@@ -112,7 +118,7 @@ struct Progress {
 struct QueuedFrames {
     frames: Bytes,
     // Released when the frames are written or dropped. The final gathered chunk has no permit,
-    // because the gather pool bounds it.
+    // because the upload pool bounds it.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -147,10 +153,10 @@ impl StagingTask {
         submitted.inspect_err(|error| self.progress.lock().fail(error.clone()))
     }
 
-    /// Writes about one buffer of frames, and ends the file if that was requested and the queue is
+    /// Writes one batch of frames, and ends the file if that was requested and the queue is
     /// empty.
     fn run(self: &Arc<Self>, buffer: &mut ThreadBuffer) {
-        buffer.gather_buffers = Some(Arc::clone(&self.buffers));
+        buffer.upload_pool = Some(self.pool.clone());
         let (batch, file, end) = self.progress.lock().take_batch();
         let result = match end {
             None => self.append(file, batch, buffer).map(Some),
@@ -238,7 +244,7 @@ impl Progress {
         while let Some(next) = self.queued.pop_front() {
             len += next.frames.len();
             batch.push(next);
-            if len >= BUFFER_LEN {
+            if len >= BATCH_LEN {
                 break;
             }
         }
@@ -269,14 +275,22 @@ fn frames_of(batch: &[QueuedFrames]) -> Vec<Bytes> {
 struct LocalShardStager {
     task: Arc<StagingTask>,
     gatherer: Gatherer,
+    borrowed_bytes: usize,
     budget: Arc<Semaphore>,
     deadline: Duration,
     finished: bool,
 }
 
 impl LocalShardStager {
-    async fn enqueue(&self, frames: Bytes) -> Result<(), Error> {
-        let kib = u32::try_from(frames.len().div_ceil(1024)).unwrap_or(u32::MAX);
+    async fn enqueue(&self, chunk: Chunk) -> Result<(), Error> {
+        // Borrowed frames may be outside the upload pool, so fewer of their bytes fill the queue.
+        let queue_len = MAX_QUEUED_KIB as usize * 1024;
+        let (frames, bytes_when_full) = match chunk {
+            Chunk::Gathered(frames) => (frames, queue_len),
+            Chunk::Borrowed(frames) => (frames, self.borrowed_bytes.clamp(1, queue_len)),
+        };
+        let kib = (frames.len() * MAX_QUEUED_KIB as usize).div_ceil(bytes_when_full);
+        let kib = u32::try_from(kib).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.budget).acquire_many_owned(kib.min(MAX_QUEUED_KIB));
         let permit = timeout(self.deadline, permit)
             .await

@@ -12,6 +12,7 @@ use super::{DriveRoot, ShardFiles, StagingQueue, TempDir};
 use crate::api::{Error, ShardStager, StagedShard};
 use crate::encryption::tests::keys;
 use crate::record_key::RecordKey;
+use crate::upload_pool::UploadPool;
 
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
@@ -35,11 +36,15 @@ fn content(number: u8, len: usize) -> Bytes {
 
 impl Fixture {
     fn new(deadline: Duration) -> Self {
+        Self::with_limits(deadline, UploadPool::default(), 8 << 20)
+    }
+
+    fn with_limits(deadline: Duration, pool: UploadPool, borrowed_bytes: usize) -> Self {
         let dir = TempDir::new();
         format_at(dir.path()).unwrap();
         let root = DriveRoot::open(dir.path(), &sample().identity).unwrap();
         let files = Arc::new(ShardFiles::open(&root, &keys(1, 2)).unwrap());
-        let stages = StagingQueue::new(Arc::clone(&files), deadline, 6);
+        let stages = StagingQueue::new(Arc::clone(&files), deadline, pool, borrowed_bytes);
         Self {
             dir,
             files,
@@ -171,9 +176,30 @@ async fn first_error_fails_all_later_calls() {
     );
 }
 
+/// Returns a pool that has no buffer left for gathering, and the buffers that exhaust it.
+fn exhausted_pool() -> (UploadPool, Vec<crate::UploadBuffer>) {
+    let pool = UploadPool::new(0);
+    let held = std::iter::from_fn(|| pool.try_acquire_optional()).collect();
+    (pool, held)
+}
+
+#[tokio::test]
+async fn frames_outside_the_pool_have_a_lower_limit() {
+    let (pool, _held) = exhausted_pool();
+    let fixture = Fixture::with_limits(SHORT_TIMEOUT, pool, 1 << 20);
+    let mut stage = fixture.begin(1);
+    let _hung = fixture.block_workers();
+    let mut accepted = 0;
+    while stage.append(content(1, 1 << 18)).await.is_ok() {
+        accepted += 1;
+    }
+    assert_eq!(accepted, 4);
+}
+
 #[tokio::test]
 async fn hung_drive_times_out_with_bounded_memory() {
-    let fixture = Fixture::new(SHORT_TIMEOUT);
+    let (pool, _held) = exhausted_pool();
+    let fixture = Fixture::with_limits(SHORT_TIMEOUT, pool, 8 << 20);
     let mut early = fixture.begin(1);
     let mut late = fixture.begin(2);
     let hung = fixture.block_workers();

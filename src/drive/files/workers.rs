@@ -8,14 +8,15 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::aligned::AlignedBuffer;
-use super::gather::FreeList;
+use super::aligned::{ALIGNMENT, AlignedBuffer};
 use crate::api::Error;
+use crate::upload_pool::UploadPool;
 
 /// A thread exits, freeing its buffer, after being idle for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes that a thread writes in one call.
-pub(super) const BUFFER_LEN: usize = 1 << 20;
+/// The size of a thread's buffer in bytes. It fits a file header and one frame of a code with eight
+/// or more data shards.
+pub(super) const THREAD_BUFFER_LEN: usize = (128 << 10) + 2 * ALIGNMENT;
 
 /// A unit of work, which may use the thread's buffer.
 pub(crate) type Job = Box<dyn FnOnce(&mut ThreadBuffer) + Send>;
@@ -24,15 +25,23 @@ pub(crate) type Job = Box<dyn FnOnce(&mut ThreadBuffer) + Send>;
 #[derive(Debug, Default)]
 pub(crate) struct ThreadBuffer {
     buffer: Option<AlignedBuffer>,
-    /// Keeps the gather buffers allocated while the thread lives.
-    pub(super) gather_buffers: Option<Arc<FreeList>>,
+    /// The pool whose idle buffers are released when the thread exits.
+    pub(super) upload_pool: Option<UploadPool>,
+}
+
+impl Drop for ThreadBuffer {
+    fn drop(&mut self) {
+        if let Some(pool) = &self.upload_pool {
+            pool.release_idle();
+        }
+    }
 }
 
 impl ThreadBuffer {
     /// Returns the buffer without clearing it.
     pub(crate) fn as_aligned_mut(&mut self) -> &mut AlignedBuffer {
         self.buffer
-            .get_or_insert_with(|| AlignedBuffer::new(BUFFER_LEN))
+            .get_or_insert_with(|| AlignedBuffer::new(THREAD_BUFFER_LEN))
     }
 }
 
@@ -176,6 +185,8 @@ fn worker_loop(pool: &Pool) {
         }
     }
     state.threads -= 1;
+    // Free the buffers without holding the lock.
+    drop(state);
 }
 
 #[cfg(test)]

@@ -82,6 +82,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             lifecycle(page, &snapshot.lifecycle);
             drives(page, snapshot);
             object_lock(page, snapshot);
+            upload_memory(page, snapshot.upload_memory);
             for collector in metrics.console.collectors() {
                 page.collect(collector);
             }
@@ -132,6 +133,13 @@ fn software(page: &mut Page) {
     let name = "minio_software_version_info";
     let samples = [sample(&[("version", release::VERSION)], 1.0)];
     page.family(name, GAUGE, "Version of the server.", samples);
+}
+
+fn upload_memory(page: &mut Page, (used, limit): (u64, u64)) {
+    let help = "Upload buffers in use.";
+    page.gauge("sarsen_upload_memory_used_bytes", help, used);
+    let help = "Limit of the upload buffers. Uploads wait when it is reached.";
+    page.gauge("sarsen_upload_memory_limit_bytes", help, limit);
 }
 
 fn object_lock(page: &mut Page, snapshot: &MetricsSnapshot) {

@@ -69,6 +69,8 @@ pub struct MetricsSnapshot {
     pub state_usage: StateUsage,
     /// Bucket usage, once it has been counted.
     pub usage: Option<Usage>,
+    /// Bytes of the upload pool that are in use, and its size.
+    pub upload_memory: (u64, u64),
     /// How many keys this node has moved to another pool.
     pub keys_moved: u64,
     /// How many deletions and retention changes this node has rejected because of object lock.

@@ -261,8 +261,8 @@ mod tests {
     async fn aligned_frames_match_their_file_alignment() {
         let (geometry, offset) = (Geometry::new(2, 2).unwrap(), 7 * 524_320);
         let layout = BlockLayout::aligned(geometry, 1 << 20, offset);
-        let pool = crate::encoding::buffers::BufferPool::new();
-        let buffer = pool.acquire(layout.buffer_len()).await.unwrap();
+        let pool = drive::UploadPool::default();
+        let buffer = Buffer::pooled(&pool, layout.buffer_len()).await.unwrap();
         let block = Block::new(buffer, layout);
         let key = ShardKey::new(
             DeploymentId::from_bytes([1; 16]),

@@ -198,7 +198,7 @@ impl ErasureSet {
             let block_layout = BlockLayout::aligned(geometry, len, offset);
             let buffer = match slow {
                 true => Buffer::unpooled(block_layout.buffer_len()),
-                false => self.buffers.acquire(block_layout.buffer_len()).await?,
+                false => Buffer::pooled(&self.buffers, block_layout.buffer_len()).await?,
             };
             let started = Instant::now();
             let mut block = Block::new(buffer, block_layout);

@@ -65,6 +65,7 @@ fn test_snapshot() -> MetricsSnapshot {
         buckets: 3,
         state_usage: crate::metrics::StateUsage::default(),
         usage: None,
+        upload_memory: (0, 0),
         keys_moved: 0,
         lock_denials: 0,
         governance_bypasses: 0,

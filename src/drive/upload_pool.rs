@@ -1,0 +1,263 @@
+//! The buffers of all uploads in a process, within one memory budget.
+//!
+//! The store encodes blocks in these buffers, and drives gather small frames in them. They are
+//! reused, because the page faults of a fresh megabyte cost more than hashing it. They use huge
+//! pages where available, because direct I/O pins each page.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use memmap2::{Advice, MmapMut};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The unit of allocation: the huge page size on x86-64 and most ARM systems.
+pub(crate) const UNIT_LEN: usize = 2 << 20;
+/// How far a buffer may exceed its units, for frame headers and padding. It uses regular pages.
+const SLACK_LEN: usize = 192 << 10;
+/// The smallest pool, in units. A third of it must fit the largest block, which takes two.
+const MIN_UNITS: usize = 8;
+/// The pool size in bytes if none is configured.
+const DEFAULT_LEN: u64 = 112 << 20;
+/// An idle buffer is unmapped after this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A bounded pool of page-aligned buffers. Clones share the pool.
+#[derive(Clone)]
+pub struct UploadPool(Arc<Pool>);
+
+struct Pool {
+    units: usize,
+    /// One permit per unit that is not in use.
+    available: Arc<Semaphore>,
+    /// Limits optional buffers to two thirds of the pool. Slow clients can hold them indefinitely.
+    optional: Arc<Semaphore>,
+    /// Unused mappings and when they were returned, oldest first.
+    idle: Mutex<VecDeque<(Mapping, Instant)>>,
+}
+
+/// Anonymous memory that starts at a huge page boundary. Pages are allocated on first write.
+struct Mapping {
+    pages: MmapMut,
+    start: usize,
+    units: usize,
+}
+
+impl Mapping {
+    fn new(units: usize) -> io::Result<Self> {
+        let pages = MmapMut::map_anon((units + 1) * UNIT_LEN + SLACK_LEN)?;
+        let start = pages.as_ptr().align_offset(UNIT_LEN);
+        // Both are only optimizations. The second keeps the slack from using a whole huge page.
+        let _ = pages.advise(Advice::NoHugePage);
+        let _ = pages.advise_range(Advice::HugePage, start, units * UNIT_LEN);
+        Ok(Self {
+            pages,
+            start,
+            units,
+        })
+    }
+}
+
+impl UploadPool {
+    /// Creates a pool of `bytes` bytes, and at least 16 MiB. Memory is allocated on demand.
+    pub fn new(bytes: u64) -> Self {
+        let units = u32::try_from(bytes / UNIT_LEN as u64).unwrap_or(u32::MAX) as usize;
+        let units = units.max(MIN_UNITS);
+        Self(Arc::new(Pool {
+            units,
+            available: Arc::new(Semaphore::new(units)),
+            optional: Arc::new(Semaphore::new(units * 2 / 3)),
+            idle: Mutex::default(),
+        }))
+    }
+
+    /// Returns the size of the pool in bytes.
+    pub fn capacity(&self) -> u64 {
+        (self.0.units * UNIT_LEN) as u64
+    }
+
+    /// Returns how many bytes are in use.
+    pub fn used(&self) -> u64 {
+        ((self.0.units - self.0.available.available_permits()) * UNIT_LEN) as u64
+    }
+
+    /// Waits for a buffer of `len` bytes. Its content is initialized but arbitrary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `len` exceeds the pool, or the system is out of memory.
+    pub async fn acquire(&self, len: usize) -> io::Result<UploadBuffer> {
+        let units = len.saturating_sub(SLACK_LEN).div_ceil(UNIT_LEN).max(1);
+        let count = u32::try_from(units).ok().filter(|_| units <= self.0.units);
+        let count = count.ok_or(io::ErrorKind::OutOfMemory)?;
+        let permit = Arc::clone(&self.0.available).acquire_many_owned(count);
+        self.allocate(len, permit.await.map_err(io::Error::other)?, None)
+    }
+
+    /// Returns a buffer of [`UNIT_LEN`] bytes for a caller that can do without one, unless the pool
+    /// is short of memory.
+    pub(crate) fn try_acquire_optional(&self) -> Option<UploadBuffer> {
+        let optional = Arc::clone(&self.0.optional).try_acquire_owned().ok()?;
+        let permit = Arc::clone(&self.0.available).try_acquire_owned().ok()?;
+        self.allocate(UNIT_LEN, permit, Some(optional)).ok()
+    }
+
+    fn allocate(
+        &self,
+        len: usize,
+        permit: OwnedSemaphorePermit,
+        optional: Option<OwnedSemaphorePermit>,
+    ) -> io::Result<UploadBuffer> {
+        let units = permit.num_permits();
+        let mut idle = self.0.idle.lock();
+        // The most recently used buffer is the most likely to be in a CPU cache.
+        let found = idle.iter().rposition(|(mapping, _)| mapping.units == units);
+        let reused = found.and_then(|index| idle.remove(index));
+        // A new mapping replaces idle ones of other sizes, so that the total stays in the budget.
+        let surplus = if reused.is_some() { 0 } else { units };
+        let surplus = surplus.min(idle.len());
+        let surplus: Vec<_> = idle.drain(..surplus).collect();
+        drop(idle);
+        drop(surplus);
+        let mapping = reused.map_or_else(|| Mapping::new(units), |(mapping, _)| Ok(mapping))?;
+        Ok(UploadBuffer {
+            mapping: Some(mapping),
+            len,
+            pool: self.clone(),
+            _permits: (permit, optional),
+        })
+    }
+
+    /// Unmaps the buffers that have been idle for [`IDLE_TIMEOUT`].
+    pub(crate) fn release_idle(&self) {
+        let mut idle = self.0.idle.lock();
+        let count = idle.partition_point(|(_, since)| since.elapsed() >= IDLE_TIMEOUT);
+        let expired: Vec<_> = idle.drain(..count).collect();
+        drop(idle);
+        drop(expired);
+    }
+}
+
+impl Default for UploadPool {
+    fn default() -> Self {
+        Self::new(DEFAULT_LEN)
+    }
+}
+
+impl fmt::Debug for UploadPool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UploadPool")
+            .field("capacity", &self.capacity())
+            .field("used", &self.used())
+            .finish()
+    }
+}
+
+/// A buffer that returns to its [`UploadPool`] when it is dropped.
+pub struct UploadBuffer {
+    /// `None` only while the buffer is being dropped.
+    mapping: Option<Mapping>,
+    len: usize,
+    pool: UploadPool,
+    _permits: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
+}
+
+impl UploadBuffer {
+    /// Returns whether all memory of the buffer's pool is in use.
+    pub fn is_pool_exhausted(&self) -> bool {
+        self.pool.0.available.available_permits() == 0
+    }
+}
+
+impl AsRef<[u8]> for UploadBuffer {
+    fn as_ref(&self) -> &[u8] {
+        match &self.mapping {
+            Some(Mapping { pages, start, .. }) => &pages[*start..*start + self.len],
+            None => &[],
+        }
+    }
+}
+
+impl AsMut<[u8]> for UploadBuffer {
+    fn as_mut(&mut self) -> &mut [u8] {
+        match &mut self.mapping {
+            Some(Mapping { pages, start, .. }) => &mut pages[*start..*start + self.len],
+            None => &mut [],
+        }
+    }
+}
+
+impl Drop for UploadBuffer {
+    fn drop(&mut self) {
+        let mut idle = self.pool.0.idle.lock();
+        idle.extend(self.mapping.take().map(|mapping| (mapping, Instant::now())));
+        drop(idle);
+        self.pool.release_idle();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn idle_units(pool: &UploadPool) -> usize {
+        let idle = pool.0.idle.lock();
+        idle.iter().map(|(mapping, _)| mapping.units).sum()
+    }
+
+    #[tokio::test]
+    async fn reuses_aligned_buffers() {
+        let pool = UploadPool::new(0);
+        let first = pool.acquire(UNIT_LEN + SLACK_LEN).await.unwrap();
+        let address = first.as_ref().as_ptr();
+        assert!(address.addr().is_multiple_of(UNIT_LEN));
+        assert_eq!(pool.used(), UNIT_LEN as u64);
+        drop(first);
+        let second = pool.acquire(100).await.unwrap();
+        assert_eq!(second.as_ref().as_ptr(), address);
+        assert_eq!(second.as_ref().len(), 100);
+    }
+
+    #[tokio::test]
+    async fn used_and_idle_memory_stay_within_capacity() {
+        let pool = UploadPool::new(12 * UNIT_LEN as u64);
+        for units in [1, 2, 1, 3, 2] {
+            let mut held = Vec::new();
+            for _ in 0..12 / units {
+                held.push(pool.acquire(units * UNIT_LEN).await.unwrap());
+                assert!(pool.used() + (idle_units(&pool) * UNIT_LEN) as u64 <= pool.capacity());
+            }
+            assert!(held[0].is_pool_exhausted());
+            assert!(pool.try_acquire_optional().is_none());
+            let mut waiting = pin!(pool.acquire(1));
+            let mut context = Context::from_waker(Waker::noop());
+            assert!(waiting.as_mut().poll(&mut context).is_pending());
+            drop(held);
+            waiting.await.unwrap();
+        }
+        assert!(pool.acquire(13 * UNIT_LEN).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn optional_buffers_leave_room_for_the_largest_block() {
+        let pool = UploadPool::new(0);
+        let held: Vec<_> = std::iter::from_fn(|| pool.try_acquire_optional()).collect();
+        assert_eq!(held.len(), 5);
+        pool.acquire(2 * UNIT_LEN + SLACK_LEN).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn releases_idle_buffers() {
+        let pool = UploadPool::new(0);
+        drop(pool.acquire(1).await.unwrap());
+        pool.0.idle.lock()[0].1 -= IDLE_TIMEOUT;
+        pool.release_idle();
+        assert_eq!(idle_units(&pool), 0);
+    }
+}
