@@ -70,6 +70,7 @@ struct State {
     /// Incremented by each crash, which invalidates unfinished shard files.
     incarnation: u64,
     scans: u64,
+    reads: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -90,6 +91,7 @@ impl MemoryDrive {
             seed,
             incarnation: 0,
             scans: 0,
+            reads: 0,
         };
         Self {
             identity: Arc::new(identity),
@@ -181,6 +183,11 @@ impl MemoryDrive {
     /// Returns the number of scan requests so far.
     pub fn scan_count(&self) -> u64 {
         self.state.lock().scans
+    }
+
+    /// Returns how many record reads the drive has received.
+    pub fn read_count(&self) -> u64 {
+        self.state.lock().reads
     }
 
     /// Returns the sorted IDs of the committed shard files.
@@ -358,6 +365,7 @@ impl Drive for MemoryDrive {
 
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
         self.execute(move |state| {
+            state.reads += 1;
             state.check(Access::Read)?;
             if request.raise_fence.is_some() {
                 state.check(Access::Write)?;

@@ -40,6 +40,7 @@ pub fn open_store(
     if can_be_partitioned {
         store.delay_presumed_listings(PRESUMED_LISTING_DELAY);
     }
+    store.set_local_node(topology.node_id);
     store.set_version_mac(VersionMac::new(cluster_state.keyring_root()));
     store.set_bucket_state_source(ClusterBucketState::new(cluster_state));
     store.set_slot_pools(&slot_owners(&state.pools));

@@ -9,6 +9,7 @@ pub(crate) mod heal_queue;
 pub(crate) mod key_locks;
 pub(crate) mod leaseholder;
 pub(crate) mod lifecycle_source;
+mod locality;
 mod presumption;
 pub(crate) mod stragglers;
 mod under_replicated;
@@ -21,11 +22,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crypto::VersionMac;
-use drive::{Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, UploadPool, VersionSelector};
+use drive::{
+    Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, UploadPool,
+    VersionSelector,
+};
 use erasure::Codec;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt};
 use placement::StorageClasses;
 use quorum::{
     DriveMask, ProtocolRule, QuorumResponses, ReplicaRecord, ShardHealth, is_rule_disabled,
@@ -90,6 +94,10 @@ pub(crate) struct ErasureSet {
     pub(crate) drives: Vec<Arc<dyn Drive>>,
     /// The drives, grouped by node.
     pub(crate) nodes: Vec<DriveMask>,
+    /// The node of each drive. May be empty if all are on one node.
+    drive_nodes: Vec<NodeId>,
+    /// The drives of this node. If unset, lookups prefer no node.
+    local_drives: OnceLock<DriveMask>,
     pub(crate) exclusions: Exclusions,
     /// The standard geometry at startup. It may be outdated, so use it only for values that all
     /// geometries of the set share, or as a performance hint.
@@ -237,6 +245,8 @@ impl ErasureSet {
             leaseholder: Leaseholder::new(config.membership),
             codecs: parking_lot::Mutex::new(Vec::new()),
             nodes: group_by_node(&config.nodes),
+            drive_nodes: config.nodes,
+            local_drives: OnceLock::new(),
             exclusions: Exclusions::default(),
             drives: config.drives,
         };
@@ -359,12 +369,28 @@ impl ErasureSet {
     /// Queries the first `initial` drives of `drive_indices` concurrently, with stragglers moved to
     /// the end. More are added when a drive fails or stalls, or when all have responded without a
     /// decision.
-    pub(crate) async fn query_drives<T>(
+    pub(crate) fn query_drives<T>(
         &self,
         request: &RecordsRequest,
         drive_indices: &[usize],
         initial: usize,
+        decide: impl FnMut(&DriveResponses) -> Option<T>,
+    ) -> impl Future<Output = Result<(T, DriveResponses), Error>> {
+        self.query_drives_for_data(request, drive_indices, initial, decide, |_, _| false)
+    }
+
+    /// Like [`Self::query_drives`], but waits briefly for the requests in flight while `lacks_data`
+    /// holds for the decision, which they do not change.
+    ///
+    /// If an unfenced lookup of one version starts with a local drive that responds immediately,
+    /// that response determines `initial`.
+    pub(crate) async fn query_drives_for_data<T>(
+        &self,
+        request: &RecordsRequest,
+        drive_indices: &[usize],
+        mut initial: usize,
         mut decide: impl FnMut(&DriveResponses) -> Option<T>,
+        lacks_data: impl Fn(&T, &DriveResponses) -> bool,
     ) -> Result<(T, DriveResponses), Error> {
         let mut responses = DriveResponses::new(self.len());
         let mut query_order = drive_indices.to_vec();
@@ -374,9 +400,25 @@ impl ErasureSet {
         // The drives that had been queried when the first hedged request was sent.
         let mut hedged = DriveMask::NONE;
         let query = |drive_index| self.query_drive(request, drive_index);
-        running.extend(remaining.by_ref().take(initial).map(query));
+        let mut local_response = None;
+        let is_lookup = request.raise_fence.is_none() && request.selector != VersionSelector::All;
+        if is_lookup
+            && query_order
+                .first()
+                .is_some_and(|first| self.is_local(*first))
+        {
+            running.extend(remaining.next().map(query));
+            local_response = running.next().now_or_never().flatten();
+            if let Some((_, _, Ok(records))) = &local_response {
+                initial = self.drives_needed(records);
+            }
+        }
+        let more = initial.saturating_sub(query_order.len() - remaining.len());
+        running.extend(remaining.by_ref().take(more).map(query));
         loop {
-            let next = if remaining.len() == 0 {
+            let next = if local_response.is_some() {
+                local_response.take()
+            } else if remaining.len() == 0 {
                 running.next().await
             } else {
                 match tokio::time::timeout(HEDGE_DELAY, running.next()).await {
@@ -413,6 +455,12 @@ impl ErasureSet {
             if let Some(decided) = decide(&responses) {
                 self.stragglers
                     .mark_slow(hedged.intersection(responses.votes.pending()));
+                while lacks_data(&decided, &responses)
+                    && let Ok(Some((drive_index, role, Ok(records)))) =
+                        tokio::time::timeout(HEDGE_DELAY, running.next()).await
+                {
+                    self.add_response(request, &mut responses, (drive_index, role), records);
+                }
                 return Ok((decided, responses));
             }
             if running.is_empty() {

@@ -20,7 +20,7 @@ use crypto::{Envelope, VersionMac};
 use drive::{RecordKey, UploadPool, VersionSelector};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
-use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, VersionId};
+use types::{BucketId, DeploymentId, Epoch, NodeId, ObjectKey, RecordHeader, Slot, VersionId};
 
 use crate::commit::rewrite::fetch_record;
 use crate::commit::{BackgroundCommitter, run_watermark_loop};
@@ -129,6 +129,12 @@ impl Store {
             scan_coverage: Arc::default(),
             counters,
         }
+    }
+
+    /// Names the node that this store runs on, so that lookups prefer its drives. Call it once,
+    /// before the first request.
+    pub fn set_local_node(&self, node: NodeId) {
+        self.sets.iter().for_each(|set| set.set_local_node(node));
     }
 
     /// Enables authentication of encrypted versions. Call it once, before the first request.

@@ -44,7 +44,12 @@ impl StagingQueue {
     ///
     /// An operation that exceeds `deadline` fails with [`Error::Timeout`]. A hung thread keeps the
     /// frames that it is writing.
-    pub(crate) fn new(files: Arc<ShardFiles>, deadline: Duration, pool: UploadPool, borrowed_bytes: usize) -> Self {
+    pub(crate) fn new(
+        files: Arc<ShardFiles>,
+        deadline: Duration,
+        pool: UploadPool,
+        borrowed_bytes: usize,
+    ) -> Self {
         let budget = Arc::new(Semaphore::new(MAX_QUEUED_KIB as usize));
         Self {
             files,

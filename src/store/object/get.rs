@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::{Record, RecordsRequest, VersionSelector};
 use quorum::{DecidedRecord, ReadDecision, RecoveryDecision, VersionsDecision};
-use types::{RecordHeader, RecordKind, VersionId};
+use types::{DataLocation, RecordHeader, RecordKind, VersionId};
 
 use crate::commit::recovery::{UNDECIDABLE, quorum_scope, recover_key};
 use crate::commit::rewrite::fetch_record;
@@ -104,9 +104,9 @@ impl ErasureSet {
                 }
                 ReadDecision::Forward | ReadDecision::Wait => None,
             };
-            let drive_indices = loc.drives_in_shard_order(self.standard);
+            let drive_indices = self.lookup_order(loc);
             let (step, responses) = self
-                .query_drives(&request, &drive_indices, initial, step)
+                .query_drives_for_data(&request, &drive_indices, initial, step, lacks_inline_data)
                 .await?;
             match step {
                 ReadStep::Return(header) => return Ok(header.map(|header| (header, responses))),
@@ -321,6 +321,20 @@ pub(crate) fn selector_for(version: Option<VersionId>) -> VersionSelector {
         Some(VersionId::Null) => VersionSelector::Null,
         Some(VersionId::Versioned(created_seq)) => VersionSelector::CreatedAt(created_seq),
     }
+}
+
+/// Returns whether a lookup has found an inline object, but too few of its shards. A read quorum
+/// can be smaller than k.
+fn lacks_inline_data(step: &ReadStep, responses: &DriveResponses) -> bool {
+    let ReadStep::Return(Some(header)) = step else {
+        return false;
+    };
+    let has_frame = |drive_index: &usize| {
+        let replica = responses.replica(*drive_index, header);
+        replica.is_some_and(|replica| replica.inline.is_some())
+    };
+    header.location == DataLocation::Inline
+        && (0..responses.records.len()).filter(has_frame).count() < header.geometry.data()
 }
 
 /// Returns the inline frames in `responses`, by drive index.

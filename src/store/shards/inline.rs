@@ -132,26 +132,26 @@ pub(crate) async fn gather(
     }
 }
 
-/// Returns the data shards without verifying them, or `None` if any is missing.
+/// Returns the data shards without verifying them, or `None` if fewer than k frames are present.
 pub(crate) fn unverified_data_shards(
+    set: &ErasureSet,
     extent: &Extent,
     frames: &[Option<Bytes>],
 ) -> Option<Vec<Bytes>> {
-    let len = FRAME_HEADER_LEN
-        + extent
-            .geometry
-            .shard_len(usize::try_from(extent.size).ok()?);
+    let (k, size) = (extent.geometry.data(), usize::try_from(extent.size).ok()?);
+    let len = FRAME_HEADER_LEN + extent.geometry.shard_len(size);
     let shard = |shard| {
-        let frame = frames
-            .get(placement::drive_of(
-                u16::from(extent.rotation),
-                shard,
-                frames.len(),
-            ))?
-            .as_ref()?;
+        let drive_index = placement::drive_of(u16::from(extent.rotation), shard, frames.len());
+        let frame = frames.get(drive_index)?.as_ref()?;
         (frame.len() == len).then(|| frame.slice(FRAME_HEADER_LEN..))
     };
-    (0..extent.geometry.data()).map(shard).collect()
+    let mut shards: Vec<Option<Bytes>> = (0..frames.len()).map(shard).collect();
+    let missing = |shard: &usize| shards.get(*shard).is_some_and(Option::is_none);
+    let lost: Vec<usize> = (0..k).filter(missing).collect();
+    if !lost.is_empty() {
+        rebuild(set, extent, &mut shards, &lost).ok()?;
+    }
+    shards.into_iter().take(k).collect()
 }
 
 /// Reads and verifies the data of an inline object, as consecutive chunks.

@@ -97,8 +97,11 @@ impl ErasureSet {
         body: &mut B,
     ) -> Result<(StagedData, ObjectMetadata), WriteError<B::Error>> {
         self.wait_for_writable_drives(class).await;
-        let geometry = self.geometry(class);
         let is_small = size == 0 || size <= INLINE_MAX && loc.part == 0;
+        let geometry = match is_small {
+            true => self.geometry_for_size(self.geometry(class), size),
+            false => self.geometry(class),
+        };
         let data = match (is_small, body.salt()) {
             // The salt is random and not secret, so using it as the ID saves a system call.
             (true, Some(salt)) => DataId::from_bytes(salt),

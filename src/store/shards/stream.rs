@@ -184,7 +184,7 @@ impl StoredVersion {
     pub fn unverified_inline_data(&self, range: ByteRange) -> Option<Vec<Bytes>> {
         match &self.metadata.extents[..] {
             [extent] if extent.data_location == DataLocation::Inline => Some(slice(
-                inline::unverified_data_shards(extent, &self.frames)?,
+                inline::unverified_data_shards(&self.set, extent, &self.frames)?,
                 range,
             )),
             _ => None,

@@ -19,6 +19,7 @@ mod lease_change;
 mod lease_moves;
 mod linear;
 mod lists;
+mod locality;
 mod lost;
 mod migration;
 mod missing_files;

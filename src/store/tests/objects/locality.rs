@@ -1,0 +1,104 @@
+//! The cost of lookups in a cluster: how many drives and nodes they involve (decision 0065).
+
+use std::sync::Arc;
+
+use drive::{Fault, MemoryDrive};
+use store::Store;
+use types::NodeId;
+
+use crate::fixture::{Fixture, content, delete, find, get, put, quiesce};
+
+/// Returns 4 nodes with 4 drives each at 12+4, and a store on the first node.
+fn cluster() -> (Fixture, Arc<Store>) {
+    let fixture = Fixture {
+        nodes: (0..16).map(|drive| NodeId::new(drive % 4)).collect(),
+        ..Fixture::new(12, 4)
+    };
+    let store = fixture.store(1);
+    store.set_local_node(NodeId::new(0));
+    (fixture, store)
+}
+
+fn node(fixture: &Fixture, node: usize) -> impl Iterator<Item = &MemoryDrive> {
+    fixture.drives.iter().skip(node).step_by(4)
+}
+
+/// Returns the number of record reads on the local node, and on each other node that had any.
+async fn reads_of(fixture: &Fixture, lookup: impl Future<Output = ()>) -> (u64, Vec<u64>) {
+    let count = |index| node(fixture, index).map(MemoryDrive::read_count).sum();
+    let before: [u64; 4] = std::array::from_fn(count);
+    lookup.await;
+    let mut reads = (0..4).map(|index| count(index) - before[index]);
+    let local = reads.next().unwrap();
+    (local, reads.filter(|reads| *reads > 0).collect())
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookup_queries_local_drives_and_fewest_other_nodes_once() {
+    let (fixture, store) = cluster();
+    for (size, remote) in [(4096, 1), (100_000, 2), (200_000, 1)] {
+        for number in 0..8 {
+            let (name, bytes) = (format!("{size}-{number}"), content(size, number));
+            put(&store, &name, &bytes).await;
+            quiesce().await;
+            let lookup = async { assert!(get(&store, &name).await.unwrap() == bytes) };
+            let reads = reads_of(&fixture, lookup).await;
+            assert_eq!(reads, (4, vec![4; remote]), "{name}");
+        }
+    }
+    delete(&store, "4096-0").await.unwrap();
+    quiesce().await;
+    for name in ["4096-0", "absent"] {
+        let lookup = async { assert!(find(&store, name).await.is_err()) };
+        assert_eq!(reads_of(&fixture, lookup).await, (4, vec![4]), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_node_reads_each_inline_shard_once_and_keeps_its_geometry() {
+    let fixture = Fixture {
+        nodes: vec![NodeId::new(0); 16],
+        ..Fixture::new(12, 4)
+    };
+    let (store, bytes) = (fixture.store(1), content(4096, 1));
+    store.set_local_node(NodeId::new(0));
+    put(&store, "k", &bytes).await;
+    quiesce().await;
+    let lookup = async { assert!(get(&store, "k").await.unwrap() == bytes) };
+    let (local, others) = reads_of(&fixture, lookup).await;
+    assert_eq!(local + others.iter().sum::<u64>(), 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tiny_object_is_readable_while_any_node_is_offline_or_stalled() {
+    for (lost, fault) in (0..4).flat_map(|it| [(it, Fault::Offline), (it, Fault::Stall)]) {
+        let ((fixture, store), bytes) = (cluster(), content(4096, 1));
+        put(&store, "k", &bytes).await;
+        node(&fixture, lost).for_each(|drive| drive.inject_fault(fault));
+        assert!(get(&store, "k").await.unwrap() == bytes, "{lost} {fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tiny_object_acknowledged_without_one_node_survives_loss_of_another() {
+    let ((fixture, store), bytes) = (cluster(), content(4096, 1));
+    node(&fixture, 1).for_each(|drive| drive.inject_fault(Fault::LateCommits));
+    put(&store, "k", &bytes).await;
+    drop(store);
+    fixture.crash();
+    node(&fixture, 1).for_each(|drive| drive.clear_fault(Fault::LateCommits));
+    node(&fixture, 2).for_each(|drive| drive.inject_fault(Fault::Offline));
+    assert!(get(&fixture.store(2), "k").await.unwrap() == bytes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_local_drives_do_not_decide_a_lookup() {
+    let (fixture, store) = cluster();
+    put(&store, "k", &content(4096, 1)).await;
+    quiesce().await;
+    node(&fixture, 0).for_each(|drive| drive.inject_fault(Fault::ReadOnly));
+    put(&store, "k", &content(4096, 2)).await;
+    put(&store, "new", &content(4096, 3)).await;
+    assert!(get(&store, "k").await.unwrap() == content(4096, 2));
+    assert!(get(&store, "new").await.unwrap() == content(4096, 3));
+}
