@@ -110,6 +110,7 @@ impl Node {
             sets.iter().map(config).collect(),
             Arc::new(forwarder),
         ));
+        store.set_local_node(NodeId::new(local.node as u64));
         store.set_version_mac(VersionMac::new(cluster_state.keyring_root()));
         store.set_bucket_state_source(maintenance::ClusterBucketState::new(&cluster_state));
         store.set_clock(SimClock::new(world, local));
