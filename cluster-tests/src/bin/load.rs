@@ -1,17 +1,10 @@
-//! S3 load generator and baseline benchmarks. See `load --help`.
-
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::time::Duration;
+//! S3 load generator. See `load --help`.
 
 use anyhow::{Result, bail};
 use clap::{Parser, Subcommand};
-use cluster_tests::load::baseline_server;
 use cluster_tests::load::body::Bodies;
-use cluster_tests::load::commit_files::{self, CommitFilesArgs};
 use cluster_tests::load::connection::{Body, BodyHandling, Request};
 use cluster_tests::load::list::{self, ListArgs};
-use cluster_tests::load::md5;
 use cluster_tests::load::report::Report;
 use cluster_tests::load::run::{self, Op, ServerArgs, Workload};
 use tokio::runtime::Builder;
@@ -53,36 +46,6 @@ enum Command {
         #[command(flatten)]
         listing: ListArgs,
     },
-    /// Run a baseline HTTP server that discards PUT bodies and generates GET bodies.
-    Bare {
-        /// Listen address.
-        #[arg(long, default_value = "127.0.0.1:9009")]
-        address: SocketAddr,
-        /// Size of each GET response in bytes.
-        #[arg(long, default_value_t = 4096)]
-        size: u64,
-        /// Serve bodies from files in this directory and hash them, as any server that verifies
-        /// reads must.
-        #[arg(long)]
-        directory: Option<PathBuf>,
-        /// Number of worker threads.
-        #[arg(long, default_value_t = 2)]
-        threads: usize,
-    },
-    /// Measure one MD5 stream, in MiB/s.
-    Md5 {
-        /// Duration in seconds.
-        #[arg(long, default_value_t = 1.0)]
-        seconds: f64,
-    },
-    /// Benchmark durably writing one file per object to several directories.
-    CommitFiles {
-        #[command(flatten)]
-        commits: CommitFilesArgs,
-        /// Remove the directories afterwards.
-        #[arg(long)]
-        clean: bool,
-    },
 }
 
 fn main() -> Result<()> {
@@ -93,31 +56,6 @@ fn main() -> Result<()> {
         Command::List { server, listing } => {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             print_report(json, &runtime.block_on(list::run(&server, &listing))?)
-        }
-        Command::Bare {
-            address,
-            size,
-            directory,
-            threads,
-        } => {
-            let config = baseline_server::BaselineConfig { size, directory };
-            let mut builder = Builder::new_multi_thread();
-            let runtime = builder.worker_threads(threads).enable_all().build()?;
-            Ok(runtime.block_on(baseline_server::serve(address, config))?)
-        }
-        Command::Md5 { seconds } => {
-            print_line(&format!(
-                "{:.1}",
-                md5::rate(Duration::from_secs_f64(seconds))
-            ));
-            Ok(())
-        }
-        Command::CommitFiles { commits, clean } => {
-            let report = commit_files::run(&commits)?;
-            print_report(json, &report)?;
-            let removed: &[PathBuf] = if clean { &commits.directories } else { &[] };
-            removed.iter().try_for_each(std::fs::remove_dir_all)?;
-            Ok(())
         }
     }
 }

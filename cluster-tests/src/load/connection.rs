@@ -55,6 +55,8 @@ pub struct Request<'a> {
     pub query: &'a str,
     /// For CopyObject, the source as `/bucket/key`.
     pub copy_source: Option<&'a str>,
+    /// The first and last byte to request, inclusive.
+    pub range: Option<(u64, u64)>,
     /// The request body.
     pub body: Body<'a>,
 }
@@ -114,6 +116,7 @@ impl<'a> Request<'a> {
             path,
             query: "",
             copy_source: None,
+            range: None,
             body: Body::Absent,
         }
     }
@@ -140,6 +143,8 @@ pub struct HttpResponse {
     pub status: u16,
     /// The `Content-Length`, or 0 if the header is missing.
     pub length: u64,
+    /// The `ETag` header with its quotes, if any.
+    pub etag: Option<String>,
     /// The body, for [`BodyHandling::Collect`] or a status other than 2xx.
     pub body: Vec<u8>,
     /// False if content verification failed.
@@ -150,6 +155,7 @@ pub struct HttpResponse {
 struct ResponseHead {
     status: u16,
     length: u64,
+    etag: Option<String>,
     chunked: bool,
     close: bool,
 }
@@ -166,6 +172,8 @@ pub struct Connection {
     input: Box<[u8]>,
     start: usize,
     end: usize,
+    /// Whether any part of the current response has arrived.
+    has_received: bool,
 }
 
 impl Connection {
@@ -181,7 +189,19 @@ impl Connection {
             input: vec![0; BUFFER_LEN].into(),
             start: 0,
             end: 0,
+            has_received: false,
         }
+    }
+
+    /// Connects now instead of on first use.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the connection or the TLS handshake fails or times out.
+    pub async fn open(&mut self) -> Result<()> {
+        let connecting = connect(self.endpoint.address, self.endpoint.tls.clone());
+        self.stream = Some(timeout(REQUEST_TIMEOUT, connecting).await??);
+        Ok(())
     }
 
     /// Sets the signer for later requests and returns the previous one.
@@ -189,8 +209,8 @@ impl Connection {
         std::mem::replace(&mut self.endpoint.signer, signer)
     }
 
-    /// Sends a request and reads the full response. If a reused connection fails with nothing in
-    /// the receive buffer, reconnects and retries once.
+    /// Sends a request and reads the full response. If a reused connection fails before the first
+    /// byte of the response, reconnects and retries once.
     ///
     /// # Errors
     ///
@@ -202,7 +222,7 @@ impl Connection {
     ) -> Result<HttpResponse> {
         let reused = self.stream.is_some();
         let mut outcome = timeout(REQUEST_TIMEOUT, self.attempt(request, handling)).await;
-        if reused && self.end == 0 && matches!(outcome, Ok(Err(_))) {
+        if reused && !self.has_received && matches!(outcome, Ok(Err(_))) {
             self.stream = None;
             outcome = timeout(REQUEST_TIMEOUT, self.attempt(request, handling)).await;
         }
@@ -218,7 +238,7 @@ impl Connection {
         request: &Request<'_>,
         handling: BodyHandling,
     ) -> Result<HttpResponse> {
-        (self.start, self.end) = (0, 0);
+        (self.start, self.end, self.has_received) = (0, 0, false);
         self.send(request).await?;
         let mut head = self.read_head().await?;
         while head.status == 100 {
@@ -227,6 +247,7 @@ impl Connection {
         let mut response = HttpResponse {
             status: head.status,
             length: head.length,
+            etag: head.etag.take(),
             body: Vec::new(),
             intact: true,
         };
@@ -284,6 +305,7 @@ impl Connection {
             path,
             query,
             copy_source,
+            range,
             body,
         } = *request;
         let head = &mut self.head;
@@ -304,6 +326,15 @@ impl Connection {
             head.push_str("content-length: ");
             head.push_str(&size.to_string());
             head.push_str("\r\n");
+        }
+        if let Some((first, last)) = range {
+            head.extend([
+                "range: bytes=",
+                &first.to_string(),
+                "-",
+                &last.to_string(),
+                "\r\n",
+            ]);
         }
         let digest = match (body, self.endpoint.payload) {
             (Body::Absent, _) => EMPTY_SHA256.to_owned(),
@@ -336,6 +367,7 @@ impl Connection {
             0 => Err(ErrorKind::UnexpectedEof.into()),
             count => {
                 self.end += count;
+                self.has_received = true;
                 Ok(())
             }
         }
@@ -443,6 +475,7 @@ fn parse_head(bytes: &[u8]) -> Result<ResponseHead> {
             .and_then(|status| status.parse().ok())
             .ok_or_else(|| malformed("invalid status line"))?,
         length: 0,
+        etag: None,
         chunked: false,
         close: false,
     };
@@ -454,6 +487,8 @@ fn parse_head(bytes: &[u8]) -> Result<ResponseHead> {
                 .map_err(|_| malformed("invalid Content-Length"))?;
         } else if name.eq_ignore_ascii_case("transfer-encoding") {
             head.chunked = value.eq_ignore_ascii_case("chunked");
+        } else if name.eq_ignore_ascii_case("etag") {
+            head.etag = Some(value.to_owned());
         } else if name.eq_ignore_ascii_case("connection") {
             head.close = value.eq_ignore_ascii_case("close");
         }
@@ -480,7 +515,7 @@ fn malformed(detail: &str) -> Error {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -491,7 +526,7 @@ mod tests {
     const GET: Request<'_> = Request::new("GET", "/b/k");
 
     /// Connects to a mock server that sends each response on a new connection and then closes it.
-    async fn connect_to_mock(responses: Vec<Vec<u8>>) -> Connection {
+    pub(in crate::load) async fn connect_to_mock(responses: Vec<Vec<u8>>) -> Connection {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
@@ -511,7 +546,7 @@ mod tests {
         Connection::new(endpoint, Bodies::new())
     }
 
-    fn raw_response(head: &str, body: &[u8]) -> Vec<u8> {
+    pub(in crate::load) fn raw_response(head: &str, body: &[u8]) -> Vec<u8> {
         let mut response = format!("HTTP/1.1 {head}\r\n\r\n").into_bytes();
         response.extend_from_slice(body);
         response
@@ -527,6 +562,19 @@ mod tests {
                 .await
                 .is_err()
         );
+    }
+
+    #[tokio::test]
+    async fn truncated_body_on_an_open_connection_is_not_retried() {
+        let head = "200 OK\r\ncontent-length: 10";
+        let responses = vec![
+            raw_response(head, b"short"),
+            raw_response(head, b"0123456789"),
+        ];
+        let mut connection = connect_to_mock(responses).await;
+        connection.open().await.unwrap();
+        let outcome = connection.round_trip(&GET, BodyHandling::Collect).await;
+        assert!(outcome.is_err());
     }
 
     #[tokio::test]

@@ -10,6 +10,9 @@ use super::connection::{BodyHandling, Request};
 use super::report::{Report, Stats, process_cpu};
 use super::run::ServerArgs;
 
+/// The most keys that one page holds.
+pub(super) const PAGE_KEYS: u64 = 1000;
+
 /// A summary of one ListObjectsV2 page.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Page {
@@ -59,7 +62,7 @@ impl Page {
 /// Returns the query for up to 1,000 keys that start with `prefix` and sort after `key`.
 pub fn page_query(prefix: &str, key: &str) -> String {
     let (prefix, key) = (encode(prefix), encode(key));
-    format!("list-type=2&max-keys=1000&prefix={prefix}&start-after={key}")
+    format!("list-type=2&max-keys={PAGE_KEYS}&prefix={prefix}&start-after={key}")
 }
 
 /// Parameters of the listing benchmark.

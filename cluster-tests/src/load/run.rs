@@ -8,20 +8,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
 use super::body::{Bodies, VerifyMode};
-use super::connection::{
-    Body, BodyHandling, Connection, Endpoint, HttpResponse, PayloadSigning, Request,
-};
-use super::list;
+use super::connection::{Connection, Endpoint, PayloadSigning};
+use super::operation::perform;
 use super::report::{Report, Stats, process_cpu};
 use super::sign::Signer;
 use super::socket::{TlsConfig, load_tls_config};
-
-/// Characters of an error body to report when it has no S3 error code.
-const MAX_ERROR_CHARS: usize = 160;
 
 /// Endpoint and credential flags.
 #[derive(Debug, Clone, clap::Args)]
@@ -80,8 +75,12 @@ impl ServerArgs {
 pub enum Op {
     /// Puts keys 0, 1, 2 …
     Put,
+    /// As `put`, with one multipart upload per key. Each client sends its parts in sequence.
+    Multipart,
     /// Gets keys in scrambled order.
     Get,
+    /// As `get`, for one part of each object at an unaligned offset.
+    Range,
     /// As `get`, without bodies.
     Head,
     /// Deletes keys 0, 1, 2 …
@@ -102,12 +101,18 @@ pub struct Workload {
     /// Keys per pseudo-directory; 0 for none.
     #[arg(long, default_value_t = 0)]
     pub fan: u64,
-    /// Number of existing keys, for `get`, `head` and `page`.
+    /// Number of the first key, for `put`, `multipart` and `delete`.
+    #[arg(long, default_value_t = 0)]
+    pub first: u64,
+    /// Number of existing keys, for `get`, `range`, `head` and `page`.
     #[arg(long, default_value_t = 1)]
     pub keys: u64,
     /// Bytes per object.
     #[arg(long, default_value_t = 4096)]
     pub size: u64,
+    /// Bytes per part, for `multipart` and `range`.
+    #[arg(long, default_value_t = 8 << 20, value_parser = clap::value_parser!(u64).range(1..))]
+    pub part_size: u64,
     /// Requests in flight.
     #[arg(long, default_value_t = 1)]
     pub clients: usize,
@@ -146,11 +151,18 @@ struct RunState {
     clients: AtomicUsize,
 }
 
-/// Runs the benchmark. The measured time includes connection setup.
+/// An open connection, and the signers that it rotates through.
+struct Client {
+    connection: Connection,
+    signers: VecDeque<Signer>,
+}
+
+/// Runs the benchmark. The measured time excludes connection setup.
 ///
 /// # Errors
 ///
-/// Fails if neither a request count nor a duration is set, or if a thread cannot start.
+/// Fails if neither a request count nor a duration is set, or if a thread cannot start or
+/// connect.
 pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
     ensure!(
         workload.ops.is_some() || workload.seconds.is_some(),
@@ -198,17 +210,20 @@ pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
 
 /// Runs `clients` connections on this thread until the work is done.
 fn worker(shared: &Arc<RunState>, clients: usize, ready: &Barrier) -> Result<Stats> {
-    let runtime = Builder::new_current_thread().enable_all().build();
+    let connected = connect_clients(shared, clients);
+    // Also after a failure, because the other threads wait here.
     ready.wait();
+    let (runtime, connections) = connected?;
     let deadline = shared
         .workload
         .seconds
         .map(|seconds| Instant::now() + Duration::from_secs_f64(seconds));
     let local = LocalSet::new();
-    let tasks: Vec<_> = (0..clients)
-        .map(|_| local.spawn_local(run_client(Arc::clone(shared), deadline)))
+    let tasks: Vec<_> = connections
+        .into_iter()
+        .map(|client| local.spawn_local(run_client(Arc::clone(shared), client, deadline)))
         .collect();
-    runtime?.block_on(local.run_until(async {
+    runtime.block_on(local.run_until(async {
         let mut stats = Stats::default();
         for task in tasks {
             stats.merge(task.await?);
@@ -217,25 +232,53 @@ fn worker(shared: &Arc<RunState>, clients: usize, ready: &Barrier) -> Result<Sta
     }))
 }
 
-async fn run_client(shared: Arc<RunState>, deadline: Option<Instant>) -> Stats {
-    let number = shared.clients.fetch_add(1, Ordering::Relaxed);
-    let mut connection = shared.server.connection(number, &shared.bodies);
-    let mut stats = Stats::default();
-    let mut signers = VecDeque::from(shared.server.signers(number, shared.workload.clients));
-    if let Some(first) = signers.pop_front() {
-        connection.replace_signer(first);
+fn connect_clients(shared: &RunState, count: usize) -> Result<(Runtime, Vec<Client>)> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let mut clients = Vec::new();
+    for _ in 0..count {
+        let number = shared.clients.fetch_add(1, Ordering::Relaxed);
+        let mut connection = shared.server.connection(number, &shared.bodies);
+        let mut signers = VecDeque::from(shared.server.signers(number, shared.workload.clients));
+        if let Some(first) = signers.pop_front() {
+            connection.replace_signer(first);
+        }
+        runtime
+            .block_on(connection.open())
+            .context("failed to connect")?;
+        clients.push(Client {
+            connection,
+            signers,
+        });
     }
-    let ops = shared.workload.ops.unwrap_or(u64::MAX);
+    Ok((runtime, clients))
+}
+
+async fn run_client(shared: Arc<RunState>, client: Client, deadline: Option<Instant>) -> Stats {
+    let Client {
+        mut connection,
+        mut signers,
+    } = client;
+    let RunState {
+        op,
+        workload,
+        bodies,
+        ..
+    } = &*shared;
+    let mut stats = Stats::default();
     loop {
-        let number = shared.next.fetch_add(1, Ordering::Relaxed);
         let started = Instant::now();
-        if number >= ops || deadline.is_some_and(|deadline| started >= deadline) {
+        // Checked before a number is taken, so that the written keys have no gaps.
+        if deadline.is_some_and(|deadline| started >= deadline) {
+            return stats;
+        }
+        let number = shared.next.fetch_add(1, Ordering::Relaxed);
+        if workload.ops.is_some_and(|ops| number >= ops) {
             return stats;
         }
         if let Some(next) = signers.pop_front() {
             signers.push_back(connection.replace_signer(next));
         }
-        match send_one(&shared, &mut connection, number).await {
+        match perform(&mut connection, *op, workload, bodies, number).await {
             Ok(transferred) => {
                 let micros = started.elapsed().as_micros();
                 stats
@@ -246,99 +289,5 @@ async fn run_client(shared: Arc<RunState>, deadline: Option<Instant>) -> Stats {
             }
             Err(failure) => stats.record_failure(failure),
         }
-    }
-}
-
-/// The bytes and listed keys of one successful request.
-struct TransferTotals {
-    bytes: u64,
-    keys: u64,
-}
-
-async fn send_one(
-    shared: &RunState,
-    connection: &mut Connection,
-    number: u64,
-) -> Result<TransferTotals, String> {
-    let RunState {
-        op,
-        workload,
-        bodies,
-        ..
-    } = shared;
-    let keys = workload.keys.max(1);
-    let index = match op {
-        Op::Put | Op::Delete => number,
-        // Multiplicative hashing scrambles the key order to avoid cache locality.
-        Op::Get | Op::Head | Op::Page => (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16) % keys,
-    };
-    let path = workload.path(index);
-    let seed = bodies.seed(&path);
-    let bucket = format!("/{}", workload.bucket);
-    let query = match op {
-        Op::Page => list::page_query("", path.get(bucket.len() + 1..).unwrap_or_default()),
-        _ => String::new(),
-    };
-    let handling = match op {
-        Op::Get => BodyHandling::Verify {
-            seed,
-            check: workload.check,
-        },
-        _ => BodyHandling::Collect,
-    };
-    let method = match op {
-        Op::Put => "PUT",
-        Op::Get | Op::Page => "GET",
-        Op::Head => "HEAD",
-        Op::Delete => "DELETE",
-    };
-    let target = if *op == Op::Page { &bucket } else { &path };
-    let body = match op {
-        Op::Put => Body::generated(seed, workload.size),
-        _ => Body::Absent,
-    };
-    let request = Request {
-        query: &query,
-        body,
-        ..Request::new(method, target)
-    };
-    let response = connection.round_trip(&request, handling).await;
-    check_response(*op, workload.size, response)
-}
-
-/// Validates a response. The error string is the category under which the failure is counted.
-fn check_response(
-    op: Op,
-    size: u64,
-    response: std::io::Result<HttpResponse>,
-) -> Result<TransferTotals, String> {
-    let response = response.map_err(|error| format!("i/o: {error}"))?;
-    if !(200..300).contains(&response.status) {
-        let text = String::from_utf8_lossy(&response.body);
-        let code = text
-            .split("<Code>")
-            .nth(1)
-            .and_then(|rest| rest.split('<').next());
-        let code = code.map_or_else(
-            || text.chars().take(MAX_ERROR_CHARS).collect(),
-            str::to_owned,
-        );
-        return Err(format!("status {} {code}", response.status));
-    }
-    match op {
-        Op::Get | Op::Head if response.length != size => Err(format!("length {}", response.length)),
-        Op::Get if !response.intact => Err("content mismatch".into()),
-        Op::Get | Op::Put => Ok(TransferTotals {
-            bytes: size,
-            keys: 0,
-        }),
-        Op::Page => {
-            let page = list::Page::parse(&response.body)?;
-            Ok(TransferTotals {
-                bytes: response.body.len() as u64,
-                keys: page.keys,
-            })
-        }
-        Op::Head | Op::Delete => Ok(TransferTotals { bytes: 0, keys: 0 }),
     }
 }
