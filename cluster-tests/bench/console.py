@@ -1,18 +1,22 @@
-"""The web console in Chromium: opening a large folder, and uploading a large file.
+"""Measures the web console in Chromium: opening a large folder, and uploading a large file.
 
-Run it with the Python of .venv, after `scripts/test --full` has installed Chromium. SARSEN_BINARY
-selects a server binary; the load program must be in the same directory.
+Needs Chromium, which `scripts/test --full` installs.
 """
 
-import argparse
 import os
-import pathlib
 import statistics
 import subprocess
+import tempfile
 import time
 
+from bench.deployment import require_success, run_load
+from harness import BINARY, MIB, PASSWORD, USER, Server
+from harness.browser import Console, launch_chromium
+from harness.gateway import with_console
+from harness.object_browser import Bucket, browse, listed_names, upload
+
 SMALL_FOLDER_KEYS = 1000
-MIB = 1 << 20
+FOLDER_TARGET, UPLOAD_TARGET, HEAP_MB_TARGET = 1.5, 0.7, 100
 
 
 def timed(action):
@@ -21,14 +25,12 @@ def timed(action):
     return time.monotonic() - started
 
 
-def measure_folders(bench, options, server, console, bucket):
-    from harness import PASSWORD, USER
-    from harness.object_browser import browse, listed_names
-
+def measure_folders(options, report, server, console, bucket):
     folders = {"small/": SMALL_FOLDER_KEYS, "large/": options.keys}
     connection = ["--address", server.address, "--access", USER, "--secret", PASSWORD, "--bucket", bucket.name]
     for prefix, keys in folders.items():
-        bench.load("run", "put", *connection, "--size", 1, "--clients", 64, "--prefix", prefix, "--ops", keys)
+        workload = ["--size", 1, "--clients", 64, "--prefix", prefix, "--ops", keys]
+        require_success(run_load(options.load, "run", "put", *connection, *workload))
 
     def open_folder(prefix):
         browse(console, bucket, prefix=prefix)
@@ -43,14 +45,12 @@ def measure_folders(bench, options, server, console, bucket):
             console.region("Cluster health").wait_for()
             seconds[prefix].append(timed(lambda: open_folder(prefix)))
     small, large = (statistics.median(times) * 1000 for times in seconds.values())
-    print(f"Open a folder: {small:.0f} ms with {SMALL_FOLDER_KEYS:,} keys, {large:.0f} ms with {options.keys:,}")
-    print(f"  ratio {large / small:.2f}, target at most 1.5")
+    label = f"Open a folder of {options.keys:,} keys, relative to {SMALL_FOLDER_KEYS:,} keys"
+    figure = f"{large:.0f} / {small:.0f} ms = {large / small:.2f}"
+    report.add(label, figure, f"≤ {FOLDER_TARGET}", large / small <= FOLDER_TARGET)
 
 
-def measure_upload(options, server, console, bucket):
-    from harness import BINARY, PASSWORD, USER
-    from harness.object_browser import browse, upload
-
+def measure_upload(options, report, server, console, bucket):
     path, block = server.home / "large.bin", os.urandom(MIB)
     with path.open("wb") as file:
         file.writelines(block for _ in range(options.upload_mib))
@@ -77,37 +77,29 @@ def measure_upload(options, server, console, bucket):
             assert bucket.s3.head_object(Bucket=bucket.name, Key=path.name)["ContentLength"] == path.stat().st_size
             bucket.s3.delete_object(Bucket=bucket.name, Key=path.name)
     client, browser = map(statistics.median, rates.values())
-    print(f"Upload {options.upload_mib:,} MiB: {browser:.0f} MiB/s in the browser, {client:.0f} MiB/s with sarsen cp")
-    print(
-        f"  ratio {browser / client:.2f}, target at least 0.7; peak heap {max(heap) / 1e6:.0f} MB, target at most 100"
+    label = f"Upload {options.upload_mib:,} MiB, relative to `sarsen cp`"
+    figure = f"{browser:.0f} / {client:.0f} MiB/s = {browser / client:.2f}"
+    report.add(label, figure, f"≥ {UPLOAD_TARGET}", browser / client >= UPLOAD_TARGET)
+    peak = max(heap, default=0) / 1e6
+    report.add(
+        "Peak JavaScript heap during the upload, MB", f"{peak:.0f}", f"≤ {HEAP_MB_TARGET}", peak <= HEAP_MB_TARGET
     )
 
 
-def main(bench, args):
-    parser = argparse.ArgumentParser(prog="bench console", description=__doc__)
+def add_arguments(parser):
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys in the large folder; 0 skips it")
     parser.add_argument("--upload-mib", type=int, default=5120, help="size of the file; 0 skips it")
     parser.add_argument("--rounds", type=int, default=3, help="of the upload")
-    parser.add_argument("--drives", type=int, default=4)
-    options = parser.parse_args(args)
-    options.no_sarsen, options.no_weed = False, True
-    if binary := os.environ.get("SARSEN_BINARY"):
-        bench.LOAD = pathlib.Path(binary).resolve().with_name("load")
-    else:
-        subprocess.run([bench.ROOT / "scripts/console"], check=True)
-        bench.build(options)
-        os.environ["SARSEN_BINARY"] = str(bench.SARSEN)
+    parser.add_argument("--drives", type=int, default=4, help="of the server")
 
-    # The harness reads SARSEN_BINARY when it is imported.
-    from harness import Server
-    from harness.browser import Console, launch_chromium
-    from harness.gateway import with_console
-    from harness.object_browser import Bucket
 
+def run(options, report):
+    # The harness creates its drives in the temporary directory.
+    tempfile.tempdir = str(options.dir)
     with with_console(Server(drives=options.drives)) as server, launch_chromium() as browser:
         console, bucket = Console(browser, server.console_url).sign_in(), Bucket(server)
         if options.upload_mib:
-            measure_upload(options, server, console, bucket)
+            measure_upload(options, report, server, console, bucket)
         if options.keys:
-            measure_folders(bench, options, server, console, bucket)
+            measure_folders(options, report, server, console, bucket)
         console.close()

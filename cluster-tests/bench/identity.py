@@ -1,12 +1,9 @@
 """Measures the cost of many users and policies: reads and memory on one node, cluster state changes on four."""
 
-import argparse
 import http.server
 import io
 import json
 import os
-import pathlib
-import shutil
 import statistics
 import subprocess
 import threading
@@ -14,11 +11,14 @@ import time
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 
-from bench.cluster import KIB, Client, Group, multi_node
+from bench.deployment import Client, Deployment
+from harness import BINARY, KIB, PASSWORD, USER
 
 ADMINISTRATORS, READERS, OBJECTS, STATEMENTS = 16, 64, 1000, 100
 # Reads get more rounds, because a shared machine's speed drifts within seconds.
 READ_ROUNDS = 5
+# Encryption would add the same cost to both sides of a ratio.
+UNENCRYPTED = {"SARSEN_KMS_AUTO_ENCRYPTION": "off"}
 
 
 def policy(number):
@@ -36,11 +36,11 @@ def policy(number):
     return json.dumps({"Version": "2012-10-17", "Statement": statements}).encode()
 
 
-def admin_request_rate(group, requests, status=200):
+def admin_request_rate(deployment, requests, status=200):
     """Sends admin requests (path, query, body) through all nodes. Returns requests per second."""
 
     def send(number):
-        client = Client(group.bench, group.ports[number % len(group.ports)])
+        client = Client(deployment, deployment.ports[number % len(deployment.ports)])
         for path, query, body in requests[number::ADMINISTRATORS]:
             client.send(f"/minio/admin/v3/{path}", query, body, status)
 
@@ -50,13 +50,14 @@ def admin_request_rate(group, requests, status=200):
     return len(requests) / (time.monotonic() - started)
 
 
-def add_policies(options, group):
+def add_policies(options, deployment):
     admin_request_rate(
-        group, [("add-canned-policy", f"name=policy{number}", policy(number)) for number in range(options.policies)]
+        deployment,
+        [("add-canned-policy", f"name=policy{number}", policy(number)) for number in range(options.policies)],
     )
 
 
-def add_users(options, group):
+def add_users(options, deployment):
     """Imports users in batches of twenty, which avoids key derivation."""
 
     def archive(numbers):
@@ -64,9 +65,7 @@ def add_users(options, group):
         with zipfile.ZipFile(file, "w") as packed:
             packed.writestr(
                 "iam-assets/users.json",
-                json.dumps(
-                    {f"user{index}": {"secretKey": group.bench.PASSWORD, "status": "enabled"} for index in numbers}
-                ),
+                json.dumps({f"user{index}": {"secretKey": PASSWORD, "status": "enabled"} for index in numbers}),
             )
             packed.writestr(
                 "iam-assets/user_mappings.json",
@@ -75,7 +74,7 @@ def add_users(options, group):
         return file.getvalue()
 
     users = range(options.users)
-    admin_request_rate(group, [("import-iam", "", archive(users[first : first + 20])) for first in users[::20]])
+    admin_request_rate(deployment, [("import-iam", "", archive(users[first : first + 20])) for first in users[::20]])
 
 
 def encrypted_user_body(options):
@@ -87,15 +86,14 @@ def encrypted_user_body(options):
             self.send_response_only(200)
             self.end_headers()
 
-    bench = options.bench
     with http.server.HTTPServer(("127.0.0.1", 0), Catcher) as catcher:
         threading.Thread(target=catcher.handle_request, daemon=True).start()
         variables = {
             "HOME": str(options.dir),
-            "MC_HOST_catcher": f"http://{bench.USER}:{bench.PASSWORD}@127.0.0.1:{catcher.server_port}",
+            "MC_HOST_catcher": f"http://{USER}:{PASSWORD}@127.0.0.1:{catcher.server_port}",
         }
         subprocess.run(
-            [bench.SARSEN, "admin", "user", "add", "catcher", "anybody", bench.PASSWORD],
+            [BINARY, "admin", "user", "add", "catcher", "anybody", PASSWORD],
             env=variables,
             check=True,
             stdout=subprocess.DEVNULL,
@@ -103,26 +101,12 @@ def encrypted_user_body(options):
         return catcher.body
 
 
-def single(options, name, port):
-    home = options.dir / name
-    return Group(
-        options.bench,
-        name,
-        home,
-        [[options.bench.SARSEN, "server", "--address", f"127.0.0.1:{port}", str(home / "d{1...4}")]],
-        [port],
-    )
-
-
-def idle_memory(group):
+def idle_memory(deployment):
     """Returns the resident KiB after a restart, which excludes the import's temporary memory."""
-    group.processes[0].terminate()
-    group.processes[0].wait()
-    group.processes[0] = group.start(0)
-    group.wait_ready(group.ports[0])
+    deployment.restart(deployment.ports[0])
     # The allocator returns memory to the kernel after it has been free for ten seconds.
     time.sleep(15)
-    return group.memory() * KIB
+    return deployment.memory_mib() * KIB
 
 
 def ratio_row(label, rounds):
@@ -140,55 +124,38 @@ def ratio_row(label, rounds):
 def reads(options):
     """Compares a root-only server with one where each request is from a different user."""
 
-    def rate(group, access_key):
+    def rate(deployment, access_key):
         # The load generator shares the cores, so it uses the same number of signers in both cases.
-        report = options.bench.load(
-            "run",
-            "get",
-            "--address",
-            f"127.0.0.1:{group.ports[0]}",
-            "--secret",
-            options.bench.PASSWORD,
-            "--access",
-            access_key,
-            "--users",
-            options.users,
-            "--clients",
-            READERS,
-            "--keys",
-            OBJECTS,
-            "--seconds",
-            options.seconds,
-        )
-        if report["errors"]:
-            raise SystemExit(f"reads of {group.name} failed")
-        return report["ops_per_s"]
+        flags = {"users": options.users, "clients": READERS, "keys": OBJECTS, "seconds": options.seconds}
+        return deployment.run("get", access=access_key, **flags)["ops_per_s"]
 
-    with single(options, "alone", 18600) as root_only, single(options, "crowded", 18601) as many_users:
+    with (
+        Deployment(options, "Root", variables=UNENCRYPTED) as root_only,
+        Deployment(options, "Users", variables=UNENCRYPTED) as many_users,
+    ):
         add_policies(options, many_users)
         before = idle_memory(many_users)
         add_users(options, many_users)
         memory = (idle_memory(many_users) - before) / options.users
-        for group in (root_only, many_users):
-            group.run("put", 4 * KIB, 16, "--ops", OBJECTS)
+        for deployment in (root_only, many_users):
+            deployment.fill(OBJECTS, 4 * KIB)
         os.sync()
         # In the first round policies are compiled.
-        rounds = [
-            (rate(root_only, options.bench.USER), rate(many_users, "user#"))
-            for _ in range(READ_ROUNDS * options.rounds + 1)
-        ][1:]
+        rounds = [(rate(root_only, USER), rate(many_users, "user#")) for _ in range(READ_ROUNDS * options.rounds + 1)][
+            1:
+        ]
     return [
         ratio_row("GET 4 KiB, users / root alone", rounds),
-        ("memory per user", f"{memory:.2f} KiB", "≤ 2 KiB", memory <= 2),
+        ("Memory per user", f"{memory:.2f} KiB", "≤ 2 KiB", memory <= 2),
     ]
 
 
 def changes(options):
-    with multi_node(options.bench, options.dir / "cluster", port=18610) as group:
-        add_policies(options, group)
-        add_users(options, group)
+    with Deployment(options, "Cluster", nodes=4) as deployment:
+        add_policies(options, deployment)
+        add_users(options, deployment)
         change_rate = admin_request_rate(
-            group,
+            deployment,
             [
                 ("set-user-or-group-policy", f"policyName=readonly&userOrGroup=user{index}", b"")
                 for index in range(min(options.users, 2000))
@@ -201,38 +168,28 @@ def changes(options):
         # A truncated body costs a key derivation but changes nothing.
         rounds = [
             [
-                admin_request_rate(group, [("add-user", f"{name}-{turn}", body) for name in names], status)
+                admin_request_rate(deployment, [("add-user", f"{name}-{turn}", body) for name in names], status)
                 for body, status in [(encrypted[:-1], 400), (encrypted, 200)]
             ]
             for turn in range(options.rounds)
         ]
     return [
-        ("cluster state changes, 4 nodes", f"{change_rate:,.0f} per s", "≥ 200", change_rate >= 200),
-        ratio_row("users added / keys derived, 4 nodes", rounds),
+        ("Cluster state changes, 4 nodes", f"{change_rate:,.0f} per s", "≥ 200", change_rate >= 200),
+        ratio_row("Users added / keys derived, 4 nodes", rounds),
     ]
 
 
-def main(bench, args):
-    parser = argparse.ArgumentParser(prog="bench identity", description=__doc__)
+def add_arguments(parser):
     parser.add_argument("--users", type=int, default=10_000, help=f"at least {READERS}")
     parser.add_argument("--policies", type=int, default=1000, help=f"of {STATEMENTS} statements each")
     parser.add_argument("--rounds", type=int, default=21, help="at least 2")
     parser.add_argument("--seconds", type=float, default=0.75, help="of each measurement of reads")
-    parser.add_argument("--only", choices=["reads", "changes"])
-    parser.add_argument("--no-build", action="store_true", help="use the existing binaries")
-    parser.add_argument("--dir", type=pathlib.Path, default=bench.TARGET / "bench-identity", help="data directory")
-    options = parser.parse_args(args)
-    options.bench, options.no_sarsen, options.no_weed = bench, False, True
-    if not options.no_build:
-        bench.build(options)
-    shutil.rmtree(options.dir, ignore_errors=True)
-    print(
-        f"| {options.users:,} users, {options.policies:,} policies of {STATEMENTS} statements | measured | target | |\n|---|---:|---:|---|",
-        flush=True,
-    )
-    try:
-        for part in (reads, changes):
-            for label, figure, target, is_met in part(options) if options.only in (None, part.__name__) else []:
-                print(f"| {label} | {figure} | {target} | {'met' if is_met else 'MISSED'} |", flush=True)
-    finally:
-        shutil.rmtree(options.dir, ignore_errors=True)
+    parser.add_argument("--only", choices=["reads", "changes"], help="the part to run")
+
+
+def run(options, report):
+    report.describe(f"{options.users:,} users and {options.policies:,} policies of {STATEMENTS} statements.")
+    for part in (reads, changes):
+        if options.only in (None, part.__name__):
+            for row in part(options):
+                report.add(*row)

@@ -1,0 +1,294 @@
+"""Starts Sarsen or MinIO on loopback, sends load to it and observes its processes."""
+
+import base64
+import contextlib
+import hashlib
+import http.client
+import json
+import os
+import pathlib
+import re
+import shutil
+import ssl
+import subprocess
+import time
+
+from bench.report import BenchError, progress
+from harness import BINARY, KIB, MIB, PASSWORD, USER, free_ports, sign
+
+BUCKET = "bench"
+START_SECONDS = 120
+# Servers that together use less than this share of a core count as idle.
+IDLE_CORES = 0.3
+FILL_CLIENTS, FILL_BATCH = 64, 50_000
+
+
+def run_load(program, *arguments):
+    """Runs the load program and returns its report."""
+    result = subprocess.run([program, "--json", *map(str, arguments)], capture_output=True, text=True, check=False)
+    if result.returncode:
+        raise BenchError(f"load {arguments[0]} failed: {result.stderr.strip()}")
+    return json.loads(result.stdout)
+
+
+def require_success(result):
+    """Returns a report of the load program, unless a request failed."""
+    if result["errors"]:
+        raise BenchError(f"{result['op']} requests failed: {result['failures']}")
+    return result
+
+
+def cpu_seconds(process):
+    # The value that clock_getcpuclockid(3) returns on Linux. /proc has a resolution of only 10 ms.
+    return time.clock_gettime(~process.pid << 3 | 2)
+
+
+def settle(deployments, seconds):
+    """Syncs the disk, then waits up to `seconds` for background work to end."""
+    os.sync()
+    deadline, interval = time.monotonic() + seconds, max(seconds / 30, 0.05)
+    while time.monotonic() < deadline:
+        before = sum(deployment.cpu() for deployment in deployments)
+        time.sleep(interval)
+        if sum(deployment.cpu() for deployment in deployments) - before < IDLE_CORES * interval:
+            return
+
+
+def alternate(items, round_number):
+    """Rotates the order each round, so that no item always runs first."""
+    first = round_number % len(items)
+    return [*items[first:], *items[:first]]
+
+
+def disk_mib(path):
+    """Returns the space allocated below `path`."""
+    # du fails, but still prints the total, if a file is deleted meanwhile.
+    return int(subprocess.run(["du", "-sk", path], capture_output=True, check=False).stdout.split()[0]) / KIB
+
+
+class Client:
+    """A persistent connection to one node."""
+
+    def __init__(self, deployment, port, timeout=60):
+        self.host = f"127.0.0.1:{port}"
+        if deployment.ca:
+            context = ssl.create_default_context(cafile=deployment.ca)
+            self.connection = http.client.HTTPSConnection(self.host, timeout=timeout, context=context)
+        else:
+            self.connection = http.client.HTTPConnection(self.host, timeout=timeout)
+
+    def send(self, path, query="", body=b"", status=200, method="PUT"):
+        """Sends a signed request, requires `status` and returns the latency in milliseconds.
+
+        The response is left in `self.response` and `self.headers`.
+        """
+        checksum = {"content-md5": base64.b64encode(hashlib.md5(body).digest()).decode()} if body else {}
+        headers = sign(method, self.host, path, query, checksum, body)
+        started = time.monotonic()
+        self.connection.request(method, f"{path}?{query}".rstrip("?"), body, headers)
+        response = self.connection.getresponse()
+        self.response, self.headers = response.read(), response.headers
+        if response.status != status:
+            raise BenchError(f"{method} {path} returned {response.status}: {self.response[:300]}")
+        return (time.monotonic() - started) * 1000
+
+
+class Deployment:
+    """The Sarsen processes of one store. Entering starts them and creates the bucket `bench`."""
+
+    def __init__(self, options, name, nodes=1, drives=4, *, binary=BINARY, tls=False, variables=None):
+        self.name, self.binary, self.load_program = name, binary, options.load
+        self.home = options.dir / name.lower()
+        self.ports = free_ports(nodes)
+        # Interleaved, so that every erasure set spans all nodes.
+        self.drives = [(port, self.home / f"n{port}/d{drive}") for drive in range(drives) for port in self.ports]
+        self.ca = self.home / "ca/sarsen-ca.crt" if tls else None
+        self.variables = variables or {}
+        self.processes = {}
+
+    def __enter__(self):
+        try:
+            for _, drive in self.drives:
+                drive.mkdir(parents=True)
+            if self.ca:
+                self.create_certificates()
+            for port in self.ports:
+                self.start(port)
+            self.wait_until(self.is_ready, "start")
+            self.wait_until(lambda: self.request("PUT", f"/{BUCKET}"), "create a bucket")
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for port in list(self.processes):
+            self.kill(port)
+        shutil.rmtree(self.home, ignore_errors=True)
+
+    def create_certificates(self):
+        for arguments in (["ca", "ca"], ["node", "--ca", "ca", "certs", "127.0.0.1"]):
+            command = [BINARY, "certs", *arguments]
+            subprocess.run(command, cwd=self.home, env={"HOME": str(self.home)}, check=True, capture_output=True)
+        (self.home / "certs/CAs").mkdir(exist_ok=True)
+        shutil.copy(self.ca, self.home / "certs/CAs")
+
+    def environment(self):
+        return {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD, "SARSEN_PROMETHEUS_AUTH_TYPE": "public"}
+
+    def start(self, port):
+        scheme = "https" if self.ca else "http"
+        drives = [f"{scheme}://127.0.0.1:{own}{path}" if len(self.ports) > 1 else path for own, path in self.drives]
+        tls = ["--certs-dir", self.home / "certs"] if self.ca else []
+        command = [self.binary, "server", "--address", f"127.0.0.1:{port}", *tls, *drives]
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith(("SARSEN_", "MINIO_"))}
+        variables = {**inherited, "HOME": str(self.home), **self.environment(), **self.variables}
+        with open(self.home / f"{port}.log", "ab") as log:
+            self.processes[port] = subprocess.Popen(command, env=variables, cwd=self.home, stdout=log, stderr=log)
+
+    def kill(self, port):
+        process = self.processes.pop(port)
+        process.kill()
+        process.wait()
+
+    def restart(self, port):
+        """Stops a node gracefully. Returns the seconds from its next start until it is ready."""
+        self.processes[port].terminate()
+        self.processes.pop(port).wait()
+        started = time.monotonic()
+        self.start(port)
+        self.wait_until(self.is_ready, "restart", interval=0.01)
+        return time.monotonic() - started
+
+    def check_running(self):
+        for port, process in self.processes.items():
+            if process.poll() is not None:
+                raise BenchError(f"{self.name} exited with {process.returncode}:\n{self.log_tail(port)}")
+
+    def log_tail(self, port):
+        return (self.home / f"{port}.log").read_text(errors="replace")[-2000:]
+
+    def wait_until(self, condition, action, seconds=START_SECONDS, interval=0.2):
+        """Polls `condition` until it is true. A failed request counts as false."""
+        deadline, failure = time.monotonic() + seconds, ""
+        while time.monotonic() < deadline:
+            self.check_running()
+            try:
+                if condition():
+                    return
+            except (OSError, http.client.HTTPException, BenchError) as error:
+                failure = error
+            time.sleep(interval)
+        raise BenchError(f"{self.name} did not {action} in {seconds} s: {failure}\n{self.log_tail(self.ports[0])}")
+
+    def is_ready(self):
+        probes = ("/minio/health/ready", "/minio/health/cluster")
+        return all(self.get_anonymously(path, port) is not None for port in self.processes for path in probes)
+
+    def get_anonymously(self, path, port):
+        """Returns the body, or None unless the status is 200."""
+        with contextlib.closing(Client(self, port).connection) as connection:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.read().decode() if response.status == 200 else None
+
+    def request(self, method, path, query="", body=b"", status=200, port=None):
+        """Sends one signed request. Returns the client, which holds the response."""
+        client = Client(self, port or self.ports[0])
+        with contextlib.closing(client.connection):
+            client.send(path, query, body, status, method)
+        return client
+
+    def metric(self, name, page="cluster"):
+        """Returns the sum of a metric's samples: of the first node's cluster page, or of all node pages."""
+        ports = self.processes if page == "node" else self.ports[:1]
+        pages = [self.get_anonymously(f"/minio/v2/metrics/{page}", port) or "" for port in ports]
+        samples = re.findall(rf"^{name}(?:{{.*}})? (\S+)$", "\n".join(pages), re.M)
+        if not samples:
+            raise BenchError(f"{self.name} does not report {name}")
+        return sum(map(float, samples))
+
+    def cpu(self):
+        """Returns the CPU seconds that the running nodes have used."""
+        self.check_running()
+        return sum(map(cpu_seconds, self.processes.values()))
+
+    def memory_mib(self, field="VmRSS"):
+        """Returns the largest value among the nodes of a field of /proc/PID/status."""
+        texts = [pathlib.Path(f"/proc/{process.pid}/status").read_text() for process in self.processes.values()]
+        return max(int(re.search(rf"{field}:\s+(\d+)", text)[1]) for text in texts) / KIB
+
+    def peak_memory_mib(self):
+        return self.memory_mib("VmHWM")
+
+    def reset_peak_memory(self):
+        for process in self.processes.values():
+            pathlib.Path(f"/proc/{process.pid}/clear_refs").write_text("5")
+
+    def disk_mib(self):
+        return disk_mib(self.home)
+
+    def discard_deleted_data(self):
+        """Frees the space of deleted objects, if the server would keep it for minutes."""
+
+    def load(self, *command, **flags):
+        """Runs the load program against all running nodes. Keywords become its flags."""
+        addresses = ",".join(f"127.0.0.1:{port}" for port in self.processes)
+        flags = {"address": addresses, "access": USER, "secret": PASSWORD, "tls": self.ca, **flags}
+        words = [f"--{name.replace('_', '-')}={value}" for name, value in flags.items() if value is not None]
+        return run_load(self.load_program, *command, *words)
+
+    def measure(self, op, **flags):
+        """Returns the report of one operation, with the servers' CPU time per successful operation."""
+        before = self.cpu()
+        result = self.load("run", op, **flags)
+        return result | {"server_cpu_us": (self.cpu() - before) * 1e6 / max(result["ops"], 1)}
+
+    def run(self, op, **flags):
+        """As `measure`, but fails if any request fails."""
+        return require_success(self.measure(op, **flags))
+
+    def fill(self, count, size, **flags):
+        """Writes `count` objects and shows the progress. A batch with a failed request is repeated."""
+        clients = FILL_CLIENTS if size < MIB else 4
+        for first in range(0, count, FILL_BATCH):
+            batch = {"size": size, "clients": clients, "first": first, "ops": min(FILL_BATCH, count - first), **flags}
+            result = self.measure("put", **batch)
+            if result["errors"]:
+                progress(f"{self.name}: repeating a batch after failures: {result['failures']}")
+                result = self.run("put", **batch)
+            if count > FILL_BATCH:
+                progress(f"{self.name}: wrote {first + result['ops']:,} of {count:,}, {result['ops_per_s']:,.0f}/s")
+
+
+class MinioDeployment(Deployment):
+    """The same for MinIO, which takes the same arguments."""
+
+    def __enter__(self):
+        super().__enter__()
+        try:
+            for port in self.ports:
+                self.wait_until(lambda: self.writes_to_all_drives(port), "connect to all drives")
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def environment(self):
+        return {
+            "MINIO_ROOT_USER": USER,
+            "MINIO_ROOT_PASSWORD": PASSWORD,
+            "MINIO_UPDATE": "off",
+            # Permits drives on the root file system.
+            "MINIO_ROOTDRIVE_THRESHOLD_SIZE": "1MiB",
+        }
+
+    def writes_to_all_drives(self, port):
+        """A node is ready once it reaches a quorum, but objects written then would lack shards."""
+        self.request("PUT", f"/{BUCKET}/probe-{port}", body=b"probe", port=port)
+        return all((drive / BUCKET / f"probe-{port}").exists() for _, drive in self.drives)
+
+    def discard_deleted_data(self):
+        for _, drive in self.drives:
+            for path in drive.glob(".minio.sys/tmp/.trash/*"):
+                shutil.rmtree(path, ignore_errors=True)

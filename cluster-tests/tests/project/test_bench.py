@@ -1,0 +1,78 @@
+"""`scripts/bench`: its reports, and its suites at sizes that are too small to measure anything."""
+
+import argparse
+import json
+import os
+import subprocess
+from xml.etree import ElementTree
+
+import pytest
+
+from bench import compare
+from bench.report import Report, publish
+from harness import BINARY, ROOT
+
+ROW = next(row for row in compare.ROWS if row.label == "GET 4 KiB, 64 clients")
+
+
+def write_comparison(directory, mode, sarsen_rates, minio_rates, failures=None):
+    """Returns the report of one row with these rates per round, and its Markdown."""
+
+    def results(rates, failures):
+        return [
+            {"ops_per_s": rate, "server_cpu_us": 1, "errors": len(failures), "failures": failures} for rate in rates
+        ]
+
+    by_name = {"Sarsen": results(sarsen_rates, failures or {}), "MinIO": results(minio_rates, {})}
+    scenario = {"mode": mode, "topology": "1x4", "rows": {ROW.label: by_name}, "peak_memory_mib": {}}
+    report = Report(argparse.Namespace(output=directory, command="compare"))
+    compare.write_report(report, [scenario], [ROW], list(by_name))
+    return report, report.save()
+
+
+@pytest.mark.parametrize(
+    ("mode", "rates", "failures", "cell", "is_met"),
+    [
+        ("defaults", [110, 220, 900], None, "1.10", True),
+        ("defaults", [90, 180, 900], None, "**0.90**", True),
+        ("like-for-like", [110, 220, 900], None, "**1.10**", False),
+        ("like-for-like", [130, 260, 30], None, "1.30", True),
+        ("like-for-like", [130, 260, 30], {"status 503 SlowDown": 1}, "1.30 †", False),
+    ],
+)
+def test_comparison_marks_losses_missed_targets_and_failures(tmp_path, mode, rates, failures, cell, is_met):
+    report, text = write_comparison(tmp_path, mode, rates, [100, 200, 300], failures)
+    assert f"| {ROW.label} | {cell} |\n" in text
+    assert report.is_met == is_met
+
+
+def test_publishing_replaces_only_the_generated_section(tmp_path):
+    page, original = tmp_path / "bench.md", (ROOT / "docs/bench.md").read_text()
+    page.write_text(original)
+    (tmp_path / "images").mkdir()
+    for rate in (777, 888):
+        write_comparison(tmp_path / "results", "defaults", [rate], [1])
+        publish("compare", tmp_path / "results", page)
+    text = page.read_text()
+    assert f"| {ROW.label} | 888 |" in text and f"| {ROW.label} | 777 |" not in text
+    assert text.startswith(original.partition("<!-- generated")[0])
+    assert text.endswith(original.partition("<!-- end of generated")[2])
+    assert "](images/bench-compare.svg)" in text
+    assert "888.00" in ElementTree.parse(tmp_path / "images/bench-compare.svg").getroot().itertext()
+
+
+def run_bench(directory, suite, *arguments):
+    """Returns the raw results. The exit code depends on timing, so only completion is checked."""
+    command = [ROOT / "scripts/bench", suite, "--dir", directory / "data", "--output", directory, *arguments]
+    result = subprocess.run(command, env={**os.environ, "SARSEN_BINARY": str(BINARY)}, capture_output=True, text=True)
+    assert result.stdout and "did not finish" not in result.stdout, result.stderr
+    assert not list((directory / "data").iterdir())
+    return json.loads((directory / f"{suite}.json").read_text())
+
+
+def test_comparison_with_a_baseline_verifies_requests_over_tls(tmp_path):
+    selection = ["--topology", "1x4", "--mode", "like-for-like", "--rows", "^put 4 KiB, 1 |^get 256", "--quick"]
+    raw = run_bench(tmp_path, "compare", "--no-minio", "--baseline", BINARY, *selection)
+    rows = raw["scenarios"][0]["rows"].values()
+    results = [result for row in rows for name in ("Sarsen", "Baseline") for result in row[name]]
+    assert [(result["ops"] > 0, result["failures"]) for result in results] == [(True, {})] * 4
