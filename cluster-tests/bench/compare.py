@@ -114,6 +114,7 @@ def add_arguments(parser):
     parser.add_argument(
         "--seconds", type=float, default=argparse.SUPPRESS, help="of one measurement (default: 1, or 0.5 with --quick)"
     )
+    parser.add_argument("--objects", type=int, default=DATASETS[SMALL], help="4 KiB objects to read; limits other sizes too")
     parser.add_argument("--baseline", type=pathlib.Path, metavar="BINARY", help="another Sarsen build to compare with")
     parser.add_argument("--no-minio", action="store_true", help="leave out MinIO")
 
@@ -150,15 +151,16 @@ def configure(deployment, mode):
         raise BenchError(f"{deployment.name} has an unexpected set size and parity: {layout}")
 
 
-def dataset_flags(size):
-    return {"prefix": f"read-{size}/", "size": size, "keys": DATASETS[size]}
+def dataset_flags(options, size):
+    return {"prefix": f"read-{size}/", "size": size, "keys": options.objects if size == SMALL else min(DATASETS[size], options.objects)}
 
 
-def write_datasets(deployment, rows):
+def write_datasets(options, deployment, rows):
     for size in sorted({row.size for row in rows if row.is_read}):
-        deployment.fill(DATASETS[size], size, prefix=dataset_flags(size)["prefix"])
-        # Large writes may bypass the page cache.
-        deployment.run("get", **dataset_flags(size), clients=4, ops=DATASETS[size] * (1 if size == SMALL else 2))
+        flags = dataset_flags(options, size)
+        deployment.fill(flags["keys"], size, prefix=flags["prefix"])
+        # Large writes may bypass the page cache. Reads are in scrambled order, with repeats.
+        deployment.run("get", **flags, clients=4, ops=flags["keys"] * (1 if size == SMALL else 3))
 
 
 def stop_one_node(deployment):
@@ -182,7 +184,7 @@ def measure(options, row, deployment, deployments):
     flags = {"size": row.size, "clients": row.clients, "part_size": row.part_size}
     if row.is_read:
         settle(deployments, 1)
-        return deployment.measure(row.op, **flags | dataset_flags(row.size), seconds=options.seconds)
+        return deployment.measure(row.op, **flags | dataset_flags(options, row.size), seconds=options.seconds)
     flags["prefix"] = f"write-{uuid.uuid4().hex[:8]}/"
     limits = {"seconds": options.seconds, "ops": MAX_WRITTEN_BYTES // row.size}
     if row.op == "delete":
@@ -232,7 +234,7 @@ def run_deployments(options, rows, binaries, mode, nodes, scenarios):
             progress(f"{MODES[mode]}, {TOPOLOGIES[topologies[0]]}: starting {name} and writing the objects to read")
             deployments.append(stack.enter_context(create_deployment(options, name, binary, mode, nodes)))
             configure(deployments[-1], mode)
-            write_datasets(deployments[-1], rows)
+            write_datasets(options, deployments[-1], rows)
         for topology in topologies:
             if topology.endswith("-down"):
                 progress("stopping one node of each cluster")

@@ -72,7 +72,7 @@ def run_bench(directory, suite, *arguments):
 
 def test_comparison_with_a_baseline_verifies_requests_over_tls(tmp_path):
     selection = ["--topology", "1x4", "--mode", "like-for-like", "--rows", "^put 4 KiB, 1 |^get 256", "--quick"]
-    raw = run_bench(tmp_path, "compare", "--no-minio", "--baseline", BINARY, *selection)
+    raw = run_bench(tmp_path, "compare", "--no-minio", "--baseline", BINARY, "--objects", "4", *selection)
     rows = raw["scenarios"][0]["rows"].values()
     results = [result for row in rows for name in ("Sarsen", "Baseline") for result in row[name]]
     assert [(result["ops"] > 0, result["failures"]) for result in results] == [(True, {})] * 4
