@@ -114,7 +114,9 @@ def add_arguments(parser):
     parser.add_argument(
         "--seconds", type=float, default=argparse.SUPPRESS, help="of one measurement (default: 1, or 0.5 with --quick)"
     )
-    parser.add_argument("--objects", type=int, default=DATASETS[SMALL], help="4 KiB objects to read; limits other sizes too")
+    parser.add_argument(
+        "--objects", type=int, default=DATASETS[SMALL], help="4 KiB objects to read; limits other sizes too"
+    )
     parser.add_argument("--baseline", type=pathlib.Path, metavar="BINARY", help="another Sarsen build to compare with")
     parser.add_argument("--no-minio", action="store_true", help="leave out MinIO")
 
@@ -152,7 +154,11 @@ def configure(deployment, mode):
 
 
 def dataset_flags(options, size):
-    return {"prefix": f"read-{size}/", "size": size, "keys": options.objects if size == SMALL else min(DATASETS[size], options.objects)}
+    return {
+        "prefix": f"read-{size}/",
+        "size": size,
+        "keys": options.objects if size == SMALL else min(DATASETS[size], options.objects),
+    }
 
 
 def write_datasets(options, deployment, rows):

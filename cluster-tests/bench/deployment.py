@@ -8,7 +8,9 @@ import json
 import os
 import pathlib
 import re
+import secrets
 import shutil
+import socket
 import ssl
 import subprocess
 import time
@@ -66,11 +68,21 @@ def disk_mib(path):
     return int(subprocess.run(["du", "-sk", path], capture_output=True, check=False).stdout.split()[0]) / KIB
 
 
+def own_address():
+    """Returns an address of this host that is not a loopback address. Sends nothing."""
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        try:
+            probe.connect(("203.0.113.1", 9))
+        except OSError as error:
+            raise BenchError(f"a MinIO cluster in a container needs a network with a default route: {error}") from error
+        return probe.getsockname()[0]
+
+
 class Client:
     """A persistent connection to one node."""
 
     def __init__(self, deployment, port, timeout=60):
-        self.host = f"127.0.0.1:{port}"
+        self.host, self.secret = f"{deployment.host}:{port}", deployment.secret
         if deployment.ca:
             context = ssl.create_default_context(cafile=deployment.ca)
             self.connection = http.client.HTTPSConnection(self.host, timeout=timeout, context=context)
@@ -83,7 +95,7 @@ class Client:
         The response is left in `self.response` and `self.headers`.
         """
         checksum = {"content-md5": base64.b64encode(hashlib.md5(body).digest()).decode()} if body else {}
-        headers = sign(method, self.host, path, query, checksum, body)
+        headers = sign(method, self.host, path, query, checksum, body, self.secret)
         started = time.monotonic()
         self.connection.request(method, f"{path}?{query}".rstrip("?"), body, headers)
         response = self.connection.getresponse()
@@ -99,7 +111,7 @@ class Deployment:
     def __init__(self, options, name, nodes=1, drives=4, *, binary=BINARY, tls=False, variables=None):
         self.name, self.binary, self.load_program = name, binary, options.load
         self.home = options.dir / name.lower()
-        self.ports = free_ports(nodes)
+        self.host, self.secret, self.ports = "127.0.0.1", PASSWORD, free_ports(nodes)
         # Interleaved, so that every erasure set spans all nodes.
         self.drives = [(port, self.home / f"n{port}/d{drive}") for drive in range(drives) for port in self.ports]
         self.ca = self.home / "ca/sarsen-ca.crt" if tls else None
@@ -127,7 +139,7 @@ class Deployment:
         shutil.rmtree(self.home, ignore_errors=True)
 
     def create_certificates(self):
-        for arguments in (["ca", "ca"], ["node", "--ca", "ca", "certs", "127.0.0.1"]):
+        for arguments in (["ca", "ca"], ["node", "--ca", "ca", "certs", self.host]):
             command = [BINARY, "certs", *arguments]
             subprocess.run(command, cwd=self.home, env={"HOME": str(self.home)}, check=True, capture_output=True)
         (self.home / "certs/CAs").mkdir(exist_ok=True)
@@ -138,9 +150,9 @@ class Deployment:
 
     def start(self, port):
         scheme = "https" if self.ca else "http"
-        drives = [f"{scheme}://127.0.0.1:{own}{path}" if len(self.ports) > 1 else path for own, path in self.drives]
+        drives = [f"{scheme}://{self.host}:{own}{path}" if len(self.ports) > 1 else path for own, path in self.drives]
         tls = ["--certs-dir", self.home / "certs"] if self.ca else []
-        command = [self.binary, "server", "--address", f"127.0.0.1:{port}", *tls, *drives]
+        command = [self.binary, "server", "--address", f"{self.host}:{port}", *tls, *drives]
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("SARSEN_", "MINIO_"))}
         variables = {**inherited, "HOME": str(self.home), **self.environment(), **self.variables}
         with open(self.home / f"{port}.log", "ab") as log:
@@ -233,8 +245,8 @@ class Deployment:
 
     def load(self, *command, **flags):
         """Runs the load program against all running nodes. Keywords become its flags."""
-        addresses = ",".join(f"127.0.0.1:{port}" for port in self.processes)
-        flags = {"address": addresses, "access": USER, "secret": PASSWORD, "tls": self.ca, **flags}
+        addresses = ",".join(f"{self.host}:{port}" for port in self.processes)
+        flags = {"address": addresses, "access": USER, "secret": self.secret, "tls": self.ca, **flags}
         words = [f"--{name.replace('_', '-')}={value}" for name, value in flags.items() if value is not None]
         return run_load(self.load_program, *command, *words)
 
@@ -265,6 +277,9 @@ class MinioDeployment(Deployment):
     """The same for MinIO, which takes the same arguments."""
 
     def __enter__(self):
+        if len(self.ports) > 1 and (os.path.exists("/.dockerenv") or "KUBERNETES_SERVICE_HOST" in os.environ):
+            # In a container, MinIO rejects loopback addresses for peers. Other hosts may reach this one.
+            self.host, self.secret = own_address(), secrets.token_hex(16)
         super().__enter__()
         try:
             for port in self.ports:
@@ -277,7 +292,7 @@ class MinioDeployment(Deployment):
     def environment(self):
         return {
             "MINIO_ROOT_USER": USER,
-            "MINIO_ROOT_PASSWORD": PASSWORD,
+            "MINIO_ROOT_PASSWORD": self.secret,
             "MINIO_UPDATE": "off",
             # Permits drives on the root file system.
             "MINIO_ROOTDRIVE_THRESHOLD_SIZE": "1MiB",
