@@ -1,7 +1,7 @@
 """Compares Sarsen with MinIO on one and four nodes.
 
 In the mode `defaults`, clients use HTTP and only Sarsen encrypts. In `like-for-like`, both use TLS
-and SSE-S3. A full run takes about 20 minutes on two cores, and needs up to 15 GB of disk.
+and SSE-S3. The defaults are sized for 25 minutes on two cores and 15 GB of disk.
 """
 
 import argparse
