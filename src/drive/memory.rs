@@ -71,6 +71,7 @@ struct State {
     incarnation: u64,
     scans: u64,
     reads: u64,
+    shard_reads: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,6 +93,7 @@ impl MemoryDrive {
             incarnation: 0,
             scans: 0,
             reads: 0,
+            shard_reads: 0,
         };
         Self {
             identity: Arc::new(identity),
@@ -188,6 +190,11 @@ impl MemoryDrive {
     /// Returns how many record reads the drive has received.
     pub fn read_count(&self) -> u64 {
         self.state.lock().reads
+    }
+
+    /// Returns how many reads of shard files the drive has received.
+    pub fn shard_read_count(&self) -> u64 {
+        self.state.lock().shard_reads
     }
 
     /// Returns the sorted IDs of the committed shard files.
@@ -462,6 +469,7 @@ impl ShardReader for MemoryShardReader {
     fn read(&self, read: ShardRead) -> DriveFuture<Bytes> {
         let missing = Arc::clone(&self.missing);
         self.drive.execute(move |state| {
+            state.shard_reads += 1;
             state.check(Access::Read)?;
             state.disk.read_shard(read, &missing)
         })

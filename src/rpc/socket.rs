@@ -7,8 +7,9 @@ use rustls::ConnectionCommon;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 
-/// Maximum number of bytes per read or write system call. Unused buffer pages are not resident.
-const IO_BUFFER_LEN: usize = 256 << 10;
+/// Maximum number of bytes per read or write system call. It fits one read-ahead window of a
+/// download. Unused buffer pages are not resident.
+const IO_BUFFER_LEN: usize = 384 << 10;
 
 /// A TCP stream with a large read buffer.
 pub type Socket = BufReader<TcpStream>;

@@ -59,8 +59,8 @@ use crate::set::write_set::{Exclusions, group_by_node};
 
 /// How long a read waits for any response before it queries an additional drive.
 pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(80);
-/// How many read-ahead windows a [`BufferBudget`] allows in memory.
-const MAX_READ_AHEAD_WINDOWS: usize = 32;
+/// The read-ahead memory of a set for repairs, and again for verification.
+const HEAL_READ_AHEAD_MIB: usize = 32;
 
 /// The configuration of an erasure set.
 pub struct SetConfig {
@@ -120,6 +120,8 @@ pub(crate) struct ErasureSet {
     /// the other.
     pub(crate) repair_budget: BufferBudget,
     pub(crate) verify_budget: BufferBudget,
+    /// Read-ahead memory for downloads, which all sets share.
+    pub(crate) download_budget: BufferBudget,
     pub(crate) counters: Arc<Counters>,
     pub(crate) background_commits: CommitSender,
     pub(crate) version_mac: OnceLock<Arc<VersionMac>>,
@@ -141,6 +143,7 @@ pub(crate) struct ErasureSet {
 
 /// Resources that all sets of a store share.
 pub(crate) struct SharedResources {
+    pub(crate) download_budget: BufferBudget,
     pub(crate) buffers: UploadPool,
     pub(crate) md5: Arc<Md5Pool>,
     pub(crate) counters: Arc<Counters>,
@@ -225,8 +228,9 @@ impl ErasureSet {
             full_file_check: FullFileCheck::default(),
             stragglers: Stragglers::new(config.drives.clone()),
             presumption_delay: PresumptionDelay::default(),
-            repair_budget: BufferBudget::new(),
-            verify_budget: BufferBudget::new(),
+            repair_budget: BufferBudget::new(HEAL_READ_AHEAD_MIB),
+            verify_budget: BufferBudget::new(HEAL_READ_AHEAD_MIB),
+            download_budget: shared.download_budget.clone(),
             background_commits,
             version_mac: OnceLock::new(),
             bucket_state: OnceLock::new(),
@@ -608,11 +612,12 @@ pub(crate) fn shard_state_from_error(error: &drive::Error) -> ShardHealth {
     }
 }
 
-/// Limits the memory used for read-ahead.
+/// Limits the memory used for read-ahead, with one permit per MiB. Clones share the limit.
+#[derive(Clone)]
 pub(crate) struct BufferBudget(pub(crate) Arc<Semaphore>);
 
 impl BufferBudget {
-    pub(crate) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_READ_AHEAD_WINDOWS)))
+    pub(crate) fn new(mib: usize) -> Self {
+        Self(Arc::new(Semaphore::new(mib)))
     }
 }

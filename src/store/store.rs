@@ -41,7 +41,7 @@ use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
 use crate::set::bucket_state::{BucketStateSource, ClusterClock};
 use crate::set::key_locks::KeyLocks;
-use crate::set::{ErasureSet, SetConfig, SharedResources};
+use crate::set::{BufferBudget, ErasureSet, SetConfig, SharedResources};
 use crate::shards::inline::KeyRef;
 use crate::shards::staging::Body;
 use crate::shards::stream::StoredVersion;
@@ -93,7 +93,10 @@ impl Store {
         buffers: UploadPool,
     ) -> Self {
         let counters = Arc::new(Counters::default());
+        // The upload pool follows the memory limit of the process.
+        let download_mib = usize::try_from((buffers.capacity() / 2) >> 20).unwrap_or(0);
         let shared = SharedResources {
+            download_budget: BufferBudget::new(download_mib),
             buffers,
             md5: Arc::new(Md5Pool::new()),
             counters: Arc::clone(&counters),

@@ -26,8 +26,7 @@ impl ErasureSet {
     pub(crate) fn geometry_for_size(&self, geometry: Geometry, size: u64) -> Geometry {
         // Without parity, a record needs all drives, which more parity would silently change.
         let is_tiny = (1..=TINY_OBJECT_MAX).contains(&size) && geometry.parity() > 0;
-        let local = self.local_drives.get();
-        match is_tiny && local.is_some_and(|local| local.len() < self.len()) {
+        match is_tiny && self.has_remote_drives() {
             true => geometry.with_data_at_most(geometry.read_quorum()),
             false => geometry,
         }
@@ -54,6 +53,12 @@ impl ErasureSet {
             }
         }
         order
+    }
+
+    /// Returns whether some drives are known to be on other nodes.
+    pub(crate) fn has_remote_drives(&self) -> bool {
+        let local = self.local_drives.get();
+        local.is_some_and(|local| local.len() < self.len())
     }
 
     /// Returns whether a drive is known to be on this node.

@@ -1,10 +1,11 @@
-//! Read-ahead for shard files that heal and scrub read sequentially.
+//! Reads several frames of a shard file at once, for sequential readers.
 //!
-//! These reads bypass the page cache, because a scrub must verify what is on disk and the data is
-//! not reused. That disables the kernel's read-ahead. Single frames are too short for a spinning
-//! disk, so several are read at once.
+//! Heal and scrub bypass the page cache, because a scrub must verify what is on disk and the data is
+//! not reused. That disables the kernel's read-ahead, and single frames are too short for a spinning
+//! disk. Downloads do the same for drives of other nodes, where each request costs more CPU time
+//! than a small frame does (decision 0065).
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,8 +18,13 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::set::BufferBudget;
 use crate::shards::{ExtentReader, ShardReaders};
 
-/// The size of one read in bytes, before it is rounded up to whole frames.
+/// The size of one direct read in bytes, before it is rounded up to whole frames. It is also the
+/// unit of a [`BufferBudget`].
 const WINDOW_LEN: usize = 1 << 20;
+/// The same for a download from another node.
+const REMOTE_WINDOW_LEN: usize = 256 << 10;
+/// Shorter downloads gain too little to justify the memory.
+const MIN_DOWNLOAD_STRIPES: u64 = 3;
 
 impl ExtentReader {
     /// Enables read-ahead for a sequential read of all stripes. Waits until `budget` has capacity.
@@ -27,28 +33,77 @@ impl ExtentReader {
         let windows = (file_len.min(WINDOW_LEN as u64) * drives as u64).div_ceil(WINDOW_LEN as u64);
         let permit = Arc::clone(&budget.0).acquire_many_owned(u32::try_from(windows).unwrap_or(1));
         let permit = permit.await.ok().map(Arc::new);
+        self.wrap_readers(file_len, permit, |_| Mode::Direct);
+        self
+    }
+
+    /// Enables read-ahead on other nodes' drives for a download of `stripes`, if its frames are
+    /// small and memory is available.
+    pub(crate) fn read_ahead_remote_drives(&mut self, stripes: RangeInclusive<u64>) {
+        let (first, last) = stripes.into_inner();
+        let (set, frame_len) = (Arc::clone(&self.set), self.layout.frame_len(first));
+        if last - first + 1 < MIN_DOWNLOAD_STRIPES
+            || frame_len >= REMOTE_WINDOW_LEN
+            || !set.has_remote_drives()
+        {
+            return;
+        }
+        // Each of the k drives has one window in use and one in flight.
+        let bytes = 2 * self.geometry.data() * REMOTE_WINDOW_LEN.next_multiple_of(frame_len);
+        let units = u32::try_from(bytes.div_ceil(WINDOW_LEN)).unwrap_or(u32::MAX);
+        let Ok(permit) = Arc::clone(&set.download_budget.0).try_acquire_many_owned(units) else {
+            return;
+        };
+        let end = self.layout.frame_offset(last) + self.layout.frame_len(last) as u64;
+        self.wrap_readers(end, Some(Arc::new(permit)), |drive_index| {
+            match set.is_local(drive_index) {
+                true => Mode::Off,
+                false => Mode::Remote,
+            }
+        });
+    }
+
+    fn wrap_readers(
+        &mut self,
+        end: u64,
+        permit: Option<Arc<OwnedSemaphorePermit>>,
+        mode: impl Fn(usize) -> Mode,
+    ) {
         let reader = |drive_index| -> Box<dyn ShardReader> {
             Box::new(ReadAheadReader {
                 _permit: permit.clone(),
-                ..ReadAheadReader::new(&self.readers, drive_index, file_len)
+                ..ReadAheadReader::new(&self.readers, drive_index, end, mode(drive_index))
             })
         };
-        self.readers = (0..drives).map(reader).collect();
-        self
+        self.readers = (0..self.readers.len()).map(reader).collect();
     }
+}
+
+/// How a [`ReadAheadReader`] reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// Frame by frame.
+    Off,
+    /// One window at a time, bypassing the page cache.
+    Direct,
+    /// Requests the next window while the current one is used.
+    Remote,
 }
 
 /// Reads one drive's shard file with read-ahead.
 struct ReadAheadReader {
     readers: ShardReaders,
     drive_index: usize,
-    file_len: u64,
-    window: Mutex<Option<Window>>,
+    /// The file offset at which the sequential read ends.
+    end: u64,
+    mode: Mode,
+    /// The window of the last read, and possibly the next one.
+    windows: Mutex<Vec<Window>>,
     _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-/// The most recently requested range of frames. If a stripe completes without it, the read
-/// continues and serves the next stripe.
+/// A requested range of frames. If a stripe completes without it, the read continues and serves the
+/// next stripe.
 #[derive(Clone)]
 struct Window {
     range: Range<u64>,
@@ -56,40 +111,64 @@ struct Window {
 }
 
 impl ReadAheadReader {
-    fn new(readers: &ShardReaders, drive_index: usize, file_len: u64) -> Self {
+    fn new(readers: &ShardReaders, drive_index: usize, end: u64, mode: Mode) -> Self {
         Self {
             readers: Arc::clone(readers),
             drive_index,
-            file_len,
-            window: Mutex::new(None),
+            end,
+            mode,
+            windows: Mutex::default(),
             _permit: None,
         }
     }
 
-    /// Returns the window that contains `frame`, and starts a read if necessary.
+    /// Returns the window that contains `frame`, and starts reads as necessary.
     fn window_for(&self, frame: ShardRead) -> Window {
         let (start, end) = (frame.offset, frame.offset + frame.len as u64);
-        let covers = |window: &&Window| window.range.start <= start && end <= window.range.end;
-        let mut last = self.window.lock();
-        if let Some(window) = last.as_ref().filter(covers) {
-            return window.clone();
-        }
-        let rest = usize::try_from(self.file_len.saturating_sub(start)).unwrap_or(usize::MAX);
-        let len = WINDOW_LEN.next_multiple_of(frame.len.max(1));
-        let len = len.min(rest).max(frame.len);
-        let window = Window {
-            range: start..start + len as u64,
-            bytes: read_direct(&self.readers, self.drive_index, ShardRead { len, ..frame })
-                .shared(),
+        let covers = |window: &Window| window.range.start <= start && end <= window.range.end;
+        let mut windows = self.windows.lock();
+        let passed = windows.iter().take_while(|window| !covers(window)).count();
+        windows.drain(..passed);
+        let Some(window) = windows.first().cloned() else {
+            let window = self.start_window(frame);
+            windows.push(window.clone());
+            return window;
         };
-        // Complete the read even if it is no longer awaited: the drive cannot close before it ends.
-        tokio::spawn(window.bytes.clone());
-        last.insert(window).clone()
+        // A second frame shows that the drive is in regular use, and not just covering for another.
+        if self.mode == Mode::Remote && windows.len() == 1 && window.range.end < self.end {
+            let offset = window.range.end;
+            windows.push(self.start_window(ShardRead { offset, ..frame }));
+        }
+        window
+    }
+
+    /// Starts reading the window that begins with `frame`.
+    fn start_window(&self, frame: ShardRead) -> Window {
+        let rest = usize::try_from(self.end.saturating_sub(frame.offset)).unwrap_or(usize::MAX);
+        let len = match self.mode {
+            Mode::Remote => REMOTE_WINDOW_LEN,
+            Mode::Direct | Mode::Off => WINDOW_LEN,
+        };
+        let len = len.next_multiple_of(frame.len.max(1));
+        let len = if rest > 0 { len.min(rest) } else { frame.len };
+        let bytes = read(&self.readers, self.drive_index, ShardRead { len, ..frame }).shared();
+        match self.mode {
+            // Complete the read even if it is no longer awaited: the drive cannot close before then.
+            Mode::Direct => drop(tokio::spawn(bytes.clone())),
+            // The first poll sends the request.
+            Mode::Remote | Mode::Off => drop(bytes.clone().now_or_never()),
+        }
+        let range = frame.offset..frame.offset + len as u64;
+        Window { range, bytes }
     }
 }
 
 impl ShardReader for ReadAheadReader {
-    fn read(&self, frame: ShardRead) -> DriveFuture<Bytes> {
+    fn read(&self, mut frame: ShardRead) -> DriveFuture<Bytes> {
+        if self.mode == Mode::Off {
+            return read(&self.readers, self.drive_index, frame);
+        }
+        frame.direct = self.mode == Mode::Direct;
         let (readers, drive_index) = (Arc::clone(&self.readers), self.drive_index);
         let window = self.window_for(frame);
         Box::pin(async move {
@@ -102,7 +181,7 @@ impl ShardReader for ReadAheadReader {
                 Ok(_) => Err(Error::Corrupt("drive returned fewer bytes than requested")),
                 // Retry the frame alone, so that a bad sector affects only its own frame.
                 Err(Error::Corrupt(_) | Error::Io(_)) if has_other_frames => {
-                    read_direct(&readers, drive_index, frame).await
+                    read(&readers, drive_index, frame).await
                 }
                 Err(error) => Err(error),
             }
@@ -110,12 +189,7 @@ impl ShardReader for ReadAheadReader {
     }
 }
 
-fn read_direct(
-    readers: &ShardReaders,
-    drive_index: usize,
-    mut read: ShardRead,
-) -> DriveFuture<Bytes> {
-    read.direct = true;
+fn read(readers: &ShardReaders, drive_index: usize, read: ShardRead) -> DriveFuture<Bytes> {
     match readers.get(drive_index) {
         Some(reader) => reader.read(read),
         None => Box::pin(std::future::ready(Err(Error::Missing))),
@@ -150,7 +224,7 @@ mod tests {
     async fn reads_in_windows_and_bad_sector_affects_one_frame() {
         let reads = Arc::new(Mutex::new(Vec::new()));
         let readers: ShardReaders = Arc::new([Box::new(FakeFile(Arc::clone(&reads))) as _]);
-        let reader = ReadAheadReader::new(&readers, 0, FILE_LEN);
+        let reader = ReadAheadReader::new(&readers, 0, FILE_LEN, Mode::Direct);
         for number in 0..10 {
             let len = if number == 9 { 5 } else { FRAME_LEN };
             let frame = reader.read(ShardRead {

@@ -219,7 +219,7 @@ impl StoredVersion {
             return stream::once(read).map(trim).flatten().boxed();
         }
         let set = &self.set;
-        let shards = ExtentReader {
+        let mut shards = ExtentReader {
             verification,
             ..set.extent_reader_with(readers, &self.loc.record_key, self.loc.slot, &extent)
         };
@@ -229,6 +229,9 @@ impl StoredVersion {
         let read_ahead = active.read_ahead();
         let offload = range.len() >= MIN_OFFLOAD_LEN && active.has_spare_core();
         let spans: Vec<_> = shards.layout.spans(range).collect();
+        if let (Some(first), Some(last)) = (spans.first(), spans.last()) {
+            shards.read_ahead_remote_drives(first.stripe..=last.stripe);
+        }
         let source = Arc::new(ExtentSource {
             version: self,
             extent: extent.clone(),

@@ -1,12 +1,12 @@
-//! The cost of lookups in a cluster: how many drives and nodes they involve (decision 0065).
+//! The cost of reads in a cluster: how many drives and nodes they involve (decision 0065).
 
 use std::sync::Arc;
 
 use drive::{Fault, MemoryDrive};
 use store::Store;
-use types::NodeId;
+use types::{ByteRange, NodeId};
 
-use crate::fixture::{Fixture, content, delete, find, get, put, quiesce};
+use crate::fixture::{Fixture, content, delete, find, get, put, quiesce, read_range};
 
 /// Returns 4 nodes with 4 drives each at 12+4, and a store on the first node.
 fn cluster() -> (Fixture, Arc<Store>) {
@@ -101,4 +101,45 @@ async fn stale_local_drives_do_not_decide_a_lookup() {
     put(&store, "new", &content(4096, 3)).await;
     assert!(get(&store, "k").await.unwrap() == content(4096, 2));
     assert!(get(&store, "new").await.unwrap() == content(4096, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn download_reads_three_stripes_per_remote_request() {
+    let ((fixture, store), bytes) = (cluster(), content((9 << 20) + 5, 1));
+    put(&store, "k", &bytes).await;
+    let reads = |index| -> u64 {
+        let counts = node(&fixture, index).map(MemoryDrive::shard_read_count);
+        counts.sum()
+    };
+    assert!(get(&store, "k").await.unwrap() == bytes);
+    // Each node has three data shards. The last stripe has data in only five shards.
+    assert!((27..=30).contains(&reads(0)), "{}", reads(0));
+    assert_eq!([1, 2, 3].map(reads), [3 * 4; 3]);
+    for (start, end) in [
+        (1, 3 << 20),
+        (1_500_000, 6_000_000),
+        (4 << 20, (9 << 20) + 1),
+    ] {
+        let found = find(&store, "k").await.unwrap();
+        let range = read_range(found, ByteRange { start, end }).await.unwrap();
+        let index = |offset| usize::try_from(offset).unwrap();
+        assert!(range == bytes[index(start)..index(end)], "{start}..{end}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn download_with_read_ahead_bypasses_faults() {
+    let ((fixture, store), bytes) = (cluster(), content(7 << 20, 1));
+    put(&store, "k", &bytes).await;
+    quiesce().await;
+    for fault in [Fault::Offline, Fault::ReadError, Fault::Stall] {
+        node(&fixture, 2).for_each(|drive| drive.inject_fault(fault));
+        assert!(get(&store, "k").await.unwrap() == bytes, "{fault:?}");
+        node(&fixture, 2).for_each(|drive| drive.clear_fault(fault));
+    }
+    // Every drive is damaged, but no stripe in more than three shards.
+    for (index, drive) in fixture.drives.iter().enumerate() {
+        assert!(drive.corrupt_shard(drive.files()[0], index % 7 * 87_414 + 100));
+    }
+    assert!(get(&store, "k").await.unwrap() == bytes);
 }
