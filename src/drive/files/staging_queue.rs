@@ -25,10 +25,11 @@ use crate::upload_pool::UploadPool;
 pub(super) const MAX_WRITER_THREADS: usize = 4;
 /// Maximum size of the queued frames of all files on a drive, in KiB.
 const MAX_QUEUED_KIB: u32 = 8 << 10;
-/// A job takes no more frames once it has this many bytes.
-const BATCH_LEN: usize = 1 << 20;
+/// How many chunks a job takes. Each may keep a buffer of the upload pool in use for as long as the
+/// drive hangs.
+const BATCH_CHUNKS: usize = 2;
 
-/// Stages shard files on one drive. Queued frames are still written after it is dropped.
+/// Stages shard files on one drive. Its stagers keep working after it is dropped.
 pub(crate) struct StagingQueue {
     files: Arc<ShardFiles>,
     workers: Workers,
@@ -236,23 +237,8 @@ impl Progress {
     }
 
     fn take_batch(&mut self) -> (Vec<QueuedFrames>, Option<StagingFile>, Option<End>) {
-        let cancelled = match &self.end {
-            None => false,
-            Some(End::Discard) => true,
-            Some(End::Finish(reply_tx)) => reply_tx.is_closed(),
-        };
-        if cancelled {
-            self.queued.clear();
-        }
-        let mut len = 0;
-        let mut batch = Vec::new();
-        while let Some(next) = self.queued.pop_front() {
-            len += next.frames.len();
-            batch.push(next);
-            if len >= BATCH_LEN {
-                break;
-            }
-        }
+        let count = self.queued.len().min(BATCH_CHUNKS);
+        let batch = self.queued.drain(..count).collect();
         let end = if self.queued.is_empty() {
             self.end.take()
         } else {
@@ -335,12 +321,13 @@ impl ShardStager for LocalShardStager {
             progress.queued.extend(last);
             progress.end = Some(End::Finish(reply_tx));
         });
-        self.finished = submitted.is_ok();
-        let deadline = self.deadline;
         Box::pin(async move {
             submitted?;
-            match timeout(deadline, reply_rx).await {
-                Ok(Ok(finished)) => finished,
+            match timeout(self.deadline, reply_rx).await {
+                Ok(Ok(finished)) => {
+                    self.finished = true;
+                    finished
+                }
                 // The job panicked, or its drive was closed.
                 Ok(Err(_)) => Err(Error::Offline(Arc::from(
                     "the shard file write task exited before the upload finished",
@@ -354,10 +341,12 @@ impl ShardStager for LocalShardStager {
 impl Drop for LocalShardStager {
     fn drop(&mut self) {
         if !self.finished {
-            // A failed task has already discarded its file.
-            let _ = self
-                .task
-                .update(|progress| progress.end = Some(End::Discard));
+            // Free the frames here, because a hung drive has no thread to do it. A failed task has
+            // already discarded its file.
+            let _ = self.task.update(|progress| {
+                progress.queued.clear();
+                progress.end = Some(End::Discard);
+            });
         }
     }
 }

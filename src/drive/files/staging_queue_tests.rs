@@ -184,6 +184,25 @@ fn exhausted_pool() -> (UploadPool, Vec<crate::UploadBuffer>) {
 }
 
 #[tokio::test]
+async fn hung_drive_frees_the_buffers_of_abandoned_files() {
+    let pool = UploadPool::default();
+    let fixture = Fixture::with_limits(LONG_TIMEOUT, pool.clone(), 8 << 20);
+    let (mut dropped, mut finishing) = (fixture.begin(1), fixture.begin(2));
+    let hung = fixture.block_workers();
+    for _ in 0..30 {
+        dropped.append(content(1, 87_414)).await.unwrap();
+        finishing.append(content(2, 87_414)).await.unwrap();
+    }
+    let finished = finishing.finish();
+    assert_eq!(pool.used(), 8 << 20);
+    drop((dropped, finished));
+    assert_eq!(pool.used(), 0);
+    drop(hung);
+    fixture.begin(3).finish().await.unwrap();
+    assert_eq!(fixture.files.staged_len(data(2)), None);
+}
+
+#[tokio::test]
 async fn frames_outside_the_pool_have_a_lower_limit() {
     let (pool, _held) = exhausted_pool();
     let fixture = Fixture::with_limits(SHORT_TIMEOUT, pool, 1 << 20);
