@@ -404,6 +404,10 @@ impl ErasureSet {
         // The drives that had been queried when the first hedged request was sent.
         let mut hedged = DriveMask::NONE;
         let query = |drive_index| self.query_drive(request, drive_index);
+        let queried = |remaining: usize| -> DriveMask {
+            let count = query_order.len() - remaining;
+            query_order.iter().take(count).copied().collect()
+        };
         let mut local_response = None;
         let is_lookup = request.raise_fence.is_none() && request.selector != VersionSelector::All;
         if is_lookup
@@ -429,10 +433,11 @@ impl ErasureSet {
                     Ok(next) => next,
                     Err(_) => {
                         if hedged.is_empty() {
-                            let queried = query_order.len() - remaining.len();
-                            hedged = query_order.iter().take(queried).copied().collect();
+                            hedged = queried(remaining.len());
                         }
-                        running.extend(remaining.by_ref().take(1).map(query));
+                        // A lookup depends on few nodes, so one stalled node delays several drives.
+                        let more = if is_lookup { running.len() } else { 1 };
+                        running.extend(remaining.by_ref().take(more).map(query));
                         continue;
                     }
                 }
@@ -459,11 +464,19 @@ impl ErasureSet {
             if let Some(decided) = decide(&responses) {
                 self.stragglers
                     .mark_slow(hedged.intersection(responses.votes.pending()));
-                while lacks_data(&decided, &responses)
-                    && let Ok(Some((drive_index, role, Ok(records)))) =
-                        tokio::time::timeout(HEDGE_DELAY, running.next()).await
-                {
-                    self.add_response(request, &mut responses, (drive_index, role), records);
+                while lacks_data(&decided, &responses) {
+                    match tokio::time::timeout(HEDGE_DELAY, running.next()).await {
+                        Ok(Some((index, role, Ok(records)))) => {
+                            self.add_response(request, &mut responses, (index, role), records);
+                        }
+                        Ok(_) => break,
+                        Err(_) => {
+                            let late = queried(remaining.len());
+                            self.stragglers
+                                .mark_slow(late.intersection(responses.votes.pending()));
+                            break;
+                        }
+                    }
                 }
                 return Ok((decided, responses));
             }

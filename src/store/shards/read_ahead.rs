@@ -171,6 +171,7 @@ impl ShardReader for ReadAheadReader {
         frame.direct = self.mode == Mode::Direct;
         let (readers, drive_index) = (Arc::clone(&self.readers), self.drive_index);
         let window = self.window_for(frame);
+        let mode = self.mode;
         Box::pin(async move {
             let pos = usize::try_from(frame.offset - window.range.start).unwrap_or(0);
             let has_other_frames = window.range.end - window.range.start > frame.len as u64;
@@ -183,6 +184,8 @@ impl ShardReader for ReadAheadReader {
                 Err(Error::Corrupt(_) | Error::Io(_)) if has_other_frames => {
                     read(&readers, drive_index, frame).await
                 }
+                // The window may have been requested long ago, while its node was unreachable.
+                Err(_) if mode == Mode::Remote => read(&readers, drive_index, frame).await,
                 Err(error) => Err(error),
             }
         })

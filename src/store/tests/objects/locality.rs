@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use drive::{Fault, MemoryDrive};
+use futures_util::StreamExt;
 use store::Store;
 use types::{ByteRange, NodeId};
 
@@ -142,4 +143,43 @@ async fn download_with_read_ahead_bypasses_faults() {
         assert!(drive.corrupt_shard(drive.files()[0], index % 7 * 87_414 + 100));
     }
     assert!(get(&store, "k").await.unwrap() == bytes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn download_does_not_reuse_errors_from_an_earlier_outage() {
+    let ((fixture, store), bytes) = (cluster(), content(12 << 20, 1));
+    put(&store, "k", &bytes).await;
+    quiesce().await;
+    for pause_after in 1..8 {
+        let found = find(&store, "k").await.unwrap();
+        let mut chunks = Box::pin(found.stream(ByteRange::full(u64::MAX)));
+        let mut received = Vec::new();
+        for (lost, until) in [(1, pause_after << 20), (2, bytes.len())] {
+            node(&fixture, lost).for_each(|drive| drive.inject_fault(Fault::Offline));
+            while received.len() < until {
+                received.extend_from_slice(&chunks.next().await.unwrap().unwrap());
+            }
+            node(&fixture, lost).for_each(|drive| drive.clear_fault(Fault::Offline));
+        }
+        assert!(received == bytes);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_node_delays_one_lookup_once() {
+    for (size, stalled) in [4096, 100_000]
+        .into_iter()
+        .flat_map(|it| [(it, 1), (it, 2), (it, 3)])
+    {
+        let ((fixture, store), bytes) = (cluster(), content(size, 1));
+        put(&store, "k", &bytes).await;
+        quiesce().await;
+        node(&fixture, stalled).for_each(|drive| drive.inject_fault(Fault::Stall));
+        // The clock is simulated, and advances only while a lookup waits.
+        let started = tokio::time::Instant::now();
+        for _ in 0..3 {
+            assert!(get(&store, "k").await.unwrap() == bytes);
+        }
+        assert!(started.elapsed().as_millis() < 100, "{size} {stalled}");
+    }
 }
