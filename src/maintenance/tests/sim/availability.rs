@@ -48,6 +48,8 @@ enum Operation {
 fn make_body(layout: Layout, value: u64) -> Bytes {
     let words = match layout {
         Layout::Sharded => usize::try_from(INLINE_MAX).unwrap() / 8 + 1,
+        // Above 8 KiB, an inline object keeps the geometry of its storage class.
+        Layout::Inline if !value.is_multiple_of(4) => 1100,
         Layout::Inline | Layout::Multipart => 8,
     };
     value.to_le_bytes().repeat(words).into()
