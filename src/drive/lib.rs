@@ -29,6 +29,7 @@
 
 mod api;
 mod cached_read;
+mod distribution;
 mod encryption;
 mod engine;
 mod failpoint;
@@ -44,6 +45,7 @@ mod record_key;
 #[cfg(any(test, feature = "suite"))]
 mod suite;
 mod upload_pool;
+mod usage;
 
 pub use api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveFuture, DriveRecord, DriveRecords,
@@ -51,6 +53,7 @@ pub use api::{
     ScanRecord, ShardRead, ShardReader, ShardStager, StagedShard, Status, VersionSelector,
     WatermarkUpdate,
 };
+pub use distribution::ObjectDistribution;
 pub use encryption::{Secret, new_deployment_id};
 pub use engine::{
     DamagePolicy, Limits, LocalDrive, Loss, NEARLY_FULL_PERCENT, Options, RebuildState, Stats,
@@ -68,6 +71,7 @@ pub use record_key::{KeySpace, RecordKey};
 #[cfg(any(test, feature = "suite"))]
 pub use suite::{DriveFactory, run_conformance_suite};
 pub use upload_pool::{UploadBuffer, UploadPool};
+pub use usage::{DriveUsage, UsageCounters};
 
 /// Name of the directory in which the node keeps its audit queues. The engine never reads it, and
 /// its presence does not make a drive foreign.

@@ -30,7 +30,6 @@
 
 mod buckets;
 mod config;
-mod distribution;
 mod environment;
 mod expiry;
 mod heal_job;
@@ -44,7 +43,6 @@ mod scrub;
 mod stats;
 mod store_sync;
 mod tasks;
-mod usage;
 mod version_pages;
 
 pub use buckets::{
@@ -52,7 +50,6 @@ pub use buckets::{
     is_bucket_empty, store_versioning, sync_leaseholders,
 };
 pub use config::{MaintenanceConfig, MaintenanceConfigWatch};
-pub use distribution::ObjectDistribution;
 pub use environment::ClusterEnvironment;
 pub use heal_job::{HealJob, KeyHealResult};
 pub use lease_allocator::run_lease_allocator;
@@ -63,4 +60,3 @@ pub use rewrap::{Rewrapper, fail_mismatched_rewraps};
 pub use stats::MaintenanceStats;
 pub use store_sync::{StoreSync, catch_up};
 pub use tasks::Maintenance;
-pub use usage::{PartScan, count_bucket_usage};

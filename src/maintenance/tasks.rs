@@ -131,7 +131,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{HealJob, MaintenanceConfig, count_bucket_usage};
+    use crate::{HealJob, MaintenanceConfig};
 
     #[derive(Default)]
     struct FakeEnvironment {
@@ -367,22 +367,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn usage_count_and_heal_job_reach_last_key() {
+    async fn heal_job_reaches_last_key() {
         let drives = memory_drives();
         let (store, bucket) = (store(&drives, 1), BucketId::from_u64(1));
         for number in 0..=1_000 {
             put(&store, &format!("{number:04}"), 900).await;
         }
-        let (usage, distribution) = count_bucket_usage(&store, bucket, test_config())
-            .await
-            .unwrap();
-        assert_eq!(
-            (usage.objects, usage.versions, usage.delete_markers),
-            (1_001, 0, 0)
-        );
-        assert_eq!(usage.bytes, 900_900);
-        assert_eq!(distribution.sizes[0], 1_001);
-        assert_eq!(distribution.versions[0], 1_001);
         corrupt_shard(&store, &drives[0], "1000").await;
         let mut job = HealJob::new(&store, bucket, "1", HealDepth::Shards);
         let results = job.heal_batch().await.unwrap().unwrap();
@@ -478,25 +468,6 @@ mod tests {
         sleep_secs(7 * 3600).await;
         assert!(store.multipart().find(bucket, &key, later).await.is_err());
         maintenance.stop().await;
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn part_scan_stops_at_budget_and_resumes() {
-        let store = store(&memory_drives(), 1);
-        let (bucket, key) = (BucketId::from_u64(1), ObjectKey::parse("k").unwrap());
-        let new = store::NewUpload {
-            metadata: ObjectMetadata::default(),
-            class: StorageClass::Standard,
-            now: Timestamp::from_millis(1),
-        };
-        for _ in 0..130 {
-            store.multipart().create(bucket, &key, &new).await.unwrap();
-        }
-        let mut scan = crate::PartScan::new(bucket);
-        for expected in [None, Some(0)] {
-            let total = scan.advance(&store, test_config(), Duration::ZERO).await;
-            assert_eq!(total, Ok(expected));
-        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,14 +10,14 @@ use types::{BucketId, Timestamp};
 
 use crate::clock::now;
 
-/// Writes are summed per interval of this length, to bound memory during a usage scan, which can
-/// take hours.
+/// Writes are summed per interval of this length, to bound memory while usage is not updated,
+/// for example because an erasure set is offline.
 const INTERVAL_MS: u64 = 50;
 
-/// Returns the result of a bucket's last usage scan.
+/// Returns a bucket's usage according to the drives' counters.
 pub type UsageSource = Box<dyn Fn(BucketId) -> ScannedUsage + Send + Sync>;
 
-/// What the last usage scan found in a bucket.
+/// A bucket's usage when the drives' counters were last read.
 pub struct ScannedUsage {
     /// Bytes of all object versions.
     pub version_bytes: u64,

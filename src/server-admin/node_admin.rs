@@ -9,6 +9,7 @@ use proto::{Convert, Empty};
 use rpc::{CallError, RpcFuture, RpcHandler};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use server_node::bucket_usage::report_drive_usage;
 use server_node::local_node::LocalNode;
 use server_update::Updater;
 use types::NodeId;
@@ -37,6 +38,9 @@ async fn execute(
 ) -> Result<Response, String> {
     Ok(match request {
         Request::GetBucketUsage(page) => Response::GetBucketUsage(node.usage.borrow().page(page)),
+        Request::GetDriveUsage(request) => {
+            Response::GetDriveUsage(report_drive_usage(&node.topology, request).await)
+        }
         Request::ControlService(request) => {
             let action: ServiceAction = decode(request.action)?;
             tracing::info!(?action, "received operator request");

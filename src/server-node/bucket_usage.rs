@@ -1,47 +1,42 @@
-//! Bucket usage. The Raft leader counts it, and the other nodes fetch the result.
+//! Bucket usage. Each drive keeps counters, the Raft leader sums them, and the other nodes fetch
+//! the result (decision 0062).
+
+mod collector;
+mod drives;
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{Bucket, ClusterState, IndexKey, Shared, State};
+use cluster_state::{ClusterState, IndexKey, Shared, State};
+use drive::{ObjectDistribution, UsageCounters};
 use futures_util::future::BoxFuture;
-use maintenance::{MaintenanceConfigWatch, ObjectDistribution, PartScan, count_bucket_usage};
 use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
 use server_host::clock_ms;
 use server_telemetry::metrics::{BucketMetrics, Usage};
-use store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use types::{BucketId, BucketUsage, NodeId, Timestamp};
 
 use crate::node_admin_client::NodeAdminClient;
 
-/// Interval for checking whether anything was written since the last count.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum pause between counts. A slower count is followed by a pause of its own length.
-const SCAN_PAUSE_MIN: Duration = Duration::from_secs(10);
-/// How long the store must be idle before the last count is considered current. Allows for late
-/// reports of remote writes and for clock skew.
-const IDLE_MARGIN_MS: u64 = 5000;
+pub use collector::run_collector;
+pub use drives::{report_drive_usage, run_recounts};
+
 /// Interval for fetching usage from the leader if any bucket has a quota.
-const QUOTA_FETCH_INTERVAL: Duration = Duration::from_secs(5);
+const QUOTA_FETCH_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval without quotas, when usage is needed only for metrics.
-const METRICS_FETCH_INTERVAL: Duration = Duration::from_secs(20);
-/// How long one count spends on the open uploads of one bucket. The next count continues there.
-const PART_SCAN_BUDGET: Duration = Duration::from_secs(2);
-/// Metadata key under which the drives store the last snapshot.
-const METADATA_KEY: &str = "upkeep/inventory";
+const METRICS_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// Buckets per response. At up to 400 bytes each, a page fits in one message between nodes.
 const PAGE_LEN: usize = 10_000;
 
-/// The usage of all buckets at the last count.
+/// The usage of all buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageSnapshot {
-    /// When the count finished, in milliseconds since the Unix epoch. Zero before the first.
+    /// When the totals last changed, in milliseconds since the Unix epoch. Zero if there are none.
     pub counted_ms: u64,
     /// All writes before this time, on the counting node's clock, are included.
     #[serde(default)]
@@ -51,10 +46,10 @@ pub struct UsageSnapshot {
     /// By bucket ID. Only metrics need it, so it is not stored, and is empty until the first count.
     #[serde(skip)]
     distributions: Shared<BTreeMap<u64, ObjectDistribution>>,
-    /// By bucket ID: bytes in the parts of open uploads. Only for buckets with a quota.
+    /// By bucket ID: bytes in the parts of open uploads.
     #[serde(default)]
     parts: BTreeMap<u64, u64>,
-    /// An earlier `until_ms` for each bucket that could not be counted in this pass.
+    /// An earlier `until_ms` for some buckets. Only builds that count by listing set it.
     #[serde(default)]
     #[serde(rename = "behind")]
     stale: BTreeMap<u64, u64>,
@@ -95,6 +90,7 @@ impl UsageSnapshot {
                 versions,
                 delete_markers,
                 bytes,
+                ..BucketTotals::default()
             };
             page.buckets.insert(id, totals);
         }
@@ -140,14 +136,10 @@ impl UsageSnapshot {
             all.parts.extend(page.parts);
             all.next = page.next.filter(|next| *next > first);
         }
-        let to_distribution = |it: &BucketTotals| ObjectDistribution {
-            sizes: it.size_counts[..].try_into().unwrap_or_default(),
-            versions: it.version_counts[..].try_into().unwrap_or_default(),
-        };
         let distributions = all
             .buckets
             .iter()
-            .map(|(id, it)| (*id, to_distribution(it)));
+            .map(|(id, it)| (*id, drives::to_counters(it).distribution));
         let distributions: BTreeMap<_, _> = distributions.collect();
         let to_array = |it: BucketTotals| [it.objects, it.versions, it.delete_markers, it.bytes];
         let buckets = all.buckets.into_iter().map(|(id, it)| (id, to_array(it)));
@@ -161,34 +153,25 @@ impl UsageSnapshot {
         })
     }
 
-    /// Builds the next snapshot. Buckets that failed keep their old totals, so that one unreadable
-    /// key does not stop quota from being released in all others.
-    fn with_counts(&self, counts: Counts, until_ms: u64) -> Self {
+    /// Builds the next snapshot. It keeps `counted_ms` if the totals are unchanged, so that other
+    /// nodes do not fetch them again.
+    fn with_totals(&self, totals: &BTreeMap<u64, UsageCounters>, until_ms: u64) -> Self {
+        let to_array = |it: &UsageCounters| [it.objects, it.versions, it.delete_markers, it.bytes];
+        let buckets = totals.iter().map(|(id, it)| (*id, to_array(it)));
+        let distributions = totals.iter().map(|(id, it)| (*id, it.distribution));
+        let parts = totals.iter().map(|(id, it)| (*id, it.part_bytes));
         let mut next = Self {
-            counted_ms: clock_ms(),
-            until_ms,
-            ..Self::default()
+            counted_ms: self.counted_ms,
+            until_ms: self.until_ms,
+            buckets: buckets.collect::<BTreeMap<_, _>>().into(),
+            distributions: distributions.collect::<BTreeMap<_, _>>().into(),
+            parts: parts.filter(|(_, bytes)| *bytes > 0).collect(),
+            stale: BTreeMap::new(),
         };
-        let (mut buckets, mut distributions) = (BTreeMap::new(), BTreeMap::new());
-        for (id, totals) in counts {
-            if totals.is_none() {
-                next.stale.insert(id, self.until_ms_of(id));
-            }
-            let last = || {
-                Some((
-                    *self.buckets.get(&id)?,
-                    self.part_bytes(id),
-                    self.distribution(id),
-                ))
-            };
-            if let Some((totals, parts, distribution)) = totals.or_else(last) {
-                buckets.insert(id, totals);
-                distributions.insert(id, distribution);
-                next.parts.extend((parts > 0).then_some((id, parts)));
-            }
+        if next != *self || self.counted_ms == 0 {
+            next.counted_ms = clock_ms().max(self.counted_ms.saturating_add(1));
         }
-        (next.buckets, next.distributions) = (buckets.into(), distributions.into());
-        next
+        Self { until_ms, ..next }
     }
 
     fn until_ms_of(&self, bucket: u64) -> u64 {
@@ -249,120 +232,6 @@ impl UsageSnapshot {
     }
 }
 
-/// Counts usage again after writes, whenever this node is the leader. Never returns.
-pub fn run_scanner(
-    cluster_state: Arc<ClusterState>,
-    store: Arc<Store>,
-    rate_limits: MaintenanceConfigWatch,
-    sender: watch::Sender<UsageSnapshot>,
-) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let stored = store.load_checkpoint(METADATA_KEY).await;
-        if let Some(stored) = stored.and_then(|stored| serde_json::from_slice(&stored).ok()) {
-            sender.send_replace(stored);
-        }
-        // The store's write counter at the last complete count, and when that count ended.
-        let mut counted: Option<(u64, Instant)> = None;
-        let mut scans = PartScans::new();
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let written = store.log_position_sum();
-            if !cluster_state.is_leader() {
-                scans.clear();
-                continue;
-            }
-            if let Some((_, since)) = counted.filter(|(previous, _)| *previous == written) {
-                if since.elapsed() >= Duration::from_millis(IDLE_MARGIN_MS) {
-                    let until_ms = clock_ms().saturating_sub(IDLE_MARGIN_MS);
-                    sender.send_if_modified(|snapshot| {
-                        snapshot.until_ms = until_ms.max(snapshot.until_ms);
-                        false
-                    });
-                }
-                continue;
-            }
-            let (started, until_ms) = (Instant::now(), clock_ms());
-            let (counts, resumed) =
-                count(&cluster_state, &store, &rate_limits, &mut scans, until_ms).await;
-            if counts.is_empty() || counts.values().any(Option::is_some) {
-                let mut snapshot = sender.borrow().with_counts(counts, until_ms);
-                snapshot.stale.extend(resumed);
-                counted = snapshot.stale.is_empty().then(|| (written, Instant::now()));
-                let changed = sender.borrow().buckets != snapshot.buckets
-                    || sender.borrow().parts != snapshot.parts;
-                if let Some(text) = serde_json::to_vec(&snapshot).ok().filter(|_| changed) {
-                    store.save_checkpoint(METADATA_KEY, text).await;
-                }
-                sender.send_replace(snapshot);
-            }
-            sleep(started.elapsed().max(SCAN_PAUSE_MIN)).await;
-        }
-    })
-}
-
-/// A bucket's totals, open part bytes and object distribution.
-type BucketCount = ([u64; 4], u64, ObjectDistribution);
-
-/// The count of each bucket, or `None` if it could not be counted.
-type Counts = BTreeMap<u64, Option<BucketCount>>;
-
-/// The unfinished scans of open uploads by bucket, and the time of the count that began each.
-type PartScans = BTreeMap<u64, (PartScan, u64)>;
-
-/// Counts all buckets. Also returns the start time of each bucket scan that was resumed from an
-/// earlier count.
-async fn count(
-    cluster_state: &ClusterState,
-    store: &Store,
-    rate_limits: &MaintenanceConfigWatch,
-    scans: &mut PartScans,
-    until_ms: u64,
-) -> (Counts, BTreeMap<u64, u64>) {
-    let state = cluster_state.view();
-    let (mut counts, mut resumed) = (Counts::new(), BTreeMap::new());
-    let mut unfinished = std::mem::take(scans);
-    for (name, bucket) in &state.buckets {
-        let id = bucket.id().as_u64();
-        let scan = unfinished.remove(&id);
-        let (mut scan, started_ms) = scan.unwrap_or_else(|| (PartScan::new(bucket.id()), until_ms));
-        let totals = count_bucket(store, bucket, rate_limits, &mut scan).await;
-        match &totals {
-            Ok(None) => drop(scans.insert(id, (scan, started_ms))),
-            Ok(Some(_)) => resumed.extend((started_ms != until_ms).then_some((id, started_ms))),
-            Err(error) => tracing::debug!(name, %error, "failed to count bucket usage; will retry"),
-        }
-        counts.insert(id, totals.ok().flatten());
-    }
-    (counts, resumed)
-}
-
-/// Returns `None` if the scan of the bucket's open uploads has not finished yet.
-async fn count_bucket(
-    store: &Store,
-    bucket: &Bucket,
-    rate_limits: &MaintenanceConfigWatch,
-    scan: &mut PartScan,
-) -> Result<Option<BucketCount>, store::Error> {
-    // Parts come first, so that an upload that completes during the scan is not missed.
-    let parts = match bucket.quota {
-        Some(_) => {
-            scan.advance(store, rate_limits.current(), PART_SCAN_BUDGET)
-                .await?
-        }
-        None => Some(0),
-    };
-    let Some(parts) = parts else { return Ok(None) };
-    let (totals, distribution) =
-        count_bucket_usage(store, bucket.id(), rate_limits.current()).await?;
-    let figures = [
-        totals.objects,
-        totals.versions,
-        totals.delete_markers,
-        totals.bytes,
-    ];
-    Ok(Some((figures, parts, distribution)))
-}
-
 /// Periodically fetches usage from the leader, if that is another node. Never returns.
 pub fn follow_leader(
     cluster_state: Arc<ClusterState>,
@@ -383,7 +252,8 @@ pub fn follow_leader(
                 let known = sender.borrow().clone();
                 let fetched = known.fetch(&admin_client, NodeId::new(leader)).await;
                 sender.send_if_modified(|known| {
-                    let newer = fetched.filter(|fetched| fetched.until_ms > known.until_ms);
+                    let order = |it: &UsageSnapshot| (it.until_ms, it.counted_ms);
+                    let newer = fetched.filter(|fetched| order(fetched) > order(known));
                     newer.map(|newer| *known = newer).is_some()
                 });
             }
@@ -402,14 +272,20 @@ mod tests {
             sizes: [u64::MAX; _],
             versions: [u64::MAX; _],
         };
-        let figures = |id| {
-            (
-                u64::MAX - id,
-                (id % 2 == 0).then_some(([u64::MAX; 4], u64::MAX, distribution)),
-            )
+        let counters = UsageCounters {
+            bytes: u64::MAX,
+            part_bytes: u64::MAX,
+            objects: u64::MAX,
+            versions: u64::MAX,
+            delete_markers: u64::MAX,
+            uploads: u64::MAX,
+            distribution,
         };
-        let counts = (0..3 * PAGE_LEN as u64).map(figures).collect();
-        let mut source = UsageSnapshot::default().with_counts(counts, u64::MAX - 1);
+        let totals = (0..3 * PAGE_LEN as u64).map(|id| (u64::MAX - id, counters));
+        let mut source = UsageSnapshot::default().with_totals(&totals.collect(), u64::MAX - 1);
+        source.stale = (0..PAGE_LEN as u64)
+            .map(|id| (u64::MAX - 2 * id, id))
+            .collect();
         let sent = std::cell::Cell::new(0);
         let fetch = async |known: &UsageSnapshot, source: &UsageSnapshot| {
             let fetch_page = |request| {
@@ -429,21 +305,17 @@ mod tests {
     }
 
     #[test]
-    fn failed_bucket_keeps_previous_totals_and_timestamp() {
-        let with_parts = |totals: Option<[u64; 4]>| {
-            totals.map(|totals| (totals, 2 * totals[3], ObjectDistribution::default()))
+    fn snapshot_gets_new_version_only_if_totals_change() {
+        let totals = |part_bytes| {
+            let counters = UsageCounters {
+                part_bytes,
+                ..UsageCounters::default()
+            };
+            BTreeMap::from([(1, counters)])
         };
-        let counts = |one, two| [(1, with_parts(one)), (2, with_parts(two))].into();
-        let bytes = |snapshot: &UsageSnapshot, id| {
-            let usage = snapshot.bytes(BucketId::from_u64(id));
-            assert_eq!(usage.part_bytes, 2 * usage.version_bytes);
-            (usage.version_bytes, usage.until.as_millis())
-        };
-        let first = UsageSnapshot::default().with_counts(counts(Some([5; 4]), Some([6; 4])), 10);
-        let second = first.with_counts(counts(None, Some([7; 4])), 20);
-        let third = second.with_counts(counts(None, Some([8; 4])), 30);
-        assert_eq!((bytes(&third, 1), bytes(&third, 2)), ((5, 10), (8, 30)));
-        let fourth = third.with_counts(counts(Some([9; 4]), None), 40);
-        assert_eq!((bytes(&fourth, 1), bytes(&fourth, 2)), ((9, 40), (8, 30)));
+        let first = UsageSnapshot::default().with_totals(&totals(5), 10);
+        let same = first.with_totals(&totals(5), 20);
+        assert_eq!((same.counted_ms, same.until_ms), (first.counted_ms, 20));
+        assert!(same.with_totals(&totals(6), 30).counted_ms > same.counted_ms);
     }
 }

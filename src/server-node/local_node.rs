@@ -76,7 +76,7 @@ pub struct LocalNode {
     pub encrypts_by_default: bool,
     /// The progress of heal scans and scrubs.
     pub maintenance: Arc<MaintenanceStats>,
-    /// The latest bucket usage, counted here or fetched from the leader.
+    /// The latest bucket usage, summed here or fetched from the leader.
     pub usage: watch::Receiver<UsageSnapshot>,
     /// Freezes, restarts or stops this node.
     pub control: Arc<ServiceControl>,

@@ -659,7 +659,7 @@ impl BackgroundTasks {
             Arc::clone(cluster_state),
             Arc::clone(store),
         );
-        let usage = spawn_usage_tasks(started, admin_client.clone(), rate_limits, &mut tasks);
+        let usage = spawn_usage_tasks(started, admin_client.clone(), &mut tasks);
         let components = (&cluster_state, &store, admin_client);
         spawn_key_tasks((config, &keyring), components, rate_limits, &mut tasks);
         let used = keyring.watch_used_keys();
@@ -740,21 +740,21 @@ fn spawn_drive_monitors(started: &StartedNode, control: &Arc<ServiceControl>) ->
 fn spawn_usage_tasks(
     started: &StartedNode,
     admin_client: Option<NodeAdminClient>,
-    rate_limits: &MaintenanceConfigWatch,
     tasks: &mut JoinSet<()>,
 ) -> watch::Receiver<UsageSnapshot> {
     let (usage_tx, usage) = watch::channel(UsageSnapshot::default());
-    if let Some(client) = admin_client {
+    if let Some(client) = admin_client.clone() {
         tasks.spawn(bucket_usage::follow_leader(
             Arc::clone(&started.cluster_state),
             client,
             usage_tx.clone(),
         ));
     }
-    tasks.spawn(bucket_usage::run_scanner(
+    tasks.spawn(bucket_usage::run_recounts(Arc::clone(&started.topology)));
+    tasks.spawn(bucket_usage::run_collector(
         Arc::clone(&started.cluster_state),
-        Arc::clone(&started.store),
-        rate_limits.clone(),
+        (Arc::clone(&started.topology), Arc::clone(&started.store)),
+        admin_client,
         usage_tx,
     ));
     usage

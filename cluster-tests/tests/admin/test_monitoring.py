@@ -20,7 +20,7 @@ from harness.sts import assume
 
 
 def retry_until_within_quota(call, **kwargs):
-    """Retries a write, because data written during a usage scan may count twice until the next scan."""
+    """Retries a write, because data that was just written may count twice for a few seconds."""
 
     def fits():
         try:

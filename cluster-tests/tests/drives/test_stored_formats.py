@@ -19,6 +19,7 @@ from harness.encryption import KEY, connect, sse_c_params
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.iam import admin, policy, statement
 from harness.tls import TlsServer, install_certificate
+from harness.usage import wait_for_exact_usage
 
 ARCHIVES = FIXTURES / "drives"
 VARIABLES = {**PUBLIC_METRICS, "SARSEN_KMS_AUTO_ENCRYPTION": "off"}
@@ -156,6 +157,7 @@ def test_drives_of_an_earlier_build_are_readable_and_healable(name):
     expected = json.loads((server.home / "expected.json").read_text())
     with server:
         verify_cluster_state(server)
+        wait_for_exact_usage(server, "objects", "versions")
         server.stop()
         with secure:
             s3 = connect(secure)

@@ -535,6 +535,7 @@ impl Committer {
         let segments = self.shared.segments.all();
         let frozen = FlushTask {
             end: self.log.end(),
+            frozen_at: std::time::Instant::now(),
             segments: segments
                 .iter()
                 .map(|segment| SegmentState {

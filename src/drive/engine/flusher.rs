@@ -9,6 +9,7 @@ use super::checkpoint::Checkpointer;
 use super::queue::{Force, Job};
 use super::segment::TARGET_SPARES;
 use super::shared::TaskState;
+use super::usage;
 use crate::api::Error;
 use crate::os_error::from_io;
 
@@ -118,11 +119,13 @@ fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
     };
     let frozen = shared.tasks.with_state(|tasks| {
         let frozen = tasks.frozen.front()?;
-        Some((frozen.end, frozen.segments.clone(), frozen.max_seq.clone()))
+        let (segments, max_seq) = (frozen.segments.clone(), frozen.max_seq.clone());
+        Some((frozen.end, frozen.frozen_at, segments, max_seq))
     });
-    let Some((end, segments, max_seq)) = frozen else {
+    let Some((end, frozen_at, segments, max_seq)) = frozen else {
         return Ok(());
     };
+    let flushed_usage = usage::prepare_flush(shared, &tree, &table, end);
     let table = table.read();
     let run = if table.len() == 0 {
         None
@@ -157,6 +160,7 @@ fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
         }
         update.tree().frozen.pop();
     })?;
+    shared.usage.finish_flush(&flushed_usage, frozen_at);
     // The compactor may have new work, and the replay position is now past any damage found at
     // startup.
     shared.tasks.update(|tasks| {

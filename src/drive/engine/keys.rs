@@ -1,8 +1,10 @@
-//! Index keys and values of the metadata KV and of shard file generations.
+//! Index keys and values of the metadata KV, shard file generations and usage counters.
 
 use types::DataId;
 
+use super::bytes::FieldReader;
 use super::index_value::META_TAG;
+use crate::usage::UsageCounters;
 
 /// The lower bound of record keys. Smaller keys use the reserved bucket ID 0.
 pub(super) const RECORDS_START: [u8; 8] = [0, 0, 0, 0, 0, 0, 0, 1];
@@ -11,6 +13,11 @@ const META_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 9];
 /// Bucket ID 0, followed by the key space of shard file generations.
 const FILE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 8];
 const FILE_TAG: u8 = 0x11;
+/// Bucket ID 0, followed by the key space of usage counters.
+pub(super) const USAGE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 10];
+const USAGE_TAG: u8 = 0x12;
+/// First byte of the stamp that validates the usage counters.
+pub(super) const STAMP_TAG: u8 = 0x13;
 
 /// Converts a metadata KV key or key prefix to its index form.
 pub(super) fn meta_key(name: &[u8]) -> Vec<u8> {
@@ -46,4 +53,31 @@ pub(super) fn file_value(generation: u32) -> Vec<u8> {
 pub(super) fn parse_file(value: &[u8]) -> Option<u32> {
     let bytes = value.strip_prefix(&[FILE_TAG])?;
     bytes.try_into().ok().map(u32::from_le_bytes)
+}
+
+/// Returns the index key of a bucket's usage counters.
+pub(super) fn usage_key(bucket: u64) -> Vec<u8> {
+    [&USAGE_PREFIX[..], &bucket.to_be_bytes()].concat()
+}
+
+/// The inverse of [`usage_key`].
+pub(super) fn usage_bucket(key: &[u8]) -> Option<u64> {
+    let bytes = key.strip_prefix(&USAGE_PREFIX)?;
+    bytes.try_into().ok().map(u64::from_be_bytes)
+}
+
+/// Encodes usage counters for the index.
+pub(super) fn usage_value(mut counters: UsageCounters) -> Vec<u8> {
+    let fields = counters.fields_mut().flat_map(|field| field.to_le_bytes());
+    std::iter::once(USAGE_TAG).chain(fields).collect()
+}
+
+/// The inverse of [`usage_value`]. Counters that the value lacks are zero.
+pub(super) fn parse_usage(value: &[u8]) -> UsageCounters {
+    let mut fields = FieldReader(value.strip_prefix(&[USAGE_TAG]).unwrap_or_default());
+    let mut counters = UsageCounters::default();
+    for field in counters.fields_mut() {
+        *field = fields.u64().unwrap_or(0);
+    }
+    counters
 }

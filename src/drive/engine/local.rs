@@ -1,6 +1,7 @@
 //! [`LocalDrive`], the public entry point of the storage engine.
 
 use std::future::ready;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use super::segment::{MAX_ENTRY_LEN, TARGET_SPARES};
 use super::shared::{EngineState, TaskState};
 use super::stats::{Counters, Stats};
 use super::watermarks::known_positions;
-use super::{compactor, flusher, salvage, verifier};
+use super::{compactor, flusher, salvage, usage, verifier};
 use crate::api::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
@@ -34,6 +35,7 @@ use crate::api::{
 use crate::files::{StagingQueue, Workers};
 use crate::format_level::FormatLevel;
 use crate::record_key::RecordKey;
+use crate::usage::DriveUsage;
 
 /// How often a waiting request checks whether the drive is hung.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -186,9 +188,32 @@ impl LocalDrive {
     }
 
     /// Starts a background check and repair of all metadata and the log of a standalone drive.
-    /// Has no effect on other drives, which heal from their erasure set.
+    /// Other drives heal from their erasure set. On every drive, it schedules a recount of usage.
     pub fn request_verification(&self) {
         self.shared.tasks.update(|tasks| tasks.verify = true);
+        self.shared.usage.request_recount();
+    }
+
+    /// Returns the usage of the buckets with IDs in `buckets`, according to this drive's records.
+    ///
+    /// Returns `None` until [`Self::advance_usage_recount`] has counted a drive that an earlier
+    /// build wrote or that lost part of its index.
+    pub fn usage(&self, buckets: Range<u64>) -> DriveFuture<Option<DriveUsage>> {
+        self.submit_read(|shared| usage::read(shared, buckets))
+    }
+
+    /// Returns a number that increases whenever [`Self::usage`] may have changed. Performs no I/O.
+    pub fn usage_version(&self) -> u64 {
+        self.shared.position.load(Ordering::Acquire) + self.shared.usage.flushes()
+    }
+
+    /// Counts a small part of the index if the usage counters need a recount, and returns whether
+    /// more remains. Otherwise it performs no I/O. A recount that fails is retried later.
+    pub fn advance_usage_recount(&self) -> DriveFuture<bool> {
+        match usage::is_recount_due(&self.shared) {
+            true => self.submit_read(usage::advance_recount),
+            false => Box::pin(ready(Ok(false))),
+        }
     }
 
     /// Reports unrepairable damage of a drive opened with [`crate::DamagePolicy::Inspect`].

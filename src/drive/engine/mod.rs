@@ -46,6 +46,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod usage;
 mod verifier;
 mod watermarks;
 

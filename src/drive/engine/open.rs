@@ -141,6 +141,7 @@ pub(super) fn open(
         .tasks
         .with_state(|tasks| tasks.damaged = damage.is_some());
     let committer_init = active.map(|active| state.into_committer_init(&shared, active, end));
+    super::usage::load(&shared, manifest.replay);
     let files = (manifests, runs, reserve);
     let checkpointer = Checkpointer::new(Arc::clone(&shared), files, cache, manifest);
     Ok(RecoveredDrive {
@@ -564,6 +565,7 @@ impl RecoveryState {
             health: Health::new(self.rebuild_state, !writable, options.limits.max_timeouts),
             tasks: BackgroundTasks::default(),
             counters: super::stats::Counters::default(),
+            usage: super::usage::UsageTracker::default(),
             failpoints: options.failpoints.for_drive(identity.drive_index),
             position: AtomicU64::new(end.next_batch - 1),
             predecessor_position: AtomicU64::new(0),

@@ -124,5 +124,7 @@ fn rewrite_without_damage(
         // Require a new one.
         shared.health.set_lost_records(true);
         mark_rebuilding().map(|()| written)
-    })
+    })?;
+    shared.usage.invalidate();
+    Ok(())
 }

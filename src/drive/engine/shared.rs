@@ -20,6 +20,7 @@ use super::queue::Queue;
 use super::segment::{Segment, Segments, TARGET_SPARES};
 use super::stats::Counters;
 use super::tree::Tree;
+use super::usage::UsageTracker;
 use super::verifier::recover_record;
 use super::watermarks::Watermarks;
 use crate::api::{Error, WatermarkUpdate};
@@ -60,6 +61,8 @@ pub(super) struct EngineState {
     pub(super) tasks: BackgroundTasks,
     /// Counters.
     pub(super) counters: Counters,
+    /// The state of the bucket usage counters.
+    pub(super) usage: UsageTracker,
     /// Crash test failpoints.
     pub(super) failpoints: Failpoints,
     /// The number of the last durable batch.
@@ -106,6 +109,8 @@ impl LogKeys {
 pub(super) struct FlushTask {
     /// The log position after the memtable's last entry.
     pub(super) end: LogPosition,
+    /// When the memtable was frozen.
+    pub(super) frozen_at: std::time::Instant,
     /// The segments at that moment.
     pub(super) segments: Vec<SegmentState>,
     /// The highest sequence number of each slot so far.

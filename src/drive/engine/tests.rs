@@ -252,7 +252,8 @@ fn close_flushes_index_and_watermarks() {
     assert!(matches!(result, Err(Error::Offline(_))));
     drop(drive);
     let drive = open_drive(dir.path());
-    assert_eq!((drive.stats().entries, drive.stats().runs), (100, 1));
+    // The usage counters and their stamp are two entries.
+    assert_eq!((drive.stats().entries, drive.stats().runs), (102, 1));
     runtime().block_on(async {
         assert_eq!(drive.log_positions().0, 101);
         let records = try_records(&drive, "key 7").await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maintenance::ObjectDistribution;
+use drive::ObjectDistribution;
 use prometheus::proto::MetricType::GAUGE;
 use types::BucketUsage;
 
@@ -11,8 +11,7 @@ use crate::metrics::page::{Page, sample};
 /// The most recently counted usage of all buckets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Usage {
-    /// Time since the count. It keeps growing while there are no writes, because no new count is
-    /// needed.
+    /// Time since the usage last changed.
     pub age: Duration,
     /// The usage of each bucket.
     pub buckets: Vec<BucketMetrics>,

@@ -41,14 +41,6 @@ impl Store {
         }
     }
 
-    /// Returns the wrapping sum of the log positions of all drives. While it is unchanged, nothing
-    /// was written.
-    pub fn log_position_sum(&self) -> u64 {
-        let drives = self.sets.iter().flat_map(|set| &set.drives);
-        let positions = drives.map(|drive| drive.log_positions().0);
-        positions.fold(0, u64::wrapping_add)
-    }
-
     /// Stores a small value on the drives for use after a restart. This is best effort, so the
     /// value may be lost.
     pub fn save_checkpoint(&self, name: &'static str, value: Vec<u8>) -> BoxFuture<'_, ()> {

@@ -249,30 +249,6 @@ impl<'a> Multipart<'a> {
         })
     }
 
-    /// Returns the total size of an upload's parts, as clients see them. Reads only the index.
-    pub fn part_bytes(
-        self,
-        bucket: BucketId,
-        key: &'a ObjectKey,
-        upload: SequenceNumber,
-    ) -> BoxFuture<'a, Result<u64, Error>> {
-        Box::pin(async move {
-            let location = placement::locate(self.store.deployment, bucket, key);
-            let upload_loc = &UploadLocation::new(bucket, key, location, upload);
-            let found = self.store.lookup_across_pools(&location, |set| async move {
-                let headers = SetUploads::new(set)
-                    .part_headers(upload_loc, None, 0, usize::MAX)
-                    .await?;
-                let sizes = headers.iter().map(|(_, header)| header.size);
-                sizes.reduce(u64::saturating_add).ok_or(Error::NoSuchUpload)
-            });
-            match found.await {
-                Err(Error::NoSuchUpload) => Ok(0),
-                found => found,
-            }
-        })
-    }
-
     /// Completes a multipart upload.
     ///
     /// # Errors

@@ -7,8 +7,8 @@ const MIB: u64 = 1 << 20;
 
 /// The number of objects in each range of size, and of keys in each range of version count.
 ///
-/// Nodes exchange the counts by position, so the ranges must not change.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// Drives store the counts and nodes exchange them by position, so the ranges must not change.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectDistribution {
     /// Current object versions, by [`Self::SIZE_RANGES`].
     pub sizes: [u64; 10],

@@ -1,0 +1,318 @@
+//! Per-bucket usage counters (decision 0062).
+//!
+//! The counters are index entries that describe the records in the runs. Each flush counts what its
+//! memtable changes, and writes the new counters to the same run as the records, so a crash cannot
+//! separate the two. They are never written to the log.
+//!
+//! Each flush also writes a *stamp* with its replay position. A build without counters moves that
+//! position and leaves the stamp, which tells the next startup to count the runs again.
+
+mod count;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use types::BucketId;
+
+use self::count::{ChangeCounter, Deltas, Recount};
+use super::entry::RebuildState;
+use super::keys::{self, USAGE_PREFIX};
+use super::log::LogPosition;
+use super::queue::{Force, Job};
+use super::shared::EngineState;
+use super::tree::{SharedMemtable, Tree};
+use crate::api::Error;
+use crate::index::ReadMode;
+use crate::usage::DriveUsage;
+
+/// The stamp has the key of the counters of the reserved bucket ID 0.
+const STAMP_BUCKET: u64 = 0;
+/// How many records a read may visit to include the changes that are not flushed yet. Beyond that,
+/// it returns the counters of the last flush, which is at most a few seconds old.
+const MAX_UNFLUSHED_COST: usize = 16 << 10;
+/// How long to wait after a recount failed.
+const RECOUNT_RETRY_DELAY: Duration = Duration::from_secs(600);
+
+/// How well the stored counters match the records. The values are stored in the stamp.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Accuracy {
+    /// They may be arbitrarily wrong, and are not reported until a recount.
+    #[default]
+    Unknown = 0,
+    /// They are reported, but a recount is due.
+    Approximate = 1,
+    /// They match.
+    Exact = 2,
+}
+
+/// The in-memory state of a drive's counters.
+#[derive(Default)]
+pub(super) struct UsageTracker {
+    state: Mutex<TrackerState>,
+    /// The running recount, and the `invalidations` at its start. Locked before `state`.
+    recount: Mutex<Option<(Recount, u64)>>,
+}
+
+#[derive(Default)]
+struct TrackerState {
+    accuracy: Accuracy,
+    /// Incremented when the counters miss a change, which a recount in progress misses too.
+    invalidations: u64,
+    /// The result of a recount, which the next flush applies.
+    correction: Option<Correction>,
+    /// When the last flushed memtable was frozen, or the drive was opened.
+    flushed_until: Option<Instant>,
+    flushes: u64,
+    retry_at: Option<Instant>,
+    /// Makes flushes write neither counters nor a stamp, like a build without them.
+    #[cfg(test)]
+    is_disabled: bool,
+}
+
+#[derive(Clone)]
+struct Correction {
+    deltas: Arc<Deltas>,
+    /// The `invalidations` at the start of the recount.
+    invalidations: u64,
+}
+
+/// What a flush did to the counters.
+#[derive(Default)]
+pub(super) struct FlushedUsage {
+    /// Whether an unreadable index block hid a change.
+    missed_changes: bool,
+    correction: Option<Correction>,
+}
+
+impl TrackerState {
+    fn invalidate(&mut self, accuracy: Accuracy) {
+        self.accuracy = self.accuracy.min(accuracy);
+        self.invalidations += 1;
+    }
+
+    /// Returns the accuracy that the counters have once `flush` is installed.
+    fn accuracy_after(&self, flush: &FlushedUsage) -> Accuracy {
+        let accuracy = match &flush.correction {
+            Some(correction) if correction.invalidations == self.invalidations => Accuracy::Exact,
+            _ => self.accuracy,
+        };
+        match flush.missed_changes {
+            true => accuracy.min(Accuracy::Approximate),
+            false => accuracy,
+        }
+    }
+}
+
+impl UsageTracker {
+    /// Returns the number of flushes since the drive was opened.
+    pub(super) fn flushes(&self) -> u64 {
+        self.state.lock().flushes
+    }
+
+    /// Withholds the counters until a recount, because the runs have lost entries.
+    pub(super) fn invalidate(&self) {
+        let mut state = self.state.lock();
+        state.invalidate(Accuracy::Unknown);
+        state.retry_at = None;
+    }
+
+    /// Schedules a recount, and keeps reporting the counters meanwhile.
+    pub(super) fn request_recount(&self) {
+        let mut state = self.state.lock();
+        state.accuracy = state.accuracy.min(Accuracy::Approximate);
+    }
+
+    /// Records that the run of a memtable that was frozen at `frozen_at` has been installed.
+    pub(super) fn finish_flush(&self, flush: &FlushedUsage, frozen_at: Instant) {
+        let mut state = self.state.lock();
+        state.accuracy = state.accuracy_after(flush);
+        if flush.missed_changes {
+            state.invalidate(Accuracy::Approximate);
+        }
+        if flush.correction.is_some() {
+            state.correction = None;
+        }
+        state.flushed_until = Some(frozen_at);
+        state.flushes += 1;
+    }
+}
+
+/// Checks at startup whether the counters belong to the manifest's `replay` position.
+pub(super) fn load(shared: &EngineState, replay: LogPosition) {
+    let tree = shared.tree();
+    let accuracy = if tree.runs.is_empty() {
+        Accuracy::Exact
+    } else if shared.health.rebuild_state() == RebuildState::Rebuilding {
+        // Runs or blocks may have been discarded since the stamp was written.
+        Accuracy::Unknown
+    } else {
+        let key = keys::usage_key(STAMP_BUCKET);
+        let stamp = tree.get(&shared.run_keys, &key, ReadMode::Point);
+        let matches = |accuracy: &Accuracy| stamp == Ok(Some(encode_stamp(replay, *accuracy)));
+        let mut valid = [Accuracy::Exact, Accuracy::Approximate].into_iter();
+        valid.find(matches).unwrap_or_default()
+    };
+    let mut state = shared.usage.state.lock();
+    (state.accuracy, state.flushed_until) = (accuracy, Some(Instant::now()));
+}
+
+/// Adds the new counters and the stamp to `table`, the oldest frozen memtable of `tree`, whose
+/// flush moves the replay position to `end`. Calling it again after a failed flush is safe.
+///
+/// Damage never fails a flush. It makes the counters approximate instead.
+pub(super) fn prepare_flush(
+    shared: &EngineState,
+    tree: &Tree,
+    table: &SharedMemtable,
+    end: LogPosition,
+) -> FlushedUsage {
+    #[cfg(test)]
+    if shared.usage.state.lock().is_disabled {
+        return FlushedUsage::default();
+    }
+    let correction = shared.usage.state.lock().correction.clone();
+    let flushed = runs_of(tree);
+    let mut changes = ChangeCounter::new(shared, &flushed, usize::MAX);
+    changes.count([Arc::clone(table)], 0..u64::MAX);
+    let (mut deltas, mut missed_changes) = (changes.deltas, changes.missed_changes);
+    for (bucket, delta) in correction.iter().flat_map(|it| it.deltas.iter()) {
+        count::add(&mut deltas, *bucket, *delta);
+    }
+    for (bucket, mut counters) in deltas {
+        let key = keys::usage_key(bucket);
+        let Ok(stored) = flushed.get(&shared.run_keys, &key, ReadMode::Point) else {
+            missed_changes = true;
+            continue;
+        };
+        let stored = stored.as_deref().map(keys::parse_usage);
+        counters.combine(stored.unwrap_or_default(), u64::wrapping_add);
+        let value = (!counters.is_zero()).then(|| keys::usage_value(counters));
+        table.write().insert(&key, value.as_deref());
+    }
+    let flush = FlushedUsage {
+        missed_changes,
+        correction,
+    };
+    let stamp = encode_stamp(end, shared.usage.state.lock().accuracy_after(&flush));
+    let mut table = table.write();
+    // A drive without runs needs no stamp.
+    if table.len() > 0 || !tree.runs.is_empty() {
+        table.insert(&keys::usage_key(STAMP_BUCKET), Some(&stamp));
+    }
+    flush
+}
+
+/// Returns the usage of the buckets with IDs in `buckets`, or `None` while it is unknown.
+pub(super) fn read(shared: &EngineState, buckets: Range<u64>) -> Result<Option<DriveUsage>, Error> {
+    // Read the state first: a flush updates it after the tree.
+    let flushed_until = match &*shared.usage.state.lock() {
+        state if state.accuracy == Accuracy::Unknown => return Ok(None),
+        state => state.flushed_until,
+    };
+    let tree = shared.tree();
+    let flushed = runs_of(&tree);
+    let mut changes = ChangeCounter::new(shared, &flushed, MAX_UNFLUSHED_COST);
+    let tables = std::iter::once(&tree.active).chain(&tree.frozen);
+    changes.count(tables.cloned(), buckets.clone());
+    let (mut usage, mut counters) = (DriveUsage::default(), changes.deltas);
+    if changes.missed_changes {
+        counters.clear();
+        usage.lag = flushed_until.map_or(Duration::MAX, |until| until.elapsed());
+        // A replayed memtable is otherwise not flushed before the next write.
+        shared.tasks.mark_memtable_dirty();
+    }
+    let mut iter = flushed.iter_from(&keys::usage_key(buckets.start.max(STAMP_BUCKET + 1)))?;
+    while let Some((key, value)) = iter.next_with_prefix(&USAGE_PREFIX)?
+        && let Some(bucket) = keys::usage_bucket(key).filter(|bucket| *bucket < buckets.end)
+    {
+        count::add(&mut counters, bucket, keys::parse_usage(value));
+    }
+    for (bucket, mut counters) in counters {
+        // An approximate counter can be negative.
+        let negative = counters.fields_mut().filter(|it| it.cast_signed() < 0);
+        negative.for_each(|field| *field = 0);
+        if !counters.is_zero() {
+            usage.buckets.insert(BucketId::from_u64(bucket), counters);
+        }
+    }
+    Ok(Some(usage))
+}
+
+/// Returns whether [`advance_recount`] has work to do.
+pub(super) fn is_recount_due(shared: &EngineState) -> bool {
+    let state = shared.usage.state.lock();
+    state.accuracy < Accuracy::Exact
+        && state.correction.is_none()
+        && state.retry_at.is_none_or(|at| at <= Instant::now())
+        && !shared.health.is_read_only()
+}
+
+/// Performs one step of a recount, if one is due. Returns whether more steps remain.
+pub(super) fn advance_recount(shared: &EngineState) -> Result<bool, Error> {
+    let mut running = shared.usage.recount.lock();
+    if running.is_none() && !is_recount_due(shared) {
+        return Ok(false);
+    }
+    let postpone = |_: &Error| {
+        shared.usage.state.lock().retry_at = Some(Instant::now() + RECOUNT_RETRY_DELAY);
+    };
+    // Read this before the runs, so that it errs on the side of another recount.
+    let invalidations = shared.usage.state.lock().invalidations;
+    let (mut recount, invalidations) = match running.take() {
+        Some(running) => running,
+        None => {
+            let recount = Recount::new(&runs_of(&shared.tree()));
+            (recount.inspect_err(postpone)?, invalidations)
+        }
+    };
+    match recount.step().inspect_err(postpone)? {
+        Some(deltas) => submit_correction(shared, deltas, invalidations),
+        None => *running = Some((recount, invalidations)),
+    }
+    Ok(running.is_some())
+}
+
+/// Has the next flush add `deltas` to the counters. The flushes during the recount have added their
+/// own changes, so the difference that it found still applies.
+fn submit_correction(shared: &EngineState, deltas: Deltas, invalidations: u64) {
+    let mut state = shared.usage.state.lock();
+    if state.invalidations != invalidations {
+        return;
+    }
+    let (path, buckets) = (shared.root.path().display(), deltas.len());
+    match state.accuracy {
+        Accuracy::Unknown => tracing::info!(%path, "counted the bucket usage of a drive"),
+        _ if buckets > 0 => tracing::warn!(%path, buckets, "corrected the bucket usage of a drive"),
+        _ => {
+            state.accuracy = Accuracy::Exact;
+            return;
+        }
+    }
+    state.correction = Some(Correction {
+        deltas: Arc::new(deltas),
+        invalidations,
+    });
+    drop(state);
+    // An empty memtable is frozen only if a batch was written since the last one.
+    let (sync_tx, freeze_tx) = (oneshot::channel().0, oneshot::channel().0);
+    shared.queue.push(Job::Sync(Force::Yes, sync_tx));
+    shared.queue.push(Job::Freeze(freeze_tx));
+}
+
+/// Returns the flushed part of the index.
+fn runs_of(tree: &Tree) -> Tree {
+    let mut flushed = tree.clone();
+    flushed.active = SharedMemtable::default();
+    flushed.frozen.clear();
+    flushed
+}
+
+fn encode_stamp(replay: LogPosition, accuracy: Accuracy) -> Vec<u8> {
+    let position = [replay.next_batch, replay.prev_crc].map(u64::to_le_bytes);
+    [&[keys::STAMP_TAG, accuracy as u8], position.as_flattened()].concat()
+}

@@ -1,0 +1,432 @@
+//! Compares the usage counters with a full count of the drive's records.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proptest::prelude::*;
+use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
+
+use super::{Accuracy, is_recount_due};
+use crate::api::{Commit, Discard, Drive, Record, Scan, VersionSelector};
+use crate::encryption::tests::secret;
+use crate::engine::checkpoint::{run_path, runs_directory};
+use crate::engine::tests::{commit, formatted_dir, identity, mark_committed, runtime, seq_at};
+use crate::engine::{LocalDrive, Options, RebuildState, keys};
+use crate::files::TempDir;
+use crate::record_key::{KeySpace, RecordKey};
+use crate::usage::{DriveUsage, UsageCounters};
+
+/// A drive, and the commits that it has received.
+struct Fixture {
+    drive: LocalDrive,
+    dir: TempDir,
+    runtime: tokio::runtime::Runtime,
+    history: Vec<Commit>,
+}
+
+fn open(dir: &TempDir) -> LocalDrive {
+    let mut options = Options::new(secret());
+    options.limits.max_segment_len = 4 << 20;
+    LocalDrive::open(dir.path(), &identity(), &options).unwrap()
+}
+
+fn object(bucket: u64, name: u16) -> RecordKey {
+    let key = ObjectKey::parse(&format!("key {name:05}")).unwrap();
+    RecordKey::object(BucketId::from_u64(bucket), &key)
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let dir = formatted_dir();
+        Self {
+            drive: open(&dir),
+            dir,
+            runtime: runtime(),
+            history: Vec::new(),
+        }
+    }
+
+    /// Stops the drive without flushing, and opens it again.
+    fn crash(self) -> Self {
+        self.drive.abandon();
+        Self {
+            drive: open(&self.dir),
+            ..self
+        }
+    }
+
+    fn restart(self) -> Self {
+        self.drive.close();
+        self.crash()
+    }
+
+    /// Makes flushes behave as in a build without counters, until the drive is opened again.
+    fn act_as_earlier_build(&self) {
+        self.drive.flush();
+        self.drive.shared.usage.state.lock().is_disabled = true;
+    }
+
+    /// Builds the next commit: an empty null version, as modified by `edit`.
+    fn next_commit(&mut self, key: RecordKey, edit: impl FnOnce(&mut RecordHeader)) -> Commit {
+        let mut next = commit("unused", self.history.len() as u64 + 1, 0);
+        let mut record = Record::clone(&next.record);
+        edit(&mut record.header);
+        (next.record_key, next.record) = (Arc::new(key), Arc::new(record));
+        self.history.push(next.clone());
+        next
+    }
+
+    fn commit(&mut self, key: RecordKey, edit: impl FnOnce(&mut RecordHeader)) {
+        let next = self.next_commit(key, edit);
+        self.runtime.block_on(self.drive.commit(next)).unwrap();
+    }
+
+    /// Writes objects of 10 bytes to bucket 1.
+    fn put_all(&mut self, names: std::ops::Range<u16>) {
+        let submit = |name| {
+            let next = self.next_commit(object(1, name), |header| header.size = 10);
+            self.drive.commit(next)
+        };
+        for reply in names.map(submit).collect::<Vec<_>>() {
+            self.runtime.block_on(reply).unwrap();
+        }
+    }
+
+    fn usage(&self) -> Option<DriveUsage> {
+        let usage = self.runtime.block_on(self.drive.usage(0..u64::MAX));
+        usage.unwrap()
+    }
+
+    /// Returns the bytes in bucket 1.
+    fn bytes(&self) -> Option<u64> {
+        Some(self.usage()?.buckets[&BucketId::from_u64(1)].bytes)
+    }
+
+    fn step_recount(&self) -> bool {
+        let has_more = self.runtime.block_on(self.drive.advance_usage_recount());
+        has_more.unwrap()
+    }
+
+    fn finish_recount(&self) {
+        while self.drive.shared.usage.state.lock().accuracy != Accuracy::Exact {
+            if !self.step_recount() {
+                self.drive.flush();
+            }
+        }
+    }
+
+    /// Counts usage from a scan of all records, without the code under test.
+    fn count_all(&self) -> BTreeMap<BucketId, UsageCounters> {
+        let scan = Scan {
+            start: Vec::new(),
+            prefix: Vec::new(),
+            delimiter: None,
+            selector: VersionSelector::All,
+            max_records: usize::MAX,
+        };
+        let page = self.runtime.block_on(self.drive.scan(scan)).unwrap();
+        let mut keys: BTreeMap<RecordKey, BTreeMap<VersionId, RecordHeader>> = BTreeMap::new();
+        for record in &page.records {
+            let range = record.record_key.start as usize..record.record_key.end as usize;
+            let key = RecordKey::from_bytes(&page.key_bytes[range]).unwrap();
+            let (versions, header) = (keys.entry(key).or_default(), record.header);
+            let newest = versions.entry(header.version).or_insert(header);
+            *newest = std::cmp::max_by_key(*newest, header, |it| it.seq);
+        }
+        let mut buckets: BTreeMap<BucketId, UsageCounters> = BTreeMap::new();
+        for (key, versions) in keys {
+            let mut live: Vec<_> = versions.into_values().collect();
+            live.retain(|header| header.kind != RecordKind::Tombstone);
+            live.sort_by_key(|header| Reverse(header.created_seq));
+            if !live.is_empty() {
+                count_key(buckets.entry(key.bucket()).or_default(), key.space(), &live);
+            }
+        }
+        buckets.retain(|_, counters| !counters.is_zero());
+        buckets
+    }
+
+    fn assert_matches_full_count(&self) {
+        let expected = DriveUsage {
+            buckets: self.count_all(),
+            lag: Duration::ZERO,
+        };
+        assert_eq!(self.usage(), Some(expected));
+    }
+}
+
+/// Counts the live versions of a key, newest first.
+fn count_key(counters: &mut UsageCounters, space: KeySpace, live: &[RecordHeader]) {
+    match space {
+        KeySpace::Uploads => counters.uploads += 1,
+        KeySpace::Parts => counters.part_bytes += live[0].size,
+        KeySpace::Objects => {
+            let has_id = |header: &&RecordHeader| header.version != VersionId::Null;
+            let objects = || live.iter().filter(|it| it.kind == RecordKind::Object);
+            counters.bytes += objects().map(|header| header.size).sum::<u64>();
+            counters.versions += objects().filter(has_id).count() as u64;
+            counters.delete_markers += (live.len() - objects().count()) as u64;
+            let versions = live.iter().filter(has_id).count() as u64;
+            counters.distribution.add_key(versions);
+            if live[0].kind == RecordKind::Object {
+                counters.objects += 1;
+                counters.distribution.add_object(live[0].size);
+            }
+        }
+    }
+}
+
+/// One step of a random history. An `Index` selects an earlier commit.
+#[derive(Debug, Clone)]
+enum Step {
+    /// Writes a new version, with a version ID if the flag is set.
+    Create(RecordKey, RecordKind, bool, u64),
+    /// Writes a newer record of a version: a tombstone if the flag is set.
+    Update(prop::sample::Index, bool),
+    /// Sends a commit again, as heal does.
+    Repeat(prop::sample::Index),
+    Discard(prop::sample::Index),
+    MarkCommitted,
+    Flush,
+    /// Crashes, during a flush if the flag is set.
+    Crash(bool),
+    Restart,
+    RollBack,
+    RequestRecount,
+    AdvanceRecount,
+}
+
+fn steps() -> impl Strategy<Value = Step> {
+    let key = (1..3_u64, 0..6_u16).prop_map(|(bucket, name)| {
+        let (id, key) = (BucketId::from_u64(bucket), ObjectKey::parse("k").unwrap());
+        match name {
+            0 => RecordKey::upload(id, &key, seq_at(1)),
+            1 => RecordKey::part(id, &key, seq_at(1), 1),
+            _ => object(bucket, name),
+        }
+    });
+    let kind = prop_oneof![3 => Just(RecordKind::Object), 1 => Just(RecordKind::DeleteMarker)];
+    let size = (0..32_u32).prop_map(|bits| (1_u64 << bits) - 1);
+    let index = any::<prop::sample::Index>;
+    let engine_steps = vec![
+        Step::MarkCommitted,
+        Step::Flush,
+        Step::Flush,
+        Step::AdvanceRecount,
+        Step::AdvanceRecount,
+    ];
+    let rare_steps = vec![
+        Step::Crash(false),
+        Step::Crash(true),
+        Step::Restart,
+        Step::RollBack,
+        Step::RequestRecount,
+    ];
+    prop_oneof![
+        8 => (key, kind, any::<bool>(), size).prop_map(|it| Step::Create(it.0, it.1, it.2, it.3)),
+        4 => (index(), prop::bool::weighted(0.7)).prop_map(|it| Step::Update(it.0, it.1)),
+        1 => index().prop_map(Step::Repeat),
+        2 => index().prop_map(Step::Discard),
+        6 => prop::sample::select(engine_steps),
+        2 => prop::sample::select(rare_steps),
+    ]
+}
+
+fn apply(mut fixture: Fixture, step: Step) -> Fixture {
+    let Fixture { drive, runtime, .. } = &fixture;
+    match step {
+        Step::Create(key, kind, has_id, size) => fixture.commit(key, |header| {
+            (header.kind, header.size) = (kind, size);
+            if has_id {
+                header.version = VersionId::Versioned(header.seq);
+            }
+        }),
+        Step::Update(index, is_deletion) => {
+            let earlier = index.get(&fixture.history).clone();
+            fixture.commit(RecordKey::clone(&earlier.record_key), |header| {
+                let seq = std::mem::replace(header, earlier.record.header).seq;
+                header.seq = seq;
+                if is_deletion {
+                    header.kind = RecordKind::Tombstone;
+                }
+            });
+        }
+        Step::Repeat(index) => {
+            let earlier = index.get(&fixture.history).clone();
+            runtime.block_on(drive.commit(earlier)).unwrap();
+        }
+        Step::Discard(index) => {
+            let earlier = index.get(&fixture.history);
+            let discard = Discard {
+                fence: earlier.fence,
+                record_key: Arc::clone(&earlier.record_key),
+                records: vec![(earlier.record.header.created_seq, earlier.record.header.seq)],
+                keep: Arc::new([]),
+            };
+            runtime.block_on(drive.discard(discard)).unwrap();
+        }
+        Step::MarkCommitted => {
+            mark_committed(drive, fixture.history.len() as u64);
+            runtime.block_on(drive.probe_write()).unwrap();
+        }
+        Step::Flush => drive.flush(),
+        Step::Crash(is_flushing) => {
+            if is_flushing {
+                drive.freeze().blocking_recv().unwrap().unwrap();
+            }
+            return fixture.crash();
+        }
+        Step::Restart => return fixture.restart(),
+        Step::RollBack => {
+            fixture.act_as_earlier_build();
+            fixture.put_all(2..4);
+            return fixture.restart();
+        }
+        Step::RequestRecount => drive.request_verification(),
+        Step::AdvanceRecount => drop(fixture.step_recount()),
+    }
+    fixture
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 16, max_shrink_iters: 64, ..Default::default() })]
+
+    #[test]
+    fn counters_match_full_count_in_random_histories(
+        history in prop::collection::vec(steps(), 40..160),
+    ) {
+        let mut fixture = Fixture::new();
+        fixture.put_all(2..3);
+        let mut was_rolled_back = false;
+        for step in history {
+            was_rolled_back |= matches!(step, Step::RollBack);
+            fixture = apply(fixture, step);
+            if !was_rolled_back || fixture.usage().is_some() {
+                fixture.assert_matches_full_count();
+            }
+        }
+        fixture.finish_recount();
+        fixture.assert_matches_full_count();
+    }
+}
+
+#[test]
+fn restart_and_crash_need_no_recount() {
+    let mut fixture = Fixture::new();
+    fixture.put_all(0..5);
+    fixture = fixture.restart();
+    // This flush has an empty memtable, but moves the replay position.
+    let probed = fixture.runtime.block_on(fixture.drive.probe_write());
+    probed.unwrap();
+    fixture = fixture.restart();
+    fixture.put_all(3..8);
+    fixture = fixture.crash();
+    assert!(!is_recount_due(&fixture.drive.shared));
+    assert_eq!(fixture.bytes(), Some(80));
+}
+
+#[test]
+fn drive_of_earlier_build_is_counted_once_while_writes_continue() {
+    let mut fixture = Fixture::new();
+    fixture.act_as_earlier_build();
+    fixture.put_all(0..100);
+    fixture = fixture.restart();
+    assert_eq!(fixture.bytes(), None);
+    // A flush does not validate the counters.
+    fixture.put_all(100..101);
+    fixture = fixture.restart();
+    assert!(fixture.step_recount());
+    fixture.put_all(90..120);
+    fixture.drive.flush();
+    assert_eq!(fixture.bytes(), None);
+    fixture.finish_recount();
+    fixture = fixture.crash();
+    assert!(!is_recount_due(&fixture.drive.shared));
+    assert_eq!(fixture.bytes(), Some(1_200));
+}
+
+#[test]
+fn verification_corrects_wrong_counters() {
+    let mut fixture = Fixture::new();
+    fixture.put_all(0..5);
+    fixture.drive.flush();
+    let wrong = UsageCounters {
+        bytes: 7,
+        ..UsageCounters::default()
+    };
+    for bucket in [1, 2] {
+        let (key, value) = (keys::usage_key(bucket), keys::usage_value(wrong));
+        let tree = fixture.drive.shared.tree();
+        tree.active.write().insert(&key, Some(&value));
+    }
+    fixture.drive.flush();
+    fixture.drive.request_verification();
+    assert_eq!(
+        fixture.bytes(),
+        Some(7),
+        "reported until they are corrected"
+    );
+    fixture.finish_recount();
+    fixture.assert_matches_full_count();
+}
+
+#[test]
+fn read_does_bounded_work_and_reports_its_lag() {
+    let mut fixture = Fixture::new();
+    fixture.put_all(0..1);
+    fixture.drive.flush();
+    fixture.put_all(1..1_000);
+    let usage = fixture.usage().unwrap();
+    let bytes = usage.buckets[&BucketId::from_u64(1)].bytes;
+    // The flusher also flushes by itself after a few seconds.
+    assert_eq!(usage.lag.is_zero(), bytes == 10_000, "{usage:?}");
+    fixture.drive.flush();
+    fixture.assert_matches_full_count();
+}
+
+#[test]
+fn read_returns_only_requested_buckets() {
+    let mut fixture = Fixture::new();
+    for is_flushed in [false, true] {
+        for bucket in 1..5 {
+            fixture.commit(object(bucket, u16::from(is_flushed)), |_| {});
+        }
+        if is_flushed {
+            fixture.drive.flush();
+        }
+        let usage = fixture.runtime.block_on(fixture.drive.usage(2..4));
+        let buckets = usage.unwrap().unwrap().buckets.into_keys();
+        assert_eq!(buckets.map(BucketId::as_u64).collect::<Vec<_>>(), [2, 3]);
+    }
+}
+
+#[test]
+fn damaged_index_block_does_not_fail_flush_and_causes_recount() {
+    let mut fixture = Fixture::new();
+    fixture.put_all(0..1_000);
+    fixture.drive.close();
+    let runs = fixture.drive.runs();
+    let run = runs.iter().map(|run| run.meta()).max_by_key(|it| it.bytes);
+    let (id, len) = run.map(|run| (run.id, run.bytes)).unwrap();
+    drop(runs);
+    let path = run_path(&runs_directory(&fixture.dir.path().join("index")), id);
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(&[0; 64], len / 2).unwrap();
+    fixture = fixture.crash();
+    fixture.put_all(0..1_000);
+    fixture.drive.flush();
+    let state = &fixture.drive.shared.usage.state;
+    // The flush misses the keys in the block, and then the compactor discards it.
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
+    while state.lock().invalidations < 2 {
+        assert!(std::time::Instant::now() < deadline);
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    assert_eq!(fixture.bytes(), None);
+    assert_eq!(fixture.drive.rebuild_state(), RebuildState::Rebuilding);
+    fixture.finish_recount();
+    assert_eq!(fixture.bytes(), Some(10_000));
+}

@@ -1,0 +1,145 @@
+//! Bucket usage counters, and the rule by which the records of a key contribute to them.
+
+use std::collections::BTreeMap;
+use std::ops::AddAssign;
+use std::time::Duration;
+
+use types::{BucketId, RecordHeader, RecordKind, SequenceNumber, VersionId};
+
+use crate::distribution::ObjectDistribution;
+use crate::record_key::KeySpace;
+
+/// The usage of one bucket in one erasure set, or a sum over several sets.
+///
+/// Values are ordered by `bytes` first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UsageCounters {
+    /// Total size of all object versions.
+    pub bytes: u64,
+    /// Total size of the parts of multipart uploads, including those that await removal.
+    pub part_bytes: u64,
+    /// Keys whose current version is an object.
+    pub objects: u64,
+    /// Object versions other than the null version.
+    pub versions: u64,
+    /// Delete markers.
+    pub delete_markers: u64,
+    /// Open multipart uploads.
+    pub uploads: u64,
+    /// Objects by size, and keys by number of versions.
+    pub distribution: ObjectDistribution,
+}
+
+/// The usage of a range of buckets, according to the records on one drive.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DriveUsage {
+    /// The counters of the buckets that are not empty.
+    pub buckets: BTreeMap<BucketId, UsageCounters>,
+    /// Changes made within this time may be missing. Zero if none are.
+    pub lag: Duration,
+}
+
+impl UsageCounters {
+    /// Returns all counters, in the order in which a drive stores them.
+    pub(crate) fn fields_mut(&mut self) -> impl Iterator<Item = &mut u64> {
+        let totals = [
+            &mut self.bytes,
+            &mut self.part_bytes,
+            &mut self.objects,
+            &mut self.versions,
+            &mut self.delete_markers,
+            &mut self.uploads,
+        ];
+        let ObjectDistribution { sizes, versions } = &mut self.distribution;
+        totals.into_iter().chain(sizes).chain(versions)
+    }
+
+    /// Replaces each counter with `op(counter, other counter)`. With wrapping operations, a value
+    /// can hold a difference in two's complement.
+    pub(crate) fn combine(&mut self, mut other: Self, op: fn(u64, u64) -> u64) {
+        for (field, other) in self.fields_mut().zip(other.fields_mut()) {
+            *field = op(*field, *other);
+        }
+    }
+
+    /// Returns whether all counters are zero.
+    pub(crate) fn is_zero(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl AddAssign for UsageCounters {
+    fn add_assign(&mut self, other: Self) {
+        self.combine(other, u64::saturating_add);
+    }
+}
+
+/// Computes the usage of one record key from its records, which are added in index order.
+///
+/// Only the newest record of each version counts, whether or not it is marked committed. Dropping
+/// superseded records therefore does not change the result.
+#[derive(Default)]
+pub(crate) struct KeyUsage {
+    counters: UsageCounters,
+    /// The last version seen, other than the null version.
+    last_version: Option<SequenceNumber>,
+    /// The newest record of the null version, whose records are not adjacent.
+    null: Option<RecordHeader>,
+    current: Option<RecordHeader>,
+    /// Objects and delete markers, other than the null version.
+    version_count: u64,
+}
+
+impl KeyUsage {
+    /// Adds the next record.
+    pub(crate) fn add_record(&mut self, header: &RecordHeader) {
+        if header.version == VersionId::Null {
+            if self.null.is_none_or(|null| null.seq < header.seq) {
+                self.null = Some(*header);
+            }
+        } else if self.last_version.replace(header.created_seq) != Some(header.created_seq) {
+            self.add_version(header);
+        }
+    }
+
+    fn add_version(&mut self, header: &RecordHeader) {
+        let has_id = u64::from(header.version != VersionId::Null);
+        match header.kind {
+            RecordKind::Object => {
+                self.counters.versions += has_id;
+                self.counters.bytes = self.counters.bytes.wrapping_add(header.size);
+            }
+            RecordKind::DeleteMarker => self.counters.delete_markers += 1,
+            RecordKind::Tombstone => return,
+        }
+        self.version_count += has_id;
+        let is_older = |current: RecordHeader| current.created_seq < header.created_seq;
+        if self.current.is_none_or(is_older) {
+            self.current = Some(*header);
+        }
+    }
+
+    /// Returns the usage of the key, which belongs to `space`.
+    pub(crate) fn finish(mut self, space: KeySpace) -> UsageCounters {
+        if let Some(null) = self.null {
+            self.add_version(&null);
+        }
+        let mut counters = UsageCounters::default();
+        let Some(current) = self.current else {
+            return counters;
+        };
+        match space {
+            KeySpace::Uploads => counters.uploads = 1,
+            KeySpace::Parts => counters.part_bytes = current.size,
+            KeySpace::Objects => {
+                counters = self.counters;
+                counters.distribution.add_key(self.version_count);
+                if current.kind == RecordKind::Object {
+                    counters.objects = 1;
+                    counters.distribution.add_object(current.size);
+                }
+            }
+        }
+        counters
+    }
+}
