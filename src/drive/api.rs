@@ -389,6 +389,13 @@ pub trait Drive: Send + Sync {
     /// Starts writing the shard file `data` for `record_key`. If a record already refers to `data`,
     /// committing it again installs the file as a new local generation.
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>>;
+    /// Removes the staged file `data`, if there is one. The caller must know that no commit will
+    /// refer to it. Committed files are not affected.
+    ///
+    /// This only frees space early: a drive also discards staged files after a day.
+    fn unstage(&self, _data: DataId) -> DriveFuture<()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// Pins shard files for reading, without performing I/O.
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader>;
     /// Writes to the metadata KV atomically and durably. Space is reserved for this on a full

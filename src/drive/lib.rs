@@ -56,8 +56,8 @@ pub use api::{
 pub use distribution::ObjectDistribution;
 pub use encryption::{Secret, new_deployment_id};
 pub use engine::{
-    DamagePolicy, Limits, LocalDrive, Loss, NEARLY_FULL_PERCENT, Options, RebuildState, Stats,
-    min_drive_bytes, used_percent,
+    DamagePolicy, Limits, LocalDrive, Loss, MIN_DRIVE_BYTES, NEARLY_FULL_PERCENT, Options,
+    RebuildState, Stats, used_percent,
 };
 pub use failpoint::Failpoints;
 pub use files::{

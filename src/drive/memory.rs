@@ -426,6 +426,14 @@ impl Drive for MemoryDrive {
         })
     }
 
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        self.execute(move |state| {
+            state.check(Access::Write)?;
+            state.disk.remove_staged(data);
+            Ok(())
+        })
+    }
+
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         let mut state = self.state.lock();
         let missing = state.disk.pin(&files).into();

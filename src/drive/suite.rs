@@ -87,6 +87,7 @@ pub async fn run_conformance_suite(factory: &mut impl DriveFactory) {
     files::file_is_readable_after_stage_and_commit(factory).await;
     files::record_without_shard_is_incomplete_and_never_overwrites(factory).await;
     files::staged_file_is_complete_or_absent_after_restart(factory).await;
+    files::unstage_removes_only_uncommitted_file(factory).await;
     files::file_is_removed_with_its_last_record(factory).await;
     files::pinned_file_stays_readable(factory).await;
     files::heal_installs_new_file_generation(factory).await;

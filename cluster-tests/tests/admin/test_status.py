@@ -110,7 +110,7 @@ def test_filling_drives_warn_and_then_fail_the_cluster_probe():
 
 @pytest.mark.root
 def test_file_system_too_small_for_its_drives_is_rejected():
-    with server_with_disks(1, "128M", "mkfs.ext4 -q") as server:
+    with server_with_disks(1, "64M", "mkfs.ext4 -q") as server:
         assert "too small" in startup_error(server.home, f"{server.drives[0]}/d{{1...2}}")
         server.drive_args = server.drives[:1]
         with server:

@@ -11,7 +11,6 @@ use types::{Epoch, Slot};
 
 use super::log::LogPosition;
 use super::manifest::{Manifest, ManifestStore};
-use super::reserve::SpaceReserve;
 use super::shared::EngineState;
 use super::tree::Tree;
 use crate::api::Error;
@@ -24,8 +23,6 @@ pub(super) struct Checkpointer {
     manifests: ManifestStore,
     runs_dir: PathBuf,
     cache: Arc<BlockCache>,
-    /// Space for writing runs and manifests when the disk is full.
-    pub(super) reserve: SpaceReserve,
     checkpoint: Mutex<Checkpoint>,
 }
 
@@ -70,7 +67,8 @@ pub(super) fn run_path(runs_dir: &Path, id: RunId) -> PathBuf {
 impl Checkpointer {
     pub(super) fn new(
         shared: Arc<EngineState>,
-        (manifests, runs_dir, reserve): (ManifestStore, PathBuf, SpaceReserve),
+        manifests: ManifestStore,
+        runs_dir: PathBuf,
         cache: Arc<BlockCache>,
         current: Manifest,
     ) -> Self {
@@ -90,7 +88,6 @@ impl Checkpointer {
             manifests,
             runs_dir,
             cache,
-            reserve,
             checkpoint: Mutex::new(checkpoint),
         }
     }
@@ -105,6 +102,11 @@ impl Checkpointer {
         let checkpoint = self.checkpoint.lock();
         let (previous, current) = (checkpoint.previous_replay, checkpoint.current.replay);
         std::cmp::min_by_key(previous, current, |position| position.next_batch)
+    }
+
+    /// Returns whether another manifest would release the files of merged runs.
+    pub(super) fn has_obsolete_runs(&self) -> bool {
+        !self.checkpoint.lock().obsolete.is_empty()
     }
 
     /// Allocates the ID and path of a new run.

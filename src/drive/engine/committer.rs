@@ -32,9 +32,7 @@ use crate::record_key::RecordKey;
 
 /// The active memtable is frozen at this size.
 const MAX_MEMTABLE_BYTES: usize = 4 << 20;
-/// The active memtable is also frozen once it covers this much log, to limit startup time.
-const MAX_REPLAY_BYTES: u64 = 32 << 20;
-/// Replaces `MAX_REPLAY_BYTES` while the log is low on space.
+/// While the log is low on space, the active memtable is frozen once it covers this much log.
 const LOW_SPACE_REPLAY_BYTES: u64 = 1 << 20;
 /// Commits stall while more memtables than this are waiting to be flushed.
 const MAX_FROZEN_MEMTABLES: usize = 4;
@@ -176,6 +174,8 @@ pub(super) struct Committer {
     /// Records that may supersede others once they are marked committed.
     pub(super) prune_queue: PruneQueue,
     bytes_since_freeze: u64,
+    /// The segment that was active at the last freeze.
+    segment_at_freeze: u64,
 }
 
 /// Keys to prune of superseded records, indexed by the sequence number that must first be marked
@@ -234,6 +234,7 @@ impl Committer {
         let tree = shared.tree();
         Self {
             shared,
+            segment_at_freeze: init.log.active().id,
             log: init.log,
             tree,
             pending: PendingBatch::default(),
@@ -248,7 +249,11 @@ impl Committer {
     /// Commits until the queue is closed, or a write fails.
     pub(super) fn run(mut self) {
         let mut jobs = Vec::new();
-        while let Some(bytes) = self.shared.queue.take_batch(&mut jobs) {
+        while let Some(bytes) = self
+            .shared
+            .queue
+            .take_batch(&mut jobs, self.log.active().len)
+        {
             let should_yield = jobs.len() >= YIELD_MIN_JOBS && bytes < YIELD_MAX_BYTES;
             let write_error = self.commit_batch(&mut jobs, bytes).err();
             let health = &self.shared.health;
@@ -287,7 +292,7 @@ impl Committer {
     fn reject_remaining(&self, jobs: &mut Vec<Job>, error: &Error) {
         self.shared.queue.close(&error.to_string());
         jobs.drain(..).for_each(|job| job.reject(error.clone()));
-        while self.shared.queue.take_batch(jobs).is_some() {
+        while self.shared.queue.take_batch(jobs, u64::MAX).is_some() {
             jobs.drain(..).for_each(|job| job.reject(error.clone()));
         }
     }
@@ -301,7 +306,7 @@ impl Committer {
         let space = self.reserve_space(jobs, bytes, headroom);
         let forced = jobs
             .iter()
-            .any(|job| matches!(job, Job::Sync(Force::Yes, _)));
+            .any(|job| matches!(job, Job::Sync(Force::Yes | Force::NextSegment, _)));
         if space < LogSpace::Low {
             // Retry the watermarks with the next batch.
             self.requeue_watermarks(unsynced);
@@ -340,22 +345,24 @@ impl Committer {
         let prev_segment = self.log.active().id;
         let bytes_needed =
             |purpose| -> usize { jobs.iter().map(|job| job.bytes_for(purpose)).sum() };
-        let space = if self.log.reserve(bytes + headroom, WritePurpose::Data) {
+        let keep_free = self.shared.missing_reserve();
+        if jobs
+            .iter()
+            .any(|job| matches!(job, Job::Sync(Force::NextSegment, _)))
+        {
+            self.log.switch_segment(0, WritePurpose::Data, keep_free);
+        }
+        let mut reserve = |len, purpose| self.log.reserve(len, purpose, keep_free);
+        let space = if reserve(bytes + headroom, WritePurpose::Data) {
             LogSpace::Ample
-        } else if self.log.reserve(
+        } else if reserve(
             bytes_needed(WritePurpose::Maintenance) + headroom,
             WritePurpose::Maintenance,
         ) {
             LogSpace::Low
-        } else if self
-            .log
-            .reserve(bytes_needed(WritePurpose::Gc), WritePurpose::Gc)
-        {
+        } else if reserve(bytes_needed(WritePurpose::Gc), WritePurpose::Gc) {
             LogSpace::GcOnly
-        } else if self
-            .log
-            .reserve(bytes_needed(WritePurpose::Meta), WritePurpose::Meta)
-        {
+        } else if reserve(bytes_needed(WritePurpose::Meta), WritePurpose::Meta) {
             LogSpace::MetaOnly
         } else {
             LogSpace::None
@@ -513,10 +520,11 @@ impl Committer {
         };
         // Log space can be reclaimed only before the replay position, which a flush advances.
         let low_space = space < LogSpace::Ample
-            && self.bytes_since_freeze >= LOW_SPACE_REPLAY_BYTES
+            && (self.bytes_since_freeze >= LOW_SPACE_REPLAY_BYTES
+                || self.segment_at_freeze != self.log.active().id)
             && !flush_pending();
         if bytes >= MAX_MEMTABLE_BYTES
-            || self.bytes_since_freeze >= MAX_REPLAY_BYTES
+            || self.bytes_since_freeze >= self.shared.segments.sizing().max_replay_bytes()
             || requested
             || low_space
         {
@@ -552,6 +560,7 @@ impl Committer {
                 .collect(),
         };
         self.bytes_since_freeze = 0;
+        self.segment_at_freeze = self.log.active().id;
         // The flush queue and the tree's memtables must change together. The flusher takes the two
         // locks in the same order.
         self.shared.tasks.update(|tasks| {

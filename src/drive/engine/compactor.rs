@@ -1,10 +1,10 @@
 //! The compactor thread: compacts runs, garbage-collects log segments and removes obsolete files.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 use types::{SequenceNumber, Slot, VersionId};
@@ -12,31 +12,36 @@ use types::{SequenceNumber, Slot, VersionId};
 use super::checkpoint::Checkpointer;
 use super::committer::BATCH_HEADROOM;
 use super::entry::{self, Entry};
+use super::garbage::{GarbageTracker, is_nearly_dead, is_sparse};
 use super::index_value::{self, LogLocation};
 use super::keys;
+use super::log::LogPosition;
 use super::orphans::OrphanSweeper;
-use super::queue::{Job, MovedRecord, ReplySender};
+use super::queue::{Force, Job, MovedRecord, ReplySender};
 use super::replay::SegmentReader;
 use super::salvage::Salvager;
-use super::segment::{Contents, FIRST_BATCH_OFFSET, Segment, TARGET_SPARES, WritePurpose};
+use super::segment::{Contents, FIRST_BATCH_OFFSET, Segment, WritePurpose};
 use super::shared::{EngineState, ReadExtent};
+use super::stats::Counters;
 use super::verifier::read_batches;
 use crate::api::Error;
 use crate::index::{Depth, FilterDecision, ReadMode, RunMeta, RunWriter, compact, pick_compaction};
 use crate::os_error::{from_io, from_io_read};
 use crate::record_key::RecordKey;
 
-/// A segment is collected once less than one part in this many of it is live.
-const GC_LIVE_DIVISOR: u64 = 2;
 /// When space is low, a segment is collected once one part in this many is garbage.
 const LOW_SPACE_DEAD_DIVISOR: u64 = 8;
 /// Space is low when fewer segments than this would fit on the disk. This starts aggressive
 /// collection before writes are rejected.
 const LOW_SPACE_SEGMENTS: u64 = 4;
-/// Bytes of live records to move per committer job.
-const MOVE_BATCH_BYTES: usize = 1 << 20;
-/// Freed segments are deleted instead of recycled once there are this many spares.
-const MAX_SPARES: usize = TARGET_SPARES + 1;
+/// Maximum bytes of live records to move per committer job.
+const MAX_MOVE_BYTES: u64 = 1 << 20;
+/// Maximum number of segments whose live records one index scan locates, to bound memory.
+const SEGMENTS_PER_SCAN: usize = 64;
+/// Number of reviews that follow the last change, after which an idle drive has none.
+const REVIEWS_AFTER_CHANGE: u32 = 3;
+/// A drive is quiet if it wrote fewer bytes than this to its log between two reviews.
+const QUIET_LOG_BYTES: u64 = 1 << 20;
 /// Maximum number of keys that one compaction sends to the committer for pruning.
 const MAX_PRUNE_KEYS: usize = 10_000;
 /// A compaction can take minutes, so it checks for shutdown and removes obsolete files after this
@@ -64,18 +69,25 @@ struct Compactor {
     reported: HashSet<u64>,
     /// Collected segments that may still have readers.
     retired: Vec<Arc<Segment>>,
+    garbage: GarbageTracker,
+    /// The number of bytes written to the log as of the last review.
+    written_at_review: u64,
 }
 
 /// Runs until the drive closes. `crashed` is true if the last shutdown was unclean.
-pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool) {
+pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool, review_interval: Duration) {
     let shared = &checkpointer.shared;
     let mut orphans = OrphanSweeper::new(shared, crashed);
     let mut compactor = Compactor::default();
+    let (mut next_review, mut reviews_left) =
+        (Instant::now() + review_interval, REVIEWS_AFTER_CHANGE);
     loop {
-        let tick = if compactor.retired.is_empty() {
-            IDLE_INTERVAL
-        } else {
+        let tick = if !compactor.retired.is_empty() {
             RETIRED_POLL_INTERVAL
+        } else if reviews_left > 0 {
+            next_review.saturating_duration_since(Instant::now())
+        } else {
+            IDLE_INTERVAL
         };
         let tick = Some(tick.min(orphans.time_until_due()));
         shared.tasks.wait(tick, |tasks| {
@@ -85,6 +97,10 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool) {
             return;
         }
         remove_obsolete_files(shared);
+        if reviews_left > 0 && Instant::now() >= next_review {
+            compactor.review(checkpointer);
+            (next_review, reviews_left) = (Instant::now() + review_interval, reviews_left - 1);
+        }
         let compaction_due = shared.tasks.with_state(|tasks| {
             tasks.compaction_due |= compactor.salvager.is_due();
             tasks.compacting = tasks.compaction_due;
@@ -92,6 +108,8 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool) {
         });
         if compaction_due {
             compactor.run_pass(checkpointer);
+            // Every write leads to a flush, and every flush to a pass.
+            reviews_left = REVIEWS_AFTER_CHANGE;
         }
         compactor.recycle(checkpointer);
         if compaction_due {
@@ -131,7 +149,7 @@ pub(super) fn remove_obsolete_files(shared: &EngineState) {
 }
 
 fn is_nearly_full(shared: &EngineState) -> bool {
-    let threshold = LOW_SPACE_SEGMENTS * shared.segments.segment_len();
+    let threshold = LOW_SPACE_SEGMENTS * shared.segments.sizing().max_segment_len();
     shared
         .measure_space()
         .is_ok_and(|space| space.free < threshold)
@@ -141,6 +159,10 @@ fn is_nearly_full(shared: &EngineState) -> bool {
 #[cfg(test)]
 pub(super) fn compact_once(checkpointer: &Checkpointer) {
     let mut compactor = Compactor::default();
+    for _ in 0..2 {
+        let sealed = compactor.sealed_segments(&checkpointer.shared);
+        compactor.garbage.review_log(&sealed, false);
+    }
     compactor.run_pass(checkpointer);
     while !compactor.retired.is_empty() {
         compactor.recycle(checkpointer);
@@ -148,6 +170,49 @@ pub(super) fn compact_once(checkpointer: &Checkpointer) {
 }
 
 impl Compactor {
+    /// Schedules the removal of garbage that has settled, and returns preallocated space that the
+    /// drive no longer needs.
+    fn review(&mut self, checkpointer: &Checkpointer) {
+        let shared = &checkpointer.shared;
+        if shared.health.check_write().is_err() {
+            return;
+        }
+        if !shared.health.is_full() {
+            shrink_log(shared);
+        }
+        let written = Counters::read(&shared.counters.log_bytes_written);
+        let is_quiet =
+            written - std::mem::replace(&mut self.written_at_review, written) < QUIET_LOG_BYTES;
+        let sealed = self.sealed_segments(shared);
+        self.garbage.review_log(&sealed, is_quiet);
+        self.garbage.review_index(&checkpointer.runs());
+        let (settled, replay_start) = (
+            &self.garbage.settled_segments,
+            checkpointer.oldest_replay_position(),
+        );
+        let is_blocked = |segment: &Arc<Segment>| {
+            settled.contains(&segment.id) && !precedes(segment, replay_start)
+        };
+        // Both retained manifests must pass a segment: the one of this flush, and one more.
+        let is_flushing = sealed.iter().any(is_blocked) && run_job(shared, Job::Freeze).is_ok();
+        let manifest_due = is_flushing || checkpointer.has_obsolete_runs();
+        let compaction_due = !settled.is_empty() || self.garbage.deletions_settled;
+        if manifest_due || compaction_due {
+            shared.tasks.update(|tasks| {
+                tasks.manifest_due |= manifest_due;
+                tasks.compaction_due |= compaction_due;
+            });
+        }
+    }
+
+    /// Returns the segments in use, except the active one and those known to be damaged.
+    fn sealed_segments(&self, shared: &EngineState) -> Vec<Arc<Segment>> {
+        let mut segments = shared.segments.all();
+        segments.pop();
+        segments.retain(|segment| !self.damaged.contains(&segment.id));
+        segments
+    }
+
     fn run_pass(&mut self, checkpointer: &Checkpointer) {
         match checkpointer.shared.is_standalone() {
             true => self.repair_runs(checkpointer),
@@ -198,7 +263,8 @@ impl Compactor {
     fn compact_index(&mut self, checkpointer: &Checkpointer) {
         loop {
             let runs = checkpointer.runs();
-            let Some(range) = pick_compaction(&runs) else {
+            let all = std::mem::take(&mut self.garbage.deletions_settled).then_some(0..runs.len());
+            let Some(range) = all.or_else(|| pick_compaction(&runs)) else {
                 return;
             };
             let run_ids = |range: &Range<usize>| -> Vec<u64> {
@@ -231,48 +297,55 @@ impl Compactor {
         }
     }
 
-    /// Moves the live records out of sparse segments, and retires those segments.
-    fn collect_segments(&mut self, checkpointer: &Checkpointer) {
+    /// Returns the IDs of the segments to collect now.
+    fn pick_segments(&self, checkpointer: &Checkpointer) -> Vec<u64> {
         let shared = &checkpointer.shared;
         let replay_start = checkpointer.oldest_replay_position();
-        // Never collect the active segment.
-        let mut segments = shared.segments.all();
-        segments.pop();
-        segments.retain(|segment| {
-            // Startup opens the segment of the replay position, even if that is at its very end.
-            let old = segment.last_batch.load(Ordering::Relaxed) < replay_start.next_batch
-                && segment.id < replay_start.segment;
-            old && !self.damaged.contains(&segment.id)
-        });
-        let is_sparse = |candidate: &&Arc<Segment>| {
-            live_bytes(candidate).saturating_mul(GC_LIVE_DIVISOR) < used_bytes(candidate)
+        let mut segments = self.sealed_segments(shared);
+        let log_bytes: u64 = segments.iter().map(|segment| segment.len).sum();
+        let can_wait = shared
+            .measure_space()
+            .is_ok_and(|space| space.free > log_bytes);
+        segments.retain(|segment| precedes(segment, replay_start));
+        let is_due = |segment: &&Arc<Segment>| {
+            is_nearly_dead(segment)
+                || self.garbage.settled_segments.contains(&segment.id)
+                || is_sparse(segment) && !can_wait
         };
-        let sparse = segments
-            .iter()
-            .filter(is_sparse)
-            .map(|candidate| candidate.id);
-        let mut candidates: Vec<u64> = sparse.collect();
-        if shared.is_low_on_space() || candidates.is_empty() && is_nearly_full(shared) {
-            candidates = self.pick_emptiest(shared, &segments).into_iter().collect();
+        let due: Vec<u64> = segments.iter().filter(is_due).map(|it| it.id).collect();
+        match shared.is_low_on_space() || due.is_empty() && is_nearly_full(shared) {
+            true => self.pick_emptiest(shared, &segments).into_iter().collect(),
+            false => due,
         }
-        for id in candidates {
-            if shared.tasks.with_state(|tasks| tasks.stop) {
-                return;
-            }
-            match evacuate_segment(shared, id) {
-                Ok(()) => self.retired.extend(shared.segments.retire(id)),
-                Err(error @ (Error::Offline(_) | Error::Full)) => {
-                    tracing::warn!(%error, "postponed log garbage collection");
+    }
+
+    /// Moves the live records out of the segments that are due, and recycles those segments.
+    fn collect_segments(&mut self, checkpointer: &Checkpointer) {
+        let shared = &checkpointer.shared;
+        for ids in self.pick_segments(checkpointer).chunks(SEGMENTS_PER_SCAN) {
+            let live = locate_live_records(shared, ids).unwrap_or_default();
+            for &id in ids {
+                if shared.tasks.with_state(|tasks| tasks.stop) {
                     return;
                 }
-                Err(error) => {
-                    tracing::error!(segment = id, %error, "failed to garbage-collect a log segment");
-                    // An error such as running out of descriptors does not mean that the segment is
-                    // damaged.
-                    if !matches!(error, Error::Io(_)) {
-                        self.damaged.insert(id);
+                match evacuate_segment(shared, id, live.get(&id).map(Vec::as_slice)) {
+                    Ok(()) => self.retired.extend(shared.segments.retire(id)),
+                    Err(error @ (Error::Offline(_) | Error::Full)) => {
+                        tracing::warn!(%error, "postponed log garbage collection");
+                        return;
+                    }
+                    Err(error) => {
+                        tracing::error!(segment = id, %error, "failed to garbage-collect a log segment");
+                        // An error such as running out of descriptors does not mean that the
+                        // segment is damaged.
+                        if !matches!(error, Error::Io(_)) {
+                            self.damaged.insert(id);
+                        }
                     }
                 }
+                // A pass can take minutes, so free space as it becomes available.
+                self.recycle(checkpointer);
+                remove_obsolete_files(shared);
             }
         }
     }
@@ -287,14 +360,15 @@ impl Compactor {
         let available = shared.segments.available_bytes(WritePurpose::Gc);
         let budget = available.saturating_sub(BATCH_HEADROOM as u64);
         let is_worthwhile = |candidate: &&Arc<Segment>| {
-            live_bytes(candidate) <= budget
-                && live_bytes(candidate)
-                    <= used_bytes(candidate) / LOW_SPACE_DEAD_DIVISOR * (LOW_SPACE_DEAD_DIVISOR - 1)
+            candidate.live_bytes() <= budget
+                && candidate.live_bytes()
+                    <= candidate.used_bytes() / LOW_SPACE_DEAD_DIVISOR
+                        * (LOW_SPACE_DEAD_DIVISOR - 1)
         };
         let candidate = segments
             .iter()
             .filter(is_worthwhile)
-            .min_by_key(|candidate| live_bytes(candidate));
+            .max_by_key(|candidate| candidate.len.saturating_sub(candidate.live_bytes()));
         candidate.map(|candidate| candidate.id)
     }
 
@@ -303,19 +377,16 @@ impl Compactor {
         let shared = &checkpointer.shared;
         let retired = std::mem::take(&mut self.retired);
         for segment in retired {
-            let (id, len) = (segment.id, segment.len);
             // A retired segment cannot gain new readers.
-            if let Err(segment) = Arc::try_unwrap(segment) {
-                self.retired.push(segment);
-                continue;
-            }
-            shared.failpoints.hit("collect.before-recycle");
-            let reuse =
-                shared.segments.spare_count() < MAX_SPARES && len == shared.segments.segment_len();
-            let result = match reuse {
-                true => shared.segments.recycle(id, len),
-                false => shared.segments.remove(id),
+            let segment = match Arc::try_unwrap(segment) {
+                Ok(segment) => segment,
+                Err(segment) => {
+                    self.retired.push(segment);
+                    continue;
+                }
             };
+            shared.failpoints.hit("collect.before-recycle");
+            let result = shared.segments.release(&segment);
             shared.failpoints.hit("collect.after-recycle");
             if let Err(error) = result {
                 checkpointer.handle_error("recycle a log segment", &from_io(&error));
@@ -329,12 +400,34 @@ impl Compactor {
     }
 }
 
-fn live_bytes(segment: &Segment) -> u64 {
-    segment.live.load(Ordering::Relaxed)
+/// Returns whether a startup that replays the log from `position` does not need the segment.
+fn precedes(segment: &Segment, position: LogPosition) -> bool {
+    // Startup opens the segment of the replay position, even if that is at its very end.
+    segment.last_batch.load(Ordering::Relaxed) < position.next_batch
+        && segment.id < position.segment
 }
 
-fn used_bytes(segment: &Segment) -> u64 {
-    segment.used.load(Ordering::Relaxed)
+/// Replaces the spares and leaves the active segment if they are too long for the current load.
+fn shrink_log(shared: &EngineState) {
+    let segments = &shared.segments;
+    segments.adapt_to_load();
+    let is_oversized =
+        |active: Arc<Segment>| active.len > segments.target_len() && is_sparse(&active);
+    let mut result = segments
+        .shrink_spares(shared.missing_reserve())
+        .map_err(|error| from_io(&error));
+    if result.is_ok() && segments.all().pop().is_some_and(is_oversized) {
+        result = run_job(shared, |reply_tx| Job::Sync(Force::NextSegment, reply_tx));
+    }
+    if let Err(error) = result {
+        tracing::debug!(%error, "failed to shrink the log");
+    }
+}
+
+/// Returns the bytes of live records to move per committer job.
+fn move_bytes(shared: &EngineState) -> usize {
+    let bytes = MAX_MOVE_BYTES.min(shared.segments.target_len() / 16);
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 /// Returns whether a compaction's output fits beside its inputs. One that is bound to fail would
@@ -473,9 +566,44 @@ impl<'s> SupersededFinder<'s> {
     }
 }
 
-/// Moves all live records of a segment to the end of the log.
-fn evacuate_segment(shared: &EngineState, id: u64) -> Result<(), Error> {
-    match evacuate_sequentially(shared, id) {
+/// Scans the index for the sorted offsets of the live records in each of the sealed segments `ids`.
+/// Such a segment can lose records meanwhile, but not gain any.
+///
+/// This replaces one lookup per record, live or not. Returns `None` if the index is larger than
+/// the segments, or cannot be read.
+fn locate_live_records(shared: &EngineState, ids: &[u64]) -> Option<HashMap<u64, Vec<u32>>> {
+    let tree = shared.tree();
+    let index_bytes: u64 = tree.runs.iter().map(|run| run.meta().bytes).sum();
+    let segments = ids.iter().filter_map(|id| shared.segments.get(*id));
+    if index_bytes > segments.map(|segment| segment.used_bytes()).sum() {
+        return None;
+    }
+    let mut live: HashMap<u64, Vec<u32>> = ids.iter().map(|id| (*id, Vec::new())).collect();
+    let (mut iter, mut visited) = (tree.iter_from(&keys::RECORDS_START).ok()?, 0_u64);
+    while let Some((_, value)) = iter.next_entry().ok()? {
+        visited += 1;
+        if visited.is_multiple_of(ENTRIES_PER_CHECK) && shared.tasks.with_state(|tasks| tasks.stop)
+        {
+            return None;
+        }
+        let Some(value) = value else { continue };
+        let location = index_value::decode_location(value)?;
+        if let Some(offsets) = live.get_mut(&location.segment) {
+            offsets.push(location.offset);
+        }
+    }
+    live.values_mut()
+        .for_each(|offsets| offsets.sort_unstable());
+    Some(live)
+}
+
+/// Moves all live records of a segment to the end of the log. `live` has their sorted offsets, if
+/// they are known.
+fn evacuate_segment(shared: &EngineState, id: u64, live: Option<&[u32]>) -> Result<(), Error> {
+    if live.is_some_and(<[u32]>::is_empty) {
+        return Ok(());
+    }
+    match evacuate_sequentially(shared, id, live) {
         Err(Error::Corrupt(reason)) => {
             tracing::warn!(
                 segment = id,
@@ -528,7 +656,7 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
             location,
             bytes: record,
         });
-        if bytes >= MOVE_BATCH_BYTES {
+        if bytes >= move_bytes(shared) {
             move_records(shared, std::mem::take(&mut moves))?;
             bytes = 0;
         }
@@ -538,7 +666,7 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
 }
 
 /// Finds and moves the live records by reading the segment's batches.
-fn evacuate_sequentially(shared: &EngineState, id: u64) -> Result<(), Error> {
+fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) -> Result<(), Error> {
     let opened = shared
         .segments
         .open_segment(id, false, Contents::Batches)
@@ -551,7 +679,7 @@ fn evacuate_sequentially(shared: &EngineState, id: u64) -> Result<(), Error> {
     let mut reader = SegmentReader::new(&segment, shared.drive);
     reader.enable_repair(&shared.segments, 1);
     let (mut pos, mut moves) = (u64::from(FIRST_BATCH_OFFSET), Vec::new());
-    let mut bytes = 0;
+    let (mut bytes, mut found) = (0, 0);
     while pos < end {
         let batch = reader.load(pos).map_err(|error| from_io_read(&error))?;
         let batch = batch.ok_or(Error::Corrupt("a log batch is damaged"))?;
@@ -562,30 +690,38 @@ fn evacuate_sequentially(shared: &EngineState, id: u64) -> Result<(), Error> {
                 pos + super::batch::HEADER_LEN as u64 + (batch.body.len() - rest.len()) as u64;
             let (entry, after) =
                 entry::decode(rest).ok_or(Error::Corrupt("malformed log entry"))?;
-            if let Entry::Record(record) = entry {
-                let location = record.location(id, u32::try_from(offset).unwrap_or(u32::MAX));
-                let key = record
-                    .decrypt_unverified(&shared.log_keys.records)
-                    .index_key();
-                if is_current(shared, &key, location)? {
-                    let len = usize::try_from(location.bytes()).unwrap_or(usize::MAX);
-                    bytes += len;
-                    moves.push(MovedRecord {
-                        key,
-                        location,
-                        bytes: rest.get(..len).unwrap_or_default().to_vec(),
-                    });
-                }
+            let entry_bytes = std::mem::replace(&mut rest, after);
+            let Entry::Record(record) = entry else {
+                continue;
+            };
+            let location = record.location(id, u32::try_from(offset).unwrap_or(u32::MAX));
+            if live.is_some_and(|live| live.binary_search(&location.offset).is_err()) {
+                continue;
             }
-            rest = after;
+            let key = record
+                .decrypt_unverified(&shared.log_keys.records)
+                .index_key();
+            if live.is_some() || is_current(shared, &key, location)? {
+                let len = usize::try_from(location.bytes()).unwrap_or(usize::MAX);
+                (bytes, found) = (bytes + len, found + 1);
+                moves.push(MovedRecord {
+                    key,
+                    location,
+                    bytes: entry_bytes.get(..len).unwrap_or_default().to_vec(),
+                });
+            }
+            if bytes >= move_bytes(shared) {
+                move_records(shared, std::mem::take(&mut moves))?;
+                bytes = 0;
+            }
         }
         pos = next;
-        if bytes >= MOVE_BATCH_BYTES {
-            move_records(shared, std::mem::take(&mut moves))?;
-            bytes = 0;
-        }
     }
-    move_records(shared, moves)
+    move_records(shared, moves)?;
+    match live.is_none_or(|live| live.len() == found) {
+        true => Ok(()),
+        false => Err(Error::Corrupt("a log segment lacks records of the index")),
+    }
 }
 
 fn is_current(shared: &EngineState, key: &[u8], location: LogLocation) -> Result<bool, Error> {

@@ -166,7 +166,7 @@ fn replay_finds_batch_after_hole() {
     let dir = formatted_dir();
     let drive = open_drive(dir.path());
     runtime().block_on(async {
-        put(&drive, "long", 1, 5 << 20).await;
+        put(&drive, "long", 1, 3 << 19).await;
         put(&drive, "behind", 2, 50).await;
     });
     drop(drive);

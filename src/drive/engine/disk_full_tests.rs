@@ -13,9 +13,9 @@ use super::tests::{commit, identity, mark_committed, open_drive, put, runtime, s
 use crate::api::{Commit, Drive, Error, MetaWrite, Status};
 use crate::files::{TestMount, format};
 
-/// Mounts a 256 MiB file system and formats it as a drive.
-fn formatted_mount() -> Option<TestMount> {
-    let disk = TestMount::new("256m")?;
+/// Mounts a file system of `size` and formats it as a drive.
+pub(super) fn formatted_mount(size: &str) -> Option<TestMount> {
+    let disk = TestMount::new(size)?;
     let geometry = types::Geometry::new(2, 2).unwrap();
     format(
         disk.path(),
@@ -47,7 +47,7 @@ const LEN: usize = 200 << 10;
 async fn open_full_drive(disk: &TestMount) -> (LocalDrive, u64) {
     let drive = open_drive(disk.path());
     let mut stored = 0;
-    // A write can also fail temporarily, until the next segment is ready.
+    // A write can be rejected just before the status changes.
     while drive.status() == Status::Online {
         let next = stored + 1;
         match drive.commit(commit(&name(next), next, LEN)).await {
@@ -62,7 +62,7 @@ async fn open_full_drive(disk: &TestMount) -> (LocalDrive, u64) {
     (drive, stored)
 }
 
-fn tombstone(key: &str, sequence: u64) -> Commit {
+pub(super) fn tombstone(key: &str, sequence: u64) -> Commit {
     let mut commit = commit(key, sequence, 0);
     let record = std::sync::Arc::make_mut(&mut commit.record);
     (record.header.kind, record.header.location) = (RecordKind::Tombstone, DataLocation::None);
@@ -83,7 +83,7 @@ async fn write_startup_metadata(drive: &LocalDrive, start: u64, records: u64) {
 }
 
 /// Polls until `condition` holds.
-fn wait_until(message: &str, condition: impl Fn() -> bool) {
+pub(super) fn wait_until(message: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !condition() {
         assert!(Instant::now() < deadline, "{message}");
@@ -94,7 +94,7 @@ fn wait_until(message: &str, condition: impl Fn() -> bool) {
 /// A full drive must accept metadata KV writes, even after deletions have used all of their space.
 #[test]
 fn deletions_leave_space_for_startup_writes() {
-    let Some(disk) = formatted_mount() else {
+    let Some(disk) = formatted_mount("256m") else {
         return;
     };
     let runtime = runtime();
@@ -127,7 +127,7 @@ fn deletions_leave_space_for_startup_writes() {
 /// The log space used by startups must be reclaimed, even with no free space for a run.
 #[test]
 fn full_drive_restarts_repeatedly() {
-    let Some(disk) = formatted_mount() else {
+    let Some(disk) = formatted_mount("256m") else {
         return;
     };
     let runtime = runtime();
@@ -159,7 +159,7 @@ fn full_drive_restarts_repeatedly() {
 /// Deletions must reclaim log space even on a completely full disk.
 #[test]
 fn full_drive_accepts_data_after_deletions() {
-    let Some(disk) = formatted_mount() else {
+    let Some(disk) = formatted_mount("256m") else {
         return;
     };
     let runtime = runtime();

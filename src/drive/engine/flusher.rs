@@ -17,12 +17,10 @@ use crate::os_error::from_io;
 const IDLE_FLUSH_DELAY: Duration = Duration::from_secs(5);
 /// How long commit watermarks may wait for a batch before one is written for them.
 const WATERMARK_SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// A drive is full when its free space is below both one segment and the disk size divided by this.
-const MIN_FREE_DIVISOR: u64 = 50;
-/// A drive is also full when no more than this many inodes are free.
+/// A drive is full when no more than this many inodes are free.
 const MIN_FREE_INODES: u64 = 64;
 /// How long an idle drive sleeps between checks: other programs can fill or remount its disk.
-const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a full or hung drive is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -31,14 +29,19 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>) {
     let shared = &checkpointer.shared;
     let mut active_since: Option<(Instant, u64)> = None;
     loop {
-        if !shared.tasks.with_state(|tasks| has_periodic_work(tasks)) && !shared.health.is_full() {
+        let is_idle = || {
+            !shared.tasks.with_state(|tasks| has_periodic_work(tasks)) && !shared.health.is_full()
+        };
+        if is_idle() {
             shared.tasks.wait(Some(IDLE_CHECK_INTERVAL), |tasks| {
                 has_urgent_work(tasks) || has_periodic_work(tasks)
             });
         }
-        shared
-            .tasks
-            .wait(Some(WATERMARK_SYNC_INTERVAL), has_urgent_work);
+        if !is_idle() {
+            shared
+                .tasks
+                .wait(Some(WATERMARK_SYNC_INTERVAL), has_urgent_work);
+        }
         if shared.tasks.with_state(|tasks| tasks.stop) {
             return;
         }
@@ -91,11 +94,13 @@ pub(super) fn flush_all(checkpointer: &Checkpointer) -> bool {
     let mut flushed = Ok(());
     while flushed.is_ok() && tasks.with_state(|tasks| !tasks.frozen.is_empty()) {
         flushed = checkpointer
+            .shared
             .reserve
             .retry_if_full(|| flush_one(checkpointer));
     }
     if flushed.is_ok() && tasks.with_state(|tasks| tasks.manifest_due) {
         flushed = checkpointer
+            .shared
             .reserve
             .retry_if_full(|| checkpointer.update(|_| {}));
         tasks.update(|tasks| {
@@ -103,7 +108,10 @@ pub(super) fn flush_all(checkpointer: &Checkpointer) -> bool {
             tasks.compaction_due = true;
         });
     }
-    tasks.update(|tasks| tasks.flush_failed = flushed.is_err());
+    // An update wakes all of the drive's threads, which an idle drive must avoid.
+    if tasks.with_state(|tasks| tasks.flush_failed != flushed.is_err()) {
+        tasks.update(|tasks| tasks.flush_failed = flushed.is_err());
+    }
     if let Err(error) = &flushed {
         checkpointer.handle_error("flush the index", error);
     }
@@ -178,15 +186,15 @@ fn prepare_spares(checkpointer: &Checkpointer) -> bool {
     shared
         .tasks
         .with_state(|tasks| tasks.segments_changed = false);
-    while shared.segments.spare_count() < TARGET_SPARES {
-        if let Err(error) = shared.segments.create_spare() {
-            checkpointer.handle_error("create a log segment", &from_io(&error));
-            // Reclaim space from sparse segments.
-            shared.tasks.update(|tasks| tasks.compaction_due = true);
-            return false;
-        }
+    let created = shared
+        .segments
+        .create_spares(TARGET_SPARES, shared.missing_reserve());
+    if let Err(error) = &created {
+        checkpointer.handle_error("create a log segment", &from_io(error));
+        // Reclaim space from sparse segments.
+        shared.tasks.update(|tasks| tasks.compaction_due = true);
     }
-    true
+    created.is_ok()
 }
 
 /// Zero-fills the next spare segment until other work arrives. This only speeds up syncs, so errors
@@ -214,22 +222,19 @@ pub(super) fn check_disk(checkpointer: &Checkpointer) {
     let Ok(space) = shared.measure_space() else {
         return;
     };
-    let min_free = shared
-        .segments
-        .segment_len()
-        .min(space.total / MIN_FREE_DIVISOR);
+    let min_free = shared.segments.sizing().min_free();
     let full = shared.health.is_full();
     // Hysteresis: a full drive needs twice the minimum before it accepts data again.
     let enough = space.free > if full { 2 * min_free } else { min_free }
         && space.inodes_free > MIN_FREE_INODES;
     shared.health.set_full(!enough || shared.is_low_on_space());
     shared.health.log_space(&space);
-    // Restore a released reserve before it is needed again.
-    let missing_reserve = checkpointer.reserve.missing_bytes();
-    if missing_reserve > 0
-        && space.free > 2 * min_free + missing_reserve
+    // Restore a released reserve before it is needed again, and adapt it to the log's size.
+    let reserve_len = shared.segments.reserve_len();
+    if reserve_len != shared.reserve.allocated_bytes()
+        && space.free > 2 * min_free + shared.missing_reserve()
         && space.inodes_free > MIN_FREE_INODES
-        && let Err(error) = checkpointer.reserve.allocate()
+        && let Err(error) = shared.reserve.resize(reserve_len)
     {
         tracing::warn!(%error, "failed to allocate the space reserve");
     }

@@ -101,7 +101,10 @@ impl LocalDrive {
             );
             drive.start_thread("commit", move || committer.run())?;
             drive.start_thread("flush", move || flusher::run(&for_flusher))?;
-            drive.start_thread("compact", move || compactor::run(&for_compactor, crashed))?;
+            let review_interval = drive.limits.review_interval;
+            drive.start_thread("compact", move || {
+                compactor::run(&for_compactor, crashed, review_interval)
+            })?;
             if drive.shared.is_standalone() {
                 // The replayed batches can lack parity: it was torn, or an older build wrote them.
                 drop(drive.freeze());
@@ -393,7 +396,7 @@ impl LocalDrive {
     pub(super) fn make_log_unreadable(&self) {
         let segments = &self.shared.segments;
         let active = segments.all().pop().unwrap();
-        segments.insert(Arc::new(active.unreadable()));
+        segments.make_unreadable(active.id);
     }
 
     /// Returns the number of the earliest batch that a restart could replay.
@@ -700,6 +703,13 @@ impl Drive for LocalDrive {
         let stager = self.shared.health.check_data_write();
         let stager = stager.and_then(|()| self.stages.begin(data, RecordKey::clone(&record_key)));
         Box::pin(ready(stager))
+    }
+
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        self.submit_read(move |shared| {
+            shared.shards.discard_staged(data);
+            Ok(())
+        })
     }
 
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {

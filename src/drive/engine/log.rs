@@ -9,7 +9,7 @@ use types::DriveId;
 
 use super::batch::{self, HEADER_LEN, MAX_PEERS};
 use super::parity::parity_of;
-use super::segment::{Segment, Segments, WritePurpose};
+use super::segment::{FIRST_BATCH_OFFSET, OpenSegment, Segments, TARGET_SPARES, WritePurpose};
 use crate::failpoint::Failpoints;
 
 /// A location in the log, and the batch that is expected there.
@@ -29,7 +29,7 @@ pub(super) struct LogPosition {
 pub(super) struct LogWriter {
     drive: DriveId,
     segments: Arc<Segments>,
-    active: Arc<Segment>,
+    active: OpenSegment,
     end: LogPosition,
     failpoints: Failpoints,
 }
@@ -39,7 +39,7 @@ impl LogWriter {
     pub(super) fn new(
         drive: DriveId,
         segments: Arc<Segments>,
-        active: Arc<Segment>,
+        active: OpenSegment,
         end: LogPosition,
         failpoints: Failpoints,
     ) -> Self {
@@ -63,29 +63,52 @@ impl LogWriter {
     }
 
     /// Returns the segment that receives the next batch.
-    pub(super) fn active(&self) -> &Arc<Segment> {
+    pub(super) fn active(&self) -> &OpenSegment {
         &self.active
     }
 
     /// Ensures that a batch with `body_len` bytes of entries fits, switching to the next segment if
-    /// necessary. Returns `false` if no space is available for `purpose`.
-    pub(super) fn reserve(&mut self, body_len: usize, purpose: WritePurpose) -> bool {
+    /// necessary. Returns `false` if no space is available for `purpose`, given that `keep_free`
+    /// bytes of the disk must stay free.
+    pub(super) fn reserve(
+        &mut self,
+        body_len: usize,
+        purpose: WritePurpose,
+        keep_free: u64,
+    ) -> bool {
         let parity_len = usize::from(self.segments.has_parity()) * batch::ALIGN;
         let len = (HEADER_LEN + body_len + parity_len).next_multiple_of(batch::ALIGN) as u64;
+        if purpose == WritePurpose::Data && !self.fits(len, purpose) {
+            // A burst of writes can outpace the flusher, which also reports any error.
+            let _ = self.segments.create_spares(TARGET_SPARES, keep_free);
+        }
         if self.fits(len, purpose) {
             return true;
         }
-        let start = u64::from(super::segment::FIRST_BATCH_OFFSET);
-        if start + len > self.segments.segment_len() {
+        let filled = Arc::clone(&self.active.segment);
+        if !self.switch_segment(len, purpose, keep_free) {
             return false;
         }
-        let Some(next) = self.segments.activate_spare(purpose) else {
+        self.segments.record_filled(&filled);
+        self.fits(len, purpose)
+    }
+
+    /// Continues in the next spare, which gets space for a batch of `len` bytes. Returns `false` if
+    /// none is available for `purpose`.
+    pub(super) fn switch_segment(
+        &mut self,
+        len: u64,
+        purpose: WritePurpose,
+        keep_free: u64,
+    ) -> bool {
+        let min_len = u64::from(FIRST_BATCH_OFFSET) + len;
+        let Some(next) = self.segments.activate_spare(purpose, min_len, keep_free) else {
             return false;
         };
         self.active = next;
         self.end.segment = self.active.id;
-        self.end.offset = super::segment::FIRST_BATCH_OFFSET;
-        self.fits(len, purpose)
+        self.end.offset = FIRST_BATCH_OFFSET;
+        true
     }
 
     fn fits(&self, len: u64, purpose: WritePurpose) -> bool {

@@ -16,6 +16,7 @@ mod entry;
 mod flusher;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
+mod garbage;
 mod health;
 mod index_value;
 mod keys;
@@ -35,11 +36,14 @@ mod pins;
 mod prepare;
 mod queue;
 mod read;
+#[cfg(test)]
+mod reclaim_tests;
 mod replay;
 mod reserve;
 mod salvage;
 mod segment;
 mod shared;
+mod sizing;
 #[cfg(test)]
 mod standalone_tests;
 mod stats;
@@ -54,5 +58,5 @@ pub use entry::RebuildState;
 pub use local::LocalDrive;
 pub use loss::Loss;
 pub use options::{DamagePolicy, Limits, Options};
-pub use segment::min_drive_bytes;
+pub use sizing::MIN_DRIVE_BYTES;
 pub use stats::{NEARLY_FULL_PERCENT, Stats, used_percent};

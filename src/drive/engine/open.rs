@@ -24,7 +24,9 @@ use super::options::{DamagePolicy, Options};
 use super::pins::FilePins;
 use super::replay::{ReplayOutcome, replay};
 use super::reserve::SpaceReserve;
-use super::segment::{FIRST_BATCH_OFFSET, Segment, Segments, TARGET_SPARES, WritePurpose};
+use super::segment::{
+    FIRST_BATCH_OFFSET, OpenSegment, Segment, Segments, TARGET_SPARES, WritePurpose,
+};
 use super::shared::{BackgroundTasks, EngineState, LogKeys};
 use super::tree::Tree;
 use super::watermarks::Watermarks;
@@ -94,7 +96,7 @@ pub(super) fn open(
     manifests.is_duplicated = root.drive_format().is_standalone();
     let (mut manifest, mut damage) = load_manifest(&manifests, &ids, options)?;
     check_damage_policy(&root, options, damage)?;
-    let reserve = SpaceReserve::open(&index, root.space()?.total);
+    let reserve = SpaceReserve::open(&index);
     if writable && (manifest.generation == 0 || damage.is_some()) {
         manifest.generation += 1;
         reserve.retry_if_full(|| manifests.write(&manifest, &failpoints).map_err(io))?;
@@ -132,18 +134,18 @@ pub(super) fn open(
         remove_unlisted_runs(&runs, &manifest).map_err(io)?;
     }
     let end = replayed.end;
-    let active = prepare_active_segment(&segments, replayed, writable).map_err(io)?;
+    let active = prepare_active_segment(&segments, &reserve, replayed, writable).map_err(io)?;
     open_damaged_segments(&segments, &manifest, &ids).map_err(io)?;
     state.update_live_bytes(&segments);
+    let log = (segments, reserve);
     let shared =
-        Arc::new(state.build_shared(expected, options, root, shards, segments, opened_runs, end));
+        Arc::new(state.build_shared(expected, options, root, shards, log, opened_runs, end));
     shared
         .tasks
         .with_state(|tasks| tasks.damaged = damage.is_some());
     let committer_init = active.map(|active| state.into_committer_init(&shared, active, end));
     super::usage::load(&shared, manifest.replay);
-    let files = (manifests, runs, reserve);
-    let checkpointer = Checkpointer::new(Arc::clone(&shared), files, cache, manifest);
+    let checkpointer = Checkpointer::new(Arc::clone(&shared), manifests, runs, cache, manifest);
     Ok(RecoveredDrive {
         shared,
         checkpointer,
@@ -333,15 +335,17 @@ fn open_damaged_segments(
 /// `None` on a read-only mount.
 fn prepare_active_segment(
     segments: &Segments,
+    reserve: &SpaceReserve,
     replayed: ReplayOutcome,
     writable: bool,
-) -> io::Result<Option<(Arc<Segment>, u32)>> {
+) -> io::Result<Option<(OpenSegment, u32)>> {
     if let Some(active) = &replayed.active {
-        segments.insert(Arc::clone(active));
+        segments.insert(Arc::clone(&active.segment));
     }
     if !writable {
         return Ok(None);
     }
+    segments.adapt_to_load();
     replayed
         .spares
         .into_iter()
@@ -349,21 +353,19 @@ fn prepare_active_segment(
     let active = match replayed.active {
         Some(active) => Some((active, replayed.end.offset)),
         None => {
-            if segments.spare_count() == 0 {
-                segments.create_spare()?;
-            }
-            let first = segments.activate_spare(WritePurpose::Maintenance);
+            segments.create_spares(1, 0)?;
+            let first = segments.activate_spare(WritePurpose::Maintenance, 0, 0);
             first.map(|first| (first, FIRST_BATCH_OFFSET))
         }
     };
-    while segments.spare_count() < TARGET_SPARES {
-        match segments.create_spare() {
-            // Open the drive anyway, so that deletions can free space.
-            Err(error) if from_io(&error) == Error::Full => break,
-            prepared => prepared?,
-        }
+    let keep_free = segments
+        .reserve_len()
+        .saturating_sub(reserve.allocated_bytes());
+    match segments.create_spares(TARGET_SPARES, keep_free) {
+        // Open the drive anyway, so that deletions can free space.
+        Err(error) if from_io(&error) == Error::Full => Ok(active),
+        created => created.map(|()| active),
     }
-    Ok(active)
 }
 
 impl RecoveryState {
@@ -535,7 +537,7 @@ impl RecoveryState {
         options: &Options,
         root: DriveRoot,
         shards: Arc<ShardFiles>,
-        segments: Segments,
+        (segments, reserve): (Segments, SpaceReserve),
         runs: Vec<Arc<Run>>,
         end: LogPosition,
     ) -> EngineState {
@@ -551,6 +553,7 @@ impl RecoveryState {
             root,
             shards,
             segments: Arc::new(segments),
+            reserve,
             tree: RwLock::new(Arc::new(tree)),
             run_keys: self.run_keys.clone(),
             log_keys: self.log_keys.clone(),
@@ -593,7 +596,7 @@ impl RecoveryState {
     fn into_committer_init(
         self,
         shared: &Arc<EngineState>,
-        active: (Arc<Segment>, u32),
+        active: (OpenSegment, u32),
         end: LogPosition,
     ) -> CommitterInit {
         let (active, offset) = active;

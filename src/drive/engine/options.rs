@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::entry::RebuildState;
-use super::segment::SEGMENT_LEN;
+use super::sizing::MAX_SEGMENT_LEN;
 use crate::encryption::Secret;
 use crate::failpoint::Failpoints;
 use crate::files::MAX_OPEN_FILES;
@@ -36,6 +36,8 @@ pub struct Limits {
     pub max_deletions: usize,
     /// Shard files kept open for reading.
     pub open_files: usize,
+    /// Log segments kept open for reading.
+    pub open_segments: usize,
     /// The buffers in which small frames are coalesced. All drives and the store share them.
     pub upload_pool: UploadPool,
     /// Bytes of frames that may wait for a writer thread without being in `upload_pool`.
@@ -43,14 +45,17 @@ pub struct Limits {
     /// Maximum length of a new log segment in bytes. An entry that does not fit fails as if the
     /// disk were full, so values below 16 MiB are only for tests.
     pub max_segment_len: u64,
+    /// Time between two reviews of the garbage in the log and the index.
+    pub review_interval: Duration,
 }
 
 impl Limits {
     /// Returns the limits for one of `drives` drives in a process that may use `descriptors` file
     /// descriptors and `memory` bytes.
     ///
-    /// Together the drives use at most a quarter of the descriptors for open shard files. Uploads
-    /// use at most a quarter of the memory: three parts for the pool, and one for queued frames.
+    /// Together the drives use at most a quarter of the descriptors for open shard files, and an
+    /// eighth for log segments. Uploads use at most a quarter of the memory: three parts for the
+    /// pool, and one for queued frames.
     pub fn shared_by(drives: usize, descriptors: u64, memory: u64) -> Self {
         let per_drive = |total: u64| usize::try_from(total).unwrap_or(usize::MAX) / drives.max(1);
         let defaults = Self::default();
@@ -58,6 +63,7 @@ impl Limits {
         let upload_memory = upload_memory.min(memory / 4);
         Self {
             open_files: per_drive(descriptors / 4).clamp(1, defaults.open_files),
+            open_segments: per_drive(descriptors / 8).clamp(1, defaults.open_segments),
             upload_pool: UploadPool::new(upload_memory / 4 * 3),
             queued_frame_bytes: per_drive(upload_memory / 4),
             ..defaults
@@ -78,9 +84,11 @@ impl Default for Limits {
             cache_bytes: 2 << 20,
             max_deletions: 100_000,
             open_files: MAX_OPEN_FILES,
+            open_segments: 256,
             upload_pool: UploadPool::default(),
             queued_frame_bytes: 8 << 20,
-            max_segment_len: SEGMENT_LEN,
+            max_segment_len: MAX_SEGMENT_LEN,
+            review_interval: Duration::from_secs(10),
         }
     }
 }
@@ -139,10 +147,11 @@ mod tests {
         let limits_for = |drives, descriptors, memory| {
             let limits = Limits::shared_by(drives, descriptors, memory);
             let pool_mib = limits.upload_pool.capacity() >> 20;
-            (limits.open_files, pool_mib, limits.queued_frame_bytes >> 10)
+            let files = [limits.open_files, limits.open_segments];
+            (files, pool_mib, limits.queued_frame_bytes >> 10)
         };
-        assert_eq!(limits_for(16, 4096, 512 << 20), (64, 96, 2048));
-        assert_eq!(limits_for(60, 64, 256 << 20), (1, 48, 273));
-        assert_eq!(limits_for(4, u64::MAX, u64::MAX), (256, 108, 9216));
+        assert_eq!(limits_for(16, 4096, 512 << 20), ([64, 32], 96, 2048));
+        assert_eq!(limits_for(60, 64, 256 << 20), ([1, 1], 48, 273));
+        assert_eq!(limits_for(4, u64::MAX, u64::MAX), ([256, 256], 108, 9216));
     }
 }

@@ -66,6 +66,8 @@ pub(super) enum Force {
     No,
     /// Always write a batch, to test the disk.
     Yes,
+    /// Write a batch to the next segment, so that the active one can be collected.
+    NextSegment,
 }
 
 impl Job {
@@ -185,7 +187,12 @@ impl Queue {
 
     /// Blocks until there are jobs, moves one batch of them into `batch`, and returns their size in
     /// bytes. Returns `None` once the queue is closed and empty.
-    pub(super) fn take_batch(&self, batch: &mut Vec<Job>) -> Option<usize> {
+    ///
+    /// The batch is limited to a fraction of `segment_len`, because the end of a segment that it
+    /// does not fit in stays unused.
+    pub(super) fn take_batch(&self, batch: &mut Vec<Job>, segment_len: u64) -> Option<usize> {
+        let max_bytes = usize::try_from(segment_len / 4)
+            .map_or(MAX_BATCH_BYTES, |bytes| bytes.min(MAX_BATCH_BYTES));
         let mut state = self.state.lock();
         while state.jobs.is_empty() {
             if state.closed.is_some() {
@@ -195,7 +202,7 @@ impl Queue {
         }
         let mut taken = 0;
         while let Some((_, bytes)) = state.jobs.front()
-            && (taken == 0 || taken + bytes <= MAX_BATCH_BYTES)
+            && (taken == 0 || taken + bytes <= max_bytes)
             && batch.len() < MAX_BATCH_JOBS
             && let Some((job, bytes)) = state.jobs.pop_front()
         {

@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rustix::fs::{Advice, SeekFrom};
@@ -15,7 +14,7 @@ use types::DriveId;
 use super::batch::{self, ALIGN, Batch, HEADER_LEN};
 use super::log::LogPosition;
 use super::parity::{correct, parity_of, xor_into};
-use super::segment::{Contents, FIRST_BATCH_OFFSET, MAX_ENTRY_LEN, Segment, Segments};
+use super::segment::{Contents, FIRST_BATCH_OFFSET, MAX_ENTRY_LEN, OpenSegment, Segment, Segments};
 use crate::os_error::is_unreadable;
 
 /// How many bytes past the last valid batch to search for another. This exceeds the maximum batch
@@ -33,9 +32,9 @@ pub(super) struct ReplayOutcome {
     /// Where the next batch goes.
     pub(super) end: LogPosition,
     /// The segment that contains `end`, or `None` if it is missing or unreadable.
-    pub(super) active: Option<Arc<Segment>>,
+    pub(super) active: Option<OpenSegment>,
     /// The spare segments that follow it, in order.
-    pub(super) spares: Vec<Arc<Segment>>,
+    pub(super) spares: Vec<OpenSegment>,
     /// The first damage found. A torn final batch is not damage.
     pub(super) damage: Option<&'static str>,
 }
@@ -85,7 +84,7 @@ pub(super) fn replay(
             expected = id + 1;
             segments.reserve_id(id);
             let previous = out.active.take().into_iter().chain(out.spares.drain(..));
-            previous.for_each(|previous| segments.insert(previous));
+            previous.for_each(|previous| segments.insert(previous.segment));
             continue;
         };
         if id != expected {
@@ -103,13 +102,13 @@ pub(super) fn replay(
         reader.enable_repair(segments, max_unreadable);
         let found = replay_segment(&mut reader, start_offset, &mut out, &mut apply)?;
         if found || id == from.segment {
-            if let Some(previous) = out.active.replace(Arc::clone(&segment)) {
-                segments.insert(previous);
+            if let Some(previous) = out.active.replace(segment.clone()) {
+                segments.insert(previous.segment);
             }
             // Empty segments before a used one must not become spares.
             out.spares
                 .drain(..)
-                .for_each(|unused| segments.insert(unused));
+                .for_each(|unused| segments.insert(unused.segment));
         } else {
             out.spares.push(segment);
         }
@@ -211,7 +210,7 @@ impl LoadedBatch {
 
 /// Reads batches of one segment through a window.
 pub(super) struct SegmentReader<'s> {
-    segment: &'s Segment,
+    segment: &'s OpenSegment,
     drive: DriveId,
     /// `None` accepts any nonce.
     nonce: Option<u64>,
@@ -231,7 +230,7 @@ pub(super) struct SegmentReader<'s> {
 
 impl<'s> SegmentReader<'s> {
     /// Creates a buffered reader. The segment's header must have been read, to supply its nonce.
-    pub(super) fn new(segment: &'s Segment, drive: DriveId) -> Self {
+    pub(super) fn new(segment: &'s OpenSegment, drive: DriveId) -> Self {
         Self {
             segment,
             drive,
@@ -250,7 +249,7 @@ impl<'s> SegmentReader<'s> {
     /// Creates a reader that bypasses the page cache through `direct`. Without a direct handle, it
     /// asks the kernel to drop the cached pages instead.
     pub(super) fn bypassing_cache(
-        segment: &'s Segment,
+        segment: &'s OpenSegment,
         drive: DriveId,
         direct: Option<File>,
     ) -> io::Result<Self> {
@@ -567,7 +566,7 @@ mod tests {
             file.write_all_at(&first, pos).unwrap();
         }
         memory.write_all_at(&second, second_pos).unwrap();
-        let segment = Segment::new(header, memory);
+        let segment = OpenSegment::new(header, memory);
         let mut reader = SegmentReader::bypassing_cache(&segment, DRIVE, Some(disk)).unwrap();
         assert!(reader.read_batch(pos).unwrap().is_some());
         assert!(reader.read_batch(second_pos).unwrap().is_none());

@@ -4,63 +4,58 @@ use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::api::Error;
 
 /// The file's name in the index directory.
 const FILE_NAME: &str = "reserve";
-/// The reserve is the disk size divided by this.
-const DISK_SHARE_DIVISOR: u64 = 32;
-/// Maximum size of the reserve in bytes.
-const MAX_LEN: u64 = 64 << 20;
 
 /// A preallocated file that is deleted when writing a run or manifest runs out of space. It is no
 /// larger than the free space that a full drive needs before it accepts data again.
 pub(super) struct SpaceReserve {
     path: PathBuf,
-    len: u64,
-    allocated: AtomicBool,
+    /// The file's length in bytes, or 0 if it does not exist.
+    len: AtomicU64,
+    /// Held while the file is being changed.
+    resizing: Mutex<()>,
 }
 
 impl SpaceReserve {
-    /// Opens the reserve in `index`, for a disk of `disk_len` bytes.
-    pub(super) fn open(index: &Path, disk_len: u64) -> Self {
-        let (path, len) = (
-            index.join(FILE_NAME),
-            (disk_len / DISK_SHARE_DIVISOR).min(MAX_LEN),
-        );
-        let allocated = fs::metadata(&path).is_ok_and(|file| file.len() == len);
+    /// Opens the reserve in `index`.
+    pub(super) fn open(index: &Path) -> Self {
+        let path = index.join(FILE_NAME);
+        let len = fs::metadata(&path).map_or(0, |file| file.len());
         Self {
             path,
-            len,
-            allocated: AtomicBool::new(allocated),
+            len: AtomicU64::new(len),
+            resizing: Mutex::new(()),
         }
     }
 
-    /// Returns the number of bytes that still have to be allocated.
-    pub(super) fn missing_bytes(&self) -> u64 {
-        match self.allocated.load(Ordering::Relaxed) {
-            true => 0,
-            false => self.len,
-        }
+    /// Returns the number of reserved bytes.
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        self.len.load(Ordering::Relaxed)
     }
 
-    /// Creates and preallocates the file.
-    pub(super) fn allocate(&self) -> io::Result<()> {
+    /// Creates, extends or truncates the file so that it reserves `len` bytes.
+    pub(super) fn resize(&self, len: u64) -> io::Result<()> {
+        let _resizing = self.resizing.lock();
         let mut options = OpenOptions::new();
-        let file = options.write(true).create(true).truncate(true).mode(0o600);
+        let file = options.write(true).create(true).truncate(false).mode(0o600);
         let file = file.open(&self.path)?;
-        let result = fallocate(&file, FallocateFlags::empty(), 0, self.len)
+        let result = fallocate(&file, FallocateFlags::empty(), 0, len)
             .map_err(io::Error::from)
+            .and_then(|()| file.set_len(len))
             .and_then(|()| file.sync_all());
-        if result.is_err() {
-            // `open` treats a file of the wrong length as not allocated.
-            let _ = file.set_len(0);
+        match result {
+            Ok(()) => self.len.store(len, Ordering::Relaxed),
+            // Return what a partial allocation took.
+            Err(_) => drop(file.set_len(self.allocated_bytes())),
         }
-        self.allocated.store(result.is_ok(), Ordering::Relaxed);
         result
     }
 
@@ -76,7 +71,8 @@ impl SpaceReserve {
     }
 
     fn release(&self) -> bool {
-        let allocated = self.allocated.swap(false, Ordering::Relaxed);
+        let _resizing = self.resizing.lock();
+        let allocated = self.len.swap(0, Ordering::Relaxed) > 0;
         let truncate = |path| OpenOptions::new().write(true).open(path)?.set_len(0);
         if allocated {
             tracing::warn!("disk is full; releasing the space reserve");
@@ -96,21 +92,26 @@ mod tests {
     #[test]
     fn releases_reserve_only_when_disk_is_full() {
         let dir = TempDir::new();
-        let reserve = SpaceReserve::open(dir.path(), 32 << 20);
-        assert_eq!(reserve.missing_bytes(), 1 << 20);
+        let reserve = SpaceReserve::open(dir.path());
+        assert_eq!(reserve.allocated_bytes(), 0);
         assert_eq!(
             reserve.retry_if_full(|| Err::<(), _>(Error::Full)),
             Err(Error::Full)
         );
-        reserve.allocate().unwrap();
+        reserve.resize(2 << 20).unwrap();
+        reserve.resize(1 << 20).unwrap();
         let file = dir.path().join(FILE_NAME);
         assert_eq!(fs::metadata(&file).unwrap().len(), 1 << 20);
         assert_eq!(
             reserve.retry_if_full(|| Err::<(), _>(Error::Missing)),
             Err(Error::Missing)
         );
-        let reopened = SpaceReserve::open(dir.path(), 32 << 20);
-        assert_eq!(reopened.missing_bytes(), 0, "the existing file is detected");
+        let reopened = SpaceReserve::open(dir.path());
+        assert_eq!(
+            reopened.allocated_bytes(),
+            1 << 20,
+            "the existing file is detected"
+        );
         let write = || {
             if file.exists() {
                 Err(Error::Full)
@@ -119,6 +120,6 @@ mod tests {
             }
         };
         assert_eq!(reopened.retry_if_full(write), Ok(1));
-        assert_eq!(reopened.missing_bytes(), 1 << 20);
+        assert_eq!(reopened.allocated_bytes(), 0);
     }
 }

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io;
+use std::ops::Deref;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags, SeekFrom, StatxFlags};
@@ -18,28 +20,16 @@ use super::batch::ALIGN;
 use super::bytes::FieldReader;
 use super::options::Limits;
 use super::replay::SegmentReader;
+use super::sizing::Sizing;
+use crate::files::OpenFileCache;
 use crate::os_error::is_unreadable;
 
 const MAGIC: [u8; 8] = *b"sarsens1";
 const CRC_OFFSET: usize = ALIGN - 8;
-/// Length of a segment in bytes, except on small disks.
-pub(super) const SEGMENT_LEN: u64 = 64 << 20;
-/// Minimum segment length, which must hold the largest entry.
-const MIN_SEGMENT_LEN: u64 = 16 << 20;
 /// Maximum length of a log entry in bytes.
 pub(super) const MAX_ENTRY_LEN: usize = 12 << 20;
 /// Where a segment's first batch begins.
 pub(super) const FIRST_BATCH_OFFSET: u32 = ALIGN as u32;
-
-fn segment_len_for(disk_len: u64) -> u64 {
-    (disk_len / 64).clamp(MIN_SEGMENT_LEN, SEGMENT_LEN)
-}
-
-/// Returns the space that a new drive needs on a file system of `disk_len` bytes: its first log
-/// segment, the spare segments, and a margin for the index and some objects.
-pub fn min_drive_bytes(disk_len: u64) -> u64 {
-    2 * MIN_SEGMENT_LEN + TARGET_SPARES as u64 * segment_len_for(disk_len)
-}
 
 /// The block at the front of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +75,7 @@ impl SegmentHeader {
     }
 }
 
-/// An open log segment.
+/// A log segment in use. Its file is opened when it is needed.
 #[derive(Debug)]
 pub(super) struct Segment {
     /// The segment ID.
@@ -94,8 +84,6 @@ pub(super) struct Segment {
     pub(super) nonce: u64,
     /// The length of the file.
     pub(super) len: u64,
-    /// The file.
-    pub(super) file: File,
     /// Bytes of records that the index refers to. This is only a hint for garbage collection, which
     /// checks each record against the index.
     pub(super) live: AtomicU64,
@@ -107,32 +95,26 @@ pub(super) struct Segment {
     pub(super) suspect: AtomicBool,
 }
 
-impl Segment {
+/// A log segment and its open file.
+#[derive(Debug, Clone)]
+pub(super) struct OpenSegment {
+    pub(super) segment: Arc<Segment>,
+    pub(super) file: Arc<File>,
+}
+
+impl Deref for OpenSegment {
+    type Target = Segment;
+
+    fn deref(&self) -> &Segment {
+        &self.segment
+    }
+}
+
+impl OpenSegment {
     pub(super) fn new(header: SegmentHeader, file: File) -> Self {
         Self {
-            id: header.id,
-            nonce: header.nonce,
-            len: header.len,
-            file,
-            live: AtomicU64::new(0),
-            used: AtomicU64::new(u64::from(FIRST_BATCH_OFFSET)),
-            last_batch: AtomicU64::new(0),
-            suspect: AtomicBool::new(false),
-        }
-    }
-
-    /// Returns a copy of the segment whose reads fail.
-    #[cfg(test)]
-    pub(super) fn unreadable(&self) -> Self {
-        let header = SegmentHeader {
-            drive: DriveId::from_bytes([0; 16]),
-            id: self.id,
-            nonce: self.nonce,
-            len: self.len,
-        };
-        Self {
-            used: self.used.load(Ordering::Relaxed).into(),
-            ..Self::new(header, crate::os_error::tests::unreadable_file())
+            segment: Arc::new(Segment::new(header.id, header.nonce, header.len)),
+            file: Arc::new(file),
         }
     }
 
@@ -149,11 +131,35 @@ impl Segment {
 
     /// Returns the segment and the offset of its first hole, or `None` if the file system reports
     /// no hole.
-    fn with_hole(self: Arc<Self>) -> Option<(Arc<Self>, u64)> {
+    fn with_hole(self) -> Option<(Self, u64)> {
         let hole = rustix::fs::seek(&self.file, SeekFrom::Hole(0)).ok()?;
         // Never overwrite the header, even if it is reported as a hole.
         let hole = hole.max(FIRST_BATCH_OFFSET.into());
         (hole < self.len).then_some((self, hole))
+    }
+}
+
+impl Segment {
+    pub(super) fn new(id: u64, nonce: u64, len: u64) -> Self {
+        Self {
+            id,
+            nonce,
+            len,
+            live: AtomicU64::new(0),
+            used: AtomicU64::new(u64::from(FIRST_BATCH_OFFSET)),
+            last_batch: AtomicU64::new(0),
+            suspect: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the value of [`Self::live`].
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.live.load(Ordering::Relaxed)
+    }
+
+    /// Returns the value of [`Self::used`].
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
     }
 
     /// Increases the live byte count.
@@ -186,9 +192,16 @@ pub(super) fn parse_name(name: &str) -> Option<u64> {
 pub(super) struct Segments {
     directory: OwnedFd,
     drive: DriveId,
-    /// Length of new segments, except the first.
-    len: u64,
+    sizing: Sizing,
+    /// Length of new segments.
+    target_len: AtomicU64,
+    /// Bytes in the segments that were filled since the last [`Segments::adapt_to_load`].
+    recent_bytes: AtomicU64,
     in_use: RwLock<BTreeMap<u64, Arc<Segment>>>,
+    /// The files of recently read segments, by ID.
+    open_files: OpenFileCache<u64, File>,
+    /// Held while the file `new` exists. Taken before `spares`.
+    allocating: Mutex<()>,
     spares: Mutex<Spares>,
     /// Lock-free copy of the number of spares. Every batch reads it, and `spares` can be locked
     /// during disk I/O.
@@ -202,7 +215,7 @@ pub(super) struct Segments {
 
 #[derive(Default)]
 struct Spares {
-    ready: VecDeque<Arc<Segment>>,
+    ready: VecDeque<OpenSegment>,
     next_id: u64,
 }
 
@@ -211,11 +224,17 @@ pub(super) const TARGET_SPARES: usize = RESERVED_SPARES + 1;
 /// Spares reserved for writes that free space on a full disk. With two, deletions that outpace
 /// garbage collection do not reach the last segment immediately.
 const RESERVED_SPARES: usize = 2;
+/// Freed segments are deleted instead of recycled once there are this many spares.
+const MAX_SPARES: usize = TARGET_SPARES + 1;
 /// With no spares left, one part in this many of the segment is reserved for garbage collection and
 /// the metadata KV.
 const GC_RESERVE_DIVISOR: u64 = 2;
-/// With no spares left, one part in this many of the segment is reserved for the metadata KV.
-const META_RESERVE_DIVISOR: u64 = 8;
+
+/// Returns how many bytes of the very last segment are reserved for the metadata KV: an eighth, or
+/// up to a quarter of a short segment.
+fn meta_reserve(segment_len: u64) -> u64 {
+    (segment_len / 8).max((segment_len / 4).min(2 << 20))
+}
 
 /// Bytes of a spare that are zero-filled per step.
 const ZERO_FILL_STEP: usize = 1 << 20;
@@ -260,14 +279,19 @@ impl Segments {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let directory = rustix::fs::open(path, flags, Mode::empty())?;
         let disk = rustix::fs::fstatvfs(&directory)?;
-        let disk_len = disk.f_blocks.saturating_mul(disk.f_frsize);
-        let len = segment_len_for(disk_len);
-        let len = len.min(limits.max_segment_len) / ALIGN as u64 * ALIGN as u64;
+        let sizing = Sizing {
+            disk_len: disk.f_blocks.saturating_mul(disk.f_frsize),
+            segment_limit: limits.max_segment_len,
+        };
         Ok(Self {
             directory,
             drive,
-            len,
+            sizing,
+            target_len: AtomicU64::new(sizing.segment_len(0)),
+            recent_bytes: AtomicU64::new(0),
             in_use: RwLock::new(BTreeMap::new()),
+            open_files: OpenFileCache::new(limits.open_segments, Duration::MAX),
+            allocating: Mutex::new(()),
             spares: Mutex::new(Spares {
                 next_id: 1,
                 ..Spares::default()
@@ -382,7 +406,7 @@ impl Segments {
         id: u64,
         writable: bool,
         contents: Contents,
-    ) -> io::Result<Option<Arc<Segment>>> {
+    ) -> io::Result<Option<OpenSegment>> {
         let file = self.open_file(id, writable)?;
         let mut block = vec![0; ALIGN];
         let read = match file.read_exact_at(&mut block, 0) {
@@ -400,11 +424,11 @@ impl Segments {
         }
         Ok(header
             .filter(|header| header.id == id && header.drive == self.drive && header.len == len)
-            .map(|header| Arc::new(Segment::new(header, file))))
+            .map(|header| OpenSegment::new(header, file)))
     }
 
     /// Opens a segment that is in use again, to read its batches.
-    pub(super) fn reopen(&self, segment: &Segment) -> io::Result<Option<Arc<Segment>>> {
+    pub(super) fn reopen(&self, segment: &Segment) -> io::Result<Option<OpenSegment>> {
         let contents = match segment.nonce {
             0 => Contents::Batches,
             nonce => Contents::Nonce(nonce),
@@ -425,7 +449,7 @@ impl Segments {
             nonce: 0,
             len,
         };
-        let segment = Segment::new(header, self.open_file(id, false)?);
+        let segment = OpenSegment::new(header, self.open_file(id, false)?);
         let mut reader =
             SegmentReader::bypassing_cache(&segment, self.drive, self.open_direct(id, false)?)?;
         header.nonce = match (contents, reader.first_batch()?) {
@@ -443,8 +467,8 @@ impl Segments {
         Ok(Some(header))
     }
 
-    /// Opens a segment that is no longer appended to, using the manifest's counters instead of its
-    /// header.
+    /// Registers a segment that is no longer appended to, using the manifest's counters instead of
+    /// its header.
     pub(super) fn open_immutable(
         &self,
         id: u64,
@@ -452,15 +476,8 @@ impl Segments {
         used: u64,
         last: u64,
     ) -> io::Result<()> {
-        let file = self.open_file(id, false)?;
-        let len = file.metadata()?.len();
-        let header = SegmentHeader {
-            drive: self.drive,
-            id,
-            nonce: 0,
-            len,
-        };
-        let segment = Segment::new(header, file);
+        let len = self.open_file(id, false)?.metadata()?.len();
+        let segment = Segment::new(id, 0, len);
         segment.live.store(live, Ordering::Relaxed);
         segment.used.store(used, Ordering::Relaxed);
         segment.last_batch.store(last, Ordering::Relaxed);
@@ -486,6 +503,54 @@ impl Segments {
         self.in_use.read().get(&id).cloned()
     }
 
+    /// Returns the file of a segment if it is open.
+    pub(super) fn cached_file(&self, segment: &Segment) -> Option<Arc<File>> {
+        self.open_files.get(segment.id)
+    }
+
+    /// Returns the file of a segment for reading. The caller must keep its reference to `segment`
+    /// while it reads, which prevents recycling.
+    pub(super) fn file(&self, segment: &Segment) -> io::Result<Arc<File>> {
+        if let Some(file) = self.cached_file(segment) {
+            return Ok(file);
+        }
+        let open = || self.open_with(segment.id, false, OFlags::empty());
+        let file = Arc::new(match open() {
+            Err(Errno::MFILE | Errno::NFILE) => {
+                self.open_files.clear();
+                open()?
+            }
+            opened => opened?,
+        });
+        self.open_files.insert(segment.id, Arc::clone(&file));
+        Ok(file)
+    }
+
+    /// Makes all reads of a segment's records fail.
+    #[cfg(test)]
+    pub(super) fn make_unreadable(&self, id: u64) {
+        let file = crate::os_error::tests::unreadable_file();
+        self.open_files.insert(id, Arc::new(file));
+    }
+
+    /// Returns whether every segment in use has a file.
+    pub(super) fn all_exist(&self) -> io::Result<bool> {
+        // A segment cannot be recycled while it is referenced here.
+        let segments = self.all();
+        // The listing only saves a system call per segment.
+        let listed = self.list(false).unwrap_or_default();
+        for segment in &segments {
+            if listed.binary_search(&segment.id).is_err() {
+                let name = file_name(segment.id);
+                match rustix::fs::statat(&self.directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+                    Err(Errno::NOENT) => return Ok(false),
+                    found => found?,
+                };
+            }
+        }
+        Ok(true)
+    }
+
     /// Returns the segments in use, oldest first.
     pub(super) fn all(&self) -> Vec<Arc<Segment>> {
         self.in_use.read().values().cloned().collect()
@@ -509,7 +574,7 @@ impl Segments {
         self.spare_count.load(Ordering::Relaxed)
     }
 
-    fn add_spare(&self, spares: &mut Spares, segment: Arc<Segment>) {
+    fn add_spare(&self, spares: &mut Spares, segment: OpenSegment) {
         spares.ready.push_back(segment);
         self.spare_count
             .store(spares.ready.len(), Ordering::Relaxed);
@@ -520,39 +585,130 @@ impl Segments {
         match (purpose, self.spare_count()) {
             (WritePurpose::Data, spares) if spares < RESERVED_SPARES => 0,
             (WritePurpose::Maintenance, 0) => segment.len - segment.len / GC_RESERVE_DIVISOR,
-            (WritePurpose::Gc, 0) => segment.len - segment.len / META_RESERVE_DIVISOR,
+            (WritePurpose::Gc, 0) => segment.len - meta_reserve(segment.len),
             _ => segment.len,
         }
     }
 
     /// Puts the next spare into use. Returns `None` if none is available for `purpose`.
-    pub(super) fn activate_spare(&self, purpose: WritePurpose) -> Option<Arc<Segment>> {
-        let segment = {
+    ///
+    /// A spare that is shorter than `min_len` is first replaced, if that leaves `keep_free` bytes.
+    pub(super) fn activate_spare(
+        &self,
+        purpose: WritePurpose,
+        min_len: u64,
+        keep_free: u64,
+    ) -> Option<OpenSegment> {
+        let reserved = match purpose {
+            WritePurpose::Data => RESERVED_SPARES,
+            _ => 0,
+        };
+        if min_len > self.sizing.segment_limit {
+            return None;
+        }
+        let segment = loop {
             let mut spares = self.spares.lock();
-            let reserved = if purpose == WritePurpose::Data {
-                RESERVED_SPARES
-            } else {
-                0
-            };
-            if spares.ready.len() <= reserved {
-                return None;
+            let next = spares
+                .ready
+                .front()
+                .filter(|_| spares.ready.len() > reserved)?;
+            if next.len < min_len {
+                let id = next.id;
+                drop(spares);
+                self.resize_spare(id, min_len, keep_free).ok()?;
+                continue;
             }
             let segment = spares.ready.pop_front()?;
             self.spare_count
                 .store(spares.ready.len(), Ordering::Relaxed);
-            segment
+            break segment;
         };
-        self.in_use.write().insert(segment.id, Arc::clone(&segment));
+        self.open_files
+            .insert(segment.id, Arc::clone(&segment.file));
+        self.in_use
+            .write()
+            .insert(segment.id, Arc::clone(&segment.segment));
         Some(segment)
     }
 
-    /// Creates, preallocates and syncs a spare segment.
-    pub(super) fn create_spare(&self) -> io::Result<()> {
-        let len = self.new_segment_len(self.spares.lock().next_id);
+    /// Lengthens new segments if the load has grown. `filled` has just received its last batch.
+    pub(super) fn record_filled(&self, filled: &Segment) {
+        let used = filled.used_bytes();
+        let recent = self.recent_bytes.fetch_add(used, Ordering::Relaxed) + used;
+        if self.target_len() < self.sizing.max_segment_len() {
+            let len = self.sizing.segment_len(recent.max(self.live_bytes()));
+            self.target_len.fetch_max(len, Ordering::Relaxed);
+        }
+    }
+
+    /// Sets the length of new segments from the load since the previous call. It is reduced only if
+    /// twice that load would also reduce it, so that it does not oscillate.
+    pub(super) fn adapt_to_load(&self) {
+        let recent = self.recent_bytes.swap(0, Ordering::Relaxed);
+        let load = recent.max(self.live_bytes());
+        let (len, current) = (self.sizing.segment_len(load), self.target_len());
+        if len > current || self.sizing.segment_len(2 * load) < current {
+            self.target_len.store(len, Ordering::Relaxed);
+        }
+    }
+
+    fn live_bytes(&self) -> u64 {
+        let in_use = self.in_use.read();
+        in_use.values().map(|segment| segment.live_bytes()).sum()
+    }
+
+    /// Creates, preallocates and syncs spare segments until there are `count`. Fails if that would
+    /// leave less than `keep_free` bytes.
+    pub(super) fn create_spares(&self, count: usize, keep_free: u64) -> io::Result<()> {
+        while self.spare_count() < count {
+            let _allocating = self.allocating.lock();
+            // Another thread may have created it meanwhile.
+            if self.spare_count() < count {
+                let len = self.target_len();
+                self.allocate(len, keep_free, |file, name| {
+                    self.install_spare(file, len, name)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the spares that are longer than new segments.
+    pub(super) fn shrink_spares(&self, keep_free: u64) -> io::Result<()> {
+        let len = self.target_len();
+        let spares = self.spares.lock().ready.clone();
+        let too_long = spares.into_iter().filter(|spare| spare.len > len);
+        let ids: Vec<u64> = too_long.map(|spare| spare.id).collect();
+        ids.into_iter()
+            .try_for_each(|id| self.resize_spare(id, len, keep_free))
+    }
+
+    /// Renames a file of another length over a spare. After a crash, either file is a valid spare.
+    fn resize_spare(&self, id: u64, len: u64, keep_free: u64) -> io::Result<()> {
+        let _allocating = self.allocating.lock();
+        self.allocate(len, keep_free, |file, name| {
+            let mut spares = self.spares.lock();
+            match spares.ready.iter_mut().find(|spare| spare.id == id) {
+                Some(spare) => *spare = self.publish(file, id, len, name)?,
+                // The segment has become active meanwhile.
+                None => rustix::fs::unlinkat(&self.directory, name, AtFlags::empty())?,
+            }
+            Ok(())
+        })
+    }
+
+    /// Preallocates a temporary file, and passes it and its name to `install`. The caller holds
+    /// `allocating`.
+    fn allocate(
+        &self,
+        len: u64,
+        keep_free: u64,
+        install: impl FnOnce(File, &str) -> io::Result<()>,
+    ) -> io::Result<()> {
         let disk = rustix::fs::fstatvfs(&self.directory)?;
         // A failing `fallocate` can briefly take all free space, and make a concurrent run write
         // fail.
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < len {
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < len + keep_free {
             return Err(Errno::NOSPC.into());
         }
         let flags =
@@ -561,7 +717,7 @@ impl Segments {
         let file = rustix::fs::openat(&self.directory, name, flags, Mode::from_raw_mode(0o600))?;
         let result = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len)
             .map_err(io::Error::from)
-            .and_then(|()| self.install_spare(file.into(), len, name));
+            .and_then(|()| install(file.into(), name));
         if result.is_err() {
             // If this fails, the next startup removes the file.
             let _ = rustix::fs::unlinkat(&self.directory, name, AtFlags::empty());
@@ -584,7 +740,9 @@ impl Segments {
                 active.used.load(Ordering::Relaxed) > active.len / ZERO_FILL_DIVISOR
             });
         let next = self.spares.lock().ready.front().cloned();
-        let Some((segment, hole)) = next.filter(|_| needed_soon).and_then(Segment::with_hole)
+        let Some((segment, hole)) = next
+            .filter(|_| needed_soon)
+            .and_then(OpenSegment::with_hole)
         else {
             return Ok(false);
         };
@@ -599,8 +757,12 @@ impl Segments {
         // committer also sees it.
         let buffered = self.open_file(segment.id, true)?;
         let spares = self.spares.lock();
-        // The segment may have become active meanwhile, and must then not be overwritten.
-        if spares.ready.iter().any(|ready| ready.id == segment.id) {
+        // The segment may have become active or been replaced, and must then not be overwritten.
+        if spares
+            .ready
+            .iter()
+            .any(|ready| Arc::ptr_eq(&ready.file, &segment.file))
+        {
             match direct
                 .as_ref()
                 .unwrap_or(&buffered)
@@ -618,11 +780,22 @@ impl Segments {
         Ok(true)
     }
 
-    /// Turns a retired segment without readers into a spare. Its written blocks need no
-    /// zero-filling.
-    pub(super) fn recycle(&self, id: u64, len: u64) -> io::Result<()> {
-        let (old, name) = (file_name(id), "old");
-        let file = self.open_file(id, true)?;
+    /// Turns a retired segment without readers into a spare, whose written blocks need no
+    /// zero-filling. Deletes it if no spare of its length is needed.
+    pub(super) fn release(&self, segment: &Segment) -> io::Result<()> {
+        self.open_files.remove(segment.id);
+        let (len, target, spares) = (segment.len, self.target_len(), self.spare_count());
+        let is_intact = !segment.suspect.load(Ordering::Relaxed)
+            && len >= self.sizing.segment_len(0)
+            && len.is_multiple_of(ALIGN as u64);
+        // On a full disk, a spare of any length is better than none.
+        let is_needed =
+            spares < RESERVED_SPARES || spares < MAX_SPARES && (target / 2..=target).contains(&len);
+        if !(is_intact && is_needed) {
+            return self.remove(segment.id);
+        }
+        let (old, name) = (file_name(segment.id), "old");
+        let file = self.open_file(segment.id, true)?;
         rustix::fs::renameat(&self.directory, &old, &self.directory, name)?;
         rustix::fs::fsync(&self.directory)?;
         self.install_spare(file, len, name)
@@ -638,52 +811,58 @@ impl Segments {
     }
 
     fn install_spare(&self, file: File, len: u64, name: &str) -> io::Result<()> {
-        let nonce = random_nonce()?;
         let mut spares = self.spares.lock();
+        let spare = self.publish(file, spares.next_id, len, name)?;
+        spares.next_id += 1;
+        self.add_spare(&mut spares, spare);
+        Ok(())
+    }
+
+    /// Writes a new header to the file `name`, and durably renames it to segment `id`.
+    fn publish(&self, file: File, id: u64, len: u64, name: &str) -> io::Result<OpenSegment> {
         let header = SegmentHeader {
             drive: self.drive,
-            id: spares.next_id,
-            nonce,
+            id,
+            nonce: random_nonce()?,
             len,
         };
         file.write_all_at(&header.encode(), 0)?;
         file.sync_all()?;
-        rustix::fs::renameat(&self.directory, name, &self.directory, file_name(header.id))?;
+        rustix::fs::renameat(&self.directory, name, &self.directory, file_name(id))?;
         rustix::fs::fsync(&self.directory)?;
-        spares.next_id += 1;
-        self.add_spare(&mut spares, Arc::new(Segment::new(header, file)));
-        Ok(())
+        Ok(OpenSegment::new(header, file))
     }
 
     /// Registers an empty segment as a spare. Must be called in ID order.
-    pub(super) fn adopt_spare(&self, segment: Arc<Segment>) {
+    pub(super) fn adopt_spare(&self, segment: OpenSegment) {
         self.reserve_id(segment.id);
         self.add_spare(&mut self.spares.lock(), segment);
-    }
-
-    /// Returns the length of a new segment. The first is short, because it is used before it can be
-    /// zero-filled.
-    fn new_segment_len(&self, id: u64) -> u64 {
-        if id == 1 {
-            MIN_SEGMENT_LEN.min(self.len)
-        } else {
-            self.len
-        }
     }
 
     /// Returns an upper bound on the log space available for `purpose`.
     pub(super) fn available_bytes(&self, purpose: WritePurpose) -> u64 {
         let newest = self.in_use.read().values().next_back().cloned();
         let remaining = newest.map_or(0, |newest| {
-            let used = newest.used.load(Ordering::Relaxed);
-            self.limit(&newest, purpose).saturating_sub(used)
+            self.limit(&newest, purpose)
+                .saturating_sub(newest.used_bytes())
         });
-        remaining + self.spare_count() as u64 * self.len
+        let spares = self.spares.lock();
+        remaining + spares.ready.iter().map(|spare| spare.len).sum::<u64>()
     }
 
-    /// Returns the length of new segments, except the first.
-    pub(super) fn segment_len(&self) -> u64 {
-        self.len
+    /// Returns the length of new segments.
+    pub(super) fn target_len(&self) -> u64 {
+        self.target_len.load(Ordering::Relaxed)
+    }
+
+    /// Returns the size that the space reserve should have now.
+    pub(super) fn reserve_len(&self) -> u64 {
+        self.sizing.reserve_len(self.target_len())
+    }
+
+    /// Returns the sizes for this disk.
+    pub(super) fn sizing(&self) -> Sizing {
+        self.sizing
     }
 }
 
@@ -727,10 +906,8 @@ mod tests {
         let dir = crate::files::TempDir::new();
         let segments =
             Segments::open(dir.path(), DriveId::from_bytes([1; 16]), &Limits::default()).unwrap();
-        for _ in 0..4 {
-            segments.create_spare().unwrap();
-        }
-        let active = segments.activate_spare(WritePurpose::Data).unwrap();
+        segments.create_spares(4, 0).unwrap();
+        let active = segments.activate_spare(WritePurpose::Data, 0, 0).unwrap();
         let next = || segments.spares.lock().ready.front().cloned().unwrap();
         if next().with_hole().is_none() {
             // The file system does not report holes.
@@ -742,8 +919,8 @@ mod tests {
         );
         active.used.store(active.len / 2, Ordering::Relaxed);
         while segments.zero_fill_step().unwrap() {}
-        let filled = segments.activate_spare(WritePurpose::Data).unwrap();
-        assert!(Arc::clone(&filled).with_hole().is_none());
+        let filled = segments.activate_spare(WritePurpose::Data, 0, 0).unwrap();
+        assert!(filled.clone().with_hole().is_none());
         let mut header = vec![0; ALIGN];
         filled.file.read_exact_at(&mut header, 0).unwrap();
         assert!(

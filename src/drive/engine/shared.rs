@@ -17,6 +17,7 @@ use super::log_record::{DecryptedRecord, EncryptedRecord};
 use super::manifest::SegmentState;
 use super::pins::FilePins;
 use super::queue::Queue;
+use super::reserve::SpaceReserve;
 use super::segment::{Segment, Segments, TARGET_SPARES};
 use super::stats::Counters;
 use super::tree::Tree;
@@ -41,6 +42,8 @@ pub(super) struct EngineState {
     pub(super) shards: Arc<ShardFiles>,
     /// The log segments.
     pub(super) segments: Arc<Segments>,
+    /// Space for writing runs and manifests when the disk is full.
+    pub(super) reserve: SpaceReserve,
     /// The index. The snapshot is replaced whenever a memtable or run is added or removed.
     pub(super) tree: RwLock<Arc<Tree>>,
     /// Encryption keys for the runs.
@@ -279,6 +282,14 @@ impl EngineState {
         self.segments.spare_count() < TARGET_SPARES && self.health.is_full()
     }
 
+    /// Returns how many bytes the space reserve lacks. New segments must leave that much free,
+    /// because the reserve may have been released for a run.
+    pub(super) fn missing_reserve(&self) -> u64 {
+        self.segments
+            .reserve_len()
+            .saturating_sub(self.reserve.allocated_bytes())
+    }
+
     /// Queries the file system's free space and updates the counters. May block.
     pub(super) fn measure_space(&self) -> Result<DiskSpace, Error> {
         let space = self.root.space()?;
@@ -316,9 +327,14 @@ impl EngineState {
         extent: ReadExtent,
     ) -> Result<RawRecord, Error> {
         let (segment, mut bytes) = self.prepare_log_read(location, extent)?;
-        let read = segment
-            .file
-            .read_exact_at(&mut bytes, u64::from(location.offset));
+        let read = match self.segments.file(&segment) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                return Err(Error::Missing);
+            }
+            file => {
+                file.and_then(|file| file.read_exact_at(&mut bytes, u64::from(location.offset)))
+            }
+        };
         let is_intact = |bytes: &[u8]| {
             EncryptedRecord::decode(bytes)
                 .is_some_and(|record| record.decrypt(&self.log_keys.records).is_some())
@@ -340,7 +356,8 @@ impl EngineState {
         extent: ReadExtent,
     ) -> Result<Option<RawRecord>, Error> {
         let (segment, mut bytes) = self.prepare_log_read(location, extent)?;
-        let read = read_cached(&segment.file, &mut bytes, u64::from(location.offset));
+        let file = self.segments.cached_file(&segment);
+        let read = file.and_then(|file| read_cached(file, &mut bytes, u64::from(location.offset)));
         Ok(read.map(|()| RawRecord { bytes, location }))
     }
 
@@ -389,13 +406,10 @@ impl EngineState {
                 return Err(Error::Offline("an index file was removed".into()));
             }
         }
-        // A segment cannot be recycled while it is referenced here.
-        for segment in self.segments.all() {
-            if !segment.is_linked().map_err(|error| from_io(&error))? {
-                return Err(Error::Offline("a log segment was removed".into()));
-            }
+        match self.segments.all_exist().map_err(|error| from_io(&error))? {
+            true => Ok(()),
+            false => Err(Error::Offline("a log segment was removed".into())),
         }
-        Ok(())
     }
 
     /// Returns the current generation of a shard file.

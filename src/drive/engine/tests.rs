@@ -160,8 +160,7 @@ fn large_prune_is_split_across_batches() {
     let name = |sequence: u64| format!("{:01000}", sequence.saturating_sub(1_200) / 2);
     runtime().block_on(async {
         for sequence in 1..4_000 {
-            // The next segment may not be ready yet.
-            while drive.commit(commit(&name(sequence), sequence, 1)).await == Err(Error::Full) {}
+            put(&drive, &name(sequence), sequence, 1).await;
         }
         mark_committed(&drive, 4_000);
         let deadline = Instant::now() + Duration::from_secs(60);

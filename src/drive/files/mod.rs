@@ -41,6 +41,7 @@ pub use identity::DriveFormat;
 pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};
 pub use speed::measure_speed;
 
+pub(crate) use open_files::OpenFileCache;
 pub(crate) use root::{DiskSpace, DriveRoot, MountMode};
 pub(crate) use shards::{MAX_OPEN_FILES, PublishedFile, ShardFiles};
 pub(crate) use staging_queue::StagingQueue;

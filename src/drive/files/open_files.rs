@@ -1,6 +1,7 @@
-//! A cache of open shard files. Opening a file costs six times as much as a read.
+//! A cache of open files. Opening a file costs six times as much as a read.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,35 +23,38 @@ pub(super) struct OpenFile {
 /// An LRU cache of open files. Entries expire after `max_age`, so that the header of a frequently
 /// read file is verified again.
 #[derive(Debug)]
-pub(super) struct OpenFileCache {
+pub(crate) struct OpenFileCache<K, F> {
     capacity: usize,
     max_age: Duration,
-    table: Mutex<Table>,
+    table: Mutex<Table<K, F>>,
 }
 
-#[derive(Debug, Default)]
-struct Table {
-    files: HashMap<ShardFileId, CacheEntry>,
+#[derive(Debug)]
+struct Table<K, F> {
+    files: HashMap<K, CacheEntry<F>>,
     clock: u64,
 }
 
 #[derive(Debug)]
-struct CacheEntry {
+struct CacheEntry<F> {
     last_used: u64,
     opened_at: Instant,
-    file: Arc<OpenFile>,
+    file: Arc<F>,
 }
 
-impl OpenFileCache {
-    pub(super) fn new(capacity: usize, max_age: Duration) -> Self {
+impl<K: Copy + Eq + Hash, F> OpenFileCache<K, F> {
+    pub(crate) fn new(capacity: usize, max_age: Duration) -> Self {
         Self {
             capacity,
             max_age,
-            table: Mutex::default(),
+            table: Mutex::new(Table {
+                files: HashMap::new(),
+                clock: 0,
+            }),
         }
     }
 
-    pub(super) fn get(&self, id: ShardFileId) -> Option<Arc<OpenFile>> {
+    pub(crate) fn get(&self, id: K) -> Option<Arc<F>> {
         let table = &mut *self.table.lock();
         table.clock += 1;
         let entry = table.files.get_mut(&id)?;
@@ -63,7 +67,7 @@ impl OpenFileCache {
     }
 
     /// Inserts a file, evicting the least recently used one if the cache is full.
-    pub(super) fn insert(&self, id: ShardFileId, file: Arc<OpenFile>) {
+    pub(crate) fn insert(&self, id: K, file: Arc<F>) {
         let table = &mut *self.table.lock();
         table.clock += 1;
         if table.files.len() >= self.capacity && !table.files.contains_key(&id) {
@@ -82,12 +86,12 @@ impl OpenFileCache {
         table.files.insert(id, entry);
     }
 
-    pub(super) fn remove(&self, id: ShardFileId) {
+    pub(crate) fn remove(&self, id: K) {
         self.table.lock().files.remove(&id);
     }
 
     /// Empties the cache, which closes the files that are not being read.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.table.lock().files.clear();
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct ShardFiles {
     // Encrypts the record keys in file headers.
     key: SivKey,
     directories: RwLock<Directories>,
-    open_files: OpenFileCache,
+    open_files: OpenFileCache<ShardFileId, OpenFile>,
     buffers: BufferPool,
     pub(super) syncs: SyncTracker,
     failpoints: Failpoints,

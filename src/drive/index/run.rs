@@ -578,7 +578,7 @@ impl RunIter {
     /// none.
     pub(super) fn seek(&mut self, key: &[u8]) -> Result<bool, Error> {
         self.apply_step(|iter| {
-            if iter.run.index.blocks() == 0 {
+            if iter.run.index.blocks() == 0 || key > &*iter.run.index.last {
                 return Ok(IterState::End);
             }
             let block = iter.run.index.find_block(key);

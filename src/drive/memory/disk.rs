@@ -261,6 +261,10 @@ impl Disk {
         self.staged.insert(data, bytes);
     }
 
+    pub(super) fn remove_staged(&mut self, data: DataId) {
+        self.staged.remove(&data);
+    }
+
     /// Discards all staged files and returns their number.
     pub(super) fn discard_staged(&mut self) -> usize {
         std::mem::take(&mut self.staged).len()

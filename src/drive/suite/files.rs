@@ -116,6 +116,22 @@ pub(super) async fn record_without_shard_is_incomplete_and_never_overwrites(
     );
 }
 
+pub(super) async fn unstage_removes_only_uncommitted_file(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("file");
+    let builder = |number| RecordBuilder::new(number).file(data(number));
+    for number in [1, 2] {
+        harness.stage(data(number), &record_key, &pattern(1)).await;
+    }
+    harness.commit(&record_key, &builder(1)).await;
+    for number in [1, 2, 3] {
+        assert_eq!(harness.drive.unstage(data(number)).await, Ok(()));
+    }
+    assert!(harness.read(data(1), 0, 1).await.is_ok());
+    let unstaged = harness.try_commit(&record_key, &builder(2)).await;
+    assert_eq!(unstaged, Err(Error::NotStaged(data(2))));
+}
+
 pub(super) async fn staged_file_is_complete_or_absent_after_restart(
     factory: &mut impl DriveFactory,
 ) {

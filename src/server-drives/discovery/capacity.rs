@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use drive::{PathState, min_drive_bytes};
+use drive::{MIN_DRIVE_BYTES, PathState};
 
 use crate::discovery::DiscoveryError;
 use crate::discovery::inspect::{DriveDir, drive_format};
@@ -23,7 +23,7 @@ pub(super) fn check_capacity(dirs: &[DriveDir]) -> Result<(), DiscoveryError> {
     for dir in dirs.iter().filter(is_new) {
         if let Some((device, size)) = dir.path.ancestors().find_map(file_system) {
             let (_, _, needed) = by_device.entry(device).or_insert((&dir.path, size, 0));
-            *needed += min_drive_bytes(size);
+            *needed += MIN_DRIVE_BYTES;
         }
     }
     match by_device
