@@ -16,16 +16,17 @@ use types::Slot;
 
 use crate::stats::MaintenanceStats;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Fewer tombstones than this do not slow listings noticeably.
 const TOMBSTONES_MIN: u64 = 10_000;
 /// A heal scan visits every record key, so it pays off only with at least one tombstone per this
 /// many keys.
-const KEYS_PER_TOMBSTONE_MAX: u64 = 10;
-/// A renewal waits until nothing has been deleted for this long.
-const QUIET_PERIOD: Duration = Duration::from_secs(300);
-/// Time since the last renewal after which the quiet period is no longer required.
-const QUIET_WAIT_MAX: Duration = Duration::from_secs(6 * 3600);
+const KEYS_PER_TOMBSTONE_MAX: u64 = 100;
+/// A renewal waits until at most one in this many tombstones is from the last poll interval, so
+/// that collection does not compete with a mass deletion.
+const SETTLED_DIVISOR: u64 = 256;
+/// Time since the last renewal after which it waits neither for that nor for heal.
+const WAIT_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// Renews this process's leases whenever enough tombstones have accumulated. Runs forever.
 pub fn renew_leases(
@@ -38,7 +39,9 @@ pub fn renew_leases(
         loop {
             sleep(POLL_INTERVAL).await;
             let (written, now) = (store.counters().tombstones(), Instant::now());
-            if !backlog.is_due(written, stats.last_scan_keys(), now) {
+            // Collection needs all drives, and a renewal would invalidate a running heal scan.
+            let is_degraded = store.healer().is_degraded();
+            if !backlog.is_due(written, stats.last_scan_keys(), is_degraded, now) {
                 continue;
             }
             let grants = renewal_grants(&cluster_state.view(), &store);
@@ -83,8 +86,8 @@ struct TombstoneBacklog {
     /// The store's tombstone counter at the last renewal.
     count_at_renewal: u64,
     renewed_at: Instant,
-    /// The latest value of the counter, and when it was first observed.
-    last_change: (u64, Instant),
+    /// The counter at the last poll.
+    count_at_poll: u64,
 }
 
 impl TombstoneBacklog {
@@ -92,16 +95,16 @@ impl TombstoneBacklog {
         Self {
             count_at_renewal: written,
             renewed_at: now,
-            last_change: (written, now),
+            count_at_poll: written,
         }
     }
 
-    fn is_due(&mut self, written: u64, record_keys: u64, now: Instant) -> bool {
-        if written != self.last_change.0 {
-            self.last_change = (written, now);
-        }
-        written - self.count_at_renewal >= TOMBSTONES_MIN.max(record_keys / KEYS_PER_TOMBSTONE_MAX)
-            && (now - self.last_change.1 >= QUIET_PERIOD || now - self.renewed_at >= QUIET_WAIT_MAX)
+    fn is_due(&mut self, written: u64, record_keys: u64, is_degraded: bool, now: Instant) -> bool {
+        let recent = written - std::mem::replace(&mut self.count_at_poll, written);
+        let backlog = written - self.count_at_renewal;
+        let has_settled = recent <= backlog / SETTLED_DIVISOR;
+        backlog >= TOMBSTONES_MIN.max(record_keys / KEYS_PER_TOMBSTONE_MAX)
+            && (has_settled && !is_degraded || now - self.renewed_at >= WAIT_MAX)
     }
 }
 
@@ -110,26 +113,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renewal_needs_enough_tombstones_and_quiet_period_or_timeout() {
+    fn renewal_needs_enough_settled_tombstones_or_timeout() {
         let start = Instant::now();
         let mut backlog = TombstoneBacklog::new(5, start);
         assert!(
-            !backlog.is_due(10_004, 0, start + QUIET_WAIT_MAX),
+            !backlog.is_due(10_004, 0, false, start + WAIT_MAX),
             "too few"
         );
-        let mut backlog = TombstoneBacklog::new(5, start);
+        assert!(!backlog.is_due(20_000, 0, false, start), "more may follow");
         assert!(
-            !backlog.is_due(10_005, 0, start + QUIET_PERIOD),
-            "more may follow"
-        );
-        assert!(
-            !backlog.is_due(10_005, 1_000_000, start + 2 * QUIET_PERIOD),
+            !backlog.is_due(20_000, 5_000_000, false, start),
             "too few for the number of keys"
         );
-        assert!(backlog.is_due(10_005, 100_000, start + 2 * QUIET_PERIOD));
+        assert!(!backlog.is_due(20_000, 0, true, start), "heal comes first");
         assert!(
-            backlog.is_due(20_000, 0, start + QUIET_WAIT_MAX),
-            "overdue despite ongoing deletions"
+            backlog.is_due(20_010, 1_000_000, false, start),
+            "a trickle does not delay it"
         );
+        assert!(backlog.is_due(40_000, 0, true, start + WAIT_MAX), "overdue");
     }
 }

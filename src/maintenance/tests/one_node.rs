@@ -218,7 +218,7 @@ async fn tombstones_are_collected_without_a_restart() {
         store.put(bucket, &key, &put, &mut body).await.unwrap();
         store.delete(bucket, &key, &delete).await.unwrap();
     }
-    sleep(Duration::from_secs(600)).await;
+    sleep(Duration::from_secs(60)).await;
     assert_eq!(
         (stats.collected_tombstones(), stats.is_heal_complete()),
         (10_000, true)

@@ -30,6 +30,8 @@ use crate::set::{ErasureSet, QuorumRole};
 const MAX_KEYS_PER_STEP: usize = 512;
 /// How many keys are healed concurrently, so that they share the drives' group commits.
 const HEAL_CONCURRENCY: usize = 16;
+/// How many keys that have only tombstones count as one key. They have no shards to read or write.
+const TOMBSTONES_PER_HEAL: usize = 16;
 
 /// The statistics of a heal scan or scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -200,7 +202,7 @@ impl HealScan {
                 Some(progress) => progress,
                 None => self.start_set(&set).await,
             };
-            let mut keys_to_heal = Vec::new();
+            let (mut keys_to_heal, mut cost) = (Vec::new(), 0);
             let mut ended = false;
             for _ in 0..MAX_KEYS_PER_STEP {
                 let Some(replicas) = progress.union.next().await else {
@@ -218,8 +220,13 @@ impl HealScan {
                     || progress.should_check_files(&set, &replicas)
                 {
                     keys_to_heal.push(parsed);
+                    let is_deleted = replicas.is_consistent()
+                        && replicas
+                            .headers()
+                            .all(|it| it.kind == RecordKind::Tombstone);
+                    cost += if is_deleted { 1 } else { TOMBSTONES_PER_HEAL };
                 }
-                if keys_to_heal.len() == HEAL_CONCURRENCY {
+                if cost >= HEAL_CONCURRENCY * TOMBSTONES_PER_HEAL {
                     break;
                 }
             }
