@@ -74,6 +74,9 @@ impl Drive for RemoteTestDrive {
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
         self.remote.stage(data, record_key)
     }
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        self.remote.unstage(data)
+    }
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         self.remote.read_shards(files)
     }

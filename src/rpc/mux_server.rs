@@ -214,6 +214,7 @@ async fn handle_request(
         Some(Op::Records(request)) => read_records(server, request).await,
         Some(Op::MarkCommitted(request)) => mark_committed(server, request),
         Some(Op::Discard(request)) => discard(server, request).await,
+        Some(Op::Unstage(request)) => unstage(server, request).await,
         Some(Op::Forward(call)) => Box::pin(forward(&session, call)).await,
         Some(Op::Pin(_) | Op::Read(_) | Op::Unpin(_)) | None => Err(malformed_request()),
     };
@@ -329,6 +330,14 @@ fn mark_committed(server: &RpcServer, request: proto::MarkCommittedRequest) -> O
     target
         .drive
         .mark_committed(watermarks.ok_or_else(malformed_request)?);
+    Ok(vec![Outcome::Done(true)])
+}
+
+async fn unstage(server: &RpcServer, request: proto::UnstageRequest) -> OpResult {
+    let target = TargetDrive::find(server, request.target)?;
+    let data = request.data_id.ok_or_else(malformed_request)?.into();
+    let unstaged = target.drive.unstage(data).await;
+    unstaged.map_err(|error| error_to_status(&error))?;
     Ok(vec![Outcome::Done(true)])
 }
 

@@ -273,6 +273,17 @@ impl DriveClient {
         done.await.map(|_| ())
     }
 
+    async fn unstage(&self, data: DataId) -> Result<(), Error> {
+        let done = self.call(Op::Unstage(proto::UnstageRequest {
+            target: Some(proto::DriveTarget {
+                for_quorum: false,
+                ..self.target()?
+            }),
+            data_id: Some(data.to_bytes().into()),
+        }));
+        done.await.map(|_| ())
+    }
+
     /// Sends the pending watermarks that no commit has carried.
     pub(crate) async fn flush_watermarks(&self) -> Result<(), Error> {
         if self.watermarks.is_empty() {
@@ -363,6 +374,12 @@ impl Drive for RemoteDrive {
         self.with_timeout(CONTROL_TIMEOUT, move |inner| async move {
             let stage = RemoteStage::begin(inner, data, &record_key).await?;
             Ok(Box::new(stage) as Box<dyn ShardStager>)
+        })
+    }
+
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        self.with_timeout(DISK_TIMEOUT, move |inner| async move {
+            inner.unstage(data).await
         })
     }
 

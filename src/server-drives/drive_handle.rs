@@ -222,6 +222,10 @@ impl Drive for DriveHandle {
         self.call("storage.Stage", |drive| drive.stage(data, record_key))
     }
 
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        self.call("storage.Unstage", |drive| drive.unstage(data))
+    }
+
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         let reader = self.backend.read().drive().read_shards(files);
         match self.active_tracer() {

@@ -552,6 +552,7 @@ impl<'a> SetUploads<'a> {
             etag: params.etag,
             frames: None,
             ready: DriveMask::all(self.set.len()),
+            may_commit: false.into(),
         };
         let object_guard = self
             .set

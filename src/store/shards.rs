@@ -7,6 +7,7 @@ mod offload;
 mod read_ahead;
 pub(crate) mod staging;
 pub(crate) mod stream;
+pub(crate) mod unstage;
 
 use std::sync::Arc;
 

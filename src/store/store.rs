@@ -45,6 +45,7 @@ use crate::set::{BufferBudget, ErasureSet, SetConfig, SharedResources};
 use crate::shards::inline::KeyRef;
 use crate::shards::staging::Body;
 use crate::shards::stream::StoredVersion;
+use crate::shards::unstage::UnstageGuard;
 use crate::store::drain::ActiveWrites;
 use crate::store::expirer::Expirer;
 use crate::store::healer::Healer;
@@ -303,6 +304,7 @@ impl Store {
     ) -> Result<PutOutput, WriteError<B::Error>> {
         let (loc, set) = self.locate_object(bucket, key).await?;
         let (content, metadata) = set.stage_body(&loc, put.size, put.class, body).await?;
+        let staged = UnstageGuard::for_staged(set, &content, &metadata);
         let change = WriteParams {
             versioning: put.versioning,
             preconditions: &put.preconditions,
@@ -318,7 +320,8 @@ impl Store {
             }
         }
         let op = KeyOp::Put(StagedVersion::new(&change, &content));
-        Ok(self.dispatch(set, &loc, op).await?.into_put_output()?)
+        let response = staged.hand_over(self.dispatch(set, &loc, op)).await?;
+        Ok(response.into_put_output()?)
     }
 
     /// Looks up a version of an object, or the current one if `version` is `None`.

@@ -58,6 +58,39 @@ def test_abandoned_upload_counts_toward_the_quota(server):
     assert_equal(len(keys(s3, bucket)) <= 12, True, "at most 12 objects were stored with a quota for 10")
 
 
+def test_rejected_and_abandoned_uploads_leave_no_staged_shards():
+    with Server() as server:
+        s3, bucket, data = server.client(), server.bucket(), bytes(300 * KIB)
+
+        def put_while(interfere, headers, key, query=""):
+            """Calls `interfere` once the server has accepted the headers. Returns the status."""
+            headers = {"content-length": str(len(data)), "expect": "100-continue", **headers}
+            with raw_connection(server) as upload:
+                upload.sendall(request_head(server, "PUT", f"/{bucket}/{key}", headers, data, query) + b"\r\n")
+                assert_equal(upload.recv(100), b"HTTP/1.1 100 Continue\r\n\r\n", "interim response to the PUT")
+                interfere()
+                upload.sendall(data)
+                return Response(upload).status
+
+        upload_id = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
+        statuses = [
+            put_while(lambda: None, {"content-md5": "A" * 22 + "=="}, "digest"),
+            put_while(lambda: s3.put_object(Bucket=bucket, Key="race"), {"if-none-match": "*"}, "race"),
+            put_while(
+                lambda: s3.abort_multipart_upload(Bucket=bucket, Key="parts", UploadId=upload_id),
+                {},
+                "parts",
+                f"partNumber=1&uploadId={upload_id}",
+            ),
+        ]
+        assert_equal(statuses, [400, 412, 404], "statuses of the rejected uploads")
+        for number, pause in enumerate(PAUSES[:-1]):
+            send_and_reset(server, pause, "PUT", f"/{bucket}/{number}", data)
+        wait_until("no shard is staged", lambda: not any(any(drive.glob("tmp/*/*")) for drive in server.drives))
+        for key in keys(s3, bucket) - {"race"}:
+            assert_equal(s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data, True, key)
+
+
 def test_abandoned_bulk_delete_is_audited():
     server = Server()
     file = server.home / "audit.log"

@@ -1,6 +1,7 @@
 //! `PutObject`: checks the preconditions and commits a staged version.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use drive::{KeySpace, Record, VersionSelector};
 use futures_util::future::BoxFuture;
@@ -100,6 +101,7 @@ impl ErasureSet {
             true => self.leaseholder.lease(loc.slot)?,
             false => lease,
         };
+        content.may_commit.store(true, Ordering::Relaxed);
         let header = self.commit(guard, lease, payload).await?;
         Ok(PutOutput {
             version: header.version,

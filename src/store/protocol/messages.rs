@@ -194,6 +194,7 @@ impl StagedVersion {
             etag: self.etag,
             frames,
             ready: self.staged_drives,
+            may_commit: false.into(),
         })
     }
 

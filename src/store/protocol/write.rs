@@ -1,5 +1,7 @@
 //! The parameters and results of object writes and multipart uploads.
 
+use std::sync::atomic::AtomicBool;
+
 use bytes::Bytes;
 use crypto::Envelope;
 use quorum::DriveMask;
@@ -59,6 +61,8 @@ pub(crate) struct StagedData {
     pub(crate) frames: Option<EncodedBlock>,
     /// The drives that have their shard file.
     pub(crate) ready: DriveMask,
+    /// Whether a commit of this data may have started. Its shard files must then stay staged.
+    pub(crate) may_commit: AtomicBool,
 }
 
 /// The parameters of a write, apart from its data.

@@ -26,6 +26,7 @@ use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::stragglers::WaitBudget;
+use crate::shards::unstage::UnstageGuard;
 
 /// A client that takes longer than this to send a block loses its pooled buffer if the pool is
 /// exhausted. Otherwise a few dozen slow uploads could block all writes.
@@ -108,6 +109,8 @@ impl ErasureSet {
             (true, None) => DataIdGenerator::next_inline()?,
             (false, _) => self.data_ids.next_file()?,
         };
+        let is_accepted = AtomicBool::new(false);
+        let _unstage = UnstageGuard::new(self, (!is_small).then_some(data), &is_accepted);
         let mut extent = Extent {
             number: loc.part,
             size,
@@ -137,6 +140,7 @@ impl ErasureSet {
             (None, ready)
         };
         let mut metadata = body.finish(extent.md5).map_err(WriteError::Body)?;
+        is_accepted.store(true, Ordering::Relaxed);
         let etag = body.etag(extent.md5);
         extent.md5 = etag.digest();
         let content = StagedData {
@@ -144,6 +148,7 @@ impl ErasureSet {
             etag,
             frames,
             ready,
+            may_commit: false.into(),
         };
         metadata.extents.clear();
         // An empty part still needs an extent.

@@ -24,6 +24,7 @@ use crate::record::location::UploadLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
 use crate::shards::staging::Body;
+use crate::shards::unstage::UnstageGuard;
 use crate::store::Store;
 
 /// How many records are read concurrently.
@@ -168,6 +169,7 @@ impl<'a> Multipart<'a> {
         let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
         let loc = upload_loc.part(put.number);
         let (content, mut metadata) = set.stage_body(&loc, put.size, put.class, body).await?;
+        let staged = UnstageGuard::for_staged(set, &content, &metadata);
         let checksum = metadata.checksums.pop();
         let extent = metadata.extents.first_mut().ok_or(Error::Damaged)?;
         extent.checksum = checksum;
@@ -192,7 +194,8 @@ impl<'a> Multipart<'a> {
             }
         }
         let op = KeyOp::PutPart(StagedVersion::new(&change, &content));
-        self.store.dispatch(set, &upload_loc.upload, op).await?;
+        let request = self.store.dispatch(set, &upload_loc.upload, op);
+        staged.hand_over(request).await?;
         Ok(part)
     }
 
