@@ -348,12 +348,12 @@ impl State {
                         // A rule that was removed since must not delete objects again.
                         saved.lifecycle.clone_from(&current.lifecycle);
                         saved.object_lock = current.object_lock.or(saved.object_lock);
-                        if saved.object_lock.is_some() {
-                            saved.enable_object_lock();
-                        }
                         saved
                             .versioning_exclusions
                             .clone_from(&current.versioning_exclusions);
+                        if saved.object_lock.is_some() {
+                            saved.enable_object_lock();
+                        }
                         saved
                     }
                     None => current.clone(),
@@ -370,6 +370,31 @@ impl State {
             (assignment.in_quorum, assignment.accept_stale) = (true, false);
         }
         self
+    }
+
+    /// Disables every lifecycle rule that expires versions, and returns their IDs by bucket.
+    ///
+    /// Neither a backup nor the replica of one node proves that a rule has not been removed since.
+    pub fn disable_expiry(&mut self) -> BTreeMap<String, Vec<String>> {
+        let expires = |rule: &lifecycle::Rule| {
+            rule.enabled && (rule.expiration.is_some() || rule.noncurrent.is_some())
+        };
+        let mut disabled = BTreeMap::new();
+        for (name, bucket) in &self.buckets.clone() {
+            let mut rules = bucket.lifecycle.as_deref().unwrap_or_default().to_vec();
+            let mut ids = Vec::new();
+            for rule in rules.iter_mut().filter(|rule| expires(rule)) {
+                rule.enabled = false;
+                ids.push(rule.id.clone());
+            }
+            if !ids.is_empty()
+                && let Some(mut bucket) = self.buckets.get_mut(name)
+            {
+                bucket.lifecycle = Some(rules.into());
+                disabled.insert(name.clone(), ids);
+            }
+        }
+        disabled
     }
 }
 
@@ -443,6 +468,50 @@ mod tests {
             let restored = backup.clone().merge_for_restore(known);
             assert_eq!(restored.buckets["same"], locked.buckets["same"]);
         }
+    }
+
+    #[test]
+    fn restore_drops_versioning_exclusions_of_a_bucket_with_object_lock() {
+        let mut backup = state(&[("same", 2)], "drive");
+        let mut known = backup.clone();
+        backup
+            .update_bucket("same", crate::Bucket::enable_object_lock)
+            .unwrap();
+        let exclusions = s3_types::VersioningExclusions::default();
+        known
+            .update_bucket("same", |it| {
+                it.versioning_exclusions = Some(exclusions.into())
+            })
+            .unwrap();
+        let restored = backup.clone().merge_for_restore(&known);
+        assert_eq!(restored.buckets["same"], backup.buckets["same"]);
+    }
+
+    #[test]
+    fn disabling_expiry_keeps_rules_that_only_abort_uploads() {
+        let mut state = state(&[("logs", 2), ("plain", 3)], "drive");
+        let expiration = Some(lifecycle::Expiration::Days(1));
+        let rule = |id: &str, enabled, expiration| lifecycle::Rule {
+            id: id.to_owned(),
+            enabled,
+            expiration,
+            abort_upload_days: Some(7),
+            ..lifecycle::Rule::default()
+        };
+        let rules = |enabled| {
+            let others = [rule("off", false, expiration), rule("uploads", true, None)];
+            Some(
+                [&[rule("old", enabled, expiration)], &others[..]]
+                    .concat()
+                    .into(),
+            )
+        };
+        state
+            .update_bucket("logs", |bucket| bucket.lifecycle = rules(true))
+            .unwrap();
+        let expected = [("logs".to_owned(), vec!["old".to_owned()])];
+        assert_eq!(state.disable_expiry(), BTreeMap::from(expected));
+        assert_eq!(state.buckets["logs"].lifecycle, rules(false));
     }
 
     #[test]

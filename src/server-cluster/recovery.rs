@@ -229,6 +229,19 @@ struct StoppedNode {
     consent: LossConsent,
 }
 
+/// Lists the lifecycle rules that a restore has disabled, which are given by bucket.
+fn describe_disabled_rules(disabled: &BTreeMap<String, Vec<String>>) -> String {
+    if disabled.is_empty() {
+        return String::new();
+    }
+    let describe = |(bucket, ids): (&String, &Vec<String>)| format!("  {bucket}: {ids:?}\n");
+    let rules: String = disabled.iter().map(describe).collect();
+    format!(
+        "These lifecycle rules are now disabled, because they may be out of date. Check each one, \
+         then run `sarsen ilm rule edit --enable --id ID ALIAS/BUCKET`:\n{rules}"
+    )
+}
+
 impl StoppedNode {
     async fn open(
         node_config: &ResolvedConfig,
@@ -402,6 +415,7 @@ impl StoppedNode {
         };
         let ca_notice = self.describe_restored_ca(&backup, &local_state);
         let mut state = backup.merge_for_restore(&known);
+        let expiry_notice = describe_disabled_rules(&state.disable_expiry());
         let pool_notice = match is_known && self.peers.is_empty() {
             true => "",
             false => self.search_both_pools(&mut state)?,
@@ -412,7 +426,7 @@ impl StoppedNode {
             "Restored the cluster state on this node as generation {generation}. Buckets: \
              {buckets}.\n{bucket_notice}\nSettings and credentials are those of the \
              backup.\nNewer built-in master keys are taken from each node's drives when it \
-             starts.\n{ca_notice}{pool_notice}{}",
+             starts.\n{ca_notice}{pool_notice}{expiry_notice}{}",
             self.next_steps()
         ))
     }

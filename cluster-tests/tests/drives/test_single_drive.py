@@ -11,10 +11,13 @@ import subprocess
 
 import pytest
 
-from harness import BINARY, KIB, PASSWORD, USER, Server, assert_equal, body, wait_until
+from harness import BINARY, KIB, PASSWORD, USER, Server, assert_equal, assert_error, body, wait_until
 from harness.cli import ALIAS, client
 from harness.healing import PUBLIC_METRICS
 from harness.io_errors import NO_FAULT, FailingDisk, FailingDiskServer
+from harness.lifecycle import put_rules, rule
+from harness.object_lock import set_default
+from harness.s3 import set_versioning
 from harness.scrub import used_bytes
 
 BLOCK = 4 * KIB
@@ -301,3 +304,33 @@ def test_restore_lists_the_objects_of_buckets_that_the_backup_lacks():
             assert (status, message in output, "/kept" in output) == (expected_status, True, False), output
         server.start()
         assert_equal(server.signed_request("GET", f"/{old}/kept")[2], b"data")
+
+
+@pytest.mark.slow
+def test_restore_without_local_state_keeps_a_locked_null_version_and_pauses_expiry():
+    with Server(drives=1) as server:
+        drive, backup, bucket = server.drives[0], server.home / "backup", server.bucket()
+        s3, version = server.client(), {"Bucket": bucket, "Key": "k"}
+        put_rules(s3, bucket, rule("outdated", Expiration={"Days": 1}))
+        assert_equal(run_state_command(server, "backup", server.address, backup)[0], 0)
+        server.stop()
+        state_runs = read_runs(drive)
+        server.start()
+        s3.put_object(**version, Body=b"kept")
+        set_versioning(s3, bucket, "Enabled")
+        set_default(s3, bucket)
+        s3.put_object_legal_hold(**version, LegalHold={"Status": "ON"})
+        server.stop()
+        for path in state_runs:
+            damage(path, 0, bit=0)
+        status, output = run_state_command(server, "restore", "--accept-data-loss", backup, drive)
+        assert status == 0 and f'{bucket}: ["outdated"]' in output, output
+        assert_equal(run_state_command(server, "recover", "--accept-stale-drives", "--accept-data-loss", drive)[0], 0)
+        server.start()
+        assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
+        assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["Status"] == "Disabled"
+        for call in (s3.put_object, s3.delete_object):
+            assert_error("AccessDenied", call, **version)
+        assert s3.get_object(**version)["Body"].read() == b"kept"
+        for _ in range(2):
+            s3.put_object(Bucket=bucket, Key="unlocked")

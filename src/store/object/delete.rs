@@ -80,7 +80,7 @@ impl ErasureSet {
                 .await?,
             ..delete.clone()
         };
-        if delete.version.is_none() {
+        if delete.version.is_none() && versioning == Versioning::Suspended {
             self.check_null_replaceable(loc, &guard, lease, delete.versioning)
                 .await?;
         }

@@ -55,7 +55,7 @@ impl ErasureSet {
             let replica = responses.replica(drive_index, header);
             replica.is_some_and(|replica| replica.record.is_some())
         };
-        if !self.may_hold_locks() && !(0..self.len()).any(has_record) {
+        if !self.may_hold_locks(loc) && !(0..self.len()).any(has_record) {
             return Ok(());
         }
         let is_lockable = || header.kind == RecordKind::Object && self.lock_config(loc).is_some();
@@ -91,8 +91,11 @@ impl ErasureSet {
         Ok(ObjectMetadata::decode(&record.metadata)?.lock)
     }
 
-    /// Checks the null version before a write or delete marker replaces it while versioning is
-    /// suspended. It need not be the current version, so it takes its own read.
+    /// Checks the null version before a write or delete marker replaces it. It need not be the
+    /// current version, so it takes its own read.
+    ///
+    /// An unversioned bucket skips the read, unless a recovery may have reverted it to that state
+    /// (decision 0060).
     pub(crate) async fn check_null_replaceable(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -100,7 +103,12 @@ impl ErasureSet {
         lease: Lease,
         versioning: Versioning,
     ) -> Result<(), Error> {
-        if versioning != Versioning::Suspended || !self.may_hold_locks() {
+        let may_replace_lock = match versioning {
+            Versioning::Off => self.predates_recovery(loc),
+            Versioning::Suspended => self.may_hold_locks(loc),
+            Versioning::Enabled => false,
+        };
+        if !may_replace_lock {
             return Ok(());
         }
         let (record_key, null) = (&loc.record_key, VersionSelector::Null);

@@ -29,6 +29,12 @@ pub trait BucketStateSource: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether a bucket was created before the last restore or forced recovery of the
+    /// cluster state. Its settings and the format level may then be older than its records.
+    fn predates_recovery(&self, _bucket: BucketId) -> bool {
+        false
+    }
+
     /// Returns the name of a bucket, or `None` if it has been deleted.
     fn bucket_name(&self, bucket: BucketId) -> Option<String>;
 
@@ -53,10 +59,17 @@ impl ErasureSet {
         }
     }
 
-    /// Returns whether the cluster's format level allows records with a lock.
-    pub(crate) fn may_hold_locks(&self) -> bool {
+    /// Returns whether a key can have records with a lock.
+    pub(crate) fn may_hold_locks(&self, loc: &KeyLocation) -> bool {
         let source = self.bucket_state.get();
         source.is_some_and(|it| it.format_level() >= FormatLevel::OBJECT_LOCK)
+            || self.predates_recovery(loc)
+    }
+
+    /// Returns whether a key's bucket may have lost its versioning and object lock settings.
+    pub(crate) fn predates_recovery(&self, loc: &KeyLocation) -> bool {
+        let source = self.bucket_state.get();
+        source.is_some_and(|it| it.predates_recovery(loc.record_key.bucket()))
     }
 
     /// Returns the object lock configuration of a key's bucket.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use drive::{FormatLevel, RecordKey};
 use parking_lot::Mutex;
 use store::{
-    BucketStateSource, Cause, ClusterClock, DeleteParams, Error, Preconditions, PutParams,
+    BucketStateSource, Cause, ClusterClock, DeleteParams, Error, EtagPattern, Preconditions, PutParams,
     Resolution, RetentionChange, Store, Versioning,
 };
 use types::{
@@ -29,6 +29,8 @@ struct Conditions {
     versioning: Versioning,
     lock: Option<ObjectLockConfig>,
     time: Option<Timestamp>,
+    is_restored: bool,
+    level: FormatLevel,
 }
 
 #[derive(Clone)]
@@ -41,6 +43,8 @@ impl Cluster {
             versioning: Versioning::Off,
             lock: None,
             time: Some(day(10)),
+            is_restored: false,
+            level: FormatLevel::NEWEST,
         })));
         let store = fixture.store(1);
         store.set_bucket_state_source(cluster.clone());
@@ -58,6 +62,7 @@ impl Cluster {
     fn lose_lock(&self, versioning: Versioning) {
         let mut conditions = self.0.lock();
         (conditions.versioning, conditions.lock) = (versioning, None);
+        conditions.is_restored = true;
     }
 }
 
@@ -75,7 +80,11 @@ impl BucketStateSource for Cluster {
     }
 
     fn format_level(&self) -> FormatLevel {
-        FormatLevel::NEWEST
+        self.0.lock().level
+    }
+
+    fn predates_recovery(&self, _: BucketId) -> bool {
+        self.0.lock().is_restored
     }
 }
 
@@ -185,6 +194,30 @@ async fn suspended_versioning_does_not_replace_an_older_locked_null_version() {
     assert_eq!(overwrite.err(), LOCKED);
     let marker = delete_version(&store, "k", Versioning::Suspended, None).await;
     assert_eq!(marker.err(), LOCKED);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restored_unversioned_bucket_keeps_a_locked_null_version() {
+    let (cluster, store) = Cluster::start(&Fixture::new(2, 2));
+    put(&store, "k", b"kept").await;
+    cluster.enable_lock(None);
+    retain(&store, RetentionMode::Compliance).await.unwrap();
+    cluster.lose_lock(Versioning::Off);
+    let if_exists = PutParams {
+        preconditions: Preconditions::IfMatch(EtagPattern::Any),
+        ..put_params(1)
+    };
+    for level in [FormatLevel::NEWEST, FormatLevel::INITIAL] {
+        cluster.0.lock().level = level;
+        for params in [&put_params(1), &if_exists] {
+            assert_eq!(try_put(&store, "k", params, b"x").await.err(), LOCKED);
+        }
+        let deleted = delete_version(&store, "k", Versioning::Off, None).await;
+        assert_eq!(deleted.err(), LOCKED);
+    }
+    assert_eq!(get(&store, "k").await.unwrap(), b"kept");
+    cluster.0.lock().time = Some(day(20));
+    put(&store, "k", b"after the retention").await;
 }
 
 #[tokio::test(start_paused = true)]
