@@ -4,44 +4,17 @@ use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
 use maintenance::StoreSync;
-use proto::forward::{ForwardRequest, ForwardResponse};
 use server_config::Config;
 use server_drives::discovery::{DiscoveryError, open_single_node, update_shares};
 use server_drives::state_init;
 use server_drives::store_setup::open_store;
-use store::{ForwardError, ForwardFuture, ForwardTransport, NoPeers};
+use store::NoPeers;
 use tokio::task::spawn_blocking;
-use types::{NodeId, Slot};
+use types::NodeId;
 
 use crate::clock_skew::LocalClock;
 use crate::node_ca::CaManager;
 use crate::{ClusterError, StartedNode};
-
-/// The transport of a single node. A slot has no leaseholder only while its lease is renewed, for
-/// example during a pool change, so the store retries instead of failing the request.
-struct LocalLeases;
-
-impl ForwardTransport for LocalLeases {
-    fn is_standalone(&self) -> bool {
-        true
-    }
-
-    fn send(
-        &self,
-        _: Slot,
-        _: ForwardRequest,
-    ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
-        let error = ForwardError::NotExecuted("the lease is being renewed".to_owned());
-        Box::pin(std::future::ready(Err(error)))
-    }
-
-    fn broadcast(
-        &self,
-        request: ForwardRequest,
-    ) -> ForwardFuture<Vec<Result<ForwardResponse, ForwardError>>> {
-        NoPeers.broadcast(request)
-    }
-}
 
 /// Opens the drives, cluster state and store of a single-node deployment.
 ///
@@ -56,7 +29,7 @@ pub fn start_single_node(config: &Config) -> LocalBoxFuture<'_, Result<StartedNo
         let state = state_init::init_single_node(config, &topology).await?;
         let topology = Arc::new(topology);
         update_shares(&topology, &state.cluster_state).await;
-        let store = open_store(&topology, &state.cluster_state, Arc::new(LocalLeases));
+        let store = open_store(&topology, &state.cluster_state, Arc::new(NoPeers));
         store.set_clock(LocalClock);
         let mut follower = StoreSync::new(NodeId::new(state_init::SINGLE_NODE_ID), state.start);
         follower.apply(&state.cluster_state.view(), &store);

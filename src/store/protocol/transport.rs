@@ -52,6 +52,9 @@ pub trait ForwardTransport: Send + Sync + 'static {
 }
 
 /// The transport of a single-node deployment.
+///
+/// A slot has no leaseholder only while its lease is renewed, for example during a pool change, so
+/// the store retries instead of failing the request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 
@@ -65,8 +68,8 @@ impl ForwardTransport for NoPeers {
         _: Slot,
         _: ForwardRequest,
     ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
-        Box::pin(ready(Err(ForwardError::OutcomeUnknown(
-            "this deployment has no other node".into(),
+        Box::pin(ready(Err(ForwardError::NotExecuted(
+            "the lease is being renewed".into(),
         ))))
     }
 

@@ -312,3 +312,14 @@ async fn response_from_rebuilding_drive_does_not_count_after_rebuild_ends() {
     assert!(hook.lock().is_none(), "the hook did not run");
     assert!(matches!(read, Err(Error::Unavailable(_))), "{read:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn single_node_retries_a_write_until_its_lease_is_renewed() {
+    let store = Fixture::new(2, 2).store_without_leases(Arc::new(NoPeers));
+    let renew = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        grant(&store, 1);
+    };
+    tokio::join!(put(&store, "k", b"written"), renew);
+    assert_eq!(get(&store, "k").await.unwrap(), b"written");
+}
