@@ -150,6 +150,10 @@ def test_presigned_url_cannot_be_widened_by_an_unsigned_header(server):
             assert server.raw_request(method.upper(), url.removeprefix(server.endpoint), None, headers)[0] == refusal
         url = signer.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "t"})
         assert server.raw_request("PUT", url.removeprefix(server.endpoint), build_tar([("c", b"")]), SNOWBALL)[0] == 403
+        # The application has signed the metadata that its user chose.
+        params = {"Bucket": bucket, "Key": "t", "Metadata": {"snowball-auto-extract": "true"}}
+        url = signer.generate_presigned_url("put_object", params)
+        assert server.raw_request("PUT", url.removeprefix(server.endpoint), build_tar([("c", b"")]), SNOWBALL)[0] == 501
     assert contents(s3, bucket) == files
 
 

@@ -73,6 +73,11 @@ impl VerifiedSignature {
         matches!(self.auth_type, AuthType::HeaderV2(_) | AuthType::QueryV2)
     }
 
+    /// Returns whether the request used a presigned URL.
+    pub fn is_presigned(&self) -> bool {
+        matches!(self.auth_type, AuthType::QueryV4(_) | AuthType::QueryV2)
+    }
+
     /// Creates the proof for a signed POST policy.
     pub(super) fn for_form(access_key: AccessKey, at: Option<Timestamp>) -> Self {
         Self {

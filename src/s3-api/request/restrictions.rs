@@ -89,15 +89,21 @@ fn check_format_level(state: &State, request: &Request) -> Result<(), S3Error> {
 
 /// Rejects an extension whose header the signature cannot cover. Otherwise the holder of a
 /// presigned URL for one object could add the header and reach others.
+///
+/// The snowball header looks like user metadata, which applications sign on behalf of their users.
+/// A presigned URL therefore never extracts.
 fn check_extension_signed(
     request: &Request,
     signature: Option<&VerifiedSignature>,
 ) -> Result<(), S3Error> {
-    let uses_minio_header = !matches!(request.extension, None | Some(Extension::Snowball(_)));
-    match uses_minio_header && signature.is_some_and(VerifiedSignature::is_version_2) {
-        true => Err(S3Error::not_implemented(
-            "Signature Version 2 with x-minio-force-delete or x-minio-extract",
-        )),
-        false => Ok(()),
-    }
+    let unsupported = match request.extension.as_ref().zip(signature) {
+        Some((Extension::Snowball(_), signature)) => signature
+            .is_presigned()
+            .then_some("Extracting an archive through a presigned URL"),
+        Some((_, signature)) => signature
+            .is_version_2()
+            .then_some("Signature Version 2 with x-minio-force-delete or x-minio-extract"),
+        None => None,
+    };
+    unsupported.map_or(Ok(()), |feature| Err(S3Error::not_implemented(feature)))
 }

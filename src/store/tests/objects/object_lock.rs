@@ -6,8 +6,8 @@ use std::sync::Arc;
 use drive::{FormatLevel, RecordKey};
 use parking_lot::Mutex;
 use store::{
-    BucketStateSource, Cause, ClusterClock, DeleteParams, Error, EtagPattern, Preconditions, PutParams,
-    Resolution, RetentionChange, Store, Versioning,
+    BucketStateSource, Cause, ClusterClock, DeleteParams, Error, EtagPattern, Preconditions,
+    PutParams, Resolution, RetentionChange, Store, Versioning,
 };
 use types::{
     BucketId, DefaultRetention, Epoch, ObjectLockConfig, RecordHeader, Retention, RetentionMode,
