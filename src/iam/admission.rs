@@ -48,6 +48,9 @@ pub trait Admission: Send + Sync {
     /// A slow client is disconnected in that case.
     fn is_contended(&self) -> bool;
 
+    /// Returns whether another request has a request slot. Call it while this one has its own.
+    fn has_other_requests(&self) -> bool;
+
     /// Returns a signal that the connection is about to be evicted.
     ///
     /// A request that is waiting for it gets a moment to authenticate, which saves the connection.

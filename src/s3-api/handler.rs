@@ -20,8 +20,11 @@ use crate::upload_id::UploadIds;
 /// Maximum total size of all buffered forms, in bytes.
 const FORM_BUFFER_BUDGET: usize = 128 << 20;
 
-/// Maximum total size of all buffered snowball archives, and thus of each one, in bytes.
-pub(crate) const ARCHIVE_BUFFER_BUDGET: usize = 256 << 20;
+/// Maximum total size of all large snowball archives in memory, and thus of each one, in bytes.
+pub(crate) const LARGE_ARCHIVE_BUDGET: usize = 256 << 20;
+
+/// The same for small archives. A slow upload of a large one does not delay them.
+const SMALL_ARCHIVE_BUDGET: usize = 128 << 20;
 
 /// The dependencies and settings of an [`S3Handler`].
 pub struct S3HandlerConfig {
@@ -59,8 +62,10 @@ pub struct S3Handler {
     pub(crate) iam: Arc<Iam>,
     /// Memory available for buffering POST forms; one permit per byte.
     pub(crate) form_buffer_budget: Semaphore,
-    /// Memory available for extracting snowball archives; one permit per byte.
-    pub(crate) archive_buffer_budget: Arc<Semaphore>,
+    /// Memory available for extracting large snowball archives; one permit per byte.
+    pub(crate) large_archive_budget: Arc<Semaphore>,
+    /// The same for small ones.
+    pub(crate) small_archive_budget: Arc<Semaphore>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) owner: Owner,
 }
@@ -85,7 +90,8 @@ impl S3Handler {
             iam: config.iam,
             quotas: config.quotas,
             form_buffer_budget: Semaphore::new(FORM_BUFFER_BUDGET),
-            archive_buffer_budget: Arc::new(Semaphore::new(ARCHIVE_BUFFER_BUDGET)),
+            large_archive_budget: Arc::new(Semaphore::new(LARGE_ARCHIVE_BUDGET)),
+            small_archive_budget: Arc::new(Semaphore::new(SMALL_ARCHIVE_BUDGET)),
             owner,
         }
     }

@@ -4,7 +4,9 @@ import base64
 import bz2
 import gzip
 import io
+import json
 import random
+import socket
 import tarfile
 import zipfile
 
@@ -14,7 +16,7 @@ from minio.commonconfig import SnowballObject
 
 from harness import MIB, PASSWORD, SECRET, USER, assert_error
 from harness.cli import client_and_bucket
-from harness.iam import new_policy, new_user, statement
+from harness.iam import new_policy, new_user, policy, statement
 from harness.s3 import list_keys, put, set_versioning, versioned_bucket
 
 FORCE = {"x-minio-force-delete": "true"}
@@ -216,6 +218,21 @@ def test_snowball_applies_options_and_entry_metadata(server):
     assert contents(s3, bucket) == {"with/d/": b"", "with/d/a": b"last", "without/d/a": b"last"}
     head = s3.head_object(Bucket=bucket, Key="with/d/a")
     assert (head["Metadata"], head["ContentType"]) == ({"colour": "red"}, "text/csv")
+
+
+@pytest.mark.slow
+def test_stalled_snowball_upload_does_not_block_a_small_archive(server):
+    bucket = server.bucket()
+    public = statement("Allow", ["s3:PutObject"], f"{bucket}/*", Principal="*")
+    server.client().put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy(public)))
+    headers = {"host": server.address, "content-length": 256 * MIB, "expect": "100-continue", **SNOWBALL}
+    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+    with socket.create_connection(("127.0.0.1", server.port), timeout=30) as stalled:
+        stalled.sendall(f"PUT /{bucket}/t HTTP/1.1\r\n{lines}\r\n".encode())
+        # The server asks for the body once it has reserved the memory.
+        assert stalled.recv(100).startswith(b"HTTP/1.1 100")
+        assert server.signed_request("PUT", f"/{bucket}/t", build_tar([("a", b"x")]), SNOWBALL)[0] == 200
+        assert b"RequestTimeout" in stalled.makefile("rb").read()
 
 
 def test_snowball_authorizes_each_entry_before_it_writes_any(server):

@@ -15,25 +15,27 @@ use http::header::ETAG;
 use md5::{Digest, Md5};
 use s3_types::{ErrorCode, ObjectHeaders, Op, PutObject, S3Error, SnowballOptions};
 use store::{Body, ObjectMetadata};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use types::{Etag, ObjectKey};
 
 use super::tar_entries::{TarEntry, read_entries};
-use crate::handler::{ARCHIVE_BUFFER_BUDGET, S3Handler};
+use crate::handler::{LARGE_ARCHIVE_BUDGET, S3Handler};
 use crate::object;
 use crate::request::S3Request;
 use crate::request::body::RequestBody;
 use crate::response::S3Response;
 
 /// The least memory charged for an archive. It covers the decoder, and limits the number of
-/// blocking threads.
+/// blocking threads. An archive up to this size counts as small.
 const CHARGE_MIN: usize = 32 << 20;
 /// How long a request waits for memory.
 const BUDGET_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of entries that are written concurrently.
 const CONCURRENT_WRITES: usize = 16;
+/// While the node serves other requests, each write counts as this many.
+const BUSY_WRITE_WEIGHT: u32 = 4;
 
 /// A verified archive in memory.
 struct BufferedArchive {
@@ -71,7 +73,12 @@ pub(crate) async fn extract(
         tolerate(authorize_entry(handler, req, op, object).await.map(drop))?;
     }
 
+    let write_slots = &Semaphore::new(CONCURRENT_WRITES);
     let write = move |entry: Result<TarEntry, S3Error>| async move {
+        let is_busy = req.body_state.admission.has_other_requests();
+        let weight = if is_busy { BUSY_WRITE_WEIGHT } else { 1 };
+        // Slots are granted in order, so the entry that the reader is blocked on gets its turn.
+        let _slots = write_slots.acquire_many(weight).await;
         tolerate(write_entry(handler, req, op, entry?).await)
     };
     // Of several entries with one name, the last must become current.
@@ -92,16 +99,24 @@ async fn receive(
 ) -> Result<BufferedArchive, S3Error> {
     body.require_declared_size()?;
     let size = usize::try_from(body.size()).unwrap_or(usize::MAX);
-    if size > ARCHIVE_BUFFER_BUDGET {
+    if size > LARGE_ARCHIVE_BUDGET {
         let error = S3Error::from(ErrorCode::EntityTooLarge);
-        return Err(error.with_detail("MaxSizeAllowed", ARCHIVE_BUFFER_BUDGET.to_string()));
+        return Err(error.with_detail("MaxSizeAllowed", LARGE_ARCHIVE_BUDGET.to_string()));
     }
     req.body_state.admission.reserve_memory(size)?;
     let charge = u32::try_from(size.max(CHARGE_MIN)).unwrap_or(u32::MAX);
-    let memory = Arc::clone(&handler.archive_buffer_budget).acquire_many_owned(charge);
-    let Ok(Ok(memory)) = timeout(BUDGET_TIMEOUT, memory).await else {
+    let budget = match size > CHARGE_MIN {
+        true => &handler.large_archive_budget,
+        false => &handler.small_archive_budget,
+    };
+    let memory = Arc::clone(budget).acquire_many_owned(charge);
+    let Ok(Ok(mut memory)) = timeout(BUDGET_TIMEOUT, memory).await else {
         return Err(ErrorCode::SlowDown.into());
     };
+    // An empty permit lets admission control disconnect a slow client once the budget is exhausted.
+    if let Some(empty) = memory.split(0) {
+        req.body_state.admission.hold(empty);
+    }
     let (mut bytes, mut md5) = (Vec::with_capacity(size), Md5::new());
     while let Some(piece) = body.next().await? {
         md5.update(&piece);

@@ -204,6 +204,11 @@ impl Admission for Connection {
         receiver
     }
 
+    fn has_other_requests(&self) -> bool {
+        let [all, _] = self.control.slots.occupancy();
+        all.used > 1
+    }
+
     fn is_contended(&self) -> bool {
         let state = self.state.lock();
         state.reservations.iter().any(|held| match held {
