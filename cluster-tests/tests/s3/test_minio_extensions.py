@@ -206,6 +206,12 @@ def test_snowball_decodes_s2_from_minio_go(server):
     assert contents(server.client(), bucket) == S2_FILES
 
 
+def test_snowball_decodes_bzip2(server):
+    bucket = server.bucket()
+    assert server.signed_request("PUT", f"/{bucket}/t", bz2.compress(build_tar(S2_FILES.items())), SNOWBALL)[0] == 200
+    assert contents(server.client(), bucket) == S2_FILES
+
+
 def test_snowball_applies_options_and_entry_metadata(server):
     s3, bucket = server.client(), server.bucket()
     records = {"minio.metadata.X-Amz-Meta-Colour": "red", "minio.metadata.Content-Type": "text/csv"}
@@ -254,7 +260,7 @@ def test_snowball_writes_nothing_from_an_invalid_or_oversized_archive(server):
         (valid[:2500], {}, "BadRequest"),
         (gzip.compress(valid)[:-8] + bytes(8), {}, "BadRequest"),
         (S2_ARCHIVE[:-1] + b"\xaa", {}, "BadRequest"),
-        (bz2.compress(valid), {}, "NotImplemented"),
+        (bz2.compress(valid)[:-4], {}, "BadRequest"),
         (build_tar([first, ("a/../../b", b"")]), {}, "InvalidArgument"),
         (build_tar([first], pax_headers={"minio.metadata.X-Amz-Tagging": "a=b"}), {}, "NotImplemented"),
         (build_tar([first, ("n" * MIB, b"")]), {}, "EntityTooLarge"),

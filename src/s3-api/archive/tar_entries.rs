@@ -4,8 +4,10 @@ use std::cell::Cell;
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use bzip2::bufread::MultiBzDecoder;
 use flate2::bufread::MultiGzDecoder;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use lz4_flex::frame::FrameDecoder;
 use s3_types::{ErrorCode, ObjectHeaders, S3Error, SnowballOptions};
 use tar::EntryType;
 use tokio::sync::mpsc;
@@ -56,12 +58,27 @@ impl Read for LimitedReader<'_> {
     }
 }
 
+/// Decodes concatenated LZ4 frames. The library reports the end of each as the end of the input.
+struct Lz4Frames<'a>(FrameDecoder<&'a [u8]>);
+
+impl Read for Lz4Frames<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let left = self.0.get_ref().len();
+            let read = self.0.read(buffer)?;
+            if read > 0 || self.0.get_ref().len() == left {
+                return Ok(read);
+            }
+        }
+    }
+}
+
 /// Passes each file and directory to `accept`, until that returns `false`. This blocks.
 ///
 /// # Errors
 ///
 /// `BadRequest` for a corrupt archive, `EntityTooLarge` if it exceeds a limit, or `NotImplemented`
-/// for an unsupported compression.
+/// for a sparse file.
 pub(crate) fn read_entries(
     archive: &[u8],
     options: &SnowballOptions,
@@ -131,11 +148,8 @@ fn decompress(archive: &[u8]) -> Result<Box<dyn Read + '_>, S3Error> {
             Box::new(decoder)
         }
         _ if archive.starts_with(s2::MAGIC) => Box::new(S2Reader::new(archive)),
-        [b'B', b'Z', b'h', ..] | [0x04, 0x22, 0x4d, 0x18, ..] => {
-            return Err(S3Error::not_implemented(
-                "Extracting a bzip2 or LZ4 archive",
-            ));
-        }
+        [b'B', b'Z', b'h', ..] => Box::new(MultiBzDecoder::new(archive)),
+        [0x04, 0x22, 0x4d, 0x18, ..] => Box::new(Lz4Frames(FrameDecoder::new(archive))),
         _ => Box::new(archive),
     })
 }
@@ -216,5 +230,26 @@ fn map_read_error(error: io::Error) -> S3Error {
             ErrorCode::BadRequest,
             format!("The body is not a valid tar archive: {error}"),
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use lz4_flex::frame::FrameEncoder;
+
+    use super::*;
+
+    #[test]
+    fn decodes_every_frame_of_an_lz4_stream() {
+        let encode = |data: &[u8]| {
+            let mut encoder = FrameEncoder::new(Vec::new());
+            encoder.write_all(data).unwrap();
+            encoder.finish().unwrap()
+        };
+        let stream = [encode(b"first "), encode(b""), encode(b"second")].concat();
+        let decoded = io::read_to_string(decompress(&stream).unwrap());
+        assert_eq!(decoded.unwrap(), "first second");
     }
 }
