@@ -64,62 +64,80 @@ async fn remove_all(
     scope: Scope<'_>,
     req: &mut S3Request,
 ) -> Result<(), S3Error> {
-    let (mut after, mut previous) = (None, KeyVersions::new());
+    let mut keys = KeyVersions::new();
+    check_allowed(handler, bucket, scope, req).await?;
     loop {
-        req.reauthorize(handler).await?;
-        if req.bucket(bucket)?.object_lock.is_some() {
-            let message = "Forced deletion is not allowed in a bucket with Object Lock.";
-            // The statuses are those of MinIO.
-            return Err(match scope {
-                Scope::Prefix("") => S3Error::new(ErrorCode::MethodNotAllowed, message),
-                _ => S3Error::invalid_request(message),
-            });
+        let has_more = list_page(handler, req, bucket, scope, &mut keys).await?;
+        // The last key may have older versions, which must be removed first.
+        let unfinished = keys.pop_if(|_| has_more);
+        while !keys.is_empty() {
+            check_allowed(handler, bucket, scope, req).await?;
+            remove_page(handler, req, bucket, take_oldest(&mut keys)).await?;
         }
-        let (keys, has_more) = list_page(handler, req, bucket, scope, after.clone()).await?;
-        if has_more && keys == previous {
-            // The listing still shows versions that were deleted.
-            return Err(ErrorCode::ServiceUnavailable.into());
+        match unfinished {
+            Some(key) => keys.push(key),
+            None => return Ok(()),
         }
-        remove_page(handler, req, bucket, &keys).await?;
-        if !has_more {
-            return Ok(());
-        }
-        // The last key may have further versions, so the next page includes it again.
-        if let [.., (finished, _), _] = &keys[..] {
-            after = Some(finished.as_str().to_owned());
-        }
-        previous = keys;
     }
 }
 
-/// Returns the next versions in `scope`, and whether more may follow.
+/// Authorizes the request again, and rejects it if the bucket has object lock by now.
+async fn check_allowed(
+    handler: &S3Handler,
+    bucket: &BucketName,
+    scope: Scope<'_>,
+    req: &mut S3Request,
+) -> Result<(), S3Error> {
+    req.reauthorize(handler).await?;
+    if req.bucket(bucket)?.object_lock.is_none() {
+        return Ok(());
+    }
+    let message = "Forced deletion is not allowed in a bucket with Object Lock.";
+    // The statuses are those of MinIO.
+    Err(match scope {
+        Scope::Prefix("") => S3Error::new(ErrorCode::MethodNotAllowed, message),
+        _ => S3Error::invalid_request(message),
+    })
+}
+
+/// Takes up to a page of the oldest versions of each key, and drops the keys that have no others.
+fn take_oldest(keys: &mut KeyVersions) -> KeyVersions {
+    let take = |(key, versions): &mut (ObjectKey, Vec<VersionId>)| {
+        let start = versions.len().saturating_sub(PAGE_SIZE);
+        (key.clone(), versions.split_off(start))
+    };
+    let oldest = keys.iter_mut().map(take).collect();
+    keys.retain(|(_, versions)| !versions.is_empty());
+    oldest
+}
+
+/// Appends the versions in `scope` that follow the last of `keys`. Returns whether there are more.
 async fn list_page(
     handler: &S3Handler,
     req: &S3Request,
     bucket: &BucketName,
     scope: Scope<'_>,
-    after: Option<String>,
-) -> Result<(KeyVersions, bool), S3Error> {
+    keys: &mut KeyVersions,
+) -> Result<bool, S3Error> {
     let (Scope::Key(prefix) | Scope::Prefix(prefix)) = scope;
     let request = VersionsRequest {
         keys: ListRequest {
             bucket: req.bucket(bucket)?.id(),
             prefix: prefix.to_owned(),
-            after,
+            after: keys.last().map(|(key, _)| key.as_str().to_owned()),
             delimiter: None,
             max_entries: PAGE_SIZE,
         },
-        after_version: None,
+        after_version: keys.last().and_then(|(_, it)| it.last().copied()),
     };
     let page = handler.store.list_versions(&request).await;
     let page = page.map_err(|error| map_store_error(&error))?;
-    let mut keys = KeyVersions::new();
     for entry in &page.entries {
         let ListedVersion::Version { key, header, .. } = entry else {
             continue;
         };
         if matches!(scope, Scope::Key(only) if only != &**key) {
-            return Ok((keys, false));
+            return Ok(false);
         }
         match keys.last_mut() {
             Some((last, versions)) if last.as_str() == &**key => versions.push(header.version),
@@ -129,14 +147,14 @@ async fn list_page(
             }
         }
     }
-    Ok((keys, page.truncated))
+    Ok(page.truncated)
 }
 
 async fn remove_page(
     handler: &S3Handler,
     req: &S3Request,
     bucket: &BucketName,
-    keys: &KeyVersions,
+    keys: KeyVersions,
 ) -> Result<(), S3Error> {
     // Without versioning, `s3:DeleteObject` is the permission that removes an object.
     let is_versioned = req.bucket(bucket)?.versioning != Versioning::Off;
@@ -152,7 +170,7 @@ async fn remove_page(
         }
         Ok::<_, S3Error>(())
     };
-    let mut results = stream::iter(keys.clone())
+    let mut results = stream::iter(keys)
         .map(remove_key)
         .buffer_unordered(CONCURRENT_DELETES);
     while let Some(result) = results.next().await {
