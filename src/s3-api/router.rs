@@ -8,7 +8,7 @@ use std::sync::Arc;
 use auth::{Endpoint, Identity, RequestView};
 use cluster_state::BucketSetting;
 use futures_util::future::BoxFuture;
-use http::header::{CONNECTION, EXPECT, HeaderName, SERVER, X_CONTENT_TYPE_OPTIONS};
+use http::header::{CONNECTION, EXPECT, HeaderName, SERVER, VARY, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use iam::{
@@ -77,6 +77,9 @@ impl S3Handler {
             result.unwrap_or_else(|error| self.error_response(&error, &head, &request_id));
         if close {
             builder = builder.with_header(CONNECTION, "close");
+        }
+        if zip::may_depend_on_header(&head) {
+            builder = builder.with_header(VARY, zip::EXTRACT_HEADER);
         }
         builder = builder
             .with_header(REQUEST_ID, &request_id)

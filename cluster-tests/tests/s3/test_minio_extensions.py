@@ -2,7 +2,9 @@
 
 import base64
 import bz2
+import contextlib
 import gzip
+import http.client
 import io
 import json
 import random
@@ -314,6 +316,17 @@ def test_zip_members_are_read_and_listed(server, monkeypatch):
     assert listing("none.zip/") == []
     assert [entry["key"] for entry in mc.records("ls", "--zip", f"{target}/a.zip/")] == ["dir/", "top.txt"]
     assert mc.raw("cat", "--zip", f"{target}/a.zip/dir/large") == large
+
+
+def test_responses_for_a_path_inside_a_zip_vary_by_the_extract_header(server):
+    bucket = server.bucket()
+    put(server.client(), bucket, "a.zip", build_zip({"b": b"x"}))
+    with contextlib.closing(http.client.HTTPConnection(server.address)) as connection:
+        for key, headers, varies in [("a.zip/b", EXTRACT, True), ("a.zip/b", {}, True), ("a.zip", {}, False)]:
+            connection.request("GET", f"/{bucket}/{key}", headers=headers)
+            response = connection.getresponse()
+            response.read()
+            assert ("x-minio-extract" in response.getheader("vary")) == varies, key
 
 
 def test_zip_access_needs_permission_to_read_the_archive(server):

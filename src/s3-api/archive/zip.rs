@@ -9,8 +9,9 @@ use auth::Action;
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::{Crc, Decompress, FlushDecompress};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::StatusCode;
 use http::header::{ACCEPT_RANGES, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED};
+use http::request::Parts;
+use http::{Method, StatusCode};
 use s3_types::{ErrorCode, ListObjectsV2, ListedObject, Page, ReadObject, S3Error};
 use store::StoredVersion;
 use types::{BucketId, BucketName, ByteRange, Etag, ObjectKey, RecordHeader};
@@ -31,6 +32,19 @@ const PIECE_LEN: usize = 128 << 10;
 /// The supported compression methods.
 const STORED: u64 = 0;
 const DEFLATED: u64 = 8;
+
+/// The request header that enables reading inside ZIP objects.
+pub(crate) const EXTRACT_HEADER: &str = "x-minio-extract";
+
+/// Returns whether caches must distinguish this request by [`EXTRACT_HEADER`].
+pub(crate) fn may_depend_on_header(head: &Parts) -> bool {
+    let target = head.uri.path_and_query().map_or("", |it| it.as_str());
+    let has_zip_path = [".zip/", ".zip%2F", ".zip%2f"]
+        .iter()
+        .any(|marker| target.contains(marker));
+    matches!(head.method, Method::GET | Method::HEAD)
+        && (has_zip_path || head.headers.contains_key(EXTRACT_HEADER))
+}
 
 /// One version of a ZIP object that the caller may read.
 struct ZipObject<'a> {
