@@ -12,8 +12,11 @@ const BODY_MAX: usize = 64 << 10;
 const RULES_MAX: usize = 100;
 /// Maximum length of a rule's ID, in characters.
 const ID_LEN_MAX: usize = 255;
-/// Maximum number of headers in a preflight request. Each is compared with every allowed header.
+/// Maximum number of headers in a preflight request.
 const REQUESTED_HEADERS_MAX: usize = 100;
+/// Maximum bytes of header patterns that one request may have compared. Anyone can send a preflight
+/// request, and each of its headers is compared with every pattern.
+const COMPARED_BYTES_MAX: usize = 256 << 10;
 const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 const ANY: &str = "*";
 
@@ -47,20 +50,36 @@ pub struct CorsRequest<'a> {
     pub headers: &'a [&'a str],
 }
 
-impl CorsRule {
-    /// Returns whether the rule allows a request's origin, its method and all its headers.
-    pub fn allows(&self, request: CorsRequest<'_>) -> bool {
+impl CorsRequest<'_> {
+    /// Returns the first rule that allows the request's origin, its method and all its headers.
+    /// Returns `None` also if finding it would take too many comparisons.
+    pub fn find_rule(self, rules: &[CorsRule]) -> Option<&CorsRule> {
+        if self.headers.len() > REQUESTED_HEADERS_MAX {
+            return None;
+        }
         let is_listed =
             |patterns: &[String], text: &str| patterns.iter().any(|pattern| matches(pattern, text));
-        request.headers.len() <= REQUESTED_HEADERS_MAX
-            && self.allowed_methods.iter().any(|it| it == request.method)
-            && is_listed(&self.allowed_origins, request.origin)
-            && request
-                .headers
+        let mut budget = COMPARED_BYTES_MAX;
+        for rule in rules {
+            let has_method = rule.allowed_methods.iter().any(|it| it == self.method);
+            if !has_method || !is_listed(&rule.allowed_origins, self.origin) {
+                continue;
+            }
+            let patterns = &rule.allowed_headers;
+            let len: usize = patterns
                 .iter()
-                .all(|name| is_listed(&self.allowed_headers, name))
+                .map(|it| size_of::<String>() + it.len())
+                .sum();
+            budget = budget.checked_sub(len * self.headers.len())?;
+            if self.headers.iter().all(|name| is_listed(patterns, name)) {
+                return Some(rule);
+            }
+        }
+        None
     }
+}
 
+impl CorsRule {
     /// Returns whether the rule applies to every origin.
     pub fn allows_any_origin(&self) -> bool {
         self.allowed_origins.iter().any(|origin| origin == ANY)
@@ -190,6 +209,28 @@ pub fn cors_configuration(rules: &[CorsRule]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn request_that_needs_too_many_comparisons_is_not_allowed() {
+        let rule = |patterns: usize| CorsRule {
+            id: None,
+            allowed_origins: vec![ANY.to_owned()],
+            allowed_methods: vec!["PUT".to_owned()],
+            allowed_headers: vec!["x-amz-meta-*".to_owned(); patterns],
+            expose_headers: Vec::new(),
+            max_age_seconds: None,
+        };
+        for (patterns, headers, expected) in [(50, 100, true), (1500, 3, true), (1500, 100, false)]
+        {
+            let request = CorsRequest {
+                origin: "https://a.org",
+                method: "PUT",
+                headers: &vec!["x-amz-meta-a"; headers],
+            };
+            let is_allowed = request.find_rule(&[rule(patterns)]).is_some();
+            assert_eq!(is_allowed, expected, "{patterns} {headers}");
+        }
+    }
 
     #[test]
     fn wildcard_matches_any_text_between_prefix_and_suffix() {

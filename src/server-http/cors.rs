@@ -83,7 +83,7 @@ fn rule_headers(rules: &[CorsRule], method: &Method, request: &HeaderMap) -> Opt
         method,
         headers: &names,
     };
-    let rule = rules.iter().find(|rule| rule.allows(request))?;
+    let rule = request.find_rule(rules)?;
     let (origin, credentials) = match rule.allows_any_origin() {
         true => ("*", ""),
         false => (request.origin, "true"),
