@@ -4,7 +4,7 @@ use http::HeaderMap;
 use types::Timestamp;
 
 use crate::error::{ErrorCode, S3Error};
-use crate::header_value::header_text;
+use crate::header_value::{header_text, non_empty_header};
 use crate::time::parse_http_date;
 
 /// A list of unquoted ETags, or `*`. Weak ETags compare like strong ones, since S3 issues only
@@ -98,10 +98,15 @@ impl ReadConditions {
     }
 
     /// Parses the four given headers. Invalid dates are ignored (RFC 9110, 13.1.3 and 13.1.4).
+    ///
+    /// An empty `If-Match` is ignored, as in MinIO. On a write it fails instead, because ignoring
+    /// it would turn a compare-and-swap with a missing ETag into an overwrite.
     fn from_header_names(headers: &HeaderMap, names: [&str; 4]) -> Result<Self, S3Error> {
         let [matches, none, since, unmodified] = names;
         Ok(Self {
-            if_match: EtagMatch::from_header(headers, matches)?,
+            if_match: non_empty_header(headers, matches)?
+                .map(|text| EtagMatch::parse(matches, &text))
+                .transpose()?,
             if_none_match: EtagMatch::from_header(headers, none)?,
             if_modified_since: header_text(headers, since)?
                 .as_deref()
@@ -306,5 +311,17 @@ mod tests {
         assert_eq!(code(&expected, None), Err(ErrorCode::NoSuchKey));
         assert_eq!(code(&expected, Some("aa")), Ok(()));
         assert!(WriteConditions::default().is_empty());
+    }
+
+    #[test]
+    fn empty_if_match_is_ignored_only_on_reads() {
+        let empty = http::HeaderValue::from_static("");
+        let headers = HeaderMap::from_iter([(http::header::IF_MATCH, empty)]);
+        assert_eq!(
+            ReadConditions::from_headers(&headers).unwrap().if_match,
+            None
+        );
+        let write = WriteConditions::from_headers(&headers).unwrap();
+        assert!(!write.if_match.unwrap().matches("aa"));
     }
 }
