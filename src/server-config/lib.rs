@@ -276,11 +276,21 @@ fn certs_dir(flags: &Flags, settings: &Settings<'_>) -> Option<String> {
 /// Rejects the MinIO flags that are not implemented, and that it would be unsafe to ignore.
 fn reject_unsupported_flags(flags: &Flags) -> Result<(), Error> {
     let unsupported = [
-        ("--config", flags.server.config.is_some()),
-        ("--interface", flags.server.interface.is_some()),
+        // The file can hold the root credential, the listen address and the certificate directory.
+        (
+            "--config",
+            flags.server.config.is_some(),
+            "not implemented; pass the file's pools as arguments, and its settings as flags or variables",
+        ),
+        // The server would listen on networks that the flag excludes.
+        (
+            "--interface",
+            flags.server.interface.is_some(),
+            "not implemented; pass the interface's IP address in --address",
+        ),
     ];
-    match unsupported.into_iter().find(|(_, given)| *given) {
-        Some((name, _)) => Err(Error::setting(name, "not implemented")),
+    match unsupported.into_iter().find(|(_, given, _)| *given) {
+        Some((name, _, reason)) => Err(Error::setting(name, reason)),
         None => Ok(()),
     }
 }

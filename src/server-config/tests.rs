@@ -17,8 +17,14 @@ fn read(line: &str, pairs: &[(&str, &str)]) -> Result<Config, String> {
 #[test]
 fn rejects_invalid_flags() {
     let flags = [
-        ("server --config c.yaml", "--config: not implemented"),
-        ("server --interface eth0 /d", "--interface: not implemented"),
+        (
+            "server --config c.yaml",
+            "--config: not implemented; pass the file's pools as arguments, and its settings as flags or variables",
+        ),
+        (
+            "server --interface eth0 /d",
+            "--interface: not implemented; pass the interface's IP address in --address",
+        ),
         (
             "server --address 9000 /d",
             "--address: \"9000\" is not HOST:PORT or :PORT",
