@@ -35,6 +35,8 @@ pub struct ClientConnection {
     pub address: IpAddr,
     /// Whether the client uses TLS.
     pub secure: bool,
+    /// Whether it is known to use TLS 1.3. Any other secure client counts as using TLS 1.2.
+    pub is_tls13: bool,
 }
 
 /// The caller and condition key values of one request. Handlers obtain permits from it.
@@ -463,6 +465,9 @@ pub fn base_conditions(
     let mut context = ConditionValues::default();
     context.set("aws:SourceIp", caller.address.to_canonical().to_string());
     context.set("aws:SecureTransport", caller.secure.to_string());
+    if caller.secure {
+        context.set("s3:TlsVersion", if caller.is_tls13 { "1.3" } else { "1.2" });
+    }
     set_time(&mut context, now);
     for (name, key) in [(USER_AGENT, "aws:UserAgent"), (REFERER, "aws:Referer")] {
         if let Some(value) = headers.get(name) {

@@ -37,6 +37,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ProtocolVersion;
 
 use crate::admission::Connection;
 use crate::counters::Metrics;
@@ -77,6 +78,8 @@ pub struct Caller {
     pub address: SocketAddr,
     /// Whether the client uses TLS.
     pub scheme: Scheme,
+    /// Whether the client is known to use TLS 1.3.
+    pub is_tls13: bool,
 }
 
 /// The scheme of a client connection.
@@ -283,6 +286,7 @@ impl<S: Service> HttpServer<S> {
         let caller = Caller {
             address: (Ipv4Addr::LOCALHOST, 0).into(),
             scheme: Scheme::Http,
+            is_tls13: false,
         };
         tokio::spawn(async move {
             let (_never_stop, stop) = watch::channel(false);
@@ -369,19 +373,31 @@ impl<S: Service> HttpServer<S> {
             &self.alpn_handlers,
             admission_entry,
         );
-        let caller = |scheme| Caller { address, scheme };
+        let caller = |scheme, is_tls13| Caller {
+            address,
+            scheme,
+            is_tls13,
+        };
         match timeout(self.timeouts.header, negotiated).await {
             Ok(Ok(ConnectionKind::Http(stream))) => {
-                self.serve_http(stream, caller(Scheme::Http), None, admission_entry, stop)
-                    .await;
+                self.serve_http(
+                    stream,
+                    caller(Scheme::Http, false),
+                    None,
+                    admission_entry,
+                    stop,
+                )
+                .await;
             }
             Ok(Ok(ConnectionKind::Https(stream))) => {
+                let is_tls13 =
+                    stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
                 let client_cert = stream.get_ref().1.peer_certificates();
                 let client_cert = client_cert.and_then(|chain| chain.first()).cloned();
                 let client_cert = client_cert.map(|leaf| ClientCertificate(Arc::new(leaf)));
                 self.serve_http(
                     stream,
-                    caller(Scheme::Https),
+                    caller(Scheme::Https, is_tls13),
                     client_cert,
                     admission_entry,
                     stop,
@@ -498,6 +514,7 @@ pub fn to_client_connection(caller: Caller) -> iam::ClientConnection {
     iam::ClientConnection {
         address: caller.address.ip(),
         secure: caller.scheme == Scheme::Https,
+        is_tls13: caller.is_tls13,
     }
 }
 

@@ -15,6 +15,8 @@ pub fn resolve_caller(proxies: &TrustedProxies, mut caller: Caller, headers: &He
     let from = caller.address.ip().to_canonical();
     caller.address.set_ip(client_ip(proxies, from, headers));
     if proxies.trusts(from) {
+        // The version that the proxy negotiated is not that of its client.
+        caller.is_tls13 = false;
         let forwarded = headers.get_all(X_FORWARDED_PROTO).iter().next_back();
         match forwarded.map(HeaderValue::as_bytes) {
             Some(b"https") => caller.scheme = Scheme::Https,
@@ -95,7 +97,15 @@ mod tests {
         }
         let address = SocketAddr::new(from.parse().unwrap(), 80);
         let scheme = Scheme::Http;
-        let caller = resolve_caller(&proxies, Caller { address, scheme }, &map);
+        let caller = resolve_caller(
+            &proxies,
+            Caller {
+                address,
+                scheme,
+                is_tls13: false,
+            },
+            &map,
+        );
         caller.address.ip().to_string()
     }
 
@@ -125,6 +135,7 @@ mod tests {
             let caller = Caller {
                 address: from.parse().unwrap(),
                 scheme: Scheme::Http,
+                is_tls13: false,
             };
             assert_eq!(
                 resolve_caller(&proxies, caller, headers).scheme,

@@ -332,6 +332,7 @@ mod tests {
         let caller = Caller {
             address: ([127, 0, 0, 1], 1).into(),
             scheme: server_http::listen::Scheme::Http,
+            is_tls13: false,
         };
         let result = router.try_handle(method, path, None, &headers, caller);
         result.map(|response| response.status().as_u16())

@@ -47,7 +47,20 @@ pub(super) struct OneOrMany<T>(pub(super) Vec<T>);
 pub(super) struct Pairs<T>(pub(super) Vec<(String, T)>);
 
 /// A string, or a number or boolean converted to one.
-pub(super) struct Scalar(pub(super) String);
+pub(super) struct Scalar {
+    pub(super) text: String,
+    /// Whether it was a number such as `1.2`, which releases below format level 3 reject.
+    pub(super) is_float: bool,
+}
+
+impl Scalar {
+    fn new(value: impl fmt::Display) -> Self {
+        Self {
+            text: value.to_string(),
+            is_float: false,
+        }
+    }
+}
 
 impl<T> Default for Pairs<T> {
     fn default() -> Self {
@@ -74,6 +87,10 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for JsonVisitor<OneOrMany<T>> {
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
         T::deserialize(value::U64Deserializer::new(number)).map(|item| OneOrMany(vec![item]))
+    }
+
+    fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
+        T::deserialize(value::F64Deserializer::new(number)).map(|item| OneOrMany(vec![item]))
     }
 
     fn visit_map<M: MapAccess<'de>>(self, map: M) -> Result<Self::Value, M::Error> {
@@ -128,15 +145,22 @@ impl Visitor<'_> for JsonVisitor<Scalar> {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
-        Ok(Scalar(text.to_owned()))
+        Ok(Scalar::new(text))
     }
 
     fn visit_bool<E: Error>(self, flag: bool) -> Result<Self::Value, E> {
-        Ok(Scalar(flag.to_string()))
+        Ok(Scalar::new(flag))
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
-        Ok(Scalar(number.to_string()))
+        Ok(Scalar::new(number))
+    }
+
+    fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
+        Ok(Scalar {
+            is_float: true,
+            ..Scalar::new(number)
+        })
     }
 }
 

@@ -7,6 +7,7 @@
 use super::action_names;
 use super::context::ConditionValues;
 use super::document::{Document, OneOrMany, Principal as RawPrincipal, Statement};
+use super::keys::TLS_VERSION;
 use super::pattern::Pattern;
 use super::statement::Principal;
 
@@ -43,7 +44,7 @@ const ABSENT_KEYS: &str = "aws:calledvia* aws:federatedprovider aws:multifactora
     aws:sourcevpce aws:tagkeys aws:tokenissuetime aws:vpcsourceip kms:calleraccount \
     kms:encryptioncontext* kms:grantisforawsresource kms:requestalias kms:resourcealiases \
     kms:viaservice s3:accesspointnetworkorigin s3:dataaccesspointaccount s3:dataaccesspointarn \
-    s3:resourceaccount s3:tlsversion";
+    s3:resourceaccount";
 /// Condition keys that are `false` for every request, because no AWS service calls this server.
 const FALSE_KEYS: [&str; 2] = ["aws:principalisawsservice", "aws:viaawsservice"];
 
@@ -133,7 +134,8 @@ fn is_service(name: &str) -> bool {
     SERVICES.split_whitespace().any(|service| service == name)
 }
 
-/// Returns whether a valid policy document has a foreign element.
+/// Returns whether a valid policy document has a foreign element, `s3:TlsVersion` or a number with
+/// a fraction. These need format level 3.
 pub fn has_foreign_elements(text: &str) -> bool {
     let document = serde_json::from_str::<Document>(text);
     document.is_ok_and(|document| document.statement.0.iter().any(has_foreign_element))
@@ -156,7 +158,12 @@ fn has_foreign_element(statement: &Statement) -> bool {
         || names([&statement.action, &statement.not_action])
             .any(|name| !action_names::is_known(name))
         || names([&statement.resource, &statement.not_resource]).any(|arn| is_resource(arn))
-        || keys.any(|(key, _)| classify_key(&key.to_ascii_lowercase()).is_some())
+        || keys.any(|(key, values)| {
+            let key = key.to_ascii_lowercase();
+            key == TLS_VERSION
+                || values.0.iter().any(|value| value.is_float)
+                || classify_key(&key).is_some()
+        })
 }
 
 #[cfg(test)]
@@ -241,6 +248,13 @@ mod tests {
         assert!(effects("Deny", &with("StringEquals")).is_err());
         let direct = json!({"Principal": "*", "Condition": {"Bool": {"aws:ViaAWSService": false}}});
         assert_eq!(effects("Deny", &direct), Ok([DENY, DENY]));
+    }
+
+    #[test]
+    fn deny_by_tls_version_is_accepted_and_needs_the_format_level() {
+        let condition = json!({"NumericLessThan": {"s3:TlsVersion": 1.2}});
+        let elements = json!({"Principal": {"AWS": "*"}, "Condition": condition});
+        assert_eq!(effects("Deny", &elements), Ok([None, None]));
     }
 
     #[test]

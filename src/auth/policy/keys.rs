@@ -2,8 +2,11 @@
 
 use crate::action::Action;
 
+/// The key for the TLS version, which releases below format level 3 reject.
+pub(super) const TLS_VERSION: &str = "s3:tlsversion";
+
 /// Supported keys in lower case, other than those for headers, claims and tags.
-const KEYS: [&str; 31] = [
+const KEYS: [&str; 32] = [
     "aws:currenttime",
     "aws:epochtime",
     "aws:groups",
@@ -30,6 +33,7 @@ const KEYS: [&str; 31] = [
     "s3:prefix",
     "s3:signatureage",
     "s3:signatureversion",
+    TLS_VERSION,
     "s3:versionid",
     "s3:x-amz-content-sha256",
     "s3:x-amz-copy-source",

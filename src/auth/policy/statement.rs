@@ -340,7 +340,7 @@ fn parse_conditions(
     let mut all = Vec::new();
     for (operator, Pairs(keys)) in raw {
         for (key, OneOrMany(values)) in keys {
-            let values: Vec<String> = values.into_iter().map(|Scalar(value)| value).collect();
+            let values: Vec<String> = values.into_iter().map(|value| value.text).collect();
             let condition = Condition::parse(&operator, &key, &values, variables);
             let condition = condition.map_err(MalformedPolicy)?;
             all.push(match keys::is_known(condition.key()) {

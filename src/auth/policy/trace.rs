@@ -131,7 +131,7 @@ fn list_conditions(raw: &RawStatement) -> Vec<ConditionTrace> {
         all.extend(keys.0.iter().map(|(key, values)| ConditionTrace {
             operator: operator.clone(),
             key: key.clone(),
-            expected: values.0.iter().map(|value| value.0.clone()).collect(),
+            expected: values.0.iter().map(|value| value.text.clone()).collect(),
             actual: Vec::new(),
         }));
     }
