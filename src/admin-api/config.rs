@@ -7,6 +7,7 @@ pub(crate) mod idp;
 use std::collections::BTreeSet;
 
 use admin_types::config::{ConfigHelp, ConfigHistoryEntry, KeyHelp};
+use auth::{Action, Identity, Resource};
 use cluster_state::{Command, CommandError, FormatLevel, Revision, SettingsChange};
 use http::{HeaderValue, Method};
 use s3_types::{ErrorCode, Query, S3Error};
@@ -212,6 +213,9 @@ pub(crate) async fn update_settings(
     check_format_level(&settings, ctx.state.format_level)?;
     let checked = ctx.deployment.validate_settings(&settings);
     checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))?;
+    if disables_root(&settings) && !disables_root(&old) {
+        check_other_administrator(ctx).await?;
+    }
     let probed = ctx.deployment.probe_providers(&old, &settings).await;
     probed.map_err(config_error)?;
     let revision = Revision {
@@ -224,6 +228,39 @@ pub(crate) async fn update_settings(
     let applied = HeaderValue::from_static("true");
     response.headers_mut().insert(APPLIED_HEADER, applied);
     Ok(response)
+}
+
+/// Returns whether validated settings have `api root_access=off`, in any of its spellings.
+fn disables_root(settings: &Settings) -> bool {
+    let value = settings.to_env().remove("API_ROOT_ACCESS");
+    matches!(
+        value.unwrap_or_default().to_ascii_lowercase().as_str(),
+        "off" | "false" | "0" | "no" | "disable" | "disabled"
+    )
+}
+
+/// Fails unless the caller or a local user could turn root access on again.
+async fn check_other_administrator(ctx: &AdminContext) -> Result<(), S3Error> {
+    if matches!(ctx.requester.identity(), Identity::User(..)) {
+        return Ok(());
+    }
+    for name in ctx.state.identities.users.keys() {
+        ctx.requester.yield_if_busy().await;
+        let (name, keys) = (Some(name.as_str()), ctx.base_conditions.clone());
+        let user = ctx
+            .requester
+            .simulate_other(&ctx.state, name, keys, ctx.now);
+        if user
+            .is_some_and(|it| it.is_allowed(Action::ConfigUpdate, &Resource::Service, &it.context))
+        {
+            return Ok(());
+        }
+    }
+    Err(config_error(
+        "root_access=off would leave no administrator. Attach the consoleAdmin policy to an enabled \
+         user, or run this command as an OIDC or LDAP administrator."
+            .to_owned(),
+    ))
 }
 
 /// Rejects the settings that nodes of an earlier release would ignore.

@@ -10,6 +10,18 @@ def test_ftp_flags_only_warn():
         assert "--ftp is ignored" in log and "--sftp is ignored" in log
 
 
+def test_root_access_stays_on_without_another_administrator():
+    with Server(drives=1) as server:
+        root, user = admin(server), new_user(server, "consoleAdmin")[0]
+        new_user(server, "readwrite")
+        root.user_disable(user)
+        for value in ("off", "False"):
+            assert_admin_error("XMinioConfigError", root.config_set, "api", {"root_access": value})
+        root.user_enable(user)
+        root.config_set("api", {"root_access": "off"})
+        assert_error("InvalidAccessKeyId", server.client().list_buckets)
+
+
 def test_cors_and_root_access_settings_apply_and_survive_a_restart():
     with Server(drives=1) as server:
         user, s3 = new_user(server, "consoleAdmin")
