@@ -206,6 +206,17 @@ def test_dry_run_reveals_only_what_the_caller_may_list(server):
         admin_request(server, "POST", "lifecycle/dry-run", payload, query, code, user=user, secret=SECRET)
 
 
+def test_dry_run_with_a_tag_filter_needs_permission_to_read_tags(server):
+    bucket = server.bucket()
+    listing = statement("Allow", ["s3:PutLifecycleConfiguration", "s3:ListBucketVersions"], bucket)
+    tags = statement("Allow", "s3:GetObjectTagging", f"{bucket}/own/*")
+    user, _ = new_user(server, new_policy(server, listing, tags))
+    noncurrent = {"NoncurrentVersionExpiration": {"NoncurrentDays": 1}}
+    for prefix, action, code in [("own/", DAYS, 200), ("o", DAYS, 403), ("own/", noncurrent, 403)]:
+        payload = document(rule("a", {"And": {"Prefix": prefix, "Tag": TAG}}, **action))
+        admin_request(server, "POST", "lifecycle/dry-run", payload, f"bucket={bucket}", code, user=user, secret=SECRET)
+
+
 def test_dry_run_is_denied_like_a_listing_of_the_whole_bucket(server):
     bucket, payload = server.bucket(), document(rule("a", **DAYS))
     denial = statement("Deny", "s3:ListBucketVersions", bucket, Condition={"StringEquals": {"s3:prefix": ""}})

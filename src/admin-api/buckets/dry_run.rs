@@ -2,14 +2,15 @@
 
 use auth::{Action, ConditionValues, Resource};
 use s3_types::{ErrorCode, S3Error, parse_lifecycle};
-use types::BucketName;
+use types::{BucketName, ObjectKey};
 
 use crate::context::AdminContext;
 use crate::response::{AdminResponse, json_response};
 
 /// Reports what the rules in the request body would change, from `marker` on.
 ///
-/// The report names keys, so the caller must also be allowed to list what the rules cover.
+/// The report names keys, so the caller must also be allowed to list what the rules cover. A
+/// tag filter reveals tags, and so needs the permission to read them.
 pub(crate) async fn lifecycle(
     name: BucketName,
     marker: Option<String>,
@@ -29,6 +30,21 @@ pub(crate) async fn lifecycle(
     let rules = parse_lifecycle(&ctx.body)?;
     if !rules.upload_prefixes().is_empty() {
         authorize(Action::ListBucketMultipartUploads)?;
+    }
+    for rule in rules.iter().filter(|rule| !rule.filter.tags.is_empty()) {
+        // Only a resource that covers the whole prefix matches this key.
+        let key = ObjectKey::parse(&format!("{}*", rule.filter.key_prefix()));
+        let objects = Resource::Object(
+            name.clone(),
+            key.or_else(|_| ObjectKey::parse("*"))
+                .map_err(|_| ErrorCode::InternalError)?,
+        );
+        let noncurrent = rule.noncurrent.map(|_| Action::GetObjectVersionTagging);
+        for action in noncurrent.into_iter().chain([Action::GetObjectTagging]) {
+            ctx.requester.yield_if_busy().await;
+            ctx.requester
+                .authorize(&ctx.state, action, objects.clone())?;
+        }
     }
     let report = ctx.deployment.dry_run_lifecycle(bucket, rules, marker);
     json_response(&report.await?)
