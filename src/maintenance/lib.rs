@@ -54,7 +54,7 @@ pub use environment::ClusterEnvironment;
 pub use heal_job::{HealJob, KeyHealResult};
 pub use lease_allocator::run_lease_allocator;
 pub use lease_renewal::renew_leases;
-pub use lifecycle_scan::LifecycleScanner;
+pub use lifecycle_scan::{LifecycleAudit, LifecycleScanner};
 pub use migration::{migrate_keys, slot_owners};
 pub use rewrap::{Rewrapper, fail_mismatched_rewraps};
 pub use stats::MaintenanceStats;

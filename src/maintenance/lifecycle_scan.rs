@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster_state::{Bucket, ClusterState, IndexKey};
 use futures_util::future::BoxFuture;
 use lifecycle::{Clock, DayLength, Rules};
-use store::{ExpiryPage, ExpiryScan, LifecycleSource, ScanPosition, Store};
+use store::{ExpiryPage, ExpiryScan, LifecycleChange, LifecycleSource, ScanPosition, Store};
 use tokio::time::{Instant, sleep};
 use types::BucketId;
 
@@ -29,10 +29,14 @@ const BUSY_DUTY_PERCENT: u32 = 20;
 /// The same while no node does.
 const IDLE_DUTY_PERCENT: u32 = 50;
 
+/// Receives each change that this node makes for a rule, with the name of its bucket.
+pub type LifecycleAudit = Box<dyn Fn(&str, LifecycleChange<'_>) + Send + Sync>;
+
 /// Provides the store with the rules in this node's copy of the cluster state.
 struct ClusterLifecycle {
     cluster_state: Arc<ClusterState>,
     day: DayLength,
+    audit: LifecycleAudit,
 }
 
 impl LifecycleSource for ClusterLifecycle {
@@ -43,6 +47,12 @@ impl LifecycleSource for ClusterLifecycle {
 
     fn day(&self) -> DayLength {
         self.day
+    }
+
+    fn record_change(&self, bucket: BucketId, change: LifecycleChange<'_>) {
+        let state = self.cluster_state.view();
+        let name = state.buckets.by_id(bucket).map(|(name, _)| name.as_str());
+        (self.audit)(name.unwrap_or_default(), change);
     }
 }
 
@@ -75,10 +85,12 @@ impl LifecycleScanner {
         store: Arc<Store>,
         environment: Arc<dyn ClusterEnvironment>,
         day: DayLength,
+        audit: LifecycleAudit,
     ) -> Self {
         let source: Arc<dyn LifecycleSource> = Arc::new(ClusterLifecycle {
             cluster_state: Arc::clone(&cluster_state),
             day,
+            audit,
         });
         store.expirer().set_source(&source);
         Self {

@@ -217,10 +217,11 @@ async fn run(
         effective_config(&config, &started.cluster_state.view().settings.current).maintenance;
     let (rate_tx, rate_rx) = watch::channel(rate);
     let rate: MaintenanceConfigWatch = rate_rx.into();
-    let background =
-        BackgroundTasks::start(&config, &rate, &metrics, &mut started, keyring, control);
-    let (drain, draining) = watch::channel(false);
     let sources = event_sources(&config, &started, &listening, log_buffer, auth_failures)?;
+    let telemetry = (&*metrics, &sources.sinks);
+    let background =
+        BackgroundTasks::start(&config, &rate, telemetry, &mut started, keyring, control);
+    let (drain, draining) = watch::channel(false);
     let events = (draining, sources);
     let port = (listening, ports.certificates.clone());
     let node = build_node(&config, &started, &background, events, port, control);
@@ -264,8 +265,8 @@ async fn run(
         }
         () = stop.watch(drain, leave, ports.stop_tx) => {}
     }
-    node.sources.sinks.audit.flush().await;
     background.stop(&started).await;
+    node.sources.sinks.audit.flush().await;
     close(started).await;
     Ok(())
 }
@@ -625,7 +626,7 @@ impl BackgroundTasks {
     fn start(
         config: &Config,
         rate_limits: &MaintenanceConfigWatch,
-        metrics: &Metrics,
+        telemetry: (&Metrics, &Arc<RequestSinks>),
         started: &mut StartedNode,
         keyring: Arc<Keyring>,
         control: &Arc<ServiceControl>,
@@ -640,7 +641,7 @@ impl BackgroundTasks {
         } = &*started;
         let admin_client = cluster_handle.as_ref().map(NodeAdminClient::new);
         let mut tasks = spawn_drive_monitors(started, control);
-        let maintenance = start_maintenance(config, rate_limits, metrics, started, &mut tasks);
+        let maintenance = start_maintenance(config, rate_limits, telemetry, started, &mut tasks);
         tokio::spawn(rebuild::run(
             Arc::clone(topology),
             Arc::clone(cluster_state),
@@ -704,16 +705,18 @@ impl BackgroundTasks {
 fn start_maintenance(
     config: &Config,
     rate_limits: &MaintenanceConfigWatch,
-    metrics: &Metrics,
+    (metrics, sinks): (&Metrics, &Arc<RequestSinks>),
     started: &StartedNode,
     tasks: &mut JoinSet<()>,
 ) -> Maintenance {
     let conditions = ClusterConditions::new(started.cluster_handle.as_ref(), &metrics.demand);
+    let sinks = Arc::clone(sinks);
     let scanner = LifecycleScanner::new(
         Arc::clone(&started.cluster_state),
         Arc::clone(&started.store),
         Arc::<ClusterConditions>::clone(&conditions),
         config.lifecycle_day,
+        Box::new(move |bucket, change| sinks.audit.record_expiry(bucket, change)),
     );
     tasks.spawn(scanner.run());
     Maintenance::start_with_environment(Arc::clone(&started.store), rate_limits.clone(), conditions)

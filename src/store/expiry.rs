@@ -18,6 +18,7 @@ use crate::protocol::preconditions::Preconditions;
 use crate::protocol::write::{DeleteParams, Versioning};
 use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
+use crate::set::lifecycle_source::LifecycleChange;
 use crate::set::{DriveResponses, ErasureSet};
 
 /// How many changes one request makes to a key, so that it ends well within a forwarding timeout.
@@ -189,17 +190,17 @@ impl ErasureSet {
                 .delete_locked(loc, guard.clone(), Some(lease), &delete)
                 .await
             {
-                Ok(_) => self.counters.count_lifecycle_action(action.kind),
+                Ok(_) => {}
                 Err(Error::ObjectLocked) => continue,
                 Err(error) => return Err(error),
             }
-            tracing::debug!(
-                object = self.object_name(&loc.record_key),
-                version = %header.version,
-                action = action.kind.as_str(),
-                rule = action.rule.id,
-                "applied lifecycle rule"
-            );
+            let change = LifecycleChange {
+                key,
+                version: Some(header.version),
+                kind: action.kind,
+                rule: &action.rule.id,
+            };
+            self.record_lifecycle_change(loc, change);
         }
         Ok(false)
     }
@@ -214,17 +215,36 @@ impl ErasureSet {
             return Ok(());
         };
         let deadline = rules.upload_deadline(upload_loc.key.as_str(), header.modified, clock.day);
-        if deadline.is_none_or(|deadline| deadline.at > clock.now) {
+        let Some(deadline) = deadline.filter(|deadline| deadline.at <= clock.now) else {
             return Ok(());
-        }
+        };
+        let change = LifecycleChange {
+            key: upload_loc.key.as_str(),
+            version: None,
+            kind: ActionKind::AbortUpload,
+            rule: &deadline.rule.id,
+        };
         match SetUploads::new(self).abort(upload_loc, clock.now).await {
-            Ok(()) => self
-                .counters
-                .count_lifecycle_action(ActionKind::AbortUpload),
+            Ok(()) => self.record_lifecycle_change(loc, change),
             Err(Error::NoSuchUpload) => {}
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Counts, logs and audits a change.
+    fn record_lifecycle_change(&self, loc: &KeyLocation, change: LifecycleChange<'_>) {
+        self.counters.count_lifecycle_action(change.kind);
+        tracing::debug!(
+            object = self.object_name(&loc.record_key),
+            version = change.version.map(tracing::field::display),
+            action = change.kind.as_str(),
+            rule = change.rule,
+            "applied lifecycle rule"
+        );
+        if let Some(source) = self.lifecycle.get() {
+            source.record_change(loc.record_key.bucket(), change);
+        }
     }
 
     /// Returns whether a lifecycle rule determines when an upload is aborted.

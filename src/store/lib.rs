@@ -104,7 +104,7 @@ pub use record::metadata::{
 };
 pub use set::SetConfig;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
-pub use set::lifecycle_source::LifecycleSource;
+pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
 pub use shards::Verification;
 pub use shards::staging::Body;
 pub use shards::stream::StoredVersion;

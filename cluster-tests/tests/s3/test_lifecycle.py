@@ -235,8 +235,10 @@ def test_long_history_is_trimmed_by_one_scan(server):
     )
 
 
-def test_rule_replaces_the_default_upload_expiry_and_survives_a_restart():
+def test_rule_replaces_the_default_upload_expiry_and_survives_a_restart(tmp_path):
+    audit = tmp_path / "audit.log"
     variables = {
+        "SARSEN_AUDIT_FILE": str(audit),
         **SHORT_DAY,
         "SARSEN_API_STALE_UPLOADS_EXPIRY": "1s",
         "SARSEN_API_STALE_UPLOADS_CLEANUP_INTERVAL": "1s",
@@ -259,6 +261,14 @@ def test_rule_replaces_the_default_upload_expiry_and_survives_a_restart():
             return [server.sample("node", f'sarsen_lifecycle_actions_total{{action="{name}"') for name in actions]
 
         wait_until("both changes are counted", lambda: counts() == [1, 1])
+        wait_until("both changes are audited", lambda: audit.read_text().count("ILMExpiry") == 2)
+        server.stop()
+        records = [json.loads(line) for line in audit.read_text().splitlines() if "ILMExpiry" in line]
+        assert all(it["api"] == {"name": "ILMExpiry", "bucket": bucket, "object": "ruled"} for it in records)
+        assert sorted((it["tags"] for it in records), key=len) == [
+            {"ilm-action": "abort-upload", "ilm-rule-id": "short"},
+            {"ilm-action": "delete-object", "ilm-rule-id": "short", "version-id": "null"},
+        ]
 
 
 def test_short_day_is_refused_outside_development(tmp_path):

@@ -179,6 +179,28 @@ impl Audit {
             .for_each(|target| target.push(&record));
     }
 
+    /// Records a deletion, delete marker or aborted upload for a lifecycle rule.
+    pub fn record_expiry(&self, bucket: &str, change: store::LifecycleChange<'_>) {
+        let targets = self.targets();
+        if targets.is_empty() {
+            return;
+        }
+        let mut record = json!({
+            "version": "1",
+            "deploymentid": self.node_info.deployment,
+            "time": iso8601(Timestamp::from_millis(clock_ms())),
+            "event": "ilm:expiry",
+            "trigger": "ilm:expiry",
+            "api": { "name": "ILMExpiry", "bucket": bucket, "object": change.key },
+            "requestNode": self.node_info.node,
+            "tags": { "ilm-action": change.kind.as_str(), "ilm-rule-id": change.rule },
+        });
+        if let Some(version) = change.version {
+            record["tags"]["version-id"] = version.to_string().into();
+        }
+        targets.iter().for_each(|target| target.push(&record));
+    }
+
     /// Waits up to `FLUSH_TIMEOUT` for queued audit records to be delivered.
     pub async fn flush(&self) {
         join_all(
