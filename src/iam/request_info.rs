@@ -27,6 +27,8 @@ const CREDENTIAL_ERRORS: [ErrorCode; 7] = [
 pub struct RequestInfo {
     /// The S3 operation, such as `PutObject`.
     pub operation: Option<&'static str>,
+    /// The MinIO extension that the request uses, such as `snowball`.
+    pub extension: Option<&'static str>,
     /// The caller, if authentication succeeded.
     pub ctx: Option<Arc<RequestContext>>,
     /// The S3 error code, if the request failed.

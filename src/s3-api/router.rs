@@ -127,6 +127,7 @@ impl S3Handler {
             .record_identity(&authenticated.identity);
         let request = request?;
         info.operation = Some(request.op.name());
+        info.extension = request.extension.as_ref().map(Extension::name);
         if let (Some(tracker), Some(bucket)) = (&body_state.tracker, request.op.bucket())
             && authenticated.state.buckets.contains_key(bucket.as_str())
         {

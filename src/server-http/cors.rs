@@ -17,6 +17,7 @@ use http::header::{
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{Either, Full};
 use iam::IncomingBody;
+use prometheus::IntCounterVec;
 use s3_types::{CorsRequest, CorsRule, ErrorCode, S3Error};
 use server_config::CorsOrigins;
 
@@ -35,6 +36,8 @@ pub struct Cors<S> {
     pub origins: CorsOrigins,
     /// Finds the rules that replace `origins`.
     pub bucket_rules: BucketRulesLookup,
+    /// Counts preflight requests by `result`.
+    pub preflights: IntCounterVec,
     /// The wrapped service.
     pub inner: S,
 }
@@ -142,6 +145,14 @@ impl<S: Service> Service for Cors<S> {
             (true, None) => preflight(request_headers, allowed.is_some()).map(Either::Left),
             (false, _) => self.inner.call(request, caller).await.map(Either::Right),
         };
+        if is_preflight {
+            let result = if response.status().is_success() {
+                "allowed"
+            } else {
+                "denied"
+            };
+            self.preflights.with_label_values(&[result]).inc();
+        }
         let headers = response.headers_mut();
         headers.append(VARY, HeaderValue::from_static("Origin"));
         if let Some(found) = by_rules {

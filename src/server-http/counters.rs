@@ -39,6 +39,10 @@ pub struct Metrics {
     pub panics: IntCounter,
     /// Signed requests whose date is too far from this node's clock.
     pub skewed: IntCounter,
+    /// Requests that use one of MinIO's extensions, by `extension`.
+    pub extensions: IntCounterVec,
+    /// CORS preflight requests, by `result`.
+    pub preflights: IntCounterVec,
     /// Requests and traffic by bucket.
     pub buckets: Arc<BucketStats>,
     /// The web console's activity.
@@ -91,6 +95,16 @@ impl Metrics {
                 "minio_s3_requests_rejected_timestamp_total",
                 "S3 requests rejected because their date is too far from this node's clock.",
             )?,
+            extensions: labeled_counter(
+                "sarsen_s3_extension_requests_total",
+                "S3 requests that use one of MinIO's extensions.",
+                ("extension", &["force-delete", "snowball", "zip"]),
+            )?,
+            preflights: labeled_counter(
+                "sarsen_cors_preflights_total",
+                "CORS preflight requests.",
+                ("result", &["allowed", "denied"]),
+            )?,
             buckets: Arc::default(),
             console: ConsoleCounters::new()?,
         })
@@ -111,4 +125,17 @@ impl Metrics {
     pub fn record_aborted_response(&self, api: &'static str) {
         self.server_errors.with_label_values(&[api]).inc();
     }
+}
+
+/// Creates a counter with one label, whose series are reported from zero.
+fn labeled_counter(
+    name: &str,
+    help: &str,
+    (label, values): (&str, &[&str]),
+) -> prometheus::Result<IntCounterVec> {
+    let counter = IntCounterVec::new(Opts::new(name, help), &[label])?;
+    for value in values {
+        counter.get_metric_with_label_values(&[value])?;
+    }
+    Ok(counter)
 }

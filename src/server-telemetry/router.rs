@@ -173,6 +173,9 @@ impl<N: MonitoredNode, S: Service> Service for Router<N, S> {
             if info.and_then(|it| it.error_code) == Some(ErrorCode::RequestTimeTooSkewed.as_str()) {
                 self.metrics.skewed.inc();
             }
+            if let Some(name) = info.and_then(|it| it.extension) {
+                self.metrics.extensions.with_label_values(&[name]).inc();
+            }
         }
         response.map(Either::Right)
     }

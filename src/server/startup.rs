@@ -557,12 +557,14 @@ fn build_service(
         );
         let bucket_rules = bucket_cors_rules(config, &node.cluster_state);
         let (node, metrics) = (Arc::clone(&node), Arc::clone(&metrics));
+        let preflights = metrics.preflights.clone();
         let service = Router::new(node, metrics, config.metrics, s3);
         let inner = AdminRouter::new(admin, sts, service, tasks);
         let origins = config.cors_origins.clone();
         Cors {
             origins,
             bucket_rules,
+            preflights,
             inner,
         }
     });

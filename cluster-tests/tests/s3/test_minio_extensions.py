@@ -16,7 +16,7 @@ import minio
 import pytest
 from minio.commonconfig import SnowballObject
 
-from harness import MIB, PASSWORD, SECRET, USER, assert_error
+from harness import MIB, PASSWORD, SECRET, USER, Server, assert_error
 from harness.cli import client_and_bucket
 from harness.iam import new_policy, new_user, policy, statement
 from harness.s3 import list_keys, put, set_versioning, versioned_bucket
@@ -349,3 +349,16 @@ def test_corrupt_zip_returns_an_error(server):
     for archive in (b"", b"no archive", valid[10:], valid.replace(b"content", b"CONTENT")):
         put(s3, bucket, "a.zip", archive)
         assert_error("InvalidRequest", s3.get_object, Bucket=bucket, Key="a.zip/b")
+
+
+def test_extensions_and_preflight_requests_are_counted():
+    with Server(drives=1, variables={"SARSEN_PROMETHEUS_AUTH_TYPE": "public"}) as server:
+        bucket = server.bucket()
+        server.signed_request("PUT", f"/{bucket}/t", build_tar([("a", b"")]), SNOWBALL)
+        server.raw_request("OPTIONS", "/", None, {"origin": "https://a.org", "access-control-request-method": "GET"})
+        for series, count in [
+            ('sarsen_s3_extension_requests_total{extension="snowball"', 1),
+            ('sarsen_s3_extension_requests_total{extension="zip"', 0),
+            ('sarsen_cors_preflights_total{result="allowed"', 1),
+        ]:
+            assert server.sample("node", series) == count, series

@@ -40,6 +40,15 @@ pub struct SnowballOptions {
 }
 
 impl Extension {
+    /// Returns the name for metrics.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::ForceDelete => "force-delete",
+            Self::Snowball(_) => "snowball",
+            Self::ZipMember(_) | Self::ZipListing(_) => "zip",
+        }
+    }
+
     /// Returns the extension that applies to `op`. For a ZIP member, changes the key of `op` to
     /// that of the archive, which is what policies must see.
     pub(super) fn parse(headers: &HeaderMap, op: &mut Op) -> Result<Option<Self>, S3Error> {
