@@ -4,6 +4,7 @@ mod admin;
 mod alias;
 mod anonymous;
 mod batch;
+mod bucket_access;
 mod buckets;
 mod cors;
 mod cp;
@@ -185,6 +186,12 @@ pub(crate) enum Command {
     /// Manage a bucket's CORS rules.
     #[command(subcommand)]
     Cors(cors::CorsCommand),
+    /// Manage a bucket's public access block.
+    #[command(subcommand)]
+    PublicAccess(bucket_access::PublicAccessCommand),
+    /// Manage a bucket's object ownership, which can disable ACLs.
+    #[command(subcommand)]
+    Ownership(bucket_access::OwnershipCommand),
     /// Manage default bucket encryption.
     #[command(subcommand)]
     Encrypt(encrypt::EncryptCommand),
@@ -280,6 +287,8 @@ impl Command {
             Self::Support(support) => support.command.run(&session).await,
             Self::Version(subcommand) => subcommand.run(&session).await,
             Self::Cors(subcommand) => subcommand.run(&session).await,
+            Self::PublicAccess(subcommand) => subcommand.run(&session).await,
+            Self::Ownership(subcommand) => subcommand.run(&session).await,
             Self::Encrypt(subcommand) => subcommand.run(&session).await,
             Self::Ilm(subcommand) => subcommand.run(&session).await,
             Self::Batch(subcommand) => subcommand.run(&session).await,

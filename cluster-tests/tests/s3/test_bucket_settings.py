@@ -122,6 +122,21 @@ def test_client_sets_shows_and_removes_cors_rules(server):
     assert mc.records("cors", "get", target) == [{"status": "not found"}]
 
 
+def test_client_manages_public_access_block_and_ownership(server):
+    mc, bucket, target = client_and_bucket(server)
+    s3 = server.client()
+    for flags, count in [([], 4), (["--block-public-policy"], 1)]:
+        mc("public-access", "set", target, *flags)
+        stored = s3.get_public_access_block(Bucket=bucket)["PublicAccessBlockConfiguration"]
+        assert stored["BlockPublicPolicy"] and sum(stored.values()) == count
+        assert mc.records("public-access", "get", target)[0]["publicAccessBlock"] == stored
+    mc("ownership", "set", target, "BucketOwnerEnforced")
+    assert mc("ownership", "get", target).strip() == "BucketOwnerEnforced"
+    for command in ("public-access", "ownership"):
+        mc(command, "remove", target)
+        assert mc(command, "get", target).startswith("No ")
+
+
 def test_deleting_cors_rules_accepts_the_action_names_of_aws_and_minio(server):
     bucket = server.bucket()
     for name in ("s3:PutBucketCORS", "s3:DeleteBucketCors"):
