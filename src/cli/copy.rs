@@ -49,6 +49,8 @@ pub(crate) struct CopyOptions {
     pub(crate) tags: Option<HeaderValue>,
     /// Whether the source is removed after a successful copy.
     pub(crate) remove_source: bool,
+    /// Whether the sources are files inside ZIP objects, which the server cannot copy by itself.
+    pub(crate) is_source_in_zip: bool,
     /// Whether file mode, owner and timestamps are preserved.
     pub(crate) preserve_attrs: bool,
     /// Whether each object must be written with a single request.
@@ -362,14 +364,14 @@ impl Copier {
             }
             Location::Remote(remote) => remote,
         };
-        let same_alias = object.remote.alias == remote.alias;
+        let is_server_side = object.remote.alias == remote.alias && !self.options.is_source_in_zip;
         let no_overrides = self.options.headers.is_empty()
             && self.options.tags.is_none()
             && self.options.algorithm.is_none();
-        if same_alias {
+        if is_server_side {
             self.progress.inc(object.entry.size);
         }
-        if same_alias && no_overrides && object.entry.size <= COPY_PART_LEN {
+        if is_server_side && no_overrides && object.entry.size <= COPY_PART_LEN {
             return copy_in_one_request(&object, &self.new_upload(remote, HeaderMap::new())?).await;
         }
         let object = object.with_metadata().await?;
@@ -385,7 +387,7 @@ impl Copier {
             headers.insert("x-amz-tagging", tags::header(&tags)?);
         }
         let mut upload = self.new_upload(remote, headers)?;
-        if !same_alias {
+        if !is_server_side {
             let stream = object.download(None).await?;
             return match self.options.disable_multipart {
                 true => upload.run_single_put(stream).await,

@@ -318,6 +318,18 @@ def test_zip_members_are_read_and_listed(server, monkeypatch):
     assert mc.raw("cat", "--zip", f"{target}/a.zip/dir/large") == large
 
 
+def test_client_copies_files_out_of_a_zip(server, tmp_path):
+    mc, bucket, target = client_and_bucket(server)
+    s3 = server.client()
+    put(s3, bucket, "a.zip", build_zip({"top": b"1", "dir/a": b"2", "dir/sub/b": b"3"}))
+    mc("cp", "--zip", f"{target}/a.zip/top", tmp_path / "top")
+    assert (tmp_path / "top").read_bytes() == b"1"
+    mc("cp", "--zip", "--recursive", f"{target}/a.zip/dir/", f"{target}/out/")
+    mc.assert_fails("use cp", "mv", "--zip", f"{target}/a.zip/top", tmp_path / "moved")
+    s3.delete_object(Bucket=bucket, Key="a.zip")
+    assert contents(s3, bucket) == {"out/a": b"2", "out/sub/b": b"3"}
+
+
 def test_responses_for_a_path_inside_a_zip_vary_by_the_extract_header(server):
     bucket = server.bucket()
     put(server.client(), bucket, "a.zip", build_zip({"b": b"x"}))

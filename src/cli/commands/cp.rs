@@ -172,6 +172,9 @@ pub(crate) struct CpArgs {
     /// Copy this version of the source.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "rewind"])]
     version_id: Option<String>,
+    /// Copy files from inside a ZIP object, such as ALIAS/BUCKET/archive.zip/FILE.
+    #[arg(long, conflicts_with_all = ["version_id", "rewind"])]
+    pub(super) zip: bool,
     #[command(flatten)]
     when: RewindArgs,
     #[command(flatten)]
@@ -206,6 +209,10 @@ impl CpArgs {
                     .to_owned(),
             ));
         }
+        if remove_source && self.zip {
+            let message = "mv cannot remove a file from a ZIP object: use cp";
+            return Err(Error::Usage(message.to_owned()));
+        }
         let target = self.paths.pop().unwrap_or_default();
         let target = session.parse_location(&target);
         let lock_headers = self.lock.headers();
@@ -224,6 +231,7 @@ impl CpArgs {
         }
         let mut options = CopyOptions {
             remove_source,
+            is_source_in_zip: self.zip,
             parts: self.multipart.part_options(),
             ..self.transfer.copy_options()?
         };
