@@ -9,7 +9,7 @@ from harness import MIB, assert_error, wait_until
 from harness.browser import run_shell
 from harness.iam import new_user, policy, statement
 from harness.lifecycle import EXPIRY_SECONDS, PAST, put_rules, rule
-from harness.s3 import list_keys
+from harness.s3 import list_keys, versioned_bucket
 
 
 def test_general_settings_take_effect(server, console):
@@ -44,6 +44,19 @@ def test_general_settings_take_effect(server, console):
     console.click("Also delete all objects and versions", "checkbox")
     console.submit("Delete")
     assert_error("NoSuchBucket", s3.list_objects_v2, Bucket=bucket)
+
+
+def test_versioning_exclusions_take_effect(server, console):
+    s3 = server.client()
+    bucket = versioned_bucket(server, s3)
+    console.goto(f"/bucket?bucket={bucket}")
+    console.click("Edit exclusions")
+    console.fill("Excluded prefixes", "tmp/\n\na&b/\n")
+    console.click("Exclude keys that end with a slash", "checkbox")
+    console.submit("Save exclusions")
+    console.expect_text("No versions are kept of: tmp/, a&b/, folder markers")
+    for key, is_versioned in [("a&b/k", False), ("folder/", False), ("k", True)]:
+        assert (s3.put_object(Bucket=bucket, Key=key).get("VersionId", "null") != "null") == is_versioned, key
 
 
 def test_public_prefix_exposes_only_that_prefix_and_keeps_other_statements(server, console):

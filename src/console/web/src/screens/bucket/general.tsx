@@ -7,10 +7,14 @@ import { useMay } from "../../session";
 import {
   Async,
   Button,
+  Checkbox,
   Form,
+  FormDialog,
+  Notice,
   PairsEditor,
   Select,
   Status,
+  TextArea,
   TextField,
   confirmAction,
   openDialog,
@@ -59,7 +63,9 @@ export function General({ bucket }: { bucket: string }) {
           {(response) => (
             <>
               <Versioning bucket={bucket} status={childText(response?.xml, "Status")} />
-              <Exclusions xml={response?.xml} />
+              {childText(response?.xml, "Status") === "Enabled" && (
+                <Exclusions bucket={bucket} xml={response?.xml} />
+              )}
             </>
           )}
         </Async>
@@ -125,13 +131,64 @@ function Versioning({ bucket, status }: { bucket: string; status: string }) {
   );
 }
 
-/** Lists the keys that keep no versions. They are set with `sarsen version enable`. */
-function Exclusions({ xml }: { xml?: Element | null }) {
-  const excluded = children(xml, "ExcludedPrefixes").map((it) => visible(childText(it, "Prefix")));
-  if (childText(xml, "ExcludeFolders") === "true") excluded.push("folder markers");
-  return excluded.length ? (
-    <p class="muted">No versions are kept of: {excluded.join(", ")}</p>
-  ) : null;
+/** Lists the keys that keep no versions. */
+function Exclusions({ bucket, xml }: { bucket: string; xml?: Element | null }) {
+  const prefixes = children(xml, "ExcludedPrefixes").map((it) => childText(it, "Prefix"));
+  const folders = childText(xml, "ExcludeFolders") === "true";
+  const excluded = [...prefixes.map(visible), ...(folders ? ["folder markers"] : [])];
+  return (
+    <div class="intro">
+      <p class="muted">
+        {excluded.length
+          ? `No versions are kept of: ${excluded.join(", ")}`
+          : "Versions are kept of all keys."}
+      </p>
+      <Button onClick={() => openDialog(<ExclusionsDialog {...{ bucket, prefixes, folders }} />)}>
+        Edit exclusions
+      </Button>
+    </div>
+  );
+}
+
+function ExclusionsDialog(stored: { bucket: string; prefixes: string[]; folders: boolean }) {
+  const [text, setText] = useState(stored.prefixes.join("\n"));
+  const [folders, setFolders] = useState(stored.folders);
+  const prefixes = text.split("\n").filter((line) => line.trim());
+  const elements = prefixes.map(
+    (prefix) => `<ExcludedPrefixes><Prefix>${escapeXml(prefix)}</Prefix></ExcludedPrefixes>`,
+  );
+  if (folders) elements.push("<ExcludeFolders>true</ExcludeFolders>");
+  const flags = prefixes.length ? ["--excluded-prefixes", prefixes.join(",")] : [];
+  if (folders) flags.push("--exclude-folders");
+  return (
+    <FormDialog
+      title="Versioning exclusions"
+      submitLabel="Save exclusions"
+      success="Exclusions saved"
+      command={command("version", "enable", `${ALIAS}/${stored.bucket}`, ...flags)}
+      onSubmit={() =>
+        saveSetting(
+          stored.bucket,
+          "versioning",
+          "s3:PutBucketVersioning",
+          `<VersioningConfiguration><Status>Enabled</Status>${elements.join("")}</VersioningConfiguration>`,
+        )
+      }
+    >
+      <Notice tone="warning">Overwriting or deleting an excluded key is permanent.</Notice>
+      <TextArea
+        label="Excluded prefixes"
+        hint="Up to 10, one per line. * and ? are wildcards. Not possible with object lock."
+        value={text}
+        onChange={setText}
+      />
+      <Checkbox
+        label="Exclude keys that end with a slash"
+        checked={folders}
+        onChange={() => setFolders(!folders)}
+      />
+    </FormDialog>
+  );
 }
 
 function QuotaForm({ bucket, size }: { bucket: string; size: number }) {
