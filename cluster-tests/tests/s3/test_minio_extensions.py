@@ -225,10 +225,11 @@ def test_snowball_decodes_s2_from_minio_go(server):
     assert contents(server.client(), bucket) == S2_FILES
 
 
-def test_snowball_decodes_bzip2(server):
+def test_snowball_decodes_bzip2_and_guesses_content_types(server):
     bucket = server.bucket()
     assert server.signed_request("PUT", f"/{bucket}/t", bz2.compress(build_tar(S2_FILES.items())), SNOWBALL)[0] == 200
     assert contents(server.client(), bucket) == S2_FILES
+    assert server.client().head_object(Bucket=bucket, Key="1.txt")["ContentType"] == "text/plain"
 
 
 def test_snowball_applies_options_and_entry_metadata(server):

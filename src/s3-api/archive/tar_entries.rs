@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use bzip2::bufread::MultiBzDecoder;
 use flate2::bufread::MultiGzDecoder;
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use lz4_flex::frame::FrameDecoder;
 use s3_types::{ErrorCode, ObjectHeaders, S3Error, SnowballOptions};
@@ -106,7 +107,8 @@ pub(crate) fn read_entries(
         let key = is_wanted.then(|| entry_key(&entry.path_bytes(), kind, &options.prefix));
         match key.and_then(Result::transpose) {
             Some(key) => {
-                let object = key.and_then(|key| Ok((key, stored_headers(&mut entry)?)));
+                let object = key
+                    .and_then(|key| stored_headers(&mut entry, &key).map(|headers| (key, headers)));
                 if !accept(TarEntry { object, size, data }) {
                     return Ok(());
                 }
@@ -179,8 +181,12 @@ fn entry_key(path: &[u8], kind: EntryType, prefix: &str) -> Result<Option<Object
     key.map(Some).map_err(|error| invalid(&error.to_string()))
 }
 
-/// Returns the headers that MinIO's SDKs put in an entry's PAX records.
-fn stored_headers(entry: &mut tar::Entry<'_, impl Read>) -> Result<ObjectHeaders, S3Error> {
+/// Returns the headers that MinIO's SDKs put in an entry's PAX records. The content type defaults
+/// to that of the key's extension.
+fn stored_headers(
+    entry: &mut tar::Entry<'_, impl Read>,
+    key: &ObjectKey,
+) -> Result<ObjectHeaders, S3Error> {
     let mut headers = HeaderMap::new();
     for record in entry
         .pax_extensions()
@@ -213,6 +219,11 @@ fn stored_headers(entry: &mut tar::Entry<'_, impl Read>) -> Result<ObjectHeaders
             )));
         }
         headers.append(name, value);
+    }
+    if let Some(guessed) = mime_guess::from_path(key.as_str()).first_raw() {
+        headers
+            .entry(CONTENT_TYPE)
+            .or_insert(HeaderValue::from_static(guessed));
     }
     ObjectHeaders::from_headers(&headers)
 }
