@@ -338,6 +338,7 @@ impl Command {
         match self {
             Self::Ls(ls) => ls.zip,
             Self::Cat(cat) => cat.zip,
+            Self::Head(head) => head.zip,
             Self::Cp(cp) => cp.zip,
             _ => false,
         }

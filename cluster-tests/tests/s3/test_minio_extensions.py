@@ -325,6 +325,7 @@ def test_client_copies_files_out_of_a_zip(server, tmp_path):
     put(s3, bucket, "a.zip", build_zip({"top": b"1", "dir/a": b"2", "dir/sub/b": b"3"}))
     mc("cp", "--zip", f"{target}/a.zip/top", tmp_path / "top")
     assert (tmp_path / "top").read_bytes() == b"1"
+    assert mc.raw("head", "--zip", f"{target}/a.zip/top") == b"1"
     mc("cp", "--zip", "--recursive", f"{target}/a.zip/dir/", f"{target}/out/")
     mc.assert_fails("use cp", "mv", "--zip", f"{target}/a.zip/top", tmp_path / "moved")
     s3.delete_object(Bucket=bucket, Key="a.zip")

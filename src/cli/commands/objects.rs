@@ -90,6 +90,9 @@ pub(crate) struct HeadArgs {
     /// Number of lines to print.
     #[arg(short = 'n', long, default_value_t = 10)]
     lines: usize,
+    /// Read a file inside a ZIP object, such as ALIAS/BUCKET/archive.zip/FILE.
+    #[arg(long, conflicts_with = "rewind")]
+    pub(super) zip: bool,
     /// Read this object version.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with = "rewind")]
     version_id: Option<String>,
