@@ -110,7 +110,11 @@ impl Error {
 
     /// Returns a suggested remedy, if one is known.
     fn hint(&self) -> Option<&'static str> {
+        let is_locked = matches!(self, Self::Api(error) if error.message.contains("object lock"));
         Some(match self.code() {
+            "AccessDenied" if is_locked => {
+                "Use `retention info` and `legalhold info` to see what protects the version"
+            }
             "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
                 "Check the credentials with `alias list` and update them with `alias set`"
             }
