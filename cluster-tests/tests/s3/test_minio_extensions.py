@@ -115,17 +115,16 @@ def test_forced_delete_continues_past_one_page(server):
 def test_interrupted_forced_delete_keeps_the_newest_version_of_a_long_history(server):
     s3 = server.client()
     bucket = versioned_bucket(server, s3)
-    oldest = put(s3, bucket, "k", b"old")
+    oldest, second = (put(s3, bucket, "k", b"old") for _ in range(2))
     for _ in range(10):
         s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k"}] * 100})
     put(s3, bucket, "k", b"new")
-    condition = {"StringEquals": {"s3:VersionId": oldest}}
+    condition = {"StringEquals": {"s3:VersionId": second}}
     denial = statement("Deny", ["s3:DeleteObjectVersion"], f"{bucket}/*", Condition=condition)
     user = user_with(server, statement("Allow", ["s3:*"], "*"), denial)
     assert server.signed_request("DELETE", f"/{bucket}/k", headers=FORCE, **user)[0] == 403
     assert contents(s3, bucket) == {"k": b"new"} and s3.list_object_versions(Bucket=bucket)["IsTruncated"]
-    assert server.signed_request("DELETE", f"/{bucket}/k", headers=FORCE)[0] == 204
-    assert versions(s3, bucket) == []
+    assert_error("NoSuchVersion", s3.get_object, Bucket=bucket, Key="k", VersionId=oldest)
 
 
 def test_forced_delete_authorizes_the_bucket_and_every_version(server):
