@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use bzip2::bufread::MultiBzDecoder;
+use bzip2::bufread::BzDecoder;
 use flate2::bufread::MultiGzDecoder;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -23,6 +23,9 @@ const EXPANDED_MAX: u64 = 5 << 30;
 /// An archive may expand to this many times its size, or to [`EXPANDED_MIN`] if that is more.
 const EXPANSION_FACTOR_MAX: u64 = 200;
 const EXPANDED_MIN: u64 = 64 << 20;
+/// An archive may have this many LZ4 frames or bzip2 streams, plus one per [`BYTES_PER_FRAME_MIN`].
+const FRAMES_MIN: usize = 1024;
+const BYTES_PER_FRAME_MIN: usize = 16 << 10;
 /// Maximum size of the headers of one entry, which the tar library buffers entirely.
 const HEADERS_LEN_MAX: u64 = 64 << 10;
 /// Limits the memory of the Zstandard decoder to 16 MiB.
@@ -59,8 +62,23 @@ impl Read for LimitedReader<'_> {
     }
 }
 
+/// How many more LZ4 frames or bzip2 streams an archive may have. Each makes its decoder clear
+/// megabytes of memory, even if it is empty.
+struct FramesLeft(usize);
+
+impl FramesLeft {
+    fn for_archive(archive: &[u8]) -> Self {
+        Self(FRAMES_MIN + archive.len() / BYTES_PER_FRAME_MIN)
+    }
+
+    fn count_one(&mut self) -> io::Result<()> {
+        self.0 = self.0.checked_sub(1).ok_or(io::ErrorKind::FileTooLarge)?;
+        Ok(())
+    }
+}
+
 /// Decodes concatenated LZ4 frames. The library reports the end of each as the end of the input.
-struct Lz4Frames<'a>(FrameDecoder<&'a [u8]>);
+struct Lz4Frames<'a>(FrameDecoder<&'a [u8]>, FramesLeft);
 
 impl Read for Lz4Frames<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -70,6 +88,24 @@ impl Read for Lz4Frames<'_> {
             if read > 0 || self.0.get_ref().len() == left {
                 return Ok(read);
             }
+            self.1.count_one()?;
+        }
+    }
+}
+
+/// Decodes concatenated bzip2 streams.
+struct Bzip2Streams<'a>(BzDecoder<&'a [u8]>, FramesLeft);
+
+impl Read for Bzip2Streams<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = self.0.read(buffer)?;
+            let rest = *self.0.get_ref();
+            if read > 0 || rest.is_empty() || buffer.is_empty() {
+                return Ok(read);
+            }
+            self.1.count_one()?;
+            self.0 = BzDecoder::new(rest);
         }
     }
 }
@@ -138,6 +174,7 @@ fn send_data(entry: &mut impl Read, mut size: u64, sender: &mpsc::Sender<Bytes>)
 }
 
 fn decompress(archive: &[u8]) -> Result<Box<dyn Read + '_>, S3Error> {
+    let frames = FramesLeft::for_archive(archive);
     Ok(match archive {
         // An uncompressed archive starts with a file name, which may look like any magic number.
         _ if archive.get(257..262) == Some(b"ustar") => Box::new(archive),
@@ -150,8 +187,8 @@ fn decompress(archive: &[u8]) -> Result<Box<dyn Read + '_>, S3Error> {
             Box::new(decoder)
         }
         _ if archive.starts_with(s2::MAGIC) => Box::new(S2Reader::new(archive)),
-        [b'B', b'Z', b'h', ..] => Box::new(MultiBzDecoder::new(archive)),
-        [0x04, 0x22, 0x4d, 0x18, ..] => Box::new(Lz4Frames(FrameDecoder::new(archive))),
+        [b'B', b'Z', b'h', ..] => Box::new(Bzip2Streams(BzDecoder::new(archive), frames)),
+        [0x04, 0x22, 0x4d, 0x18, ..] => Box::new(Lz4Frames(FrameDecoder::new(archive), frames)),
         _ => Box::new(archive),
     })
 }
@@ -251,6 +288,20 @@ mod tests {
     use lz4_flex::frame::FrameEncoder;
 
     use super::*;
+
+    #[test]
+    fn rejects_a_flood_of_empty_frames() {
+        let bzip2 = b"BZh1\x17\x72\x45\x38\x50\x90\0\0\0\0".to_vec();
+        for frame in [bzip2, FrameEncoder::new(Vec::new()).finish().unwrap()] {
+            let decode = |count| {
+                let archive = frame.repeat(count);
+                let result = decompress(&archive).unwrap().read_to_end(&mut Vec::new());
+                result.map_err(|error| error.kind())
+            };
+            assert_eq!(decode(10), Ok(0));
+            assert_eq!(decode(2 * FRAMES_MIN), Err(io::ErrorKind::FileTooLarge));
+        }
+    }
 
     #[test]
     fn decodes_every_frame_of_an_lz4_stream() {
