@@ -6,7 +6,7 @@ use crate::action::Action;
 pub(super) const TLS_VERSION: &str = "s3:tlsversion";
 
 /// Supported keys in lower case, other than those for headers, claims and tags.
-const KEYS: [&str; 32] = [
+const KEYS: [&str; 31] = [
     "aws:currenttime",
     "aws:epochtime",
     "aws:groups",
@@ -33,7 +33,6 @@ const KEYS: [&str; 32] = [
     "s3:prefix",
     "s3:signatureage",
     "s3:signatureversion",
-    TLS_VERSION,
     "s3:versionid",
     "s3:x-amz-content-sha256",
     "s3:x-amz-copy-source",
@@ -114,7 +113,7 @@ pub(super) fn is_per_object(key: &str) -> bool {
 
 /// Returns whether a lower-case key is supported in conditions.
 pub(super) fn is_known(key: &str) -> bool {
-    is_variable(key) || key == REQUEST_TAGS || is_tag(key)
+    is_variable(key) || key == REQUEST_TAGS || key == TLS_VERSION || is_tag(key)
 }
 
 /// Returns whether requests for `action` can have a value for a supported key.
