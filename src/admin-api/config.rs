@@ -244,7 +244,9 @@ async fn check_other_administrator(ctx: &AdminContext) -> Result<(), S3Error> {
     if matches!(ctx.requester.identity(), Identity::User(..)) {
         return Ok(());
     }
-    for name in ctx.state.identities.users.keys() {
+    let users = ctx.state.identities.users.iter();
+    // The record of an LDAP user outlives the configuration that lets the user sign in.
+    for (name, _) in users.filter(|(_, user)| user.login.is_none()) {
         ctx.requester.yield_if_busy().await;
         let (name, keys) = (Some(name.as_str()), ctx.base_conditions.clone());
         let user = ctx
