@@ -229,7 +229,7 @@ struct StoppedNode {
     consent: LossConsent,
 }
 
-/// Lists the lifecycle rules that a restore has disabled, which are given by bucket.
+/// Lists the lifecycle rules that a restore or recovery has disabled, which are given by bucket.
 fn describe_disabled_rules(disabled: &BTreeMap<String, Vec<String>>) -> String {
     if disabled.is_empty() {
         return String::new();
@@ -305,13 +305,14 @@ impl StoppedNode {
             RecoveryMode::Normal => "",
             _ => self.search_both_pools(&mut state)?,
         };
+        let expiry_notice = describe_disabled_rules(&state.disable_expiry());
         let buckets = state.buckets.len();
         let generation = self.start_generation(Ok(local_state), state).await?;
         Ok(format!(
             "Recovered the cluster state on this node as generation {generation}. Buckets: \
              {buckets}.\nChanges to buckets, settings and credentials that had not reached this \
-             node are lost.\n{pool_notice}Start this node as usual, then the others. They join \
-             it with either old or new drives.\n"
+             node are lost.\n{pool_notice}{expiry_notice}Start this node as usual, then the \
+             others. They join it with either old or new drives.\n"
         ))
     }
 
@@ -336,6 +337,7 @@ impl StoppedNode {
         for assignment in state.assignments.values_mut() {
             assignment.accept_stale = true;
         }
+        let expiry_notice = describe_disabled_rules(&state.disable_expiry());
         let pool_notice = self.search_both_pools(&mut state)?;
         let generation = self
             .start_generation(Ok(local_state), state.clone())
@@ -352,7 +354,8 @@ impl StoppedNode {
         Ok(format!(
             "Recovered the cluster state on this node as generation {generation}, and accepted \
              all drives as they are. Buckets: {}.\nRecent changes that only some drives hold may \
-             be lost or undone. `sarsen admin heal` lists lost objects.\n{pool_notice}{}",
+             be lost or undone. `sarsen admin heal` lists lost objects.\n\
+             {pool_notice}{expiry_notice}{}",
             state.buckets.len(),
             self.next_steps()
         ))

@@ -334,3 +334,15 @@ def test_restore_without_local_state_keeps_a_locked_null_version_and_pauses_expi
         assert s3.get_object(**version)["Body"].read() == b"kept"
         for _ in range(2):
             s3.put_object(Bucket=bucket, Key="unlocked")
+
+
+def test_forced_recovery_pauses_expiry():
+    with Server(drives=1) as server:
+        s3, bucket = server.client(), server.bucket()
+        for mode in ([], ["--accept-stale-drives"]):
+            put_rules(s3, bucket, rule("outdated", Expiration={"Days": 1}))
+            server.stop()
+            status, output = run_state_command(server, "recover", *mode, server.drives[0])
+            assert status == 0 and f'{bucket}: ["outdated"]' in output, output
+            server.start()
+            assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["Status"] == "Disabled"
