@@ -10,6 +10,8 @@ use types::{NodeId, StartId};
 
 /// Number of ticks without a new heartbeat after which a process is considered dead.
 pub(crate) const MISSED_TICKS_MAX: u32 = 10;
+/// Number of ticks without a new heartbeat after which it is late.
+const LATE_TICKS: u32 = 3;
 
 #[derive(Debug, Clone, Copy)]
 struct ProcessState {
@@ -50,6 +52,13 @@ impl FailureDetector {
                 state.missed_ticks = state.missed_ticks.map(|ticks| ticks.saturating_add(1));
             }
         }
+    }
+
+    /// Returns whether a process of `node` has sent a heartbeat within the usual interval.
+    pub(crate) fn is_on_time(&self, node: NodeId) -> bool {
+        let incarnations = (node, StartId::new(0))..=(node, StartId::new(u64::MAX));
+        let mut states = self.states.range(incarnations);
+        states.any(|(_, state)| state.missed_ticks.is_some_and(|ticks| ticks < LATE_TICKS))
     }
 
     /// Returns each node's current process, and whether it is alive. After a restart, that is the

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,15 +21,16 @@ use types::{NodeId, StartId};
 use crate::error::Error;
 use crate::failure_detector::FailureDetector;
 use crate::node_status::NodeStatus;
+use crate::pacing::Pacer;
 use crate::transport::{self, GossipOutbox, Inbox};
 use crate::validator::{DEAD_PROCESS_TTL, GossipValidator};
 
 /// Interval between gossip rounds and view updates.
 ///
-/// A node contacts three or four peers per round, so an update reaches a dozen nodes in two rounds.
+/// A node contacts up to four peers per round, so an update reaches a dozen nodes in a few rounds.
 /// With [`crate::failure_detector::MISSED_TICKS_MAX`], a dead process is detected after 1.0 to 1.3
 /// seconds.
-const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
 const _: () = assert!(
     GOSSIP_INTERVAL
         .saturating_mul(crate::failure_detector::MISSED_TICKS_MAX)
@@ -89,7 +91,10 @@ impl Membership {
         let config = config(local_node, incarnation, cluster.clone(), &nodes);
         let known = nodes.clone();
         let validator = Arc::new(GossipValidator::new((local_node, incarnation)));
-        let (inbox, gossip_transport) = Inbox::new(cluster, nodes, Arc::clone(&validator), sender);
+        let is_calm = Arc::new(AtomicBool::new(false));
+        let pacer = Pacer::new(nodes.len() - 1, Arc::clone(&is_calm));
+        let (inbox, gossip_transport) =
+            Inbox::new(cluster, nodes, Arc::clone(&validator), sender, pacer);
         let gossip = spawn_chitchat(config, Vec::new(), &gossip_transport).await;
         let gossip = gossip.map_err(|error| Error::Protocol(error.to_string()))?;
         let ended = gossip.termination_watcher();
@@ -113,6 +118,7 @@ impl Membership {
             version: 0,
             validator,
             detector: FailureDetector::default(),
+            is_calm,
             statuses: BTreeMap::new(),
             view: Arc::clone(&view),
         };
@@ -236,6 +242,8 @@ struct ViewUpdater {
     version: Version,
     validator: Arc<GossipValidator>,
     detector: FailureDetector,
+    /// Tells the [`Pacer`] whether the heartbeats of all nodes are on time.
+    is_calm: Arc<AtomicBool>,
     /// The decoded status of each process, with the version it was decoded from.
     statuses: BTreeMap<(NodeId, StartId), ((Version, Version), NodeStatus)>,
     view: Arc<SharedView>,
@@ -253,6 +261,9 @@ impl ViewUpdater {
             let heartbeats = self.read_node_states(gossip.node_states().values());
             drop(gossip);
             self.detector.tick(&heartbeats);
+            let mut peers = self.nodes.iter().filter(|it| **it != self.local_process.0);
+            let is_calm = peers.all(|node| self.detector.is_on_time(*node));
+            self.is_calm.store(is_calm, Ordering::Relaxed);
             self.update_view();
         }
     }

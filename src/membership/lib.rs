@@ -23,6 +23,7 @@ mod error;
 mod failure_detector;
 mod gossip;
 mod node_status;
+mod pacing;
 mod transport;
 mod validator;
 

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tracing::debug;
 use types::NodeId;
 
+use crate::pacing::Pacer;
 use crate::validator::GossipValidator;
 
 /// Maximum size of an incoming message, in bytes.
@@ -65,11 +66,13 @@ impl Inbox {
         nodes: BTreeSet<NodeId>,
         validator: Arc<GossipValidator>,
         sender: Arc<dyn GossipOutbox>,
+        pacer: Pacer,
     ) -> (Self, GossipTransport) {
         let (messages, incoming) = mpsc::channel(INBOX_MESSAGES_MAX);
         let socket = GossipSocket {
             nodes: nodes.clone(),
             sender,
+            pacer,
             incoming,
         };
         let inbox = Self {
@@ -140,18 +143,16 @@ impl Transport for GossipTransport {
 struct GossipSocket {
     nodes: BTreeSet<NodeId>,
     sender: Arc<dyn GossipOutbox>,
+    pacer: Pacer,
     incoming: mpsc::Receiver<(SocketAddr, ChitchatMessage)>,
 }
 
 #[async_trait]
 impl Socket for GossipSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        // Skip empty ACKs, which are a third of all messages while no status changes. SYN and
-        // SYN-ACK carry the heartbeats.
-        if matches!(&message, ChitchatMessage::Ack { delta } if *delta == Default::default()) {
-            return Ok(());
-        }
-        if let Some(to) = node_from_address(to).filter(|to| self.nodes.contains(to)) {
+        if let Some(to) = node_from_address(to).filter(|to| self.nodes.contains(to))
+            && self.pacer.admit(to, &message)
+        {
             let mut bytes = Vec::with_capacity(message.serialized_len());
             message.serialize(&mut bytes);
             self.sender.send(to, bytes.into());

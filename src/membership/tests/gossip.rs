@@ -222,17 +222,40 @@ async fn message_loss_and_stalls_cause_no_false_failures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_round_takes_two_messages() {
-    let network = Arc::new(Network::default());
-    let _all = network.cluster(2).await;
-    sleep(Duration::from_millis(1_050)).await;
-    *network.sent.lock() = 0;
-    sleep(Duration::from_secs(1)).await;
-    assert_eq!(
-        *network.sent.lock(),
-        2 * 2 * 10,
-        "each node starts ten rounds per second"
-    );
+async fn idle_node_sends_one_message_per_round_and_three_peers() {
+    for (nodes, per_round) in [(2, 1), (4, 1), (7, 2)] {
+        let network = Arc::new(Network::default());
+        let _all = network.cluster(nodes).await;
+        sleep(Duration::from_millis(1_050)).await;
+        *network.sent.lock() = 0;
+        sleep(Duration::from_secs(10)).await;
+        let (sent, expected) = (*network.sent.lock(), nodes * per_round * 100);
+        // Partners are random in larger clusters, so a heartbeat is sometimes late.
+        assert!(
+            sent <= expected * 11 / 10,
+            "{sent} messages on {nodes} nodes"
+        );
+    }
+}
+
+/// Omitting messages must not shift the detection. Decision 0030 relies on the lower bound.
+#[tokio::test(start_paused = true)]
+async fn detection_takes_about_one_second_at_any_phase_of_the_rounds() {
+    for phase in 0..10 {
+        let network = Arc::new(Network::default());
+        let mut all = Vec::new();
+        for node in 1..=4 {
+            all.push(network.start(node, node, 4).await);
+            sleep(Duration::from_millis(7 + 13 * phase * node % 100)).await;
+        }
+        sleep(Duration::from_millis(2_000 + 33 * phase)).await;
+        network.stop(2).await;
+        let elapsed = wait_for_view(&all[0], 1_400, |view| !view[1].alive).await;
+        assert!(elapsed >= Duration::from_millis(900), "{elapsed:?}");
+        for members in &all {
+            members.stop().await;
+        }
+    }
 }
 
 fn process(node: u64, start: u64) -> ChitchatId {
