@@ -8,6 +8,7 @@ use bytes::Bytes;
 use types::{DataId, DeploymentId, DriveId, Epoch, RecordHeader, RecordKind, SequenceNumber, Slot};
 
 use crate::format_level::FormatLevel;
+use crate::heal_watermarks::HealWatermarks;
 use crate::record_key::RecordKey;
 
 /// A failed drive operation. No variant is evidence that a key is absent.
@@ -234,7 +235,7 @@ pub struct CommitWatermark {
 pub struct WatermarkUpdate {
     /// Watermarks in any order. Those below the stored ones are ignored.
     pub watermarks: Vec<CommitWatermark>,
-    /// Per slot, the epoch below which a heal scan found every record committed.
+    /// Per slot, the epoch below which a heal scan found every record committed and on all drives.
     pub floors: Vec<(Slot, Epoch)>,
     /// The `(drive index, log position)` that each of the set's other drives has acknowledged.
     /// Stored in the next batch header, so that a rolled-back drive can be detected.
@@ -381,6 +382,16 @@ pub trait Drive: Send + Sync {
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords>;
     /// Returns one page of record headers in key order.
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage>;
+    /// Like [`Self::scan`] with `VersionSelector::All`, but may omit the slots that have no
+    /// watermark in `marks`, and the records that a watermark covers unless they are incomplete.
+    fn scan_above(&self, scan: Scan, _marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.scan(scan)
+    }
+    /// Returns the heal watermarks that the drive has received. It returns none if it may have lost
+    /// records or files that they cover.
+    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
+        Box::pin(std::future::ready(Ok(HealWatermarks::default())))
+    }
     /// Applies commit watermarks, which lets the drive drop superseded records. The update becomes
     /// durable with a later batch, so a crash can lose it.
     fn mark_committed(&self, update: WatermarkUpdate);

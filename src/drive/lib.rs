@@ -37,6 +37,7 @@ mod files;
 mod format_level;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
+mod heal_watermarks;
 mod index;
 #[cfg(any(test, feature = "memory"))]
 mod memory;
@@ -65,6 +66,7 @@ pub use files::{
     measure_speed, precreated_buckets, unformat,
 };
 pub use format_level::{FormatLevel, TooNew};
+pub use heal_watermarks::HealWatermarks;
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{Fault, MemoryDrive};
 pub use record_key::{KeySpace, RecordKey};

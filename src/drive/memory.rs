@@ -23,6 +23,7 @@ use crate::api::{
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard, Status,
     WatermarkUpdate,
 };
+use crate::heal_watermarks::HealWatermarks;
 use crate::record_key::RecordKey;
 use disk::Disk;
 
@@ -72,6 +73,7 @@ struct State {
     scans: u64,
     reads: u64,
     shard_reads: u64,
+    scanned_records: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,6 +96,7 @@ impl MemoryDrive {
             scans: 0,
             reads: 0,
             shard_reads: 0,
+            scanned_records: 0,
         };
         Self {
             identity: Arc::new(identity),
@@ -195,6 +198,11 @@ impl MemoryDrive {
     /// Returns how many reads of shard files the drive has received.
     pub fn shard_read_count(&self) -> u64 {
         self.state.lock().shard_reads
+    }
+
+    /// Returns the number of records that scans have returned so far.
+    pub fn scanned_records(&self) -> u64 {
+        self.state.lock().scanned_records
     }
 
     /// Returns the sorted IDs of the committed shard files.
@@ -313,6 +321,14 @@ impl State {
         }
     }
 
+    fn scan(&mut self, scan: &Scan, above: Option<&HealWatermarks>) -> Result<ScanPage, Error> {
+        self.scans += 1;
+        self.check(Access::Read)?;
+        let page = self.disk.scan(scan, above)?;
+        self.scanned_records += page.records.len() as u64;
+        Ok(page)
+    }
+
     fn check_staging(&self, incarnation: u64) -> Result<(), Error> {
         self.check(Access::WriteData)?;
         if self.incarnation == incarnation {
@@ -382,11 +398,20 @@ impl Drive for MemoryDrive {
     }
 
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
-        self.execute(move |state| {
-            state.scans += 1;
-            state
-                .check(Access::Read)
-                .and_then(|()| state.disk.scan(&scan))
+        self.execute(move |state| state.scan(&scan, None))
+    }
+
+    fn scan_above(&self, scan: Scan, marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.execute(move |state| state.scan(&scan, Some(&marks)))
+    }
+
+    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
+        self.execute(|state| {
+            state.check(Access::Read)?;
+            Ok(match state.faults.contains(&Fault::Rebuilding) {
+                true => HealWatermarks::default(),
+                false => state.disk.heal_watermarks(),
+            })
         })
     }
 

@@ -148,6 +148,11 @@ impl RecordKey {
         (self.space() == KeySpace::Objects).then(|| with_key_space(&self.0, KeySpace::Parts))
     }
 
+    /// Returns the scan prefix for the parts of this upload.
+    pub fn parts_prefix_of_upload(&self) -> Vec<u8> {
+        with_key_space(&self.0, KeySpace::Parts)
+    }
+
     /// Returns the index key of one record of this key.
     pub fn index_key(&self, created_seq: SequenceNumber, seq: SequenceNumber) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.0.len() + Self::SEQ_SUFFIX_LEN);

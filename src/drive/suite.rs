@@ -98,6 +98,7 @@ pub async fn run_conformance_suite(factory: &mut impl DriveFactory) {
     scans::scan_matches_point_read(factory).await;
     scans::delimiter_skips_only_after_listed_key(factory).await;
     scans::delimiter_matches_only_in_object_key(factory).await;
+    scans::scan_above_omits_covered_records(factory).await;
     durability::metadata_kv_writes_survive_restart(factory).await;
     durability::log_positions_are_monotonic_and_durable(factory).await;
     durability::acknowledged_writes_survive_restart(factory).await;

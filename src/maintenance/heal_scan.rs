@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use store::{HealDepth, ScanStats, Store, VerifiedDrive};
+use store::{ScanStats, Store, VerifiedDrive};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -173,7 +173,7 @@ async fn scan_once(
     stats: &MaintenanceStats,
     environment: &dyn ClusterEnvironment,
 ) -> (ScanStats, Vec<VerifiedDrive>) {
-    let mut scan = store.healer().scan(HealDepth::Records, None);
+    let mut scan = store.healer().scan_changes();
     let mut before = ScanStats::default();
     let scan_started = Instant::now();
     stats.set_scan_progress(0, Duration::ZERO);

@@ -58,8 +58,7 @@ impl MaintenanceStats {
         self.scanned_keys.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of record keys, in any slot, that the current or latest heal scan has
-    /// visited.
+    /// Returns the number of record keys that the current or latest heal scan has visited.
     pub fn scan_progress(&self) -> u64 {
         self.scan_progress.load(Ordering::Relaxed)
     }
@@ -74,7 +73,7 @@ impl MaintenanceStats {
         Duration::from_millis(self.scan_elapsed_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the number of record keys, in any slot, that the last finished heal scan visited.
+    /// Returns the number of record keys that the last finished heal scan visited.
     pub fn last_scan_keys(&self) -> u64 {
         self.last_scan_keys.load(Ordering::Relaxed)
     }

@@ -504,19 +504,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn scan_progress_covers_all_slots_of_latest_scan() {
+    async fn scan_progress_counts_changed_keys_of_held_slots() {
         let store = store(&memory_drives(), 1);
-        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
         for number in 0..20 {
             put(&store, &format!("{number}"), 900).await;
         }
+        let (deployment, key) = (
+            DeploymentId::from_bytes([1; 16]),
+            ObjectKey::parse("0").unwrap(),
+        );
+        let remote = placement::locate(deployment, BucketId::from_u64(1), &key).slot;
+        store.observe_remote_grant(remote, Epoch::new(0, 2));
+        let maintenance = Maintenance::start(Arc::clone(&store), test_config());
         sleep_secs(60).await;
-        for slot in 1..Slot::COUNT {
-            store.observe_remote_grant(Slot::new(slot), Epoch::new(0, 2));
-        }
-        store.grant(Slot::new(0), Epoch::new(0, 2));
+        assert_eq!(maintenance.stats().last_scan_keys(), 19);
+        store.grant(remote, Epoch::new(0, 3));
         sleep_secs(10).await;
-        assert_eq!(maintenance.stats().last_scan_keys(), 20);
+        assert_eq!(maintenance.stats().last_scan_keys(), 1);
         assert!(maintenance.stats().scan_elapsed() < Duration::from_secs(10));
     }
 }

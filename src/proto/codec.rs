@@ -87,6 +87,23 @@ fn decode_slot(number: u32) -> Option<Slot> {
     number.filter(|number| *number < Slot::COUNT).map(Slot::new)
 }
 
+impl From<&drive::HealWatermarks> for proto::HealWatermarks {
+    fn from(marks: &drive::HealWatermarks) -> Self {
+        let encode = |(slot, mark): (Slot, SequenceNumber)| (slot.number().into(), mark.into());
+        Self {
+            by_slot: marks.iter().map(encode).collect(),
+        }
+    }
+}
+
+/// Decodes heal watermarks. Returns `None` if a slot is out of range.
+pub fn decode_heal_watermarks(marks: proto::HealWatermarks) -> Option<drive::HealWatermarks> {
+    let marks = marks.by_slot.into_iter();
+    marks
+        .map(|(slot, mark)| Some((decode_slot(slot)?, mark.into())))
+        .collect()
+}
+
 impl From<Fence> for proto::Fence {
     fn from(fence: Fence) -> Self {
         Self {

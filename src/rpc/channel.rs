@@ -35,7 +35,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Interval between HTTP/2 keep-alive pings.
-pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum message size. It must fit a shard frame or a complete version record.
 pub(crate) const MESSAGE_LEN_MAX: usize = 4 << 20;

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFactory, DriveFuture, DriveRecords, Error, Fault,
-    Fence, Identity, MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage,
-    ShardReader, ShardStager, Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
+    Fence, HealWatermarks, Identity, MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan,
+    ScanPage, ShardReader, ShardStager, Status, VersionSelector, WatermarkUpdate,
+    run_conformance_suite,
 };
 use tokio::time::sleep;
 use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
@@ -64,6 +65,12 @@ impl Drive for RemoteTestDrive {
     }
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
         self.remote.scan(scan)
+    }
+    fn scan_above(&self, scan: Scan, marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.remote.scan_above(scan, marks)
+    }
+    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
+        self.remote.heal_watermarks()
     }
     fn mark_committed(&self, watermarks: WatermarkUpdate) {
         self.remote.mark_committed(watermarks);

@@ -31,6 +31,7 @@ mod bulk;
 mod channel;
 mod credentials;
 mod drive_error;
+mod drive_status;
 #[cfg(test)]
 mod drive_tests;
 #[cfg(feature = "fuzz")]

@@ -1,5 +1,10 @@
-//! The channels to one peer, and the polling of its drive status.
+//! The channels to one peer, and the tracking of its drive status.
+//!
+//! A status poll waits on the peer until the status changes. It also ends after [`POLL_WAIT`], which
+//! shows that the peer still responds.
 
+use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,7 +15,7 @@ use proto::gossip_client::GossipClient;
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use types::NodeId;
@@ -20,9 +25,14 @@ use crate::credentials::{Credentials, server_name};
 use crate::mux_client::{MuxClient, MuxSession};
 use crate::remote_drive::{CONTROL_TIMEOUT, DriveClient};
 
-/// Interval and timeout of drive status polls.
+/// The shortest interval between drive status polls. It applies while the drives are written to.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long a poll waits for a change. Below the ping interval, so that the polls replace pings.
+const POLL_WAIT: Duration = Duration::from_millis(800);
+/// Timeout of a poll, in addition to its wait.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long watermarks wait for a commit to carry them while a poll is waiting.
+const FLUSH_DELAY: Duration = Duration::from_millis(150);
 /// Number of consecutive failed polls after which the peer's drives are marked offline.
 const FAILED_POLLS_MAX: u32 = 2;
 /// Maximum number of queued gossip messages. Further ones are dropped.
@@ -31,7 +41,7 @@ const GOSSIP_QUEUE_LEN: usize = 16;
 /// The client for one peer.
 pub(crate) struct PeerClient {
     pub(crate) address: String,
-    /// The duration of the last status poll, or `None` if it failed.
+    /// The duration of the last status poll without its wait, or `None` if it failed.
     pub(crate) round_trip: Mutex<Option<Duration>>,
     /// The peer's error message if the protocol versions are incompatible.
     protocol_error: Mutex<Option<String>>,
@@ -50,6 +60,8 @@ pub(crate) struct PeerClient {
     drives: Mutex<Vec<Weak<DriveClient>>>,
     /// Triggers an immediate poll when a drive is added.
     poll_now: Arc<Notify>,
+    /// Notified when a drive has new watermarks to send.
+    pub(crate) flush_due: Notify,
 }
 
 impl PeerClient {
@@ -75,6 +87,7 @@ impl PeerClient {
             writes: channel(TrafficClass::Shards),
             drives: Mutex::default(),
             poll_now: Arc::default(),
+            flush_due: Notify::new(),
         });
         tokio::spawn(poll_loop(Arc::downgrade(&node)));
         node
@@ -154,25 +167,35 @@ impl PeerClient {
         }
     }
 
-    /// Fetches the status of the peer's drives. Returns whether the peer responded.
-    async fn poll_drives(&self) -> bool {
+    /// Fetches the status of the peer's drives, after waiting for it to differ from `known_digest`.
+    /// Updates that digest, and returns whether the peer responded.
+    async fn poll_drives(&self, known_digest: &mut Option<u64>) -> bool {
+        let wait = known_digest.map_or(Duration::ZERO, |_| POLL_WAIT);
+        let request = proto::ListDrivesRequest {
+            known_digest: known_digest.take(),
+            wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
+        };
         let drives = self.monitored_drives();
         drives.iter().for_each(|drive| drive.on_poll_start());
         let poll = async {
             let mut client = self.calls.client().await.ok()?;
-            let response = client.list_drives(proto::ListDrivesRequest {}).await;
+            let response = client.list_drives(request).await;
             self.record_poll_error(response.as_ref().err());
             Some(response.ok()?.into_inner())
         };
         let started = Instant::now();
-        let response = timeout(POLL_TIMEOUT, poll).await.ok().flatten();
-        *self.round_trip.lock() = response.is_some().then(|| started.elapsed());
+        let response = timeout(wait + POLL_TIMEOUT, poll).await.ok().flatten();
+        let waited = response
+            .as_ref()
+            .map(|it| Duration::from_micros(it.waited_us));
+        *self.round_trip.lock() = waited.map(|waited| started.elapsed().saturating_sub(waited));
         let Some(response) = response else {
             return false;
         };
         // An offline drive stays offline until the shard channels, which reconnect independently,
         // are up too.
         let is_usable = self.reads.is_up() && self.writes.is_up();
+        *known_digest = response.digest;
         for drive in &drives {
             let is_same_position = |state: &&proto::DriveState| {
                 state.position.and_then(decode_position) == Some(drive.position)
@@ -184,6 +207,15 @@ impl PeerClient {
             }
         }
         true
+    }
+
+    /// Sends new watermarks after a short delay. Never returns.
+    async fn flush_when_due(&self) -> Infallible {
+        loop {
+            self.flush_due.notified().await;
+            sleep(FLUSH_DELAY).await;
+            self.flush();
+        }
     }
 
     /// Sends the unpins and watermarks that no other request has carried.
@@ -202,32 +234,48 @@ impl PeerClient {
 
 /// Polls a peer's drives until its client is dropped.
 async fn poll_loop(node: Weak<PeerClient>) {
-    let mut failures = 0;
+    let (mut failures, mut known_digest) = (0, None);
     loop {
-        let (changes, poll_now) = {
-            let Some(node) = node.upgrade() else {
-                return;
-            };
-            let channels = [&node.calls, &node.reads, &node.writes];
-            let changes = select_all(channels.map(|channel| Box::pin(channel.state_changed())));
-            if !node.calls.is_up() {
+        let started = Instant::now();
+        let Some(node) = node.upgrade() else {
+            return;
+        };
+        let channels = [&node.calls, &node.reads, &node.writes];
+        let changes = select_all(channels.map(|channel| Box::pin(channel.state_changed())));
+        let poll_now = Arc::clone(&node.poll_now);
+        let mut interrupted = pin!(async move {
+            tokio::select! {
+                _ = changes => {}
+                () = poll_now.notified() => {}
+            }
+        });
+        if !node.calls.is_up() {
+            node.mark_drives_offline();
+        }
+        let is_waiting = known_digest.is_some();
+        let responded = tokio::select! {
+            responded = node.poll_drives(&mut known_digest) => responded,
+            never = node.flush_when_due(), if is_waiting => match never {},
+            // The next poll does not wait.
+            () = &mut interrupted, if is_waiting => {
+                known_digest = None;
+                continue;
+            }
+        };
+        if responded {
+            failures = 0;
+            node.flush();
+        } else {
+            failures += 1;
+            if failures >= FAILED_POLLS_MAX || !node.calls.is_up() {
                 node.mark_drives_offline();
             }
-            if node.poll_drives().await {
-                failures = 0;
-                node.flush();
-            } else {
-                failures += 1;
-                if failures >= FAILED_POLLS_MAX || !node.calls.is_up() {
-                    node.mark_drives_offline();
-                }
-            }
-            (changes, Arc::clone(&node.poll_now))
-        };
+        }
+        drop(node);
         tokio::select! {
-            _ = changes => {}
-            () = poll_now.notified() => {}
-            () = sleep(POLL_INTERVAL) => {}
+            biased;
+            () = interrupted => known_digest = None,
+            () = sleep_until(started + POLL_INTERVAL) => {}
         }
     }
 }

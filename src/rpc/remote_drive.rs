@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
-    RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, HealWatermarks, Identity,
+    MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
+    WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use proto::codec;
@@ -34,7 +35,7 @@ pub(crate) const CONTROL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A drive of another node.
 ///
-/// Its status and log positions are cached from a poll that runs several times a second. It is
+/// Its status and log positions are cached, and updated when its node reports a change. It is
 /// offline while its node does not respond.
 ///
 /// A request is sent when its future is first polled, and may still take effect after it is
@@ -230,7 +231,21 @@ impl DriveClient {
         Ok(records)
     }
 
-    async fn scan(&self, scan: Scan) -> Result<ScanPage, Error> {
+    async fn heal_watermarks(&self) -> Result<HealWatermarks, Error> {
+        let target = self.target()?;
+        let mut client = self.client(&self.node.calls).await?;
+        match client.get_heal_watermarks(target).await {
+            Ok(marks) => {
+                codec::decode_heal_watermarks(marks.into_inner()).ok_or(MALFORMED_RESPONSE)
+            }
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                Ok(HealWatermarks::default())
+            }
+            Err(status) => Err(self.map_status(&status)),
+        }
+    }
+
+    async fn scan(&self, scan: Scan, above: Option<&HealWatermarks>) -> Result<ScanPage, Error> {
         let target = Some(self.target()?);
         let mut client = self.client(&self.node.calls).await?;
         let pages = client.scan(proto::ScanRequest {
@@ -240,6 +255,7 @@ impl DriveClient {
             delimiter: scan.delimiter.map(|bytes| Bytes::copy_from_slice(&bytes)),
             selector: Some(scan.selector.into()),
             records_max: u64::try_from(scan.max_records).unwrap_or(u64::MAX),
+            above: above.map(proto::HealWatermarks::from),
         });
         let pages = pages.await.map_err(|status| self.map_status(&status))?;
         let mut pages = pages.into_inner();
@@ -351,11 +367,27 @@ impl Drive for RemoteDrive {
     }
 
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
-        self.with_timeout(DISK_TIMEOUT, |inner| async move { inner.scan(scan).await })
+        self.with_timeout(
+            DISK_TIMEOUT,
+            |inner| async move { inner.scan(scan, None).await },
+        )
+    }
+
+    fn scan_above(&self, scan: Scan, marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.with_timeout(DISK_TIMEOUT, |inner| async move {
+            inner.scan(scan, Some(&marks)).await
+        })
+    }
+
+    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
+        self.with_timeout(DISK_TIMEOUT, |inner| async move {
+            inner.heal_watermarks().await
+        })
     }
 
     fn mark_committed(&self, watermarks: WatermarkUpdate) {
         self.inner.watermarks.add(watermarks);
+        self.inner.node.flush_due.notify_one();
     }
 
     fn discard(&self, discard: Discard) -> DriveFuture<()> {

@@ -20,7 +20,7 @@ use types::{NodeId, RequestId};
 
 use crate::admissions::AdmittedDrives;
 use crate::channel::{
-    CONNECTION_WINDOW, FRAME_LEN_MAX, MESSAGE_LEN_MAX, PING_INTERVAL, STREAM_WINDOW, TrafficClass,
+    CONNECTION_WINDOW, FRAME_LEN_MAX, MESSAGE_LEN_MAX, STREAM_WINDOW, TrafficClass,
 };
 use crate::credentials::certificate_node_id;
 use crate::peers::CallError;
@@ -29,6 +29,9 @@ use crate::shard_pins::FrameStreams;
 use crate::socket::{Socket, enlarge_write_buffer};
 use crate::traffic::{Traffic, TrafficCounters};
 
+/// Interval between the server's keep-alive pings. They only free the resources of a dead peer:
+/// failure detection relies on the client's pings.
+const SERVER_PING_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 /// Maximum number of concurrent streams per connection. Further requests wait at the caller.
 const STREAMS_MAX: u32 = 4096;
 /// Maximum number of streams that were reset before the server accepted them.
@@ -70,6 +73,7 @@ pub(crate) type DrivePosition = (u16, u16, u8);
 /// are rejected until then.
 pub struct RpcServer {
     local_node: NodeId,
+    pub(crate) created_at: tokio::time::Instant,
     /// An `Arc<dyn RpcHandler<R>>` for each request type `R`.
     services: RwLock<BTreeMap<TypeId, Box<dyn Any + Send + Sync>>>,
     drives: RwLock<BTreeMap<DrivePosition, Arc<dyn Drive>>>,
@@ -87,6 +91,7 @@ impl RpcServer {
     pub fn new(local_node: NodeId) -> Arc<Self> {
         Arc::new(Self {
             local_node,
+            created_at: tokio::time::Instant::now(),
             services: RwLock::default(),
             drives: RwLock::default(),
             admissions: AdmittedDrives::default(),
@@ -193,7 +198,7 @@ impl RpcServer {
             // accumulate.
             .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
             .max_local_error_reset_streams(None)
-            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_interval(SERVER_PING_INTERVAL)
             .keep_alive_timeout(TrafficClass::Shards.ping_timeout())
             .serve_connection(TokioIo::new(stream), service)
             .await;

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use drive::{Drive, Scan};
+use drive::Scan;
 use futures_util::stream::{self, Stream};
 use hyper::body::Incoming;
 use proto::codec;
@@ -24,7 +24,7 @@ use crate::drive_error::error_to_status;
 use crate::mux_server::{ResponseStream, TargetDrive, malformed_request, parse_record_key};
 use crate::pages;
 use crate::peers::CallError;
-use crate::server::{DrivePosition, RpcServer};
+use crate::server::RpcServer;
 use crate::{protocol, unary};
 
 const GOSSIP_PATH: &str = "/sarsen.node.Gossip/Deliver";
@@ -153,31 +153,10 @@ impl Gossip for NodeService {
 impl drive_server::Drive for NodeService {
     async fn list_drives(
         &self,
-        _: Request<proto::ListDrivesRequest>,
+        request: Request<proto::ListDrivesRequest>,
     ) -> GrpcResult<proto::ListDrivesResponse> {
-        let state = |(pos, drive): (DrivePosition, Arc<dyn Drive>)| {
-            // Read the status last, so that a drive attached in between is not reported with its
-            // predecessor's online status.
-            let (log_position, peers) = drive.log_positions();
-            let identity = drive.identity();
-            let (status, reason) = codec::encode_status(self.server.advertised_status(&*drive));
-            proto::DriveState {
-                position: Some(pos.into()),
-                deployment: Some(identity.deployment.to_bytes().into()),
-                drive: Some(identity.drive.to_bytes().into()),
-                status: status.into(),
-                offline_reason: reason,
-                log_position,
-                peers: codec::encode_peers(&peers),
-            }
-        };
-        let drives = self
-            .server
-            .advertised_drives()
-            .into_iter()
-            .map(state)
-            .collect();
-        Ok(Response::new(proto::ListDrivesResponse { drives }))
+        let response = self.server.list_drives(request.into_inner()).await;
+        Ok(Response::new(response))
     }
 
     type BatchStream = ResponseStream;
@@ -195,15 +174,32 @@ impl drive_server::Drive for NodeService {
     async fn scan(&self, request: Request<proto::ScanRequest>) -> GrpcResult<Self::ScanStream> {
         let request = request.into_inner();
         let target = TargetDrive::find(&self.server, request.target)?;
-        let page = target.drive.scan(Scan {
+        let scan = Scan {
             start: request.start.into(),
             prefix: request.prefix.into(),
             delimiter: request.delimiter.map(|bytes| bytes[..].into()),
             selector: codec::decode_selector(request.selector).ok_or_else(malformed_request)?,
             max_records: usize::try_from(request.records_max).map_err(|_| malformed_request())?,
-        });
+        };
+        let page = match request.above.map(codec::decode_heal_watermarks) {
+            Some(marks) => target
+                .drive
+                .scan_above(scan, Arc::new(marks.ok_or_else(malformed_request)?)),
+            None => target.drive.scan(scan),
+        };
         let page = page.await.map_err(|error| error_to_status(&error))?;
         target.check()?;
         stream_response(pages::split_scan(page))
+    }
+
+    async fn get_heal_watermarks(
+        &self,
+        request: Request<proto::DriveTarget>,
+    ) -> GrpcResult<proto::HealWatermarks> {
+        let target = TargetDrive::find(&self.server, Some(request.into_inner()))?;
+        let marks = target.drive.heal_watermarks().await;
+        let marks = marks.map_err(|error| error_to_status(&error))?;
+        target.check()?;
+        Ok(Response::new((&marks).into()))
     }
 }

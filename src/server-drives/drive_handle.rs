@@ -210,6 +210,14 @@ impl Drive for DriveHandle {
         self.call("storage.Scan", |drive| drive.scan(scan))
     }
 
+    fn scan_above(&self, scan: Scan, marks: Arc<drive::HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.call("storage.Scan", |drive| drive.scan_above(scan, marks))
+    }
+
+    fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
+        self.backend.read().drive().heal_watermarks()
+    }
+
     fn mark_committed(&self, marks: WatermarkUpdate) {
         self.backend.read().drive().mark_committed(marks);
     }

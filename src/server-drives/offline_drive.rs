@@ -76,6 +76,10 @@ impl Drive for OfflineDrive {
         self.fail()
     }
 
+    fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
+        self.fail()
+    }
+
     fn mark_committed(&self, _marks: WatermarkUpdate) {}
 
     fn discard(&self, _discard: Discard) -> DriveFuture<()> {

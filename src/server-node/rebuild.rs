@@ -17,6 +17,7 @@ use server_telemetry::metrics::ScanProgress;
 use store::{Store, VerifiedDrive};
 use tokio::sync::watch;
 use tokio::time::{interval, sleep};
+use types::Slot;
 
 use crate::local_node::all_drives;
 use crate::node_admin_client::NodeAdminClient;
@@ -138,11 +139,11 @@ pub(crate) fn scan_progress(
     } else {
         scanned
     };
-    estimate_progress(
-        stats.scan_elapsed(),
-        scanned,
-        estimate_key_count(drives.into_iter()),
-    )
+    // A node scans only the slots that it holds.
+    let held = (0..Slot::COUNT).filter(|slot| store.holds_lease(Slot::new(*slot)));
+    let expected = estimate_key_count(drives.into_iter()).saturating_mul(held.count() as u64);
+    let expected = expected.div_ceil(Slot::COUNT.into());
+    estimate_progress(stats.scan_elapsed(), scanned, expected)
 }
 
 fn estimate_progress(elapsed: Duration, scanned: u64, expected: u64) -> ScanProgress {

@@ -13,6 +13,7 @@ pub(crate) mod damage;
 mod lost;
 mod parts;
 pub(crate) mod scan;
+mod scope;
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -11,6 +11,7 @@ pub(crate) mod leaseholder;
 pub(crate) mod lifecycle_source;
 mod locality;
 mod presumption;
+mod rescan;
 pub(crate) mod stragglers;
 mod under_replicated;
 pub(crate) mod unhealed;
@@ -52,6 +53,7 @@ use crate::set::heal_queue::HealQueue;
 use crate::set::leaseholder::{FENCED, Lease, Leaseholder, is_lease_error};
 use crate::set::lifecycle_source::LifecycleSource;
 use crate::set::presumption::PresumptionDelay;
+use crate::set::rescan::RescanSlots;
 use crate::set::stragglers::Stragglers;
 use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
@@ -114,6 +116,7 @@ pub(crate) struct ErasureSet {
     /// When each key first failed to move to another pool because of damage.
     pub(crate) unmovable_since: parking_lot::Mutex<HashMap<Arc<RecordKey>, Instant>>,
     pub(crate) full_file_check: FullFileCheck,
+    pub(crate) rescan: RescanSlots,
     pub(crate) stragglers: Stragglers,
     pub(crate) presumption_delay: PresumptionDelay,
     /// Read-ahead memory for repairs. Verification has its own budget, so that neither waits for
@@ -226,6 +229,7 @@ impl ErasureSet {
             unhealed: UnhealedKeys::default(),
             unmovable_since: parking_lot::Mutex::default(),
             full_file_check: FullFileCheck::default(),
+            rescan: RescanSlots::default(),
             stragglers: Stragglers::new(config.drives.clone()),
             presumption_delay: PresumptionDelay::default(),
             repair_budget: BufferBudget::new(HEAL_READ_AHEAD_MIB),

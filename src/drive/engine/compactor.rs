@@ -222,6 +222,7 @@ impl Compactor {
         if !self.salvager.is_waiting() {
             self.compact_index(checkpointer);
             self.collect_segments(checkpointer);
+            checkpointer.shared.summarize_runs();
         }
     }
 

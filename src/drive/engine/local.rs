@@ -34,6 +34,7 @@ use crate::api::{
 };
 use crate::files::{StagingQueue, Workers};
 use crate::format_level::FormatLevel;
+use crate::heal_watermarks::HealWatermarks;
 use crate::record_key::RecordKey;
 use crate::usage::DriveUsage;
 
@@ -677,6 +678,15 @@ impl Drive for LocalDrive {
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
         let max_deletions = self.limits.max_deletions;
         self.submit_read(move |shared| shared.read_page(&scan, max_deletions))
+    }
+
+    fn scan_above(&self, scan: Scan, marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
+        let max_omitted = self.limits.max_deletions;
+        self.submit_read(move |shared| shared.read_page_above(&scan, &marks, max_omitted))
+    }
+
+    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
+        self.submit_read(EngineState::heal_watermarks)
     }
 
     fn mark_committed(&self, update: WatermarkUpdate) {

@@ -13,6 +13,7 @@ mod crash_tests;
 #[cfg(test)]
 mod disk_full_tests;
 mod entry;
+mod file_sample;
 mod flusher;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
@@ -47,6 +48,9 @@ mod sizing;
 #[cfg(test)]
 mod standalone_tests;
 mod stats;
+mod summaries;
+#[cfg(test)]
+mod summary_tests;
 #[cfg(test)]
 mod tests;
 mod tree;

@@ -60,6 +60,8 @@ struct RecoveryState {
     live_deltas: BTreeMap<u64, i128>,
     records: Vec<ReplayedRecord>,
     replay_bytes: u64,
+    /// Whether a segment of the manifest is damaged or missing. It may only have been collected.
+    may_have_lost_log: bool,
 }
 
 /// A record found during replay.
@@ -137,6 +139,8 @@ pub(super) fn open(
     let active = prepare_active_segment(&segments, &reserve, replayed, writable).map_err(io)?;
     open_damaged_segments(&segments, &manifest, &ids).map_err(io)?;
     state.update_live_bytes(&segments);
+    let mut listed = manifest.segments.iter();
+    state.may_have_lost_log = listed.any(|listed| !segments.is_healthy(listed.id));
     let log = (segments, reserve);
     let shared =
         Arc::new(state.build_shared(expected, options, root, shards, log, opened_runs, end));
@@ -402,6 +406,7 @@ impl RecoveryState {
             live_deltas,
             records: Vec::new(),
             replay_bytes: 0,
+            may_have_lost_log: false,
         }
     }
 
@@ -555,6 +560,7 @@ impl RecoveryState {
             segments: Arc::new(segments),
             reserve,
             tree: RwLock::new(Arc::new(tree)),
+            summaries: super::summaries::RunSummaries::new(self.may_have_lost_log),
             run_keys: self.run_keys.clone(),
             log_keys: self.log_keys.clone(),
             fences: self

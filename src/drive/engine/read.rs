@@ -16,6 +16,7 @@ use crate::api::{
     DriveRecord, DriveRecords, Error, INLINE_BYTES_BUDGET, NO_SHARD, Record, RecordsRequest, Scan,
     ScanPage, ScanRecord, ShardRead, VersionSelector,
 };
+use crate::heal_watermarks::HealWatermarks;
 use crate::index::ReadMode;
 use crate::os_error::UNREADABLE;
 use crate::record_key::RecordKey;
@@ -181,7 +182,7 @@ impl EngineState {
     }
 
     /// Counts a corrupt read, schedules repair or a disk probe if needed, and returns `error`.
-    fn track_error(&self, error: Error) -> Error {
+    pub(super) fn track_error(&self, error: Error) -> Error {
         if matches!(error, Error::Corrupt(_)) {
             Counters::add(&self.counters.corrupt_reads, 1);
             if self.tree().runs.iter().any(|run| run.is_damaged()) {
@@ -291,7 +292,11 @@ impl EngineState {
     }
 
     /// Returns whether the index still points to the same log location.
-    fn is_location_current(&self, record_key: &[u8], value: &IndexValue) -> Result<bool, Error> {
+    pub(super) fn is_location_current(
+        &self,
+        record_key: &[u8],
+        value: &IndexValue,
+    ) -> Result<bool, Error> {
         let (hash, mut is_current) = (self.run_keys.filter_hash(record_key), false);
         let created_seq = value.header.created_seq;
         self.tree().visit_records(
@@ -344,12 +349,36 @@ impl EngineState {
 
     /// Reads one page of a scan. The page ends early after `max_deletions` deleted entries.
     pub(super) fn read_page(&self, scan: &Scan, max_deletions: usize) -> Result<ScanPage, Error> {
-        self.try_read_page(scan, max_deletions)
+        self.try_read_page(scan, None, max_deletions)
             .map_err(|error| self.track_error(error))
     }
 
+    /// Reads one page of the records above `marks`. The page ends early after `max_omitted` other
+    /// entries.
+    pub(super) fn read_page_above(
+        &self,
+        scan: &Scan,
+        marks: &HealWatermarks,
+        max_omitted: usize,
+    ) -> Result<ScanPage, Error> {
+        self.try_read_page(scan, Some(marks), max_omitted)
+            .map_err(|error| self.track_error(error))
+    }
+
+    /// Returns whether a scan above `marks` omits an index entry.
+    fn is_omitted(&self, marks: &HealWatermarks, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+        let value = decode_value(key, value).ok_or(Error::Corrupt("malformed index entry"))?;
+        Ok(marks.get(value.slot).is_none()
+            || !marks.is_above(value.slot, key, &value.header)
+                && !self.is_incomplete(crate::index::filter_key(key), &value)?)
+    }
+
     /// Returns whether a record was stored without its shard, or only its index entry remains.
-    fn is_incomplete(&self, record_key: &[u8], value: &IndexValue) -> Result<bool, Error> {
+    pub(super) fn is_incomplete(
+        &self,
+        record_key: &[u8],
+        value: &IndexValue,
+    ) -> Result<bool, Error> {
         let is_lost = self.is_lost_from_log(record_key, value)?;
         if is_lost {
             self.log_loss_reported.call_once(|| {
@@ -373,13 +402,21 @@ impl EngineState {
         }
     }
 
-    fn try_read_page(&self, scan: &Scan, max_deletions: usize) -> Result<ScanPage, Error> {
+    fn try_read_page(
+        &self,
+        scan: &Scan,
+        above: Option<&HealWatermarks>,
+        max_deletions: usize,
+    ) -> Result<ScanPage, Error> {
         let start = scan
             .start
             .as_slice()
             .max(&scan.prefix)
             .max(&keys::RECORDS_START);
-        let mut iter = self.tree().iter_from(start)?;
+        let mut iter = match above {
+            Some(marks) => self.tree_above(marks).iter_from(start)?,
+            None => self.tree().iter_from(start)?,
+        };
         let (mut builder, mut deletions) = (PageBuilder::new(scan), 0);
         loop {
             let next = iter.next_entry()?;
@@ -391,6 +428,10 @@ impl EngineState {
             let Some((record_key, _)) = key.split_last_chunk::<{ RecordKey::SEQ_SUFFIX_LEN }>()
             else {
                 continue;
+            };
+            let value = match above.zip(value) {
+                Some((marks, value)) if self.is_omitted(marks, key, value)? => None,
+                _ => value,
             };
             deletions += usize::from(value.is_none());
             let over_budget = deletions > max_deletions && record_key > start;

@@ -46,6 +46,8 @@ pub(super) struct EngineState {
     pub(super) reserve: SpaceReserve,
     /// The index. The snapshot is replaced whenever a memtable or run is added or removed.
     pub(super) tree: RwLock<Arc<Tree>>,
+    /// The summaries of the runs.
+    pub(super) summaries: super::summaries::RunSummaries,
     /// Encryption keys for the runs.
     pub(super) run_keys: RunKeys,
     /// Encryption keys for the log.

@@ -6,6 +6,7 @@ use types::{Epoch, SequenceNumber, Slot};
 
 use super::batch::MAX_PEERS;
 use crate::api::{CommitWatermark, WatermarkUpdate};
+use crate::heal_watermarks::HealWatermarks;
 
 /// The commit watermarks and floors of all slots, and the peers' log positions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,6 +31,21 @@ impl Watermarks {
                     .get(&seq.epoch)
                     .is_some_and(|(committed, _)| seq.sequence <= *committed)
         })
+    }
+
+    /// Returns the heal watermark of each slot that has a floor.
+    pub(super) fn heal_watermarks(&self) -> HealWatermarks {
+        let slots = self.slots.iter();
+        let slots = slots.filter(|(_, marks)| marks.floor > Epoch::default());
+        slots
+            .map(|(number, marks)| {
+                let (_, complete) = marks.epochs.get(&marks.floor).copied().unwrap_or_default();
+                (
+                    Slot::new(*number),
+                    SequenceNumber::new(marks.floor, complete),
+                )
+            })
+            .collect()
     }
 
     /// Applies a watermark. Returns `true` if the stored one advanced.

@@ -427,6 +427,13 @@ impl Run {
         Ok(())
     }
 
+    /// Returns the lower bounds of up to `count` evenly spaced blocks, starting with the last.
+    pub(crate) fn spread_keys(&self, count: usize) -> impl Iterator<Item = &[u8]> {
+        let blocks = self.index.blocks();
+        let spread = (0..blocks).rev().step_by(blocks.div_ceil(count).max(1));
+        spread.map(|block| self.index.start(block))
+    }
+
     /// Returns the run's manifest entry.
     pub(crate) fn meta(&self) -> &RunMeta {
         &self.meta

@@ -12,6 +12,7 @@ use crate::api::{
     MetaWrite, NO_SHARD, Record, RecordsRequest, Scan, ScanPage, ScanRecord, ShardRead,
     VersionSelector, WatermarkUpdate,
 };
+use crate::heal_watermarks::HealWatermarks;
 use crate::record_key::RecordKey;
 
 /// Sorts a key's records by descending `created_seq`, then descending `seq`.
@@ -39,6 +40,7 @@ struct KeyHistory {
 #[derive(Debug, Clone, Default)]
 struct Watermarks {
     epochs: BTreeMap<(Slot, Epoch), u64>,
+    complete: BTreeMap<(Slot, Epoch), u64>,
     floors: BTreeMap<Slot, Epoch>,
 }
 
@@ -176,7 +178,38 @@ impl Disk {
         selected.iter().enumerate().map(to_response).collect()
     }
 
-    pub(super) fn scan(&self, scan: &Scan) -> Result<ScanPage, Error> {
+    /// Returns the heal watermarks, or none if a record that they cover lacks a file.
+    pub(super) fn heal_watermarks(&self) -> HealWatermarks {
+        let stored = self
+            .unsynced_watermarks
+            .as_ref()
+            .unwrap_or(&self.watermarks);
+        let mark = |(&slot, &floor): (&Slot, &Epoch)| {
+            let complete = stored.complete.get(&(slot, floor)).copied().unwrap_or(0);
+            (slot, SequenceNumber::new(floor, complete))
+        };
+        let marks: HealWatermarks = stored.floors.iter().map(mark).collect();
+        let has_files = |name: &[u8], it: &StoredRecord| {
+            marks.get(it.slot).is_none()
+                || marks.is_above(it.slot, name, &it.record.header)
+                || it
+                    .record
+                    .files
+                    .iter()
+                    .all(|data| self.files.contains_key(data))
+        };
+        let mut histories = self.histories.iter();
+        match histories.all(|(name, it)| it.records.values().all(|it| has_files(name, it))) {
+            true => marks,
+            false => HealWatermarks::default(),
+        }
+    }
+
+    pub(super) fn scan(
+        &self,
+        scan: &Scan,
+        above: Option<&HealWatermarks>,
+    ) -> Result<ScanPage, Error> {
         let mut page = ScanPage::default();
         let mut start = scan.start.as_slice().max(&scan.prefix).to_vec();
         while let Some(KeyHistory {
@@ -195,7 +228,13 @@ impl Disk {
                 .values()
                 .next()
                 .map_or(Slot::new(0), |stored| stored.slot);
-            let selected = self.select(records, scan.selector, slot)?;
+            let mut selected = self.select(records, scan.selector, slot)?;
+            if let Some(marks) = above {
+                selected.retain(|stored| {
+                    marks.is_above(slot, record_key.as_bytes(), &stored.record.header)
+                        || marks.get(slot).is_some() && stored.inline == Some(NO_SHARD)
+                });
+            }
             page.records
                 .extend(selected.iter().map(|stored| ScanRecord {
                     record_key: name.clone(),
@@ -233,6 +272,8 @@ impl Disk {
         for mark in update.watermarks {
             let current = marks.epochs.entry((mark.slot, mark.epoch)).or_default();
             *current = mark.committed.max(*current);
+            let current = marks.complete.entry((mark.slot, mark.epoch)).or_default();
+            *current = mark.complete.max(*current);
         }
         for (slot, floor) in update.floors {
             let current = marks.floors.entry(slot).or_default();

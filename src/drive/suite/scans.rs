@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use types::{BucketId, RecordKind};
+use types::{BucketId, Epoch, RecordKind, SequenceNumber, Slot};
 
 use super::DriveFactory;
 use super::fixture::{
-    Harness, RecordBuilder, bucket, object, object_key, prefix_scan, scanned_key, seq_at,
+    EPOCH, Harness, RecordBuilder, SLOT, bucket, fence, object, object_key, prefix_scan,
+    scanned_key, seq_at, watermark,
 };
-use crate::api::{Scan, VersionSelector};
+use crate::api::{Commit, CommitWatermark, NO_SHARD, Scan, VersionSelector, WatermarkUpdate};
+use crate::heal_watermarks::HealWatermarks;
 use crate::record_key::{KeySpace, RecordKey};
 
 async fn new_harness(factory: &mut impl DriveFactory) -> Harness {
@@ -265,4 +267,74 @@ pub(super) async fn delimiter_matches_only_in_object_key(factory: &mut impl Driv
         ..prefix_scan("")
     };
     assert_eq!(keys(&harness.scan(scan).await), ["up", "up"]);
+}
+
+pub(super) async fn scan_above_omits_covered_records(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let (drive, slot) = (&harness.drive, Slot::new(SLOT));
+    let old = |sequence| {
+        let seq = SequenceNumber::new(Epoch::new(1, EPOCH - 1), sequence);
+        RecordBuilder::with_seqs(seq, seq)
+    };
+    for (key, record) in [
+        ("old", old(9)),
+        ("old tombstone", old(10).kind(RecordKind::Tombstone)),
+        ("complete", RecordBuilder::new(1)),
+        (
+            "tombstone",
+            RecordBuilder::new(2).kind(RecordKind::Tombstone),
+        ),
+        ("committed", RecordBuilder::new(4)),
+    ] {
+        harness.commit(&object(key), &record).await;
+    }
+    let part = Arc::new(RecordKey::part(bucket(), &object_key("part"), seq_at(1), 1));
+    harness.commit(&part, &RecordBuilder::new(3)).await;
+    let lost = drive.commit(Commit {
+        fence: fence(EPOCH),
+        record_key: object("lost"),
+        record: old(11).inline(50).build(),
+        inline: Some(NO_SHARD),
+    });
+    lost.await.expect("commit without a shard");
+    let update = |floors| WatermarkUpdate {
+        watermarks: vec![CommitWatermark {
+            complete: 3,
+            ..watermark(EPOCH, 4)
+        }],
+        floors,
+        peer_positions: Vec::new(),
+    };
+    harness.apply_watermarks(update(Vec::new())).await;
+    let none = Ok(HealWatermarks::default());
+    assert_eq!(
+        drive.heal_watermarks().await,
+        none,
+        "earlier epochs are unverified"
+    );
+    harness
+        .apply_watermarks(update(vec![(slot, Epoch::new(1, EPOCH))]))
+        .await;
+    let marks = drive.heal_watermarks().await.expect("heal watermarks");
+    assert_eq!(marks, [(slot, seq_at(3))].into_iter().collect());
+    let everything = Scan {
+        start: Vec::new(),
+        prefix: Vec::new(),
+        selector: VersionSelector::All,
+        ..prefix_scan("")
+    };
+    let page = drive.scan_above(everything, Arc::new(marks)).await;
+    let page = page.expect("scan above the watermarks");
+    let found = page
+        .records
+        .iter()
+        .map(|it| scanned_key(&page, it.record_key.clone()));
+    let expected = [
+        object("committed"),
+        object("lost"),
+        object("tombstone"),
+        part,
+    ];
+    // The barriers are in another slot.
+    assert_eq!(found.map(Arc::new).collect::<Vec<_>>(), expected);
 }

@@ -1,22 +1,24 @@
-//! The heal scan and the scrub, which visit every stored key.
+//! The heal scan and the scrub, which visit the stored keys in order.
 //!
 //! A heal scan compares the records of each key on all drives and heals the keys that differ. Of
 //! the consistent keys, only a [`FileSampler`]'s selection is checked for shard files. If all
 //! drives were scanned to the end, they receive a commit floor per slot: all records from earlier
 //! epochs are committed and on every drive.
 //!
-//! A scan covers only the slots that this process holds. Other leaseholders run their own.
+//! A scan covers only the slots that this process holds. Other leaseholders run their own. Within
+//! those, its [`ScanScope`] may omit the records that are known to be on all drives.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
-use drive::{KeySpace, RecordKey, WatermarkUpdate};
+use drive::{KeySpace, RecordKey, Status, WatermarkUpdate};
 use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use types::{DataLocation, DeploymentId, Epoch, RecordHeader, RecordKind, Slot};
 
 use crate::error::Error;
 use crate::heal::coverage::ScanCoverage;
+use crate::heal::scope::ScanScope;
 use crate::heal::{HealMode, heal};
 use crate::list::union_scan::{DriveContent, KeyReplicas, UnionScan};
 use crate::protocol::heal::{DriveCoverage, HealDepth, KeyHealReport, VerifiedDrive};
@@ -78,6 +80,8 @@ pub struct HealScan {
     deployment: DeploymentId,
     sets: Vec<Arc<ErasureSet>>,
     depth: HealDepth,
+    /// Whether to omit the records that heal watermarks cover.
+    changes_only: bool,
     /// The index of the current set.
     set: usize,
     progress: Option<SetProgress>,
@@ -92,22 +96,61 @@ pub struct HealScan {
     start_key: Vec<u8>,
 }
 
+/// A record key and its slot.
+type ParsedKey = (Arc<RecordKey>, Slot);
+
 /// The state of the scan of one set.
 struct SetProgress {
+    scope: ScanScope,
     union: UnionScan,
+    /// Keys to heal before the scan continues, although the scope may omit them.
+    queued: VecDeque<ParsedKey>,
+    /// The keys with known damage that a partial scope has not returned so far.
+    unvisited: BTreeSet<Box<[u8]>>,
     /// The leases held when the scan started, each with the drives that acknowledged its fence.
     leases: Vec<(Lease, DriveMask)>,
+    /// For each of those, the sequence up to which its writes were committed by then.
+    committed: Vec<u64>,
     membership: Epoch,
     /// The drives that are not known to hold everything seen so far.
     stale: DriveMask,
     /// The slots with keys that are not clean.
     unclean: HashSet<Slot>,
+    /// The slots with tombstones that a migration or rebuild kept from being collected.
+    uncollected: HashSet<Slot>,
     /// Selects the files to check. `None` if all are checked.
     sample: Option<FileSampler>,
     from_start: bool,
 }
 
 impl SetProgress {
+    /// Queues the parts with this prefix, which belong to `slot`.
+    async fn queue_parts(&mut self, set: &Arc<ErasureSet>, prefix: Vec<u8>, slot: Slot) {
+        let mut parts = UnionScan::with_prefix(set, prefix);
+        while let Some(part) = parts.next().await {
+            let record_key = RecordKey::from_bytes(&part.record_key);
+            self.queued
+                .extend(record_key.map(|it| (Arc::new(it), slot)));
+        }
+        if !parts.is_complete() {
+            self.unclean.insert(slot);
+        }
+    }
+
+    /// Makes the next scan read those slots in full whose watermarks may cover unfinished work.
+    fn record_pending_work(&self, set: &ErasureSet, is_complete: bool) {
+        let full = self.scope.full_slots();
+        let unclean: SlotMask = self.unclean.iter().copied().collect();
+        let uncollected = self.uncollected.iter().copied().collect();
+        let done = if is_complete {
+            full
+        } else {
+            SlotMask::default()
+        };
+        set.rescan
+            .update_full(done, full.and(unclean).or(uncollected));
+    }
+
     /// Returns whether to check the shard files of a key whose records are consistent.
     fn should_check_files(&mut self, set: &ErasureSet, replicas: &KeyReplicas) -> bool {
         if !replicas
@@ -146,6 +189,7 @@ impl HealScan {
             deployment,
             sets: sets.to_vec(),
             depth,
+            changes_only: false,
             set,
             progress: None,
             stats: ScanStats::default(),
@@ -158,12 +202,18 @@ impl HealScan {
         }
     }
 
+    /// Makes the scan omit the records that heal watermarks cover.
+    pub(crate) fn changes_only(mut self) -> Self {
+        self.changes_only = true;
+        self
+    }
+
     /// Returns the statistics so far.
     pub fn stats(&self) -> ScanStats {
         self.stats
     }
 
-    /// Returns the number of keys visited, including those in other nodes' slots.
+    /// Returns the number of keys that the drives have returned.
     pub fn keys_visited(&self) -> u64 {
         self.keys_visited
     }
@@ -202,34 +252,12 @@ impl HealScan {
                 Some(progress) => progress,
                 None => self.start_set(&set).await,
             };
-            let (mut keys_to_heal, mut cost) = (Vec::new(), 0);
-            let mut ended = false;
-            for _ in 0..MAX_KEYS_PER_STEP {
-                let Some(replicas) = progress.union.next().await else {
-                    ended = true;
-                    break;
-                };
-                self.keys_visited += 1;
-                let parsed = self.parse_key(&replicas.record_key);
-                let slot = parsed.as_ref().map(|(_, slot)| *slot);
-                if slot.is_some_and(|slot| !set.leaseholder.holds(slot)) {
-                    continue;
-                }
-                self.stats.keys += 1;
-                if self.needs_heal(&set, &replicas, slot)
-                    || progress.should_check_files(&set, &replicas)
-                {
-                    keys_to_heal.push(parsed);
-                    let is_deleted = replicas.is_consistent()
-                        && replicas
-                            .headers()
-                            .all(|it| it.kind == RecordKind::Tombstone);
-                    cost += if is_deleted { 1 } else { TOMBSTONES_PER_HEAL };
-                }
-                if cost >= HEAL_CONCURRENCY * TOMBSTONES_PER_HEAL {
-                    break;
-                }
+            if self.depth == HealDepth::Shards {
+                // A scrub takes days, during which leases move.
+                let leases = set.leaseholder.leases();
+                progress.scope.follow_leases(&mut progress.union, &leases);
             }
+            let (keys_to_heal, ended) = self.next_keys(&set, &mut progress).await;
             let heals = keys_to_heal
                 .iter()
                 .map(|parsed| self.heal_key(&set, parsed.as_ref()));
@@ -264,22 +292,95 @@ impl HealScan {
         })
     }
 
+    /// Returns the next keys to heal, with `None` for a malformed one, and whether they are the last
+    /// of the set.
+    async fn next_keys(
+        &mut self,
+        set: &Arc<ErasureSet>,
+        progress: &mut SetProgress,
+    ) -> (Vec<Option<ParsedKey>>, bool) {
+        let (mut keys_to_heal, mut deleted) = (Vec::new(), 0);
+        for _ in 0..MAX_KEYS_PER_STEP {
+            if keys_to_heal.len() - deleted + deleted / TOMBSTONES_PER_HEAL >= HEAL_CONCURRENCY {
+                break;
+            }
+            if let Some(queued) = progress.queued.pop_front() {
+                keys_to_heal.push(Some(queued));
+                continue;
+            }
+            let Some(replicas) = progress.union.next().await else {
+                let unvisited = std::mem::take(&mut progress.unvisited).into_iter();
+                let unvisited = unvisited.filter_map(|record_key| self.parse_key(&record_key));
+                let unvisited = unvisited.filter(|(_, slot)| progress.scope.contains(*slot));
+                progress.queued.extend(unvisited);
+                return (keys_to_heal, progress.queued.is_empty());
+            };
+            self.keys_visited += 1;
+            progress.unvisited.remove(replicas.record_key.as_slice());
+            let Some((record_key, slot)) = self.parse_key(&replicas.record_key) else {
+                self.stats.keys += 1;
+                if self.needs_heal(set, &replicas, None) {
+                    keys_to_heal.push(None);
+                }
+                continue;
+            };
+            if !progress.scope.contains(slot) || !set.leaseholder.holds(slot) {
+                continue;
+            }
+            self.stats.keys += 1;
+            if has_due_tombstone(set, &replicas, Some(slot)) && defers_collection(set, slot) {
+                progress.uncollected.insert(slot);
+            }
+            if let Some(prefix) = progress.scope.omitted_parts(&record_key, slot, &replicas) {
+                progress.queue_parts(set, prefix, slot).await;
+                // Last, because only the upload's tombstone leads a later scan to the parts.
+                progress.queued.push_back((record_key, slot));
+            } else if self.needs_heal(set, &replicas, Some(slot))
+                || progress.should_check_files(set, &replicas)
+            {
+                keys_to_heal.push(Some((record_key, slot)));
+                let is_deleted = replicas.headers().all(|it| it.kind == RecordKind::Tombstone);
+                deleted += usize::from(is_deleted && replicas.is_consistent());
+            }
+        }
+        (keys_to_heal, false)
+    }
+
     async fn start_set(&mut self, set: &Arc<ErasureSet>) -> SetProgress {
         let start_key = std::mem::take(&mut self.start_key);
         let from_start = start_key.is_empty();
         let membership = set.leaseholder.membership();
+        let held = set.leaseholder.leases();
         let leases = match self.depth {
-            HealDepth::Records => raise_fences(set, set.leaseholder.leases()).await,
+            HealDepth::Records => raise_fences(set, held.clone()).await,
             HealDepth::Shards => Vec::new(),
         };
+        if self.depth == HealDepth::Records {
+            // These objects are committed, so this scan finds them.
+            set.rescan.take_moved_parts();
+        }
+        let committed = leases
+            .iter()
+            .map(|(lease, _)| set.leaseholder.committed_sequence(*lease));
+        let committed = committed.collect();
         let check_all_files = self.depth == HealDepth::Shards
             || set.full_file_check.take_due(set.offline_count() == 0);
+        let scope = match self.changes_only && !check_all_files {
+            true => ScanScope::changes(set, &held).await,
+            false => ScanScope::full(&held),
+        };
+        let unvisited = scope.is_partial().then(|| set.unhealed.keys());
         SetProgress {
-            union: UnionScan::new(set, start_key),
+            union: scope.scan(set, start_key),
+            scope,
+            queued: VecDeque::new(),
+            unvisited: unvisited.into_iter().flatten().collect(),
             leases,
+            committed,
             membership,
             stale: DriveMask::NONE,
             unclean: HashSet::new(),
+            uncollected: HashSet::new(),
             sample: (!check_all_files).then(FileSampler::default),
             from_start,
         }
@@ -296,7 +397,11 @@ impl HealScan {
         if progress.from_start && self.depth == HealDepth::Records {
             let slots = progress.leases.iter().filter(is_current);
             let slots = slots.map(|(lease, _)| lease.fence.slot).collect();
-            self.record_verified_drives(set, progress, slots);
+            // A drive that lost records may still have the watermarks that cover them.
+            if !progress.scope.is_partial() {
+                self.record_verified_drives(set, progress, slots);
+            }
+            progress.record_pending_work(set, is_complete);
             let leases_unchanged =
                 !progress.leases.is_empty() && progress.leases.iter().all(|held| is_current(&held));
             if progress.sample.is_none() && !(is_complete && leases_unchanged) {
@@ -309,16 +414,20 @@ impl HealScan {
         // Most under-replicated keys are healed by now, even in slots whose lease has moved.
         // Recheck them now, so that a later health probe need not wait for it.
         set.prioritize_heal(|_| true);
-        let all = DriveMask::all(set.len());
-        let clean = progress.leases.iter().filter(is_current);
-        let clean = clean.filter(|(lease, raised)| {
-            *raised == all && !progress.unclean.contains(&lease.fence.slot)
-        });
-        let floor = |(lease, _): &(Lease, DriveMask)| {
+        let (all, moved_parts) = (DriveMask::all(set.len()), set.rescan.take_moved_parts());
+        let mut floors = Vec::new();
+        for (held @ (lease, raised), committed) in progress.leases.iter().zip(&progress.committed) {
+            let slot = lease.fence.slot;
+            if !is_current(&held) || *raised != all || progress.unclean.contains(&slot) {
+                continue;
+            }
             set.leaseholder.mark_verified(*lease);
-            (lease.fence.slot, lease.epoch)
-        };
-        let floors: Vec<_> = clean.map(floor).collect();
+            if !moved_parts.contains(slot) {
+                set.leaseholder
+                    .mark_fully_replicated_through(*lease, *committed);
+                floors.push((slot, lease.epoch));
+            }
+        }
         if floors.is_empty() {
             return;
         }
@@ -385,20 +494,13 @@ impl HealScan {
         {
             return true;
         }
-        let mut tombstones = replicas
-            .headers()
-            .filter(|header| header.kind == RecordKind::Tombstone);
-        let lease = slot.and_then(|slot| set.leaseholder.lease(slot).ok());
-        let due = |lease: Lease, header: &RecordHeader| {
-            header.seq.epoch < lease.epoch || is_rule_disabled(ProtocolRule::CollectInLaterEpoch)
-        };
-        tombstones.any(|header| lease.is_none_or(|lease| due(lease, header)))
+        has_due_tombstone(set, replicas, slot)
     }
 
     async fn heal_key(
         &self,
         set: &Arc<ErasureSet>,
-        parsed: Option<&(Arc<RecordKey>, Slot)>,
+        parsed: Option<&ParsedKey>,
     ) -> (Option<Slot>, Result<KeyHealReport, Error>) {
         let Some((record_key, slot)) = parsed else {
             return (None, Err(Error::Damaged));
@@ -409,9 +511,30 @@ impl HealScan {
         )
     }
 
-    fn parse_key(&self, record_key: &[u8]) -> Option<(Arc<RecordKey>, Slot)> {
+    fn parse_key(&self, record_key: &[u8]) -> Option<ParsedKey> {
         let record_key = RecordKey::from_bytes(record_key)?;
         let (_, _, location) = locate_record(self.deployment, &record_key)?;
         Some((Arc::new(record_key), location.slot))
     }
+}
+
+/// Returns whether a key has a tombstone from before the current lease.
+fn has_due_tombstone(set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
+    let mut tombstones = replicas
+        .headers()
+        .filter(|header| header.kind == RecordKind::Tombstone);
+    let lease = || slot.and_then(|slot| set.leaseholder.lease(slot).ok());
+    let due = |lease: Lease, header: &RecordHeader| {
+        header.seq.epoch < lease.epoch || is_rule_disabled(ProtocolRule::CollectInLaterEpoch)
+    };
+    tombstones.any(|header| lease().is_none_or(|lease| due(lease, header)))
+}
+
+/// Returns whether heal keeps the due tombstones of a slot although the key is healthy.
+fn defers_collection(set: &ErasureSet, slot: Slot) -> bool {
+    set.migrating_slots.read().contains(slot)
+        || set
+            .drives
+            .iter()
+            .any(|it| it.status() == Status::Rebuilding)
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use drive::{RecordKey, Scan, ScanPage, VersionSelector};
+use drive::{HealWatermarks, RecordKey, Scan, ScanPage, VersionSelector};
 use futures_util::future::join_all;
 use quorum::DriveMask;
 use types::RecordHeader;
@@ -34,6 +34,10 @@ pub(crate) struct UnionScan {
     /// The drives on which a corrupt range was skipped. Keys that only they have in that range were
     /// missed.
     with_gaps: DriveMask,
+    /// Only record keys with this prefix are returned.
+    prefix: Vec<u8>,
+    /// If set, drives may omit other slots and the records that these watermarks cover.
+    above: Option<Arc<HealWatermarks>>,
 }
 
 /// One record key with each drive's records.
@@ -127,6 +131,38 @@ impl UnionScan {
             cursors: (0..set.len()).map(cursor).collect(),
             position,
             with_gaps: DriveMask::NONE,
+            prefix: Vec::new(),
+            above: None,
+        }
+    }
+
+    /// Starts a scan of the record keys with a prefix.
+    pub(crate) fn with_prefix(set: &Arc<ErasureSet>, prefix: Vec<u8>) -> Self {
+        Self {
+            prefix: prefix.clone(),
+            ..Self::new(set, prefix)
+        }
+    }
+
+    /// Treats some drives as offline.
+    pub(crate) fn without(mut self, drives: DriveMask) -> Self {
+        for (cursor, state) in &mut self.cursors {
+            if drives.contains(cursor.drive_index) {
+                *state = CursorState::Failed;
+            }
+        }
+        self
+    }
+
+    /// Continues from the current position with the records above `marks`.
+    pub(crate) fn restrict(&mut self, marks: Arc<HealWatermarks>) {
+        self.above = Some(marks);
+        for (cursor, _) in &mut self.cursors {
+            cursor.offset = 0;
+            cursor.page = ScanPage {
+                next: Some(self.position.clone()),
+                ..ScanPage::default()
+            };
         }
     }
 
@@ -224,13 +260,18 @@ impl UnionScan {
                 };
                 let scan = Scan {
                     start: cursor.page.next.clone().unwrap_or_default(),
-                    prefix: Vec::new(),
+                    prefix: self.prefix.clone(),
                     delimiter: None,
                     selector: VersionSelector::All,
                     max_records,
                 };
+                let above = self.above.clone();
                 async move {
-                    let page = drive.ok_or(drive::Error::Missing)?.scan(scan).await?;
+                    let drive = drive.ok_or(drive::Error::Missing)?;
+                    let page = match above {
+                        Some(marks) => drive.scan_above(scan, marks).await?,
+                        None => drive.scan(scan).await?,
+                    };
                     // Grow the page size again after corruption has reduced it.
                     Ok::<_, drive::Error>((page, (max_records * 2).min(PAGE_LEN)))
                 }

@@ -264,6 +264,15 @@ async fn discard_part(
     let has_part = |records: &Option<DriveRecords>| {
         records.as_ref().is_some_and(|records| !records.is_empty())
     };
+    // Heal may find the object's record on all drives and still have to rebuild this part.
+    let has_file = |records: &Option<DriveRecords>| {
+        let mut records = records.iter().flatten();
+        records.any(|it| references.files.contains(&it.header.data_id))
+    };
+    let lacks_file = responses.iter().any(has_file) && !responses.iter().all(has_file);
+    if lacks_file {
+        set.rescan.add_moved_part(fence.slot);
+    }
     let (mut discards, mut retained) = (Vec::new(), false);
     for (drive_index, (drive, records)) in set.drives.iter().zip(&responses).enumerate() {
         let records = records.as_deref().unwrap_or_default();
@@ -293,6 +302,6 @@ async fn discard_part(
     CleanupResult {
         done: responses.iter().all(Option::is_some) && discarded.iter().all(Result::is_ok),
         retained,
-        on_all_drives: responses.iter().all(has_part),
+        on_all_drives: responses.iter().all(has_part) && !lacks_file,
     }
 }

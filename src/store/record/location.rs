@@ -161,6 +161,11 @@ impl SlotMask {
         self
     }
 
+    /// Returns the slots that are not in `other`.
+    pub(crate) fn without(self, other: Self) -> Self {
+        self.and(Self(other.0.map(|word| !word)))
+    }
+
     pub(crate) fn to_bytes(self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
         for (chunk, word) in bytes.chunks_exact_mut(8).zip(self.0) {

@@ -302,6 +302,25 @@ impl Leaseholder {
         self.mark_dirty(slot, seq.epoch);
     }
 
+    /// Returns the sequence up to which the writes of a lease are on W drives, or 0 if it has ended.
+    pub(crate) fn committed_sequence(&self, lease: Lease) -> u64 {
+        let committed = |held: &mut LeaseState| held.sequencer.watermarks().0;
+        self.with_lease(lease.fence.slot, lease.epoch, committed)
+            .unwrap_or(0)
+    }
+
+    /// Records that the writes of a lease up to `sequence` are on all drives, or are obsolete.
+    pub(crate) fn mark_fully_replicated_through(&self, lease: Lease, sequence: u64) {
+        let advance = |held: &mut LeaseState| {
+            let (_, before) = held.sequencer.watermarks();
+            held.sequencer.mark_complete_through(sequence);
+            before < sequence
+        };
+        if self.with_lease(lease.fence.slot, lease.epoch, advance) == Some(true) {
+            self.mark_dirty(lease.fence.slot, lease.epoch);
+        }
+    }
+
     /// Returns whether this process knows that `seq` is on W drives.
     pub(crate) fn is_committed(&self, slot: Slot, seq: SequenceNumber) -> bool {
         self.with_lease(slot, seq.epoch, |lease| lease.sequencer.is_committed(seq))

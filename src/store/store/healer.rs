@@ -202,6 +202,14 @@ impl<'a> Healer<'a> {
         )
     }
 
+    /// Creates a heal scan that omits the records that are known to be on all drives.
+    ///
+    /// It visits every key of a slot for which some drive has no heal watermark, for example
+    /// because it is rebuilding (decision 0063).
+    pub fn scan_changes(self) -> HealScan {
+        self.scan(HealDepth::Records, None).changes_only()
+    }
+
     /// Returns the valid local scan results, with global set IDs.
     pub(crate) fn coverage_for_peers(self) -> Vec<DriveCoverage> {
         let mut coverages = self.store.scan_coverage.valid(&self.store.sets);

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Fault, Identity,
-    MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader,
-    ShardStager, StagedShard, Status, VersionSelector, WatermarkUpdate,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Fault, HealWatermarks,
+    Identity, MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardRead,
+    ShardReader, ShardStager, StagedShard, Status, VersionSelector, WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -475,6 +475,15 @@ impl Drive for DriveClient {
     fn scan(&self, mut scan: Scan) -> DriveFuture<ScanPage> {
         scan.max_records = scan.max_records.min(self.page_records);
         self.call(true, move |drive| drive.scan(scan))
+    }
+
+    fn scan_above(&self, mut scan: Scan, marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
+        scan.max_records = scan.max_records.min(self.page_records);
+        self.call(true, move |drive| drive.scan_above(scan, marks))
+    }
+
+    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
+        self.call(true, Drive::heal_watermarks)
     }
 
     fn mark_committed(&self, watermarks: WatermarkUpdate) {

@@ -7,6 +7,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod availability;
+mod catch_up;
 mod clients;
 mod drives;
 mod encryption;
@@ -143,6 +144,9 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     if env_u64("SARSEN_SIM_LOSS").is_some() {
         return node_loss_plan(seed, mutant);
     }
+    if env_u64("SARSEN_SIM_CATCH_UP").is_some() {
+        return SimulationPlan::catch_up(seed);
+    }
     let plan = match env_u64("SARSEN_SIM_LEASE_CHURN").is_some()
         || mutant.is_some_and(Mutant::needs_lease_churn)
     {
@@ -200,6 +204,7 @@ fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
         .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
         .envs(plan.lease_churn.then_some(("SARSEN_SIM_LEASE_CHURN", "1")))
         .envs(plan.loss.map(|_| ("SARSEN_SIM_LOSS", "1")))
+        .envs(plan.absence.map(|_| ("SARSEN_SIM_CATCH_UP", "1")))
         .envs(plan.object_lock.then_some(("SARSEN_SIM_LOCK", "1")))
         .output()
         .unwrap();
@@ -335,6 +340,18 @@ fn keys_stay_available_after_node_loss() {
 fn node_loss_is_reproducible_from_its_seed() {
     let plan = SimulationPlan::node_loss(2);
     assert_eq!(run_in_subprocess(&plan), run_in_subprocess(&plan));
+}
+
+#[test]
+fn returning_node_catches_up_without_full_scan() {
+    let seeds = 0..catch_up::ABSENCES.len() as u64;
+    let (_, failures) = search(seeds, Duration::MAX, SimulationPlan::catch_up, 1);
+    if let Some(Failure { plan, error }) = failures.first() {
+        panic!(
+            "SARSEN_SIM_CATCH_UP=1 SARSEN_SIM_SEED={}: {error}",
+            plan.seed
+        );
+    }
 }
 
 #[test]

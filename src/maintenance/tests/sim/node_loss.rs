@@ -306,7 +306,7 @@ async fn run_phase(
 }
 
 /// Starts the cluster and waits until it tolerates the loss of a node.
-async fn bootstrap(world: &Arc<World>) -> Result<(), String> {
+pub(crate) async fn bootstrap(world: &Arc<World>) -> Result<(), String> {
     world.bootstrap().await;
     let voters = || {
         world
@@ -322,7 +322,7 @@ async fn bootstrap(world: &Arc<World>) -> Result<(), String> {
 }
 
 /// Waits until `nodes` nodes are serving and each holds its share of the slots.
-async fn wait_for_leases(world: &World, nodes: usize) -> Result<(), String> {
+pub(crate) async fn wait_for_leases(world: &World, nodes: usize) -> Result<(), String> {
     let total = usize::from(Slot::COUNT);
     let is_balanced = || {
         let mut held = 0;

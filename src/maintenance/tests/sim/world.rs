@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::{BucketId, DeploymentId, DriveId, Geometry, Slot};
 
+use crate::catch_up::{self, Absence};
 use crate::clients::{History, key, run_client};
 use crate::drives::DriveBay;
 use crate::mutants::Mutant;
@@ -83,6 +84,8 @@ pub(crate) struct SimulationPlan {
     pub(crate) faults: FaultSet,
     /// If set, this permanent loss replaces the usual clients and faults.
     pub(crate) loss: Option<LossPlan>,
+    /// If set, this restart of a filled cluster replaces them.
+    pub(crate) absence: Option<Absence>,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -175,6 +178,7 @@ impl SimulationPlan {
             poll_interval: rng.millis(50, 1_000),
             faults: FaultSet::new(&mut rng),
             loss: None,
+            absence: None,
             mutant: None,
         }
     }
@@ -398,9 +402,14 @@ pub(crate) async fn run(plan: SimulationPlan) -> Result<String, String> {
     }
     crypto::detect_nonce_reuse();
     let world = World::new(plan);
-    let result = match world.plan.loss {
-        Some(loss) => timeout(SIMULATED_TIME_MAX, Box::pin(node_loss::run(&world, loss))).await,
-        None => timeout(SIMULATED_TIME_MAX, run_phases(&world)).await,
+    let result = match (world.plan.loss, world.plan.absence) {
+        (Some(loss), _) => {
+            timeout(SIMULATED_TIME_MAX, Box::pin(node_loss::run(&world, loss))).await
+        }
+        (_, Some(absence)) => {
+            timeout(SIMULATED_TIME_MAX, Box::pin(catch_up::run(&world, absence))).await
+        }
+        (None, None) => timeout(SIMULATED_TIME_MAX, run_phases(&world)).await,
     };
     oracles::log_drive_contents(&world);
     world.net.check_violations()?;

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "tests may panic")]
 
 mod basic;
+mod catch_up;
 mod damage;
 mod deletes;
 mod drive_link;

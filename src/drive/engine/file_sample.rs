@@ -1,0 +1,96 @@
+//! Reports the drive's heal watermarks, unless a sample shows that shard files are missing.
+//!
+//! A heal scan does not visit the records below the watermarks, so it would not notice that `rm`,
+//! `fsck` or an incomplete copy removed their files.
+
+use std::time::{Duration, Instant};
+
+use types::{DataId, DataLocation};
+
+use super::entry::RebuildState;
+use super::index_value::{IndexValue, decode_value};
+use super::keys;
+use super::shared::{EngineState, ReadExtent};
+use crate::api::Error;
+use crate::heal_watermarks::HealWatermarks;
+use crate::index::{ReadMode, filter_key};
+
+/// The number of evenly spaced positions in the largest run at which files are checked.
+const POSITIONS: usize = 16;
+/// Files to check at each position.
+const FILES_PER_POSITION: usize = 2;
+/// Files to check at the start of the index, which are all files of a small drive.
+const FILES_AT_START: usize = 127;
+/// Index entries to search for files at each position.
+const ENTRIES_PER_POSITION: usize = 1024;
+/// A slow disk ends the sample after this long, well before the request times out.
+const TIME_LIMIT: Duration = Duration::from_secs(1);
+
+impl EngineState {
+    /// Returns the heal watermarks, or none if the drive may lack something that they cover.
+    pub(super) fn heal_watermarks(&self) -> Result<HealWatermarks, Error> {
+        let marks = self.watermarks.read().heal_watermarks();
+        let is_intact = self.health.rebuild_state() == RebuildState::InSync
+            && self
+                .has_sampled_files(&marks)
+                .map_err(|it| self.track_error(it))?;
+        Ok(if is_intact {
+            marks
+        } else {
+            HealWatermarks::default()
+        })
+    }
+
+    /// Returns whether a sample of the records that `marks` cover have their files.
+    fn has_sampled_files(&self, marks: &HealWatermarks) -> Result<bool, Error> {
+        let (tree, started) = (self.tree(), Instant::now());
+        let largest = tree.runs.iter().max_by_key(|run| run.meta().entries);
+        let spread = largest.iter().flat_map(|run| run.spread_keys(POSITIONS));
+        let spread = spread.filter(|key| *key > keys::RECORDS_START.as_slice());
+        let first = (keys::RECORDS_START.as_slice(), FILES_AT_START);
+        for (start, mut files) in spread.map(|key| (key, FILES_PER_POSITION)).chain([first]) {
+            let mut iter = tree.iter_from(start)?;
+            for _ in 0..ENTRIES_PER_POSITION {
+                if started.elapsed() > TIME_LIMIT {
+                    return Ok(true);
+                }
+                let Some((key, value)) = iter.next_entry()?.filter(|_| files > 0) else {
+                    break;
+                };
+                let is_covered = |it: &IndexValue| {
+                    marks.get(it.slot).is_some() && !marks.is_above(it.slot, key, &it.header)
+                };
+                let value = value.and_then(|value| decode_value(key, value));
+                let Some(value) = value.filter(is_covered) else {
+                    continue;
+                };
+                for data in self.files_of(&value).into_iter().take(files) {
+                    files -= 1;
+                    // The record may have been removed since the iterator read it.
+                    if !self.has_file(data) && self.is_location_current(filter_key(key), &value)? {
+                        return Ok(false);
+                    }
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the files of a record, or none if its list of parts is unreadable.
+    fn files_of(&self, value: &IndexValue) -> Vec<DataId> {
+        match value.header.location {
+            DataLocation::None | DataLocation::Inline => Vec::new(),
+            DataLocation::File => vec![value.header.data_id],
+            DataLocation::Parts => {
+                let record = self.read_log(value.location, ReadExtent::RecordOnly);
+                let record = record.and_then(|record| record.decrypt(&self.log_keys, value));
+                record.map_or_else(|_| Vec::new(), |record| record.file_ids().collect())
+            }
+        }
+    }
+
+    fn has_file(&self, data: DataId) -> bool {
+        let generation = self.generation(data, ReadMode::Point);
+        generation.is_ok_and(|generation| self.shards.len(data, generation).is_ok())
+    }
+}

@@ -1,0 +1,185 @@
+//! Run summaries, which let a heal scan skip the runs that hold only old records.
+//!
+//! A run's summary is the lowest heal watermark per slot that covers its records. Summaries are a
+//! cache in the metadata KV: a run without one is read, and the compactor computes it again.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use types::{SequenceNumber, Slot};
+
+use super::bytes::FieldReader;
+use super::compactor::run_job;
+use super::index_value::decode_value;
+use super::keys;
+use super::queue::Job;
+use super::shared::EngineState;
+use super::tree::Tree;
+use crate::api::{Error, MetaWrite};
+use crate::heal_watermarks::HealWatermarks;
+use crate::index::{MergeIter, ReadMode, Run, RunMeta, filter_key};
+
+/// The prefix of the metadata KV keys. The run ID follows in 16 hexadecimal digits.
+const KEY_PREFIX: &str = "drive/run/";
+/// Newer runs with fewer entries are cheap to read and get no summary. Storing a summary creates
+/// such a run.
+pub(super) const MIN_ENTRIES: u64 = 10_000;
+/// Summarizing checks for shutdown after this many entries.
+const ENTRIES_PER_CHECK: u64 = 1 << 14;
+
+/// The summaries of a drive's runs.
+pub(super) struct RunSummaries(Mutex<Cache>);
+
+struct Cache {
+    /// By run ID. `None` if the run must always be read.
+    by_run: HashMap<u64, Option<Arc<HealWatermarks>>>,
+    /// Whether the stored summaries must be discarded.
+    is_stale: bool,
+}
+
+impl RunSummaries {
+    /// Creates an empty cache. If a log segment may be lost, the stored summaries are not used,
+    /// because only reading the index shows which records it held.
+    pub(super) fn new(may_have_lost_log: bool) -> Self {
+        Self(Mutex::new(Cache {
+            by_run: HashMap::new(),
+            is_stale: may_have_lost_log,
+        }))
+    }
+}
+
+impl EngineState {
+    /// Returns the index without the oldest runs that have no record above `marks`.
+    ///
+    /// Newer runs always stay, because their deletions hide entries of the runs that are read.
+    pub(super) fn tree_above(&self, marks: &HealWatermarks) -> Tree {
+        let is_covered = |run: &Arc<Run>| {
+            self.summary(run.meta()).flatten().is_some_and(|summary| {
+                let mut newest = summary.iter();
+                newest.all(|(slot, newest)| marks.get(slot).is_none_or(|mark| newest <= mark))
+            })
+        };
+        let mut tree = Tree::clone(&self.tree());
+        while tree.runs.pop_if(|run| is_covered(run)).is_some() {}
+        tree
+    }
+
+    /// Computes and stores the missing summaries, and removes those of obsolete runs. Blocks.
+    pub(super) fn summarize_runs(&self) {
+        if let Err(error) = self.try_summarize_runs() {
+            tracing::debug!(%error, "failed to summarize index files");
+        }
+    }
+
+    fn try_summarize_runs(&self) -> Result<(), Error> {
+        let runs = self.tree().runs.clone();
+        let is_stale = {
+            let mut cache = self.summaries.0.lock();
+            let is_live = |id: &u64| runs.iter().any(|run| run.meta().id.0 == *id);
+            cache.by_run.retain(|id, _| is_live(id));
+            cache.is_stale
+        };
+        let stored = self.read_meta(KEY_PREFIX.as_bytes())?.into_iter();
+        let obsolete = stored
+            .filter(|(key, _)| is_stale || runs.iter().all(|run| summary_key(run.meta()) != key))
+            .map(|(key, _)| MetaWrite { key, value: None });
+        self.write_summaries(obsolete.collect())?;
+        self.summaries.0.lock().is_stale = false;
+        let is_small = |run: &&Arc<Run>| run.meta().entries < MIN_ENTRIES;
+        for run in runs.iter().skip_while(is_small) {
+            let meta = run.meta();
+            if self.summary(meta).is_some() {
+                continue;
+            }
+            // A damaged run is not read again here. Its replacement gets a summary.
+            let summary = self.compute_summary(run).unwrap_or_else(|error| {
+                self.track_error(error);
+                None
+            });
+            let write = summary.as_ref().map(|summary| MetaWrite {
+                key: summary_key(meta),
+                value: Some(encode(meta, summary)),
+            });
+            let by_run = (meta.id.0, summary.map(Arc::new));
+            self.summaries.0.lock().by_run.extend([by_run]);
+            // The remaining space of a full drive is reserved for essential data.
+            self.write_summaries(
+                write
+                    .filter(|_| !self.health.is_full())
+                    .into_iter()
+                    .collect(),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn write_summaries(&self, writes: Vec<MetaWrite>) -> Result<(), Error> {
+        match writes.is_empty() {
+            true => Ok(()),
+            false => run_job(self, |reply_tx| Job::Meta(writes, reply_tx)),
+        }
+    }
+
+    /// Returns a run's entry in the cache, after loading it from the metadata KV if necessary.
+    fn summary(&self, meta: &RunMeta) -> Option<Option<Arc<HealWatermarks>>> {
+        {
+            let cache = self.summaries.0.lock();
+            if cache.is_stale || cache.by_run.contains_key(&meta.id.0) {
+                return cache.by_run.get(&meta.id.0).cloned();
+            }
+        }
+        let key = keys::meta_key(&summary_key(meta));
+        let value = self.tree().get(&self.run_keys, &key, ReadMode::Point);
+        let summary = Some(Arc::new(decode(meta, keys::parse_meta(&value.ok()??)?)?));
+        let mut cache = self.summaries.0.lock();
+        cache.by_run.insert(meta.id.0, summary.clone());
+        Some(summary)
+    }
+
+    /// Reads a run. Returns `None` if it has an incomplete record, which no watermark covers.
+    fn compute_summary(&self, run: &Arc<Run>) -> Result<Option<HealWatermarks>, Error> {
+        let mut iter = MergeIter::new([], [run], &keys::RECORDS_START, ReadMode::Scan)?;
+        let (mut summary, mut visited) = (HealWatermarks::default(), 0_u64);
+        while let Some((key, value)) = iter.next()? {
+            if visited.is_multiple_of(ENTRIES_PER_CHECK) && self.tasks.with_state(|it| it.stop) {
+                return Err(Error::Offline("the drive is closing".into()));
+            }
+            visited += 1;
+            let value = decode_value(key, value).ok_or(Error::Corrupt("malformed index entry"))?;
+            if self.is_incomplete(filter_key(key), &value)? {
+                return Ok(None);
+            }
+            summary.cover(value.slot, key, &value.header);
+        }
+        Ok(Some(summary))
+    }
+}
+
+fn summary_key(meta: &RunMeta) -> Bytes {
+    format!("{KEY_PREFIX}{:016x}", meta.id.0).into()
+}
+
+/// Encodes a summary after its run's manifest entry. The ID alone does not identify the run,
+/// because a drive that lost its newest manifest uses IDs again.
+fn encode(meta: &RunMeta, summary: &HealWatermarks) -> Bytes {
+    let mut bytes = Vec::new();
+    meta.encode(&mut bytes);
+    for (slot, mark) in summary.iter() {
+        bytes.extend_from_slice(&slot.number().to_le_bytes());
+        bytes.extend_from_slice(&mark.to_bytes());
+    }
+    bytes.into()
+}
+
+/// Returns `None` if the summary is malformed or belongs to another run.
+fn decode(meta: &RunMeta, bytes: &[u8]) -> Option<HealWatermarks> {
+    let (_, marks) = RunMeta::decode(bytes).filter(|(stored, _)| stored == meta)?;
+    let decode_mark = |bytes| {
+        let mut fields = FieldReader(bytes);
+        let slot = fields.u16().filter(|slot| *slot < Slot::COUNT)?;
+        Some((Slot::new(slot), SequenceNumber::from_bytes(fields.array()?)))
+    };
+    marks.chunks(2 + 16).map(decode_mark).collect()
+}
