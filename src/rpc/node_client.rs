@@ -1,7 +1,7 @@
 //! The channels to one peer, and the tracking of its drive status.
 //!
-//! A status poll waits on the peer until the status changes. It also ends after [`POLL_WAIT`], which
-//! shows that the peer still responds.
+//! A status poll waits on the peer until the status changes. It also ends after [`POLL_WAIT`],
+//! which shows that the peer still responds.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -234,7 +234,7 @@ impl PeerClient {
 
 /// Polls a peer's drives until its client is dropped.
 async fn poll_loop(node: Weak<PeerClient>) {
-    let (mut failures, mut known_digest) = (0, None);
+    let (mut failures, mut known_digest, mut last_digest) = (0, None, None);
     loop {
         let started = Instant::now();
         let Some(node) = node.upgrade() else {
@@ -272,10 +272,15 @@ async fn poll_loop(node: Weak<PeerClient>) {
             }
         }
         drop(node);
+        // Waiting extends the timeout, so only do it while the status is stable.
+        if std::mem::replace(&mut last_digest, known_digest) != known_digest {
+            known_digest = None;
+        }
+        let pause_from = if is_waiting { started } else { Instant::now() };
         tokio::select! {
             biased;
             () = interrupted => known_digest = None,
-            () = sleep_until(started + POLL_INTERVAL) => {}
+            () = sleep_until(pause_from + POLL_INTERVAL) => {}
         }
     }
 }
