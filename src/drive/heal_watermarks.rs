@@ -9,9 +9,9 @@ use crate::record_key::{KeySpace, RecordKey};
 
 /// A sequence number for each of some slots, up to which the records need no heal scan.
 ///
-/// A slot's watermark consists of its commit floor and the `complete` sequence of that epoch. A heal
-/// scan has verified all earlier epochs, and every drive has acknowledged the writes up to that
-/// sequence. [`SequenceNumber::ZERO`] covers no record.
+/// A slot's watermark consists of its commit floor and the `complete` sequence of that epoch. A
+/// heal scan has verified all earlier epochs, and every drive has acknowledged the writes up to
+/// that sequence. [`SequenceNumber::ZERO`] covers no record.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HealWatermarks(BTreeMap<Slot, SequenceNumber>);
 

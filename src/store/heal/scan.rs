@@ -292,8 +292,8 @@ impl HealScan {
         })
     }
 
-    /// Returns the next keys to heal, with `None` for a malformed one, and whether they are the last
-    /// of the set.
+    /// Returns the next keys to heal, with `None` for a malformed one, and whether they are the
+    /// last of the set.
     async fn next_keys(
         &mut self,
         set: &Arc<ErasureSet>,

@@ -302,7 +302,7 @@ impl Leaseholder {
         self.mark_dirty(slot, seq.epoch);
     }
 
-    /// Returns the sequence up to which the writes of a lease are on W drives, or 0 if it has ended.
+    /// Returns the sequence up to which the writes of a lease are on W drives; 0 if it has ended.
     pub(crate) fn committed_sequence(&self, lease: Lease) -> u64 {
         let committed = |held: &mut LeaseState| held.sequencer.watermarks().0;
         self.with_lease(lease.fence.slot, lease.epoch, committed)
