@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::run::SalvageItem;
 use super::testing::{TestDir, open_run, test_run_keys, write_run};
-use super::{BlockCache, MergeIter, ReadMode, Run, RunId, RunKeys, RunMeta, RunWriter};
+use super::{BlockCache, MergeIter, ReadMode, Run, RunId, RunKeys, RunMeta, RunWriter, salvage};
 use crate::api::Error;
 use crate::encryption::DriveKeys;
 use crate::encryption::tests::{identity, keys, secret};
@@ -167,6 +167,51 @@ fn unreadable_block_marks_run_damaged() {
         assert!(matches!(found, Some(Error::Corrupt(_))), "{found:?}");
     }
     assert!(run.is_damaged());
+}
+
+/// Returns an index key: bucket ID, key space, name and sequence numbers.
+fn index_key(bucket: u64, space: u8, name: u8) -> Vec<u8> {
+    [&bucket.to_be_bytes()[..], &[space, name], &[7; 32]].concat()
+}
+
+/// Writes a run that overwrites the `newer` keys, damages the byte at `offset`, and salvages it.
+/// Returns the keys of `older` that are lost.
+fn keys_lost_by_salvage(older: &[Vec<u8>], newer: &[Vec<u8>], offset: u64) -> Vec<Vec<u8>> {
+    let dir = TestDir::new(&format!("salvage-{}-{offset}", newer.len()));
+    let write = |id, keys: &[Vec<u8>]| {
+        let model = keys.iter().map(|key| (key.clone(), Some(vec![1; 1000])));
+        let meta = write_model(&dir.path(id), id, &model.collect());
+        open_run(&dir.path(id), &meta).unwrap()
+    };
+    let (older_runs, damaged) = ([write(RunId(1), older)], write(RunId(2), newer));
+    let file = File::options().write(true).open(dir.path(RunId(2)));
+    file.unwrap().write_all_at(&[0; 16], offset).unwrap();
+    let path = dir.path(RunId(3));
+    let writer = RunWriter::create(&path, RunId(3), &test_run_keys(), 100).unwrap();
+    let salvaged = open_run(&path, &salvage(&damaged, &older_runs, writer).unwrap()).unwrap();
+    let mut merge = MergeIter::new([], [&salvaged, &older_runs[0]], &[], ReadMode::Scan).unwrap();
+    let mut lost = older.to_vec();
+    while let Some((key, _)) = merge.next().unwrap() {
+        lost.retain(|other| other != key);
+    }
+    lost
+}
+
+#[test]
+fn salvage_loses_no_keys_between_metadata_and_records() {
+    let spaces = [(0, 8), (0, 9), (0, 10), (1, 1), (9, 1)];
+    let keys = |(bucket, space)| [b'a', b'z'].map(|name| index_key(bucket, space, name));
+    let older: Vec<_> = spaces.into_iter().flat_map(keys).collect();
+    let newer = [(0, 8), (0, 10), (9, 1)].map(|(bucket, space)| index_key(bucket, space, b'z'));
+    for (key, offset) in newer.iter().zip([500, 1600, 2700]) {
+        let lost = keys_lost_by_salvage(&older, &newer, offset);
+        assert_eq!(lost, std::slice::from_ref(key));
+    }
+    let only_records = &newer[2..];
+    assert_eq!(
+        keys_lost_by_salvage(&older, only_records, 500),
+        only_records
+    );
 }
 
 #[test]

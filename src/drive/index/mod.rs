@@ -47,3 +47,8 @@ pub(crate) fn filter_key(key: &[u8]) -> &[u8] {
         _ => key,
     }
 }
+
+/// Returns the key space of a key with the reserved bucket ID 0, which holds the drive's metadata.
+fn metadata_space(key: &[u8]) -> Option<u8> {
+    key.strip_prefix(&[0; 8])?.first().copied()
+}

@@ -17,7 +17,7 @@ use super::cache::BlockCache;
 use super::encryption::{FilterHash, HASH_LEN, RunCipher, RunId, RunKeys, Section};
 use super::filter::BloomFilter;
 use super::meta::RunMeta;
-use super::varint;
+use super::{metadata_space, varint};
 use crate::api::Error;
 use crate::cached_read::read_cached;
 use crate::os_error::{UNREADABLE, from_errno, from_io, from_io_read, is_unreadable};
@@ -147,6 +147,26 @@ impl BlockIndex {
     fn start(&self, block: usize) -> &[u8] {
         let from = block.checked_sub(1).map_or(0, |before| self.ends[before]);
         &self.starts[from..self.ends[block]]
+    }
+
+    /// Returns the inclusive start and the end of the keys that a block can contain.
+    fn key_range(&self, block: usize) -> (&[u8], Bound<Vec<u8>>) {
+        let start = self.start(block).max(&self.first);
+        let (end_key, mut end) = match block + 1 < self.blocks() {
+            true => (self.start(block + 1), Bound::Excluded(())),
+            false => (&*self.last, Bound::Included(())),
+        };
+        let mut end_key = end_key.to_vec();
+        // Earlier builds let blocks span key spaces. Their first separator has only one byte.
+        if metadata_space(self.start(0)).is_some()
+            && let Some(space) = metadata_space(start)
+            && metadata_space(&end_key) != Some(space)
+            && let Some(next_space) = space.checked_add(1)
+        {
+            end_key = [&[0; 8][..], &[next_space]].concat();
+            end = Bound::Excluded(());
+        }
+        (start, end.map(|()| end_key))
     }
 
     /// Returns the first block that can contain keys at or after `key`.
@@ -396,8 +416,7 @@ impl Run {
         mut visit: impl FnMut(SalvageItem<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut bytes = Vec::new();
-        let blocks = self.index.blocks();
-        for block in 0..blocks {
+        for block in 0..self.index.blocks() {
             let mut read = self.read_block(block, &mut bytes, ReadMode::Scan);
             for _ in 1..MAX_READ_ATTEMPTS {
                 if read != Err(UNREADABLE) {
@@ -408,11 +427,9 @@ impl Run {
             }
             match read {
                 Err(error @ Error::Corrupt(_)) => {
-                    let end = match block + 1 < blocks {
-                        true => Bound::Excluded(self.index.start(block + 1)),
-                        false => Bound::Included(&*self.meta.last),
-                    };
-                    visit(SalvageItem::Gap(self.index.start(block), end, error))?;
+                    let (start, end) = self.index.key_range(block);
+                    let end = end.as_ref().map(Vec::as_slice);
+                    visit(SalvageItem::Gap(start, end, error))?;
                     continue;
                 }
                 read => read?,
@@ -651,5 +668,20 @@ impl RunIter {
         }
         self.block = Some(block);
         self.cursor.reset(self.bytes.as_slice())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Such a block may have held deletions of records, which must not reappear.
+    #[test]
+    fn block_of_earlier_build_can_span_metadata_and_records() {
+        let (first, last) = ([0, 0, 0, 0, 0, 0, 0, 0, 9], [0, 0, 0, 0, 0, 0, 0, 5, 1]);
+        let bytes = [&[9][..], &first, &[9], &last, &[1, 0, 100]].concat();
+        let index = BlockIndex::from_bytes(&bytes).unwrap();
+        let expected = (&first[..], Bound::Included(last.to_vec()));
+        assert_eq!(index.key_range(0), expected);
     }
 }

@@ -9,7 +9,7 @@ use super::encryption::{HASH_LEN, RunCipher, RunId, RunKeys, Section};
 use super::filter::BloomFilter;
 use super::meta::RunMeta;
 use super::run::Footer;
-use super::{filter_key, varint};
+use super::{filter_key, metadata_space, varint};
 use crate::api::Error;
 use crate::os_error::from_io;
 
@@ -108,16 +108,25 @@ impl RunWriter {
         if self.entries == 0 || record_key != filter_key(&self.last) {
             self.filter.insert(self.run_keys.filter_hash(record_key));
         }
+        // Losing a block loses its whole key range in older runs too. A block with both metadata
+        // and records would put all records before its own at risk.
+        let starts_space = metadata_space(key) != metadata_space(&self.last);
+        if starts_space && !self.block.is_empty() {
+            self.finish_block()?;
+        }
         if self.block.is_empty() {
-            // Use the shortest prefix of this key that sorts after the previous block.
             let shared = if self.blocks == 0 {
                 0
             } else {
                 common_prefix_len(&self.prev_block_last, key)
             };
-            self.separator.clear();
-            self.separator
-                .extend_from_slice(key.get(..=shared).unwrap_or(key));
+            let shortest = key.get(..=shared).unwrap_or(key);
+            let separator = match (starts_space, metadata_space(key)) {
+                (false, _) => shortest,
+                (true, Some(_)) => key,
+                (true, None) => record_key.max(shortest),
+            };
+            separator.clone_into(&mut self.separator);
         }
         self.block.add(&self.last, key, value)?;
         self.last.clear();
