@@ -11,6 +11,7 @@ use super::segment::TARGET_SPARES;
 use super::shared::TaskState;
 use super::usage;
 use crate::api::Error;
+use crate::index::{MergeIter, ReadMode};
 use crate::os_error::from_io;
 
 /// A non-empty memtable is flushed after this long without another flush.
@@ -134,18 +135,20 @@ fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
         return Ok(());
     };
     let flushed_usage = usage::prepare_flush(shared, &tree, &table, end);
-    let table = table.read();
-    let run = if table.len() == 0 {
+    let tables = [Arc::clone(&flushed_usage.entries), table];
+    let entries: usize = tables.iter().map(|table| table.read().len()).sum();
+    let run = if entries == 0 {
         None
     } else {
         shared.failpoints.hit("flush.before-run");
         let (id, path) = checkpointer.allocate_run();
         let written = checkpointer
-            .create_run(id, table.len() as u64)
+            .create_run(id, entries as u64)
             .and_then(|mut writer| {
-                table
-                    .iter()
-                    .try_for_each(|(key, value)| writer.add(key, value))?;
+                let mut merge = MergeIter::new(tables, [], &[], ReadMode::Scan)?;
+                while let Some((key, value)) = merge.next_entry()? {
+                    writer.add(key, value)?;
+                }
                 writer.finish()
             });
         let opened = written.and_then(|meta| Ok((checkpointer.open_run(&path, &meta)?, meta)));
@@ -156,7 +159,6 @@ fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
         shared.failpoints.hit("flush.after-run");
         Some(opened?)
     };
-    drop(table);
     checkpointer.update(|update| {
         let manifest = update.manifest();
         manifest.replay = end;

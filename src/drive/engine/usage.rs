@@ -35,6 +35,9 @@ const STAMP_BUCKET: u64 = 0;
 /// How many records a read may visit to include the changes that are not flushed yet. Beyond that,
 /// it returns the counters of the last flush, which is at most a few seconds old.
 const MAX_UNFLUSHED_COST: usize = 16 << 10;
+/// A correction of more buckets waits while the drive is short of space. Each bucket adds about 200
+/// bytes to the flush, which has to fit in the space reserve.
+const MAX_CORRECTED_BUCKETS_IF_FULL: usize = 256;
 /// How long to wait after a recount failed.
 const RECOUNT_RETRY_DELAY: Duration = Duration::from_secs(600);
 
@@ -65,7 +68,7 @@ struct TrackerState {
     invalidations: u64,
     /// The result of a recount, which the next flush applies.
     correction: Option<Correction>,
-    /// When the last flushed memtable was frozen, or the drive was opened.
+    /// When the last flushed memtable was frozen, or the drive was opened with nothing to replay.
     flushed_until: Option<Instant>,
     flushes: u64,
     retry_at: Option<Instant>,
@@ -84,6 +87,8 @@ struct Correction {
 /// What a flush did to the counters.
 #[derive(Default)]
 pub(super) struct FlushedUsage {
+    /// The new counters and the stamp, which belong in the same run as the memtable.
+    pub(super) entries: SharedMemtable,
     /// Whether an unreadable index block hid a change.
     missed_changes: bool,
     correction: Option<Correction>,
@@ -157,12 +162,14 @@ pub(super) fn load(shared: &EngineState, replay: LogPosition) {
         let mut valid = [Accuracy::Exact, Accuracy::Approximate].into_iter();
         valid.find(matches).unwrap_or_default()
     };
+    // Replayed writes are not in the runs, and their age is unknown.
+    let is_flushed = tree.active.read().len() == 0;
     let mut state = shared.usage.state.lock();
-    (state.accuracy, state.flushed_until) = (accuracy, Some(Instant::now()));
+    (state.accuracy, state.flushed_until) = (accuracy, is_flushed.then(Instant::now));
 }
 
-/// Adds the new counters and the stamp to `table`, the oldest frozen memtable of `tree`, whose
-/// flush moves the replay position to `end`. Calling it again after a failed flush is safe.
+/// Computes the new counters and the stamp for `table`, the oldest frozen memtable of `tree`, whose
+/// flush moves the replay position to `end`. It changes nothing, so a failed flush can be retried.
 ///
 /// Damage never fails a flush. It makes the counters approximate instead.
 pub(super) fn prepare_flush(
@@ -176,7 +183,9 @@ pub(super) fn prepare_flush(
         return FlushedUsage::default();
     }
     let correction = shared.usage.state.lock().correction.clone();
-    let flushed = runs_of(tree);
+    let correction = correction
+        .filter(|it| it.deltas.len() <= MAX_CORRECTED_BUCKETS_IF_FULL || has_space(shared));
+    let (flushed, entries) = (runs_of(tree), SharedMemtable::default());
     let mut changes = ChangeCounter::new(shared, &flushed, usize::MAX);
     changes.count([Arc::clone(table)], 0..u64::MAX);
     let (mut deltas, mut missed_changes) = (changes.deltas, changes.missed_changes);
@@ -192,19 +201,30 @@ pub(super) fn prepare_flush(
         let stored = stored.as_deref().map(keys::parse_usage);
         counters.combine(stored.unwrap_or_default(), u64::wrapping_add);
         let value = (!counters.is_zero()).then(|| keys::usage_value(counters));
-        table.write().insert(&key, value.as_deref());
+        entries.write().insert(&key, value.as_deref());
     }
     let flush = FlushedUsage {
+        entries,
         missed_changes,
         correction,
     };
     let stamp = encode_stamp(end, shared.usage.state.lock().accuracy_after(&flush));
-    let mut table = table.write();
     // A drive without runs needs no stamp.
-    if table.len() > 0 || !tree.runs.is_empty() {
-        table.insert(&keys::usage_key(STAMP_BUCKET), Some(&stamp));
+    if table.read().len() > 0 || !tree.runs.is_empty() {
+        let key = keys::usage_key(STAMP_BUCKET);
+        flush.entries.write().insert(&key, Some(&stamp));
     }
     flush
+}
+
+/// Returns whether flushes work and the drive is not full.
+fn has_space(shared: &EngineState) -> bool {
+    !shared.health.is_full() && can_flush(shared)
+}
+
+/// Returns whether the drive is writable and its last flush succeeded.
+fn can_flush(shared: &EngineState) -> bool {
+    !shared.health.is_read_only() && !shared.tasks.with_state(|tasks| tasks.flush_failed)
 }
 
 /// Returns the usage of the buckets with IDs in `buckets`, or `None` while it is unknown.
@@ -216,7 +236,12 @@ pub(super) fn read(shared: &EngineState, buckets: Range<u64>) -> Result<Option<D
     };
     let tree = shared.tree();
     let flushed = runs_of(&tree);
-    let mut changes = ChangeCounter::new(shared, &flushed, MAX_UNFLUSHED_COST);
+    // Without flushes, the lag would grow forever and hold back the usage of the whole cluster.
+    let budget = match can_flush(shared) {
+        true => MAX_UNFLUSHED_COST,
+        false => usize::MAX,
+    };
+    let mut changes = ChangeCounter::new(shared, &flushed, budget);
     let tables = std::iter::once(&tree.active).chain(&tree.frozen);
     changes.count(tables.cloned(), buckets.clone());
     let (mut usage, mut counters) = (DriveUsage::default(), changes.deltas);
@@ -245,9 +270,10 @@ pub(super) fn read(shared: &EngineState, buckets: Range<u64>) -> Result<Option<D
 
 /// Returns whether [`advance_recount`] has work to do.
 pub(super) fn is_recount_due(shared: &EngineState) -> bool {
+    let can_correct = has_space(shared);
     let state = shared.usage.state.lock();
     state.accuracy < Accuracy::Exact
-        && state.correction.is_none()
+        && (state.correction.is_none() || can_correct)
         && state.retry_at.is_none_or(|at| at <= Instant::now())
         && !shared.health.is_read_only()
 }
@@ -256,6 +282,11 @@ pub(super) fn is_recount_due(shared: &EngineState) -> bool {
 pub(super) fn advance_recount(shared: &EngineState) -> Result<bool, Error> {
     let mut running = shared.usage.recount.lock();
     if running.is_none() && !is_recount_due(shared) {
+        return Ok(false);
+    }
+    if shared.usage.state.lock().correction.is_some() {
+        // The correction was deferred, and an idle drive does not flush by itself.
+        request_flush(shared);
         return Ok(false);
     }
     let postpone = |_: &Error| {
@@ -298,6 +329,10 @@ fn submit_correction(shared: &EngineState, deltas: Deltas, invalidations: u64) {
         invalidations,
     });
     drop(state);
+    request_flush(shared);
+}
+
+fn request_flush(shared: &EngineState) {
     // An empty memtable is frozen only if a batch was written since the last one.
     let (sync_tx, freeze_tx) = (oneshot::channel().0, oneshot::channel().0);
     shared.queue.push(Job::Sync(Force::Yes, sync_tx));

@@ -54,6 +54,7 @@ impl Memtable {
     }
 
     /// Iterates over all entries in key order.
+    #[cfg(test)]
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.entries
             .iter()

@@ -9,10 +9,11 @@ use std::time::Duration;
 use proptest::prelude::*;
 use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
 
-use super::{Accuracy, is_recount_due};
+use super::{Accuracy, Correction, MAX_CORRECTED_BUCKETS_IF_FULL, is_recount_due, prepare_flush};
 use crate::api::{Commit, Discard, Drive, Record, Scan, VersionSelector};
 use crate::encryption::tests::secret;
 use crate::engine::checkpoint::{run_path, runs_directory};
+use crate::engine::log::LogPosition;
 use crate::engine::tests::{commit, formatted_dir, identity, mark_committed, runtime, seq_at};
 use crate::engine::{LocalDrive, Options, RebuildState, keys};
 use crate::files::TempDir;
@@ -385,6 +386,46 @@ fn read_does_bounded_work_and_reports_its_lag() {
     assert_eq!(usage.lag.is_zero(), bytes == 10_000, "{usage:?}");
     fixture.drive.flush();
     fixture.assert_matches_full_count();
+}
+
+#[test]
+fn read_includes_all_changes_if_drive_is_read_only() {
+    let mut fixture = Fixture::new();
+    fixture.put_all(0..1_000);
+    fixture.drive.shared.health.set_read_only();
+    fixture.assert_matches_full_count();
+}
+
+#[test]
+fn large_correction_waits_while_drive_is_full() {
+    let mut fixture = Fixture::new();
+    fixture.put_all(0..1);
+    fixture.drive.close();
+    let (shared, buckets) = (&fixture.drive.shared, MAX_CORRECTED_BUCKETS_IF_FULL + 1);
+    let delta = UsageCounters {
+        bytes: 7,
+        ..UsageCounters::default()
+    };
+    shared.usage.request_recount();
+    shared.usage.state.lock().correction = Some(Correction {
+        deltas: Arc::new((1..).take(buckets).map(|id| (id, delta)).collect()),
+        invalidations: 0,
+    });
+    let end = LogPosition {
+        segment: 0,
+        offset: 0,
+        next_batch: 1,
+        prev_crc: 0,
+    };
+    // The second attempt stands for the retry of a flush that filled the disk.
+    for (is_full, counters) in [(false, buckets), (true, 0), (false, buckets)] {
+        shared.health.set_full(is_full);
+        let tree = shared.tree();
+        let flush = prepare_flush(shared, &tree, &tree.active, end);
+        assert_eq!(flush.entries.read().len(), counters + 1);
+        assert_eq!(flush.correction.is_none(), is_full);
+        assert_eq!(is_recount_due(shared), !is_full);
+    }
 }
 
 #[test]
