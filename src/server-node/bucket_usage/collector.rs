@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, Pools};
 use drive::UsageCounters;
-use futures_util::future::{BoxFuture, join};
+use futures_util::future::{BoxFuture, join, join_all};
 use proto::admin::{DriveUsageRequest, DriveUsageResponse};
 use server_drives::discovery::Topology;
 use server_host::clock_ms;
@@ -50,8 +50,6 @@ struct RoundInputs {
 struct Collector {
     /// The inputs of the last round, unless it has to be repeated.
     inputs: Option<RoundInputs>,
-    /// Whether the last round included all changes until it started.
-    is_current: bool,
     /// The time until which the published snapshot includes all changes.
     until: Option<Instant>,
 }
@@ -59,35 +57,38 @@ struct Collector {
 impl Collector {
     /// Updates the snapshot. It stays unchanged, and `None` is returned, if no drive of some set
     /// reports its counters.
+    ///
+    /// A node that fails to respond gets no further requests, so it delays the round only once.
     async fn run_round<F: Future<Output = Responses>>(
         &mut self,
         (buckets, sets): (Vec<u64>, Vec<SetId>),
-        query: impl Fn(DriveUsageRequest) -> F,
+        mut nodes: Vec<NodeId>,
+        query: impl Fn(Vec<NodeId>, DriveUsageRequest) -> F,
         sender: &watch::Sender<UsageSnapshot>,
     ) -> Option<()> {
         let (started, started_ms) = (Instant::now(), clock_ms());
-        let versions = query(DriveUsageRequest::default()).await.into_iter();
+        let versions = query(nodes, DriveUsageRequest::default()).await;
+        nodes = versions.keys().copied().collect();
+        let versions = versions.into_iter();
         let inputs = RoundInputs {
             versions: versions.map(|(node, it)| (node, it.version)).collect(),
             buckets,
             sets,
         };
         if self.inputs.as_ref() == Some(&inputs) {
-            if self.is_current {
-                self.until = Some(started);
-                sender.send_modify(|snapshot| snapshot.until_ms = started_ms);
-            }
+            self.until = Some(started);
+            sender.send_modify(|snapshot| snapshot.until_ms = started_ms);
             return Some(());
         }
-        let (mut totals, mut lag, mut all_responded) = (BTreeMap::new(), Duration::ZERO, true);
+        let (mut totals, mut lag) = (BTreeMap::new(), Duration::ZERO);
         let page_len = (COUNTERS_PER_RESPONSE / inputs.sets.len().max(1)).max(1);
         for page in inputs.buckets.chunks(page_len) {
             let request = DriveUsageRequest {
                 first_bucket: *page.first()?,
                 end_bucket: page.last()?.saturating_add(1),
             };
-            let responses = query(request).await;
-            all_responded &= responses.keys().eq(inputs.versions.keys());
+            let responses = query(nodes, request).await;
+            nodes = responses.keys().copied().collect();
             totals.extend(page.iter().map(|id| (*id, UsageCounters::default())));
             for set in &inputs.sets {
                 let usage = merge_reports(*set, &responses)?;
@@ -102,9 +103,9 @@ impl Collector {
             let until_ms = started_ms.saturating_sub(lag.as_millis().try_into().ok()?);
             let snapshot = sender.borrow().with_totals(&totals, until_ms);
             sender.send_replace(snapshot);
+            let is_complete = lag.is_zero() && nodes.len() == inputs.versions.len();
             *self = Self {
-                inputs: all_responded.then_some(inputs),
-                is_current: lag.is_zero(),
+                inputs: is_complete.then_some(inputs),
                 until,
             };
         }
@@ -140,22 +141,33 @@ fn sets_in_use(topology: &Topology, pools: &Pools) -> Option<Vec<SetId>> {
     used.is_subset(&topology.pools()).then(|| sets.collect())
 }
 
-/// Sends a request to all live nodes. A build without counters rejects it.
+/// Sends a request to this node and to `nodes`. A build without counters rejects it.
 async fn query_nodes(
     topology: &Topology,
     admin_client: Option<&NodeAdminClient>,
+    nodes: Vec<NodeId>,
     request: DriveUsageRequest,
 ) -> Responses {
-    let remote = async {
-        match admin_client {
-            Some(client) => client.broadcast(request).await,
-            None => Vec::new(),
+    let mut calls = Vec::new();
+    for node in nodes {
+        if let Some(client) = admin_client
+            && node != topology.node_id
+        {
+            calls.push(async move { (node, client.call(node, request).await) });
         }
-    };
-    let (local, remote) = join(report_drive_usage(topology, request), remote).await;
+    }
+    let (local, remote) = join(report_drive_usage(topology, request), join_all(calls)).await;
     let remote = remote.into_iter();
     let remote = remote.filter_map(|(node, response)| Some((node, response.ok()?)));
     remote.chain([(topology.node_id, local)]).collect()
+}
+
+/// Returns the other nodes that gossip reports as live.
+fn live_peers(admin_client: Option<&NodeAdminClient>) -> Vec<NodeId> {
+    let peers = admin_client
+        .into_iter()
+        .flat_map(NodeAdminClient::live_peers);
+    peers.map(|member| member.node).collect()
 }
 
 /// Publishes the stored snapshot, unless there is a better one by now.
@@ -185,8 +197,10 @@ pub fn run_collector(
                 let mut buckets: Vec<u64> = buckets.collect();
                 buckets.sort_unstable();
                 pause += PAUSE_PER_BUCKET * u32::try_from(buckets.len()).unwrap_or(u32::MAX);
-                let query = |request| query_nodes(&topology, admin_client.as_ref(), request);
-                collector.run_round((buckets, sets), query, &sender).await;
+                let client = admin_client.as_ref();
+                let query = |nodes, request| query_nodes(&topology, client, nodes, request);
+                let (scope, peers) = ((buckets, sets), live_peers(client));
+                collector.run_round(scope, peers, query, &sender).await;
             } else {
                 collector = Collector::default();
             }
@@ -209,7 +223,7 @@ pub fn run_collector(
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
+    use std::cell::{Cell, RefCell};
 
     use types::BucketId;
 
@@ -250,13 +264,15 @@ mod tests {
                 let sets = vec![usage.into_proto((0, set))];
                 (NodeId::new(node), DriveUsageResponse { version, sets })
             };
-            let query = |request: DriveUsageRequest| {
+            let query = |_: Vec<NodeId>, request: DriveUsageRequest| {
                 let is_read = request.first_bucket < request.end_bucket;
                 self.reads.set(self.reads.get() + usize::from(is_read));
                 std::future::ready((0..).zip(reports).map(respond).collect())
             };
             let scope = (vec![1, 3], vec![(0, 0), (0, 1)]);
-            self.collector.run_round(scope, query, &self.sender).await;
+            self.collector
+                .run_round(scope, Vec::new(), query, &self.sender)
+                .await;
             let snapshot = self.sender.borrow();
             let bytes = snapshot.bytes(BucketId::from_u64(1)).version_bytes;
             assert_eq!(snapshot.total_bytes(), bytes);
@@ -298,6 +314,25 @@ mod tests {
         assert!(leader.until_ms() > until_ms);
         leader.round(2, &reports).await;
         assert_eq!(leader.reads.get(), 2);
+    }
+
+    #[tokio::test]
+    async fn stops_querying_node_after_its_first_failure() {
+        let queried = RefCell::new(Vec::new());
+        // One more node fails with each request.
+        let query = |mut nodes: Vec<NodeId>, _: DriveUsageRequest| {
+            queried.borrow_mut().push(nodes.len());
+            nodes.pop();
+            let respond = |node: NodeId| (node, DriveUsageResponse::default());
+            std::future::ready(nodes.into_iter().map(respond).collect::<Responses>())
+        };
+        let two_pages: Vec<u64> = (1..).take(COUNTERS_PER_RESPONSE + 1).collect();
+        let nodes: Vec<NodeId> = (0..4).map(NodeId::new).collect();
+        let sender = watch::Sender::new(UsageSnapshot::default());
+        let (mut collector, scope) = (Collector::default(), (two_pages, Vec::new()));
+        collector.run_round(scope, nodes, query, &sender).await;
+        assert_eq!(*queried.borrow(), [4, 3, 2]);
+        assert!(collector.inputs.is_none(), "the round has to be repeated");
     }
 
     #[tokio::test(start_paused = true)]
