@@ -519,6 +519,18 @@ impl Drive for DriveClient {
         })
     }
 
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        // Bypass the network, which draws random numbers. Immediate delivery is also the most
+        // likely to expose a premature removal.
+        let is_delivered = self.net.is_alive(self.local)
+            && (self.is_local() || self.net.is_reachable(self.local.node, self.bay.node));
+        if is_delivered {
+            // The drive executes or queues the request even if its response is dropped.
+            drop(self.bay.drive().unstage(data));
+        }
+        Box::pin(ready(Ok(())))
+    }
+
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         let handle = self.open_handle(&format!("a reader of {files:?}"));
         let reader = self.bay.drive().read_shards(files);

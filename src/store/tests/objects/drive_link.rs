@@ -320,6 +320,13 @@ impl Drive for DriveLink {
         }
     }
 
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        match self.reachable_drive() {
+            Some(drive) => drive.unstage(data),
+            None => offline_reply(),
+        }
+    }
+
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         match self.reachable_drive() {
             Some(drive) => drive.read_shards(files),

@@ -109,6 +109,9 @@ impl Drive for HookedDrive {
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
         self.drive.stage(data, record_key)
     }
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        self.drive.unstage(data)
+    }
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         self.drive.read_shards(files)
     }

@@ -81,6 +81,9 @@ impl Drive for CrashingDrive {
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
         fused!(self, self.drive.stage(data, record_key))
     }
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        fused!(self, self.drive.unstage(data))
+    }
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         self.drive.read_shards(files)
     }
