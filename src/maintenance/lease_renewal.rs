@@ -22,9 +22,9 @@ const TOMBSTONES_MIN: u64 = 10_000;
 /// A heal scan visits every record key, so it pays off only with at least one tombstone per this
 /// many keys.
 const KEYS_PER_TOMBSTONE_MAX: u64 = 100;
-/// A renewal waits until at most one in this many tombstones is from the last poll interval, so
-/// that collection does not compete with a mass deletion.
-const SETTLED_DIVISOR: u64 = 256;
+/// A renewal waits for a poll interval with at most this many new tombstones, so that collection
+/// does not compete with a mass deletion, and steady deletions do not cause frequent heal scans.
+const QUIET_TOMBSTONES_MAX: u64 = 10;
 /// Time since the last renewal after which it waits neither for that nor for heal.
 const WAIT_MAX: Duration = Duration::from_secs(6 * 3600);
 
@@ -102,7 +102,7 @@ impl TombstoneBacklog {
     fn is_due(&mut self, written: u64, record_keys: u64, is_degraded: bool, now: Instant) -> bool {
         let recent = written - std::mem::replace(&mut self.count_at_poll, written);
         let backlog = written - self.count_at_renewal;
-        let has_settled = recent <= backlog / SETTLED_DIVISOR;
+        let has_settled = recent <= QUIET_TOMBSTONES_MAX;
         backlog >= TOMBSTONES_MIN.max(record_keys / KEYS_PER_TOMBSTONE_MAX)
             && (has_settled && !is_degraded || now - self.renewed_at >= WAIT_MAX)
     }
@@ -131,5 +131,18 @@ mod tests {
             "a trickle does not delay it"
         );
         assert!(backlog.is_due(40_000, 0, true, start + WAIT_MAX), "overdue");
+    }
+
+    #[test]
+    fn steady_deletions_delay_renewal_until_timeout() {
+        let start = Instant::now();
+        let mut backlog = TombstoneBacklog::new(0, start);
+        let due_after = (1..10_000_u32)
+            .find(|&poll| {
+                let now = start + POLL_INTERVAL * poll;
+                backlog.is_due(u64::from(poll) * 100, 0, false, now)
+            })
+            .map(|poll| POLL_INTERVAL * poll);
+        assert_eq!(due_after, Some(WAIT_MAX));
     }
 }

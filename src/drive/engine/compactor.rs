@@ -185,7 +185,7 @@ impl Compactor {
             written - std::mem::replace(&mut self.written_at_review, written) < QUIET_LOG_BYTES;
         let sealed = self.sealed_segments(shared);
         self.garbage.review_log(&sealed, is_quiet);
-        self.garbage.review_index(&checkpointer.runs());
+        self.garbage.review_index(&checkpointer.runs(), is_quiet);
         let (settled, replay_start) = (
             &self.garbage.settled_segments,
             checkpointer.oldest_replay_position(),

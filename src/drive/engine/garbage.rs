@@ -61,12 +61,14 @@ impl GarbageTracker {
         self.settled_segments = before.into_iter().filter_map(has_settled).collect();
     }
 
-    /// Determines whether to merge all runs in order to drop their deletions.
-    pub(super) fn review_index(&mut self, runs: &[RunMeta]) {
+    /// Determines whether to merge all runs in order to drop their deletions. A drive that is not
+    /// quiet leaves them to regular compaction: under a steady load, they always appear settled.
+    pub(super) fn review_index(&mut self, runs: &[RunMeta], is_quiet: bool) {
         let deletions: u64 = runs.iter().map(|run| run.deletions).sum();
         let entries: u64 = runs.iter().map(|run| run.entries).sum();
         let before = std::mem::replace(&mut self.deletions, deletions);
-        self.deletions_settled = deletions >= MIN_DELETIONS.max(entries / MAX_ENTRIES_PER_DELETION)
+        self.deletions_settled = is_quiet
+            && deletions >= MIN_DELETIONS.max(entries / MAX_ENTRIES_PER_DELETION)
             && deletions.abs_diff(before) <= deletions / SETTLED_DELETIONS_DIVISOR;
     }
 }
@@ -98,19 +100,22 @@ mod tests {
     #[test]
     fn index_is_merged_once_enough_deletions_stop_growing() {
         let mut tracker = GarbageTracker::default();
-        let mut is_merged = |deletions| {
-            tracker.review_index(&[RunMeta {
+        let mut is_merged = |deletions, is_quiet| {
+            let run = RunMeta {
                 id: RunId(1),
                 entries: 320_000,
                 deletions,
                 bytes: 0,
                 first: [].into(),
                 last: [].into(),
-            }]);
+            };
+            tracker.review_index(&[run], is_quiet);
             tracker.deletions_settled
         };
-        assert!(!is_merged(9_000) && !is_merged(9_000), "too few");
-        assert!(!is_merged(20_000) && !is_merged(30_000), "still growing");
-        assert!(is_merged(30_100));
+        assert!(!is_merged(9_000, true), "too few");
+        assert!(!is_merged(9_000, true), "too few");
+        assert!(!is_merged(30_000, true), "still growing");
+        assert!(!is_merged(30_100, false), "steady load");
+        assert!(is_merged(30_200, true));
     }
 }
