@@ -264,7 +264,9 @@ impl Compactor {
     fn compact_index(&mut self, checkpointer: &Checkpointer) {
         loop {
             let runs = checkpointer.runs();
-            let all = std::mem::take(&mut self.garbage.deletions_settled).then_some(0..runs.len());
+            let merges_all = std::mem::take(&mut self.garbage.deletions_settled)
+                && self.can_merge_all(&checkpointer.shared, &runs);
+            let all = merges_all.then_some(0..runs.len());
             let Some(range) = all.or_else(|| pick_compaction(&runs)) else {
                 return;
             };
@@ -296,6 +298,15 @@ impl Compactor {
                 }
             }
         }
+    }
+
+    /// Returns whether a merge of all `runs` can succeed. Each flush changes the set of runs, so
+    /// `unmergeable` is searched for parts of it.
+    fn can_merge_all(&self, shared: &EngineState, runs: &[RunMeta]) -> bool {
+        let is_listed = |id: &u64| runs.iter().any(|run| run.id.0 == *id);
+        !shared.tree().runs.iter().any(|run| run.is_damaged())
+            && !self.unmergeable.iter().any(|ids| ids.iter().all(is_listed))
+            && has_space(shared, runs)
     }
 
     /// Returns the IDs of the segments to collect now.
