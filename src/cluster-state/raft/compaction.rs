@@ -30,8 +30,9 @@ const LARGE_LOG_LEN: usize = 32 << 20;
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Bytes by which tenants can grow the log while snapshots fail. They come out of the reserve of
-/// full drives. Changes that take access away may use twice as much.
-const TENANT_BACKLOG_LEN: usize = 8 << 20;
+/// full drives, which may have only 4 MiB of log left (decision 0061). Changes that take access
+/// away may use twice as much.
+const TENANT_BACKLOG_LEN: usize = 1 << 20;
 
 /// Snapshot statistics of one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

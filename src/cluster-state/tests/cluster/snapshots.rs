@@ -83,7 +83,7 @@ async fn tenants_cannot_grow_the_log_without_bound_while_snapshots_fail() {
         !matches!(result.await, Err(ProposeError::Unavailable(_)))
     };
     // There is no such bucket, but refused commands are logged too.
-    let (name, id) = ("x".repeat(1 << 20), handle.view().buckets["large-0"].id());
+    let (name, id) = ("x".repeat(1 << 17), handle.view().buckets["large-0"].id());
     for policy in [Some(String::new()), None] {
         let name = name.clone();
         let command = Command::SetBucketPolicy { name, policy }.for_bucket("large-0", id);
