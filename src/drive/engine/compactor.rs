@@ -438,7 +438,7 @@ fn shrink_log(shared: &EngineState) {
 
 /// Returns the bytes of live records to move per committer job.
 fn move_bytes(shared: &EngineState) -> usize {
-    let bytes = MAX_MOVE_BYTES.min(shared.segments.target_len() / 16);
+    let bytes = MAX_MOVE_BYTES.min(shared.segments.shortest_writable_len() / 16);
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
@@ -640,6 +640,7 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
     }
     let (mut moves, mut damaged) = (Vec::new(), Ok(()));
     let mut bytes = 0;
+    let max_bytes = move_bytes(shared);
     while let Some((key, value)) = iter.next()? {
         let Some(value) =
             index_value::decode_value(key, value).filter(|it| it.location.segment == id)
@@ -668,7 +669,7 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
             location,
             bytes: record,
         });
-        if bytes >= move_bytes(shared) {
+        if bytes >= max_bytes {
             move_records(shared, std::mem::take(&mut moves))?;
             bytes = 0;
         }
@@ -692,6 +693,7 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
     reader.enable_repair(&shared.segments, 1);
     let (mut pos, mut moves) = (u64::from(FIRST_BATCH_OFFSET), Vec::new());
     let (mut bytes, mut found) = (0, 0);
+    let max_bytes = move_bytes(shared);
     while pos < end {
         let batch = reader.load(pos).map_err(|error| from_io_read(&error))?;
         let batch = batch.ok_or(Error::Corrupt("a log batch is damaged"))?;
@@ -722,7 +724,7 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
                     bytes: entry_bytes.get(..len).unwrap_or_default().to_vec(),
                 });
             }
-            if bytes >= move_bytes(shared) {
+            if bytes >= max_bytes {
                 move_records(shared, std::mem::take(&mut moves))?;
                 bytes = 0;
             }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use types::{DataLocation, RecordKind};
 
 use super::LocalDrive;
-use super::segment::TARGET_SPARES;
+use super::segment::{TARGET_SPARES, WritePurpose};
 use super::tests::{commit, identity, mark_committed, open_drive, put, runtime, sequences};
 use crate::api::{Commit, Drive, Error, MetaWrite, Status};
 use crate::files::{TestMount, format};
@@ -122,6 +122,39 @@ fn deletions_leave_space_for_startup_writes() {
             assert_eq!(sequences(&drive, &name(number)).await, [number]);
         });
     }
+}
+
+/// Large objects and other programs fill the disk without adding load to the log.
+#[test]
+fn drive_with_empty_log_prepares_for_full_disk() {
+    let Some(disk) = formatted_mount("256m") else {
+        return;
+    };
+    let runtime = runtime();
+    let drive = open_drive(disk.path());
+    let other = File::create(disk.path().join("other")).unwrap();
+    rustix::fs::fallocate(&other, rustix::fs::FallocateFlags::empty(), 0, 150 << 20).unwrap();
+    runtime.block_on(put(&drive, "key", 1, 100));
+    wait_until("the reserve and the spares did not grow", || {
+        drive.shared.reserve.allocated_bytes() > 6 << 20
+            && drive.shared.segments.available_bytes(WritePurpose::Meta) > 12 << 20
+    });
+    fill_disk(&disk);
+    // The Raft log grows while snapshots fail, and none of it becomes garbage.
+    for record in 0..8 {
+        let write = MetaWrite {
+            key: Bytes::from(format!("raft/log/{record}")),
+            value: Some(Bytes::from(vec![1; 1 << 20])),
+        };
+        let written = runtime.block_on(async { drive.meta_write(vec![write]).await });
+        assert_eq!(written, Ok(()), "record {record}");
+    }
+    drop(drive);
+    let drive = open_drive(disk.path());
+    runtime.block_on(async {
+        write_startup_metadata(&drive, 0, 8).await;
+        drive.commit(tombstone("key", 2)).await.unwrap();
+    });
 }
 
 /// The log space used by startups must be reclaimed, even with no free space for a run.

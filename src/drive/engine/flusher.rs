@@ -231,6 +231,7 @@ pub(super) fn check_disk(checkpointer: &Checkpointer) {
         && space.inodes_free > MIN_FREE_INODES;
     shared.health.set_full(!enough || shared.is_low_on_space());
     shared.health.log_space(&space);
+    shared.segments.adapt_to_free_space(space.free);
     // Restore a released reserve before it is needed again, and adapt it to the log's size.
     let reserve_len = shared.segments.reserve_len();
     if reserve_len != shared.reserve.allocated_bytes()
@@ -239,6 +240,10 @@ pub(super) fn check_disk(checkpointer: &Checkpointer) {
         && let Err(error) = shared.reserve.resize(reserve_len)
     {
         tracing::warn!(%error, "failed to allocate the space reserve");
+    }
+    let keep_free = 2 * min_free + shared.missing_reserve();
+    if let Err(error) = shared.segments.grow_spares(keep_free) {
+        tracing::debug!(%error, "failed to lengthen a spare log segment");
     }
 }
 

@@ -197,6 +197,8 @@ pub(super) struct Segments {
     target_len: AtomicU64,
     /// Bytes in the segments that were filled since the last [`Segments::adapt_to_load`].
     recent_bytes: AtomicU64,
+    /// See [`Sizing::min_load`].
+    min_load: AtomicU64,
     in_use: RwLock<BTreeMap<u64, Arc<Segment>>>,
     /// The files of recently read segments, by ID.
     open_files: OpenFileCache<u64, File>,
@@ -289,6 +291,7 @@ impl Segments {
             sizing,
             target_len: AtomicU64::new(sizing.segment_len(0)),
             recent_bytes: AtomicU64::new(0),
+            min_load: AtomicU64::new(0),
             in_use: RwLock::new(BTreeMap::new()),
             open_files: OpenFileCache::new(limits.open_segments, Duration::MAX),
             allocating: Mutex::new(()),
@@ -645,11 +648,20 @@ impl Segments {
     /// twice that load would also reduce it, so that it does not oscillate.
     pub(super) fn adapt_to_load(&self) {
         let recent = self.recent_bytes.swap(0, Ordering::Relaxed);
-        let load = recent.max(self.live_bytes());
+        let min_load = self.min_load.load(Ordering::Relaxed);
+        let load = recent.max(self.live_bytes()).max(min_load);
         let (len, current) = (self.sizing.segment_len(load), self.target_len());
         if len > current || self.sizing.segment_len(2 * load) < current {
             self.target_len.store(len, Ordering::Relaxed);
         }
+    }
+
+    /// Lengthens new segments if the disk, which has `free` bytes left, is about to fill up.
+    pub(super) fn adapt_to_free_space(&self, free: u64) {
+        let min_load = self.sizing.min_load(free);
+        self.min_load.store(min_load, Ordering::Relaxed);
+        let len = self.sizing.segment_len(min_load);
+        self.target_len.fetch_max(len, Ordering::Relaxed);
     }
 
     fn live_bytes(&self) -> u64 {
@@ -676,9 +688,26 @@ impl Segments {
     /// Replaces the spares that are longer than new segments.
     pub(super) fn shrink_spares(&self, keep_free: u64) -> io::Result<()> {
         let len = self.target_len();
+        self.resize_spares(len, keep_free, |spare| spare.len > len)
+    }
+
+    /// Replaces the spares that are too short for a disk that is about to fill up.
+    pub(super) fn grow_spares(&self, keep_free: u64) -> io::Result<()> {
+        let min_load = self.min_load.load(Ordering::Relaxed);
+        let len = self.sizing.segment_len(min_load);
+        self.resize_spares(len, keep_free, |spare| min_load > 0 && spare.len < len)
+    }
+
+    /// Starts with the last spare, whose end is reserved for the metadata KV.
+    fn resize_spares(
+        &self,
+        len: u64,
+        keep_free: u64,
+        is_selected: impl Fn(&OpenSegment) -> bool,
+    ) -> io::Result<()> {
         let spares = self.spares.lock().ready.clone();
-        let too_long = spares.into_iter().filter(|spare| spare.len > len);
-        let ids: Vec<u64> = too_long.map(|spare| spare.id).collect();
+        let selected = spares.into_iter().rev().filter(is_selected);
+        let ids: Vec<u64> = selected.map(|spare| spare.id).collect();
         ids.into_iter()
             .try_for_each(|id| self.resize_spare(id, len, keep_free))
     }
@@ -853,6 +882,14 @@ impl Segments {
     /// Returns the length of new segments.
     pub(super) fn target_len(&self) -> u64 {
         self.target_len.load(Ordering::Relaxed)
+    }
+
+    /// Returns the length of the shortest segment that the next batches may be written to.
+    pub(super) fn shortest_writable_len(&self) -> u64 {
+        let active = self.in_use.read().values().next_back().map(|it| it.len);
+        let spares = self.spares.lock();
+        let lens = spares.ready.iter().map(|spare| spare.len).chain(active);
+        lens.fold(self.target_len(), u64::min)
     }
 
     /// Returns the size that the space reserve should have now.

@@ -16,6 +16,10 @@ const MAX_RESERVE_LEN: u64 = 64 << 20;
 const MAX_REPLAY_BYTES: u64 = 32 << 20;
 /// Free bytes below which a large disk counts as full.
 const MIN_FREE_BYTES: u64 = 64 << 20;
+/// Free bytes below which a large disk is about to fill up.
+const SCARCE_FREE_BYTES: u64 = 2 << 30;
+/// Minimum length of the segments on a disk that is about to fill up, unless it is small.
+const SCARCE_SEGMENT_LEN: u64 = 16 << 20;
 
 /// Computes sizes for one disk. All values are in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +38,15 @@ impl Sizing {
         let len = (load / SEGMENTS_PER_LOAD).min(for_disk);
         let len: u64 = 1 << len.clamp(MIN_SEGMENT_LEN, MAX_SEGMENT_LEN).ilog2();
         len.min(self.segment_limit) / ALIGN as u64 * ALIGN as u64
+    }
+
+    /// Returns the load to assume at least, given the disk's `free` space. A full drive starts and
+    /// deletes out of its spares and reserve, so they must grow while there is still space.
+    pub(super) fn min_load(self, free: u64) -> u64 {
+        match free < (self.disk_len / 2).min(SCARCE_FREE_BYTES) {
+            true => SEGMENTS_PER_LOAD * SCARCE_SEGMENT_LEN,
+            false => 0,
+        }
     }
 
     /// Returns the length of new segments under the highest load.
