@@ -1,4 +1,4 @@
-//! Chooses the drives of a lookup so that it involves few other nodes (decision 0065).
+//! Chooses the drives of a lookup so that it involves few other nodes (decision 0064).
 //!
 //! Any read quorum gives a correct result, so this module affects only the cost.
 

@@ -1,4 +1,4 @@
-//! The cost of reads in a cluster: how many drives and nodes they involve (decision 0065).
+//! The cost of reads in a cluster: how many drives and nodes they involve (decision 0064).
 
 use std::sync::Arc;
 
