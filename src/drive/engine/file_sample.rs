@@ -41,18 +41,24 @@ impl EngineState {
         })
     }
 
-    /// Returns whether a sample of the records that `marks` cover have their files.
+    /// Returns whether a sample of the records that `marks` cover have their files. Returns
+    /// `false` if the time runs out before the first file is found.
     fn has_sampled_files(&self, marks: &HealWatermarks) -> Result<bool, Error> {
         let (tree, started) = (self.tree(), Instant::now());
         let largest = tree.runs.iter().max_by_key(|run| run.meta().entries);
         let spread = largest.iter().flat_map(|run| run.spread_keys(POSITIONS));
         let spread = spread.filter(|key| *key > keys::RECORDS_START.as_slice());
         let first = (keys::RECORDS_START.as_slice(), FILES_AT_START);
-        for (start, mut files) in spread.map(|key| (key, FILES_PER_POSITION)).chain([first]) {
+        let spread = spread.map(|key| (key, FILES_PER_POSITION));
+        // The other positions may be far from any file if most objects are inline.
+        let file_keys = self.file_keys(&tree)?;
+        let at_files = file_keys.iter().map(|key| (key.as_slice(), 1));
+        let mut has_checked_file = false;
+        for (start, mut files) in at_files.chain(spread).chain([first]) {
             let mut iter = tree.iter_from(start)?;
             for _ in 0..ENTRIES_PER_POSITION {
                 if started.elapsed() > TIME_LIMIT {
-                    return Ok(true);
+                    return Ok(has_checked_file);
                 }
                 let Some((key, value)) = iter.next_entry()?.filter(|_| files > 0) else {
                     break;
@@ -66,8 +72,12 @@ impl EngineState {
                 };
                 for data in self.files_of(&value).into_iter().take(files) {
                     files -= 1;
+                    has_checked_file = true;
                     // The record may have been removed since the iterator read it.
                     if !self.has_file(data) && self.is_location_current(filter_key(key), &value)? {
+                        // A full scan alone may sample other files and find them all.
+                        self.file_loss_reported
+                            .call_once(|| self.root.set_lost_files());
                         return Ok(false);
                     }
                 }

@@ -60,8 +60,6 @@ struct RecoveryState {
     live_deltas: BTreeMap<u64, i128>,
     records: Vec<ReplayedRecord>,
     replay_bytes: u64,
-    /// Whether a segment of the manifest is damaged or missing. It may only have been collected.
-    may_have_lost_log: bool,
 }
 
 /// A record found during replay.
@@ -109,7 +107,7 @@ pub(super) fn open(
     let ids = open_segments(&segments, &manifest, &ids, writable).map_err(io)?;
     // Runs without copies are from a build that wrote no parity either.
     let has_parity = opened_runs.is_empty() || opened_runs.iter().any(|run| run.has_copy());
-    let replayed = replay(
+    let mut replayed = replay(
         &segments,
         expected.drive,
         &ids,
@@ -117,13 +115,11 @@ pub(super) fn open(
         writable,
         usize::from(has_parity),
         |batch, segment, offset| state.apply(batch, segment, offset).is_some(),
-    );
-    let mut replayed = replayed.map_err(io)?;
+    )
+    .map_err(io)?;
     let damage = damage.or(replayed.damage);
     check_damage_policy(&root, options, damage)?;
-    let behind = replayed.end.next_batch <= options.expected_position;
-    replayed.end.next_batch = replayed.end.next_batch.max(options.expected_position + 1);
-    let behind = behind.then_some("drive has lost acknowledged writes that its peers recorded");
+    let behind = skip_to_expected_position(&mut replayed.end.next_batch, options);
     // A replacement is always behind the drive that it replaces.
     let is_new = damage.is_none()
         && state.rebuild_state == RebuildState::Rebuilding
@@ -139,14 +135,12 @@ pub(super) fn open(
     let active = prepare_active_segment(&segments, &reserve, replayed, writable).map_err(io)?;
     open_damaged_segments(&segments, &manifest, &ids).map_err(io)?;
     state.update_live_bytes(&segments);
-    let mut listed = manifest.segments.iter();
-    state.may_have_lost_log = listed.any(|listed| !segments.is_healthy(listed.id));
     let log = (segments, reserve);
     let shared =
         Arc::new(state.build_shared(expected, options, root, shards, log, opened_runs, end));
-    shared
-        .tasks
-        .with_state(|tasks| tasks.damaged = damage.is_some());
+    shared.discard_summaries_if_log_lost(&manifest);
+    let is_damaged = damage.is_some();
+    shared.tasks.with_state(|tasks| tasks.damaged = is_damaged);
     let committer_init = active.map(|active| state.into_committer_init(&shared, active, end));
     super::usage::load(&shared, manifest.replay);
     let checkpointer = Checkpointer::new(Arc::clone(&shared), manifests, runs, cache, manifest);
@@ -156,6 +150,14 @@ pub(super) fn open(
         committer_init,
         damage,
     })
+}
+
+/// Continues the log after the position that the peers recorded. Returns the damage to report if it
+/// ended earlier.
+fn skip_to_expected_position(next_batch: &mut u64, options: &Options) -> Option<&'static str> {
+    let is_behind = *next_batch <= options.expected_position;
+    *next_batch = (*next_batch).max(options.expected_position + 1);
+    is_behind.then_some("drive has lost acknowledged writes that its peers recorded")
 }
 
 fn is_writable(root: &DriveRoot, options: &Options) -> bool {
@@ -406,7 +408,6 @@ impl RecoveryState {
             live_deltas,
             records: Vec::new(),
             replay_bytes: 0,
-            may_have_lost_log: false,
         }
     }
 
@@ -560,7 +561,7 @@ impl RecoveryState {
             segments: Arc::new(segments),
             reserve,
             tree: RwLock::new(Arc::new(tree)),
-            summaries: super::summaries::RunSummaries::new(self.may_have_lost_log),
+            summaries: super::summaries::RunSummaries::default(),
             run_keys: self.run_keys.clone(),
             log_keys: self.log_keys.clone(),
             fences: self
@@ -582,6 +583,7 @@ impl RecoveryState {
             obsolete_files: Mutex::default(),
             pins: FilePins::default(),
             log_loss_reported: Once::new(),
+            file_loss_reported: Once::new(),
             batch_lock: Mutex::new(()),
         }
     }

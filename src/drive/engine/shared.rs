@@ -83,6 +83,8 @@ pub(super) struct EngineState {
     pub(super) pins: FilePins,
     /// Ensures that lost log entries are reported only once.
     pub(super) log_loss_reported: parking_lot::Once,
+    /// Ensures that the file sample reports missing shard files only once.
+    pub(super) file_loss_reported: parking_lot::Once,
     /// Held while a batch has published files that the index does not refer to yet, to exclude the
     /// orphan sweep.
     pub(super) batch_lock: Mutex<()>,

@@ -1,19 +1,21 @@
 //! Run summaries, which let a heal scan skip the runs that hold only old records.
 //!
-//! A run's summary is the lowest heal watermark per slot that covers its records. Summaries are a
-//! cache in the metadata KV: a run without one is read, and the compactor computes it again.
+//! A run's summary is the lowest heal watermark per slot that covers its records, and a few keys
+//! of records with shard files. Summaries are a cache in the metadata KV: a run without one is
+//! read, and the compactor computes it again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use types::{SequenceNumber, Slot};
+use types::{DataLocation, SequenceNumber, Slot};
 
-use super::bytes::FieldReader;
+use super::bytes::{FieldReader, len32};
 use super::compactor::run_job;
 use super::index_value::decode_value;
 use super::keys;
+use super::manifest::Manifest;
 use super::queue::Job;
 use super::shared::EngineState;
 use super::tree::Tree;
@@ -28,36 +30,63 @@ const KEY_PREFIX: &str = "drive/run/";
 pub(super) const MIN_ENTRIES: u64 = 10_000;
 /// Summarizing checks for shutdown after this many entries.
 const ENTRIES_PER_CHECK: u64 = 1 << 14;
+/// The maximum number of keys in a summary.
+const MAX_FILE_KEYS: usize = 8;
 
-/// The summaries of a drive's runs.
-pub(super) struct RunSummaries(Mutex<Cache>);
+/// The summaries of a drive's runs, by run ID. `None` if the run must always be read.
+#[derive(Default)]
+pub(super) struct RunSummaries(Mutex<HashMap<u64, Option<Arc<Summary>>>>);
 
-struct Cache {
-    /// By run ID. `None` if the run must always be read.
-    by_run: HashMap<u64, Option<Arc<HealWatermarks>>>,
-    /// Whether the stored summaries must be discarded.
-    is_stale: bool,
-}
-
-impl RunSummaries {
-    /// Creates an empty cache. If a log segment may be lost, the stored summaries are not used,
-    /// because only reading the index shows which records it held.
-    pub(super) fn new(may_have_lost_log: bool) -> Self {
-        Self(Mutex::new(Cache {
-            by_run: HashMap::new(),
-            is_stale: may_have_lost_log,
-        }))
-    }
+#[derive(Default)]
+struct Summary {
+    marks: HealWatermarks,
+    /// Index keys that are evenly spaced among the records with shard files.
+    file_keys: Vec<Vec<u8>>,
 }
 
 impl EngineState {
+    /// Deletes the stored summaries if a segment of the manifest is damaged or missing, because
+    /// only reading the index shows which records it held. Must be called before the drive's
+    /// threads start.
+    ///
+    /// The deletions need no log entry. The manifest lists the segment until the flush of this
+    /// memtable, which makes them durable in the same step.
+    pub(super) fn discard_summaries_if_log_lost(&self, manifest: &Manifest) {
+        let mut listed = manifest.segments.iter();
+        if listed.all(|segment| self.segments.is_healthy(segment.id)) {
+            return;
+        }
+        let tree = self.tree();
+        for run in &tree.runs {
+            let key = keys::meta_key(&summary_key(run.meta()));
+            if !matches!(tree.get(&self.run_keys, &key, ReadMode::Point), Ok(None)) {
+                tree.active.write().insert(&key, None);
+            }
+        }
+    }
+
+    /// Returns the keys of a few records with shard files from each run, oldest run first. Omits
+    /// large runs without a summary.
+    pub(super) fn file_keys(&self, tree: &Tree) -> Result<Vec<Vec<u8>>, Error> {
+        let mut file_keys = Vec::new();
+        for run in tree.runs.iter().rev() {
+            if let Some(summary) = self.summary(run.meta()).flatten() {
+                file_keys.extend_from_slice(&summary.file_keys);
+            } else if run.meta().entries < MIN_ENTRIES {
+                let summary = self.compute_summary(run)?;
+                file_keys.extend(summary.unwrap_or_default().file_keys);
+            }
+        }
+        Ok(file_keys)
+    }
+
     /// Returns the index without the oldest runs that have no record above `marks`.
     ///
     /// Newer runs always stay, because their deletions hide entries of the runs that are read.
     pub(super) fn tree_above(&self, marks: &HealWatermarks) -> Tree {
         let is_covered = |run: &Arc<Run>| {
             self.summary(run.meta()).flatten().is_some_and(|summary| {
-                let mut newest = summary.iter();
+                let mut newest = summary.marks.iter();
                 newest.all(|(slot, newest)| marks.get(slot).is_none_or(|mark| newest <= mark))
             })
         };
@@ -75,18 +104,13 @@ impl EngineState {
 
     fn try_summarize_runs(&self) -> Result<(), Error> {
         let runs = self.tree().runs.clone();
-        let is_stale = {
-            let mut cache = self.summaries.0.lock();
-            let is_live = |id: &u64| runs.iter().any(|run| run.meta().id.0 == *id);
-            cache.by_run.retain(|id, _| is_live(id));
-            cache.is_stale
-        };
+        let is_live = |id: &u64| runs.iter().any(|run| run.meta().id.0 == *id);
+        self.summaries.0.lock().retain(|id, _| is_live(id));
         let stored = self.read_meta(KEY_PREFIX.as_bytes())?.into_iter();
         let obsolete = stored
-            .filter(|(key, _)| is_stale || runs.iter().all(|run| summary_key(run.meta()) != key))
+            .filter(|(key, _)| runs.iter().all(|run| summary_key(run.meta()) != key))
             .map(|(key, _)| MetaWrite { key, value: None });
         self.write_summaries(obsolete.collect())?;
-        self.summaries.0.lock().is_stale = false;
         let is_small = |run: &&Arc<Run>| run.meta().entries < MIN_ENTRIES;
         for run in runs.iter().skip_while(is_small) {
             let meta = run.meta();
@@ -103,7 +127,7 @@ impl EngineState {
                 value: Some(encode(meta, summary)),
             });
             let by_run = (meta.id.0, summary.map(Arc::new));
-            self.summaries.0.lock().by_run.extend([by_run]);
+            self.summaries.0.lock().extend([by_run]);
             // The remaining space of a full drive is reserved for essential data.
             self.write_summaries(
                 write
@@ -123,25 +147,23 @@ impl EngineState {
     }
 
     /// Returns a run's entry in the cache, after loading it from the metadata KV if necessary.
-    fn summary(&self, meta: &RunMeta) -> Option<Option<Arc<HealWatermarks>>> {
-        {
-            let cache = self.summaries.0.lock();
-            if cache.is_stale || cache.by_run.contains_key(&meta.id.0) {
-                return cache.by_run.get(&meta.id.0).cloned();
-            }
+    fn summary(&self, meta: &RunMeta) -> Option<Option<Arc<Summary>>> {
+        if let Some(cached) = self.summaries.0.lock().get(&meta.id.0) {
+            return Some(cached.clone());
         }
         let key = keys::meta_key(&summary_key(meta));
         let value = self.tree().get(&self.run_keys, &key, ReadMode::Point);
         let summary = Some(Arc::new(decode(meta, keys::parse_meta(&value.ok()??)?)?));
         let mut cache = self.summaries.0.lock();
-        cache.by_run.insert(meta.id.0, summary.clone());
+        cache.insert(meta.id.0, summary.clone());
         Some(summary)
     }
 
     /// Reads a run. Returns `None` if it has an incomplete record, which no watermark covers.
-    fn compute_summary(&self, run: &Arc<Run>) -> Result<Option<HealWatermarks>, Error> {
+    fn compute_summary(&self, run: &Arc<Run>) -> Result<Option<Summary>, Error> {
         let mut iter = MergeIter::new([], [run], &keys::RECORDS_START, ReadMode::Scan)?;
-        let (mut summary, mut visited) = (HealWatermarks::default(), 0_u64);
+        let (mut summary, mut visited) = (Summary::default(), 0_u64);
+        let (mut with_files, mut stride) = (0_u64, 1);
         while let Some((key, value)) = iter.next()? {
             if visited.is_multiple_of(ENTRIES_PER_CHECK) && self.tasks.with_state(|it| it.stop) {
                 return Err(Error::Offline("the drive is closing".into()));
@@ -151,7 +173,17 @@ impl EngineState {
             if self.is_incomplete(filter_key(key), &value)? {
                 return Ok(None);
             }
-            summary.cover(value.slot, key, &value.header);
+            summary.marks.cover(value.slot, key, &value.header);
+            if let DataLocation::File | DataLocation::Parts = value.header.location {
+                if with_files.is_multiple_of(stride) {
+                    summary.file_keys.push(key.to_vec());
+                }
+                if summary.file_keys.len() > MAX_FILE_KEYS {
+                    summary.file_keys = summary.file_keys.into_iter().step_by(2).collect();
+                    stride *= 2;
+                }
+                with_files += 1;
+            }
         }
         Ok(Some(summary))
     }
@@ -163,10 +195,15 @@ fn summary_key(meta: &RunMeta) -> Bytes {
 
 /// Encodes a summary after its run's manifest entry. The ID alone does not identify the run,
 /// because a drive that lost its newest manifest uses IDs again.
-fn encode(meta: &RunMeta, summary: &HealWatermarks) -> Bytes {
+fn encode(meta: &RunMeta, summary: &Summary) -> Bytes {
     let mut bytes = Vec::new();
     meta.encode(&mut bytes);
-    for (slot, mark) in summary.iter() {
+    bytes.extend_from_slice(&len32(summary.file_keys.len()).to_le_bytes());
+    for key in &summary.file_keys {
+        bytes.extend_from_slice(&len32(key.len()).to_le_bytes());
+        bytes.extend_from_slice(key);
+    }
+    for (slot, mark) in summary.marks.iter() {
         bytes.extend_from_slice(&slot.number().to_le_bytes());
         bytes.extend_from_slice(&mark.to_bytes());
     }
@@ -174,12 +211,19 @@ fn encode(meta: &RunMeta, summary: &HealWatermarks) -> Bytes {
 }
 
 /// Returns `None` if the summary is malformed or belongs to another run.
-fn decode(meta: &RunMeta, bytes: &[u8]) -> Option<HealWatermarks> {
-    let (_, marks) = RunMeta::decode(bytes).filter(|(stored, _)| stored == meta)?;
+fn decode(meta: &RunMeta, bytes: &[u8]) -> Option<Summary> {
+    let (_, rest) = RunMeta::decode(bytes).filter(|(stored, _)| stored == meta)?;
+    let (mut fields, mut file_keys) = (FieldReader(rest), Vec::new());
+    for _ in 0..fields.u32()? {
+        let len = fields.len()?;
+        file_keys.push(fields.bytes(len)?.to_vec());
+    }
     let decode_mark = |bytes| {
         let mut fields = FieldReader(bytes);
         let slot = fields.u16().filter(|slot| *slot < Slot::COUNT)?;
         Some((Slot::new(slot), SequenceNumber::from_bytes(fields.array()?)))
     };
-    marks.chunks(2 + 16).map(decode_mark).collect()
+    let marks = fields.0.chunks(2 + 16).map(decode_mark);
+    let marks = marks.collect::<Option<_>>()?;
+    Some(Summary { marks, file_keys })
 }

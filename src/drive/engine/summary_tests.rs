@@ -41,12 +41,10 @@ fn marks_at(sequence: u64) -> HealWatermarks {
     [(Slot::new(SLOT), seq_at(sequence))].into_iter().collect()
 }
 
-/// Returns a closed drive whose sequences up to `MIN_ENTRIES` are in a summarized run.
-fn summarized_dir() -> TempDir {
-    let dir = formatted_dir();
-    let drive = open(dir.path());
+/// Writes inline objects with the sequences up to `count`.
+fn put_inline(drive: &LocalDrive, count: u64) {
     runtime().block_on(async {
-        for batch in (1..=MIN_ENTRIES).collect::<Vec<_>>().chunks(500) {
+        for batch in (1..=count).collect::<Vec<_>>().chunks(500) {
             let write =
                 |sequence: &u64| drive.commit(commit(&format!("{sequence:05}"), *sequence, 40));
             for ack in batch.iter().map(write).collect::<Vec<_>>() {
@@ -54,6 +52,40 @@ fn summarized_dir() -> TempDir {
             }
         }
     });
+}
+
+/// Writes an object with a shard file and raises the heal watermark to it. Returns the file's
+/// relative path.
+async fn put_file(drive: &LocalDrive, key: &str, sequence: u64) -> String {
+    let mut in_file = commit(key, sequence, 0);
+    let record = Arc::make_mut(&mut in_file.record);
+    let data = record.header.data_id;
+    (record.header.location, record.files) = (DataLocation::File, [data].into());
+    in_file.inline = None;
+    let (slot, epoch) = (in_file.fence.slot, in_file.fence.epoch);
+    let mut stage = drive.stage(data, test_key(key)).await.unwrap();
+    stage.append(Bytes::from_static(b"x")).await.unwrap();
+    stage.finish().await.unwrap();
+    drive.commit(in_file).await.unwrap();
+    drive.mark_committed(WatermarkUpdate {
+        watermarks: vec![CommitWatermark {
+            slot,
+            epoch,
+            committed: sequence,
+            complete: sequence,
+        }],
+        floors: vec![(slot, epoch)],
+        peer_positions: Vec::new(),
+    });
+    let [fan_out, ..] = data.to_bytes();
+    format!("shards/{fan_out:02x}/{data}.0")
+}
+
+/// Returns a closed drive whose sequences up to `MIN_ENTRIES` are in a summarized run.
+fn summarized_dir() -> TempDir {
+    let dir = formatted_dir();
+    let drive = open(dir.path());
+    put_inline(&drive, MIN_ENTRIES);
     flush(&drive);
     drive.close();
     dir
@@ -118,30 +150,47 @@ fn summary_does_not_hide_records_of_lost_segment() {
 }
 
 #[test]
+fn summary_stays_discarded_after_stop_without_compactor_pass() {
+    let dir = summarized_dir();
+    fs::remove_file(dir.path().join(format!("index/log/{:016x}.log", 1))).unwrap();
+    let drive = open(dir.path());
+    // Keeps the compactor from starting a pass. `close` still flushes.
+    drive.shared.tasks.update(|tasks| tasks.stop = true);
+    runtime().block_on(put(&drive, "new", MIN_ENTRIES + 1, 40));
+    drive.close();
+    drop(drive);
+    let (records, _) = scan_above(&open(dir.path()), MIN_ENTRIES + 1);
+    assert!(!records.is_empty() && records.iter().all(|record| record.incomplete));
+}
+
+#[test]
+fn sample_finds_missing_file_among_inline_objects() {
+    let (dir, runtime) = (formatted_dir(), runtime());
+    let drive = open(dir.path());
+    // The file is in a summarized run, after more entries than any position searches.
+    let count = 2 * MIN_ENTRIES;
+    put_inline(&drive, count);
+    let file = runtime.block_on(put_file(&drive, "19999-file", count + 1));
+    flush(&drive);
+    drive.close();
+    drop(drive);
+    fs::remove_file(dir.path().join(file)).unwrap();
+    let drive = open(dir.path());
+    // The sample may run out of time on a busy machine, but must never report the drive as intact.
+    let is_reported = (0..5).any(|_| {
+        let marks = runtime.block_on(async { drive.heal_watermarks().await });
+        assert_eq!(marks, Ok(HealWatermarks::default()));
+        drive.take_lost_files()
+    });
+    assert!(is_reported);
+}
+
+#[test]
 fn drive_reports_no_watermarks_while_rebuilding_or_without_its_files() {
     let (dir, runtime) = (formatted_dir(), runtime());
     let drive = open(dir.path());
-    let mut in_file = commit("file", 1, 0);
-    let (record, data) = (Arc::make_mut(&mut in_file.record), seq_at(1).to_bytes());
-    let data = types::DataId::from_bytes(data);
-    (record.header.location, record.files) = (DataLocation::File, [data].into());
-    in_file.inline = None;
-    let (slot, epoch) = (in_file.fence.slot, in_file.fence.epoch);
+    let file = runtime.block_on(put_file(&drive, "file", 1));
     runtime.block_on(async {
-        let mut stage = drive.stage(data, test_key("file")).await.unwrap();
-        stage.append(Bytes::from_static(b"x")).await.unwrap();
-        stage.finish().await.unwrap();
-        drive.commit(in_file).await.unwrap();
-        drive.mark_committed(WatermarkUpdate {
-            watermarks: vec![CommitWatermark {
-                slot,
-                epoch,
-                committed: 1,
-                complete: 1,
-            }],
-            floors: vec![(slot, epoch)],
-            peer_positions: Vec::new(),
-        });
         drive
             .set_rebuild_state(RebuildState::Rebuilding)
             .await
@@ -151,12 +200,13 @@ fn drive_reports_no_watermarks_while_rebuilding_or_without_its_files() {
     });
     drive.close();
     drop(drive);
-    let after_restart = || {
-        let drive = open(dir.path());
-        runtime.block_on(async { drive.heal_watermarks().await })
+    let sample = |drive: &LocalDrive| {
+        let marks = runtime.block_on(async { drive.heal_watermarks().await });
+        (marks.unwrap(), drive.take_lost_files())
     };
-    assert_eq!(after_restart(), Ok(marks_at(1)));
-    let [fan_out, ..] = data.to_bytes();
-    fs::remove_file(dir.path().join(format!("shards/{fan_out:02x}/{data}.0"))).unwrap();
-    assert_eq!(after_restart(), Ok(HealWatermarks::default()));
+    assert_eq!(sample(&open(dir.path())), (marks_at(1), false));
+    fs::remove_file(dir.path().join(file)).unwrap();
+    let drive = open(dir.path());
+    assert_eq!(sample(&drive), (HealWatermarks::default(), true));
+    assert_eq!(sample(&drive), (HealWatermarks::default(), false));
 }
