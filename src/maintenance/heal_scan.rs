@@ -185,7 +185,7 @@ async fn scan_once(
         stats.set_scan_progress(scan.keys_visited(), scan_started.elapsed());
         before = scan_stats;
         if !more {
-            stats.record_scan_end(&scan_stats);
+            stats.record_scan_end(&scan_stats, scan.is_partial());
             return (scan_stats, scan.verified_drives().to_vec());
         }
         yield_to_clients(step_started, config_rx, environment).await;

@@ -17,6 +17,7 @@ pub struct MaintenanceStats {
     scan_progress: AtomicU64,
     scan_elapsed_ms: AtomicU64,
     last_scan_keys: AtomicU64,
+    finished_scan_progress: AtomicU64,
     is_scanning: AtomicBool,
     scrubs: AtomicU64,
     scrubbed_keys: AtomicU64,
@@ -73,7 +74,14 @@ impl MaintenanceStats {
         Duration::from_millis(self.scan_elapsed_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the number of record keys that the last finished heal scan visited.
+    /// Returns the final progress of the last heal scan that visited any key. The scan that
+    /// confirms a repair usually visits none.
+    pub fn finished_scan_progress(&self) -> u64 {
+        self.finished_scan_progress.load(Ordering::Relaxed)
+    }
+
+    /// Estimates the number of this node's record keys: those that the last full heal scan visited,
+    /// or a later partial scan if it visited more.
     pub fn last_scan_keys(&self) -> u64 {
         self.last_scan_keys.load(Ordering::Relaxed)
     }
@@ -166,9 +174,15 @@ impl MaintenanceStats {
         self.scrubbed_keys.fetch_add(seen, Ordering::Relaxed);
     }
 
-    pub(crate) fn record_scan_end(&self, scan_stats: &ScanStats) {
+    pub(crate) fn record_scan_end(&self, scan_stats: &ScanStats, is_partial: bool) {
+        let visited = self.scan_progress();
+        let at_least = if is_partial { self.last_scan_keys() } else { 0 };
         self.last_scan_keys
-            .store(self.scan_progress(), Ordering::Relaxed);
+            .store(visited.max(at_least), Ordering::Relaxed);
+        if visited > 0 {
+            self.finished_scan_progress
+                .store(visited, Ordering::Relaxed);
+        }
         self.is_scanning.store(false, Ordering::Relaxed);
         self.heal_scans.fetch_add(1, Ordering::Relaxed);
         self.set_damage_gauges(scan_stats);

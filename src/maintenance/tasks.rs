@@ -520,7 +520,8 @@ mod tests {
         assert_eq!(maintenance.stats().last_scan_keys(), 19);
         store.grant(remote, Epoch::new(0, 3));
         sleep_secs(10).await;
-        assert_eq!(maintenance.stats().last_scan_keys(), 1);
+        assert_eq!(maintenance.stats().finished_scan_progress(), 1);
+        assert_eq!(maintenance.stats().last_scan_keys(), 19);
         assert!(maintenance.stats().scan_elapsed() < Duration::from_secs(10));
     }
 }

@@ -130,7 +130,7 @@ pub(crate) fn scan_progress(
     // That does not apply to a drive that was only offline.
     let is_rebuilding = drives.iter().any(|drive| drive.state == "joining");
     if store.healer().all_slots_verified() && (is_rebuilding || !stats.is_scanning()) {
-        let total = stats.last_scan_keys().max(scanned);
+        let total = stats.finished_scan_progress().max(scanned);
         return estimate_progress(Duration::ZERO, total, total);
     }
     // The previous scan says nothing about a rebuild whose scan has not started.

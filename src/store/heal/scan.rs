@@ -82,6 +82,8 @@ pub struct HealScan {
     depth: HealDepth,
     /// Whether to omit the records that heal watermarks cover.
     changes_only: bool,
+    /// Whether the scope of any set so far omitted records.
+    is_partial: bool,
     /// The index of the current set.
     set: usize,
     progress: Option<SetProgress>,
@@ -190,6 +192,7 @@ impl HealScan {
             sets: sets.to_vec(),
             depth,
             changes_only: false,
+            is_partial: false,
             set,
             progress: None,
             stats: ScanStats::default(),
@@ -216,6 +219,11 @@ impl HealScan {
     /// Returns the number of keys that the drives have returned.
     pub fn keys_visited(&self) -> u64 {
         self.keys_visited
+    }
+
+    /// Returns whether the scan has omitted records that heal watermarks cover.
+    pub fn is_partial(&self) -> bool {
+        self.is_partial
     }
 
     /// Returns the drives that have every record known to a read quorum.
@@ -369,6 +377,7 @@ impl HealScan {
             true => ScanScope::changes(set, &held).await,
             false => ScanScope::full(&held),
         };
+        self.is_partial |= scope.is_partial();
         let unvisited = scope.is_partial().then(|| set.unhealed.keys());
         SetProgress {
             union: scope.scan(set, start_key),
