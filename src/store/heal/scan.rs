@@ -347,7 +347,9 @@ impl HealScan {
                 || progress.should_check_files(set, &replicas)
             {
                 keys_to_heal.push(Some((record_key, slot)));
-                let is_deleted = replicas.headers().all(|it| it.kind == RecordKind::Tombstone);
+                let is_deleted = replicas
+                    .headers()
+                    .all(|it| it.kind == RecordKind::Tombstone);
                 deleted += usize::from(is_deleted && replicas.is_consistent());
             }
         }
