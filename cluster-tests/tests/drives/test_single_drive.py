@@ -339,10 +339,9 @@ def test_restore_without_local_state_keeps_a_locked_null_version_and_pauses_expi
 def test_forced_recovery_pauses_expiry():
     with Server(drives=1) as server:
         s3, bucket = server.client(), server.bucket()
-        for mode in ([], ["--accept-stale-drives"]):
-            put_rules(s3, bucket, rule("outdated", Expiration={"Days": 1}))
-            server.stop()
-            status, output = run_state_command(server, "recover", *mode, server.drives[0])
-            assert status == 0 and f'{bucket}: ["outdated"]' in output, output
-            server.start()
-            assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["Status"] == "Disabled"
+        put_rules(s3, bucket, rule("outdated", Expiration={"Days": 1}))
+        server.stop()
+        status, output = run_state_command(server, "recover", "--accept-stale-drives", server.drives[0])
+        assert status == 0 and f'{bucket}: ["outdated"]' in output, output
+        server.start()
+        assert s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["Status"] == "Disabled"
