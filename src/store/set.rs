@@ -1,6 +1,6 @@
-//! An erasure set: its drives, its in-memory state, and hedged quorum reads.
+//! An erasure set: its drives and its in-memory state.
 //!
-//! The submodules track leases, key locks, slow drives and the keys that need healing.
+//! The submodules query the drives, and track leases, key locks, slow drives and the keys to heal.
 
 pub(crate) mod bucket_state;
 pub(crate) mod fences;
@@ -11,6 +11,7 @@ pub(crate) mod leaseholder;
 pub(crate) mod lifecycle_source;
 mod locality;
 mod presumption;
+mod query;
 mod rescan;
 pub(crate) mod stragglers;
 mod under_replicated;
@@ -30,7 +31,7 @@ use drive::{
 use erasure::Codec;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{Stream, StreamExt};
 use placement::StorageClasses;
 use quorum::{
     DriveMask, ProtocolRule, QuorumResponses, ReplicaRecord, ShardHealth, is_rule_disabled,
@@ -50,7 +51,7 @@ use crate::record::strip_substitute;
 use crate::set::bucket_state::{BucketStateSource, ClusterClock};
 use crate::set::file_check::FullFileCheck;
 use crate::set::heal_queue::HealQueue;
-use crate::set::leaseholder::{FENCED, Lease, Leaseholder, is_lease_error};
+use crate::set::leaseholder::{Lease, Leaseholder, is_lease_error};
 use crate::set::lifecycle_source::LifecycleSource;
 use crate::set::presumption::PresumptionDelay;
 use crate::set::rescan::RescanSlots;
@@ -370,143 +371,6 @@ impl ErasureSet {
             .enumerate()
             .filter_map(|(drive_index, position)| Some((u8::try_from(drive_index).ok()?, position)))
             .collect()
-    }
-
-    /// Reads records from drives until `decide` returns a result.
-    ///
-    /// Queries the first `initial` drives of `drive_indices` concurrently, with stragglers moved to
-    /// the end. More are added when a drive fails or stalls, or when all have responded without a
-    /// decision.
-    pub(crate) fn query_drives<T>(
-        &self,
-        request: &RecordsRequest,
-        drive_indices: &[usize],
-        initial: usize,
-        decide: impl FnMut(&DriveResponses) -> Option<T>,
-    ) -> impl Future<Output = Result<(T, DriveResponses), Error>> {
-        self.query_drives_for_data(request, drive_indices, initial, decide, |_, _| false)
-    }
-
-    /// Like [`Self::query_drives`], but waits briefly for the requests in flight while `lacks_data`
-    /// holds for the decision, which they do not change.
-    ///
-    /// If an unfenced lookup of one version starts with a local drive that responds immediately,
-    /// that response determines `initial`.
-    pub(crate) async fn query_drives_for_data<T>(
-        &self,
-        request: &RecordsRequest,
-        drive_indices: &[usize],
-        mut initial: usize,
-        mut decide: impl FnMut(&DriveResponses) -> Option<T>,
-        lacks_data: impl Fn(&T, &DriveResponses) -> bool,
-    ) -> Result<(T, DriveResponses), Error> {
-        let mut responses = DriveResponses::new(self.len());
-        let mut query_order = drive_indices.to_vec();
-        self.stragglers.sort_slow_last(&mut query_order);
-        let mut remaining = query_order.iter().copied();
-        let mut running = FuturesUnordered::new();
-        // The drives that had been queried when the first hedged request was sent.
-        let mut hedged = DriveMask::NONE;
-        let query = |drive_index| self.query_drive(request, drive_index);
-        let queried = |remaining: usize| -> DriveMask {
-            let count = query_order.len() - remaining;
-            query_order.iter().take(count).copied().collect()
-        };
-        let mut local_response = None;
-        let is_lookup = request.raise_fence.is_none() && request.selector != VersionSelector::All;
-        if is_lookup
-            && query_order
-                .first()
-                .is_some_and(|first| self.is_local(*first))
-        {
-            running.extend(remaining.next().map(query));
-            local_response = running.next().now_or_never().flatten();
-            if let Some((_, _, Ok(records))) = &local_response {
-                initial = self.drives_needed(records);
-            }
-        }
-        let more = initial.saturating_sub(query_order.len() - remaining.len());
-        running.extend(remaining.by_ref().take(more).map(query));
-        loop {
-            let next = if local_response.is_some() {
-                local_response.take()
-            } else if remaining.len() == 0 {
-                running.next().await
-            } else {
-                match tokio::time::timeout(HEDGE_DELAY, running.next()).await {
-                    Ok(next) => next,
-                    Err(_) => {
-                        if hedged.is_empty() {
-                            hedged = queried(remaining.len());
-                        }
-                        // A lookup depends on few nodes, so one stalled node delays several drives.
-                        let more = if is_lookup { running.len() } else { 1 };
-                        running.extend(remaining.by_ref().take(more).map(query));
-                        continue;
-                    }
-                }
-            };
-            match next {
-                Some((drive_index, role, Ok(records))) => {
-                    self.add_response(request, &mut responses, (drive_index, role), records);
-                }
-                Some((_, _, Err(drive::Error::Fenced { .. }))) => return Err(FENCED),
-                Some((drive_index, _, Err(error))) => {
-                    tracing::debug!(drive_index, %error, "failed to read records from drive");
-                    if matches!(error, drive::Error::Corrupt(_)) {
-                        responses.saw_corruption = true;
-                        self.report_corruption(&request.record_key, request.slot);
-                    }
-                    match is_rule_disabled(ProtocolRule::FailureIsNotAbsence) {
-                        true => responses.votes.add_vote(drive_index, Vec::new()),
-                        false => responses.votes.add_failure(drive_index),
-                    }
-                    running.extend(remaining.by_ref().take(1).map(query));
-                }
-                None => return Err(Error::Unavailable(Cause::ReadQuorum)),
-            }
-            if let Some(decided) = decide(&responses) {
-                self.stragglers
-                    .mark_slow(hedged.intersection(responses.votes.pending()));
-                while lacks_data(&decided, &responses) {
-                    match tokio::time::timeout(HEDGE_DELAY, running.next()).await {
-                        Ok(Some((index, role, Ok(records)))) => {
-                            self.add_response(request, &mut responses, (index, role), records);
-                        }
-                        Ok(_) => break,
-                        Err(_) => {
-                            let late = queried(remaining.len());
-                            self.stragglers
-                                .mark_slow(late.intersection(responses.votes.pending()));
-                            break;
-                        }
-                    }
-                }
-                return Ok((decided, responses));
-            }
-            if running.is_empty() {
-                // A recent write may need every drive to prove its commit: avoid a round trip each.
-                let more = match query_order.len() - remaining.len() > initial {
-                    true => remaining.len(),
-                    false => 1,
-                };
-                running.extend(remaining.by_ref().take(more).map(query));
-            }
-        }
-    }
-
-    /// Queries one drive, and also returns its quorum role at the time of the request.
-    async fn query_drive(
-        &self,
-        request: &RecordsRequest,
-        drive_index: usize,
-    ) -> (usize, QuorumRole, Result<DriveRecords, drive::Error>) {
-        let role = self.quorum_role(drive_index);
-        let records = match self.drives.get(drive_index) {
-            Some(drive) => drive.read_records(request.clone()).await,
-            None => Err(drive::Error::Missing),
-        };
-        (drive_index, role, records)
     }
 
     /// Streams each drive's copy of a record as it arrives.
