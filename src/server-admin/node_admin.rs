@@ -51,13 +51,7 @@ async fn execute(
         Request::ReadBinary(request) => Response::ReadBinary(pb::ReadBinaryResponse {
             data: updater.read_binary(request).await?,
         }),
-        Request::GetHealth(_) => {
-            let (online_drives, is_healed) = node.health_summary();
-            Response::GetHealth(pb::HealthResponse {
-                online_drives: online_drives.to_proto(),
-                is_healed,
-            })
-        }
+        Request::GetHealth(_) => Response::GetHealth(health(node)),
         Request::CanSpare(request) => Response::CanSpare(pb::CanSpareResponse {
             can_spare: node.can_spare(NodeId::new(request.node)),
         }),
@@ -105,6 +99,14 @@ async fn execute(
             data: network::send(decode(request.len)?)?.into(),
         }),
     })
+}
+
+fn health(node: &LocalNode) -> pb::HealthResponse {
+    let (online_drives, is_healed) = node.health_summary();
+    pb::HealthResponse {
+        online_drives: online_drives.to_proto(),
+        is_healed,
+    }
 }
 
 fn decode<T: Convert<P>, P>(field: P) -> Result<T, &'static str> {

@@ -105,11 +105,8 @@ impl Node {
             cluster_state: Arc::clone(&cluster_state),
             synced_index,
         };
-        let store = Arc::new(Store::new(
-            deployment(),
-            sets.iter().map(config).collect(),
-            Arc::new(forwarder),
-        ));
+        let configs = sets.iter().map(config).collect();
+        let store = Arc::new(Store::new(deployment(), configs, Arc::new(forwarder)));
         store.set_local_node(NodeId::new(local.node as u64));
         store.set_version_mac(VersionMac::new(cluster_state.keyring_root()));
         store.set_bucket_state_source(maintenance::ClusterBucketState::new(&cluster_state));
