@@ -222,8 +222,7 @@ async fn run(
     let background =
         BackgroundTasks::start(&config, &rate, telemetry, &mut started, keyring, control);
     let (drain, draining) = watch::channel(false);
-    let events = (draining, sources);
-    let port = (listening, ports.certificates.clone());
+    let (events, port) = ((draining, sources), (listening, ports.certificates.clone()));
     let node = build_node(&config, &started, &background, events, port, control);
     let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
     let updater = Updater::spawn(&config, &node, process);
