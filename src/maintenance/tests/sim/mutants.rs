@@ -53,8 +53,8 @@ pub(crate) enum Mutant {
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::RollbackNeedsProof), 106),
     (Mutant::Disabled(ProtocolRule::NewestFirst), 1),
-    (Mutant::Disabled(ProtocolRule::NeverAbandonCommit), 2518),
-    (Mutant::Disabled(ProtocolRule::CountOnlySuccesses), 77),
+    (Mutant::Disabled(ProtocolRule::NeverAbandonCommit), 2670),
+    (Mutant::Disabled(ProtocolRule::CountOnlySuccesses), 92),
     (Mutant::Disabled(ProtocolRule::FailureIsNotAbsence), 1),
     (Mutant::Disabled(ProtocolRule::NoPartialListing), 265),
     (Mutant::Disabled(ProtocolRule::ListByQuorum), 106),
@@ -63,7 +63,7 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::DropOlder, 3),
     (Mutant::DropTombstones, 3),
     (Mutant::RestartInEpoch, 10),
-    (Mutant::AckEarly, 23),
+    (Mutant::AckEarly, 29),
     (Mutant::NoSync, 3),
     (Mutant::VoteNotSynced, 9),
     (Mutant::VersioningWithoutSync, 33),
@@ -92,7 +92,7 @@ pub(crate) const RARELY_CAUGHT: &[(Mutant, u64)] = &[
 /// Mutants, and a seed of the node loss simulation that catches each.
 pub(crate) const CAUGHT_BY_NODE_LOSS: &[(Mutant, u64)] = &[
     (Mutant::AckEarly, 9),
-    (Mutant::Disabled(ProtocolRule::QuorumCoversNode), 6),
+    (Mutant::Disabled(ProtocolRule::QuorumCoversNode), 11),
 ];
 
 /// Mutants without a known seed, and the test that catches each. `README.md` describes the
