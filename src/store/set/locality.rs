@@ -1,6 +1,7 @@
 //! Chooses the drives of a lookup so that it involves few other nodes (decision 0064).
 //!
-//! Any read quorum gives a correct result, so this module affects only the cost.
+//! Any read quorum gives a correct result, so the choice affects only the cost. Tiny objects get
+//! fewer data shards, so that a read quorum has all of their data.
 
 use drive::{DriveRecord, DriveRecords};
 use quorum::DriveMask;

@@ -1,9 +1,9 @@
 //! Reads several frames of a shard file at once, for sequential readers.
 //!
-//! Heal and scrub bypass the page cache, because a scrub must verify what is on disk and the data is
-//! not reused. That disables the kernel's read-ahead, and single frames are too short for a spinning
-//! disk. Downloads do the same for drives of other nodes, where each request costs more CPU time
-//! than a small frame does (decision 0064).
+//! Heal and scrub bypass the page cache, because a scrub must verify what is on disk and the data
+//! is not reused. That disables the kernel's read-ahead, and single frames are too short for a
+//! spinning disk. Downloads use the page cache, but combine the frames of other nodes' drives,
+//! because each request costs more CPU time than a small frame does (decision 0064).
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
