@@ -24,7 +24,7 @@ use types::{BucketId, BucketUsage, NodeId, Timestamp};
 use crate::node_admin_client::NodeAdminClient;
 
 pub use collector::run_collector;
-pub use drives::{report_drive_usage, run_recounts};
+pub use drives::{report_drive_usage, run_full_counts};
 
 /// Interval for fetching usage from the leader if any bucket has a quota.
 const QUOTA_FETCH_INTERVAL: Duration = Duration::from_secs(2);

@@ -754,7 +754,7 @@ fn spawn_usage_tasks(
             usage_tx.clone(),
         ));
     }
-    tasks.spawn(bucket_usage::run_recounts(Arc::clone(&started.topology)));
+    tasks.spawn(bucket_usage::run_full_counts(Arc::clone(&started.topology)));
     tasks.spawn(bucket_usage::run_collector(
         Arc::clone(&started.cluster_state),
         (Arc::clone(&started.topology), Arc::clone(&started.store)),

@@ -37,7 +37,7 @@ def change_randomly(s3, bucket, seed, steps=40):
                     s3.delete_object(Bucket=bucket, Key=entry["Key"], VersionId=entry["VersionId"])
 
 
-def test_usage_is_exact_after_a_restart_and_a_crash_without_a_recount():
+def test_usage_is_exact_after_a_restart_and_a_crash_without_a_full_count():
     with Server() as server:
         bucket = server.bucket()
         for seed, stop in enumerate([server.stop, server.kill]):

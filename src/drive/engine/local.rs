@@ -192,15 +192,16 @@ impl LocalDrive {
     }
 
     /// Starts a background check and repair of all metadata and the log of a standalone drive.
-    /// Other drives heal from their erasure set. On every drive, it schedules a recount of usage.
+    /// Other drives heal from their erasure set. On every drive, it schedules a full count of
+    /// usage.
     pub fn request_verification(&self) {
         self.shared.tasks.update(|tasks| tasks.verify = true);
-        self.shared.usage.request_recount();
+        self.shared.usage.request_full_count();
     }
 
     /// Returns the usage of the buckets with IDs in `buckets`, according to this drive's records.
     ///
-    /// Returns `None` until [`Self::advance_usage_recount`] has counted a drive that an earlier
+    /// Returns `None` until [`Self::advance_usage_full_count`] has counted a drive that an earlier
     /// build wrote or that lost part of its index.
     pub fn usage(&self, buckets: Range<u64>) -> DriveFuture<Option<DriveUsage>> {
         self.submit_read(|shared| usage::read(shared, buckets))
@@ -211,11 +212,12 @@ impl LocalDrive {
         self.shared.position.load(Ordering::Acquire) + self.shared.usage.flushes()
     }
 
-    /// Counts a small part of the index if the usage counters need a recount, and returns whether
-    /// more remains. Otherwise it performs no I/O. A recount that fails is retried later.
-    pub fn advance_usage_recount(&self) -> DriveFuture<bool> {
-        match usage::is_recount_due(&self.shared) {
-            true => self.submit_read(usage::advance_recount),
+    /// Counts a small part of the index if the usage counters need a full count, and returns
+    /// whether more remains. Otherwise it performs no I/O. A full count that fails is retried
+    /// later.
+    pub fn advance_usage_full_count(&self) -> DriveFuture<bool> {
+        match usage::is_full_count_due(&self.shared) {
+            true => self.submit_read(usage::advance_full_count),
             false => Box::pin(ready(Ok(false))),
         }
     }

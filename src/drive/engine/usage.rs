@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use types::BucketId;
 
-use self::count::{ChangeCounter, Deltas, Recount};
+use self::count::{ChangeCounter, Deltas, FullCount};
 use super::entry::RebuildState;
 use super::keys::{self, USAGE_PREFIX};
 use super::log::LogPosition;
@@ -38,16 +38,16 @@ const MAX_UNFLUSHED_COST: usize = 16 << 10;
 /// A correction of more buckets waits while the drive is short of space. Each bucket adds about 200
 /// bytes to the flush, which has to fit in the space reserve.
 const MAX_CORRECTED_BUCKETS_IF_FULL: usize = 256;
-/// How long to wait after a recount failed.
-const RECOUNT_RETRY_DELAY: Duration = Duration::from_secs(600);
+/// How long to wait after a full count failed.
+const FULL_COUNT_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// How well the stored counters match the records. The values are stored in the stamp.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Accuracy {
-    /// They may be arbitrarily wrong, and are not reported until a recount.
+    /// They may be arbitrarily wrong, and are not reported until a full count.
     #[default]
     Unknown = 0,
-    /// They are reported, but a recount is due.
+    /// They are reported, but a full count is due.
     Approximate = 1,
     /// They match.
     Exact = 2,
@@ -57,16 +57,16 @@ enum Accuracy {
 #[derive(Default)]
 pub(super) struct UsageTracker {
     state: Mutex<TrackerState>,
-    /// The running recount, and the `invalidations` at its start. Locked before `state`.
-    recount: Mutex<Option<(Recount, u64)>>,
+    /// The running full count, and the `invalidations` at its start. Locked before `state`.
+    full_count: Mutex<Option<(FullCount, u64)>>,
 }
 
 #[derive(Default)]
 struct TrackerState {
     accuracy: Accuracy,
-    /// Incremented when the counters miss a change, which a recount in progress misses too.
+    /// Incremented when the counters miss a change, which a full count in progress misses too.
     invalidations: u64,
-    /// The result of a recount, which the next flush applies.
+    /// The result of a full count, which the next flush applies.
     correction: Option<Correction>,
     /// When the last flushed memtable was frozen, or the drive was opened with nothing to replay.
     flushed_until: Option<Instant>,
@@ -80,7 +80,7 @@ struct TrackerState {
 #[derive(Clone)]
 struct Correction {
     deltas: Arc<Deltas>,
-    /// The `invalidations` at the start of the recount.
+    /// The `invalidations` at the start of the full count.
     invalidations: u64,
 }
 
@@ -119,15 +119,15 @@ impl UsageTracker {
         self.state.lock().flushes
     }
 
-    /// Withholds the counters until a recount, because the runs have lost entries.
+    /// Withholds the counters until a full count, because the runs have lost entries.
     pub(super) fn invalidate(&self) {
         let mut state = self.state.lock();
         state.invalidate(Accuracy::Unknown);
         state.retry_at = None;
     }
 
-    /// Schedules a recount, and keeps reporting the counters meanwhile.
-    pub(super) fn request_recount(&self) {
+    /// Schedules a full count, and keeps reporting the counters meanwhile.
+    pub(super) fn request_full_count(&self) {
         let mut state = self.state.lock();
         state.accuracy = state.accuracy.min(Accuracy::Approximate);
     }
@@ -268,8 +268,8 @@ pub(super) fn read(shared: &EngineState, buckets: Range<u64>) -> Result<Option<D
     Ok(Some(usage))
 }
 
-/// Returns whether [`advance_recount`] has work to do.
-pub(super) fn is_recount_due(shared: &EngineState) -> bool {
+/// Returns whether [`advance_full_count`] has work to do.
+pub(super) fn is_full_count_due(shared: &EngineState) -> bool {
     let can_correct = has_space(shared);
     let state = shared.usage.state.lock();
     state.accuracy < Accuracy::Exact
@@ -278,10 +278,10 @@ pub(super) fn is_recount_due(shared: &EngineState) -> bool {
         && !shared.health.is_read_only()
 }
 
-/// Performs one step of a recount, if one is due. Returns whether more steps remain.
-pub(super) fn advance_recount(shared: &EngineState) -> Result<bool, Error> {
-    let mut running = shared.usage.recount.lock();
-    if running.is_none() && !is_recount_due(shared) {
+/// Performs one step of a full count, if one is due. Returns whether more steps remain.
+pub(super) fn advance_full_count(shared: &EngineState) -> Result<bool, Error> {
+    let mut running = shared.usage.full_count.lock();
+    if running.is_none() && !is_full_count_due(shared) {
         return Ok(false);
     }
     if shared.usage.state.lock().correction.is_some() {
@@ -290,26 +290,26 @@ pub(super) fn advance_recount(shared: &EngineState) -> Result<bool, Error> {
         return Ok(false);
     }
     let postpone = |_: &Error| {
-        shared.usage.state.lock().retry_at = Some(Instant::now() + RECOUNT_RETRY_DELAY);
+        shared.usage.state.lock().retry_at = Some(Instant::now() + FULL_COUNT_RETRY_DELAY);
     };
-    // Read this before the runs, so that it errs on the side of another recount.
+    // Read this before the runs, so that it errs on the side of another full count.
     let invalidations = shared.usage.state.lock().invalidations;
-    let (mut recount, invalidations) = match running.take() {
+    let (mut full_count, invalidations) = match running.take() {
         Some(running) => running,
         None => {
-            let recount = Recount::new(&runs_of(&shared.tree()));
-            (recount.inspect_err(postpone)?, invalidations)
+            let full_count = FullCount::new(&runs_of(&shared.tree()));
+            (full_count.inspect_err(postpone)?, invalidations)
         }
     };
-    match recount.step().inspect_err(postpone)? {
+    match full_count.step().inspect_err(postpone)? {
         Some(deltas) => submit_correction(shared, deltas, invalidations),
-        None => *running = Some((recount, invalidations)),
+        None => *running = Some((full_count, invalidations)),
     }
     Ok(running.is_some())
 }
 
-/// Has the next flush add `deltas` to the counters. The flushes during the recount have added their
-/// own changes, so the difference that it found still applies.
+/// Makes the next flush add `deltas` to the counters. The flushes during the full count have added
+/// their own changes, so the difference that it found still applies.
 fn submit_correction(shared: &EngineState, deltas: Deltas, invalidations: u64) {
     let mut state = shared.usage.state.lock();
     if state.invalidations != invalidations {

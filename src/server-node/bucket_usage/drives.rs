@@ -1,4 +1,4 @@
-//! Reads the usage counters of this node's drives, and runs their recounts.
+//! Reads the usage counters of this node's drives, and runs their full counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,8 +12,8 @@ use server_drives::discovery::Topology;
 use server_drives::drive_handle::DriveHandle;
 use tokio::time::{Instant, sleep};
 
-/// Interval for checking whether a drive needs a recount.
-const RECOUNT_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval for checking whether a drive needs a full count.
+const FULL_COUNT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pool, and the number of an erasure set within it.
 pub(super) type SetId = (u16, u16);
@@ -127,7 +127,7 @@ fn local_voter(handle: &Arc<DriveHandle>) -> Option<Arc<LocalDrive>> {
 }
 
 /// Reports the usage of each erasure set that has drives on this node. Drives that fail to respond
-/// or await a recount are left out.
+/// or await a full count are left out.
 pub fn report_drive_usage(
     topology: &Topology,
     request: DriveUsageRequest,
@@ -156,23 +156,23 @@ pub fn report_drive_usage(
     })
 }
 
-/// Recounts the usage on the local drives that need it, one at a time. Never returns.
-pub fn run_recounts(topology: Arc<Topology>) -> BoxFuture<'static, ()> {
+/// Runs a full count on each local drive that needs one, one at a time. Never returns.
+pub fn run_full_counts(topology: Arc<Topology>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut handles: Vec<_> = topology.local_handles().cloned().collect();
         // Usage is available as soon as one drive of each set is counted.
         handles.sort_by_key(|handle| handle.identity().drive_index);
         loop {
             for handle in &handles {
-                recount(handle).await;
+                full_count(handle).await;
             }
-            sleep(RECOUNT_POLL_INTERVAL).await;
+            sleep(FULL_COUNT_POLL_INTERVAL).await;
         }
     })
 }
 
-async fn recount(handle: &DriveHandle) {
-    while let Some(step) = handle.local().map(|drive| drive.advance_usage_recount()) {
+async fn full_count(handle: &DriveHandle) {
+    while let Some(step) = handle.local().map(|drive| drive.advance_usage_full_count()) {
         let started = Instant::now();
         match step.await {
             // Limit the duty cycle to 50%, to leave capacity for clients.

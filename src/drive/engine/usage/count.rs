@@ -1,4 +1,4 @@
-//! Counts the usage that memtables change, and recounts the usage of whole runs.
+//! Counts the usage that memtables change, and the usage of whole runs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,8 +17,8 @@ use crate::usage::{KeyUsage, UsageCounters};
 
 /// The cost of looking up a key, relative to that of visiting one record.
 const LOOKUP_COST: usize = 32;
-/// Index entries per step of a recount.
-const RECOUNT_STEP_ENTRIES: usize = if cfg!(test) { 16 } else { 8 << 10 };
+/// Index entries per step of a full count.
+const FULL_COUNT_STEP_ENTRIES: usize = if cfg!(test) { 16 } else { 8 << 10 };
 
 /// Differences of counters in two's complement, by bucket ID.
 pub(super) type Deltas = BTreeMap<u64, UsageCounters>;
@@ -139,7 +139,7 @@ impl<'a> ChangeCounter<'a> {
 /// Compares the counters in a snapshot of the runs with the records in the same snapshot.
 ///
 /// The runs stay open until it is dropped, even if they are compacted meanwhile.
-pub(super) struct Recount {
+pub(super) struct FullCount {
     iter: MergeIter,
     /// The key whose records are being counted.
     record_key: Option<RecordKey>,
@@ -147,7 +147,7 @@ pub(super) struct Recount {
     deltas: Deltas,
 }
 
-impl Recount {
+impl FullCount {
     pub(super) fn new(flushed: &Tree) -> Result<Self, Error> {
         Ok(Self {
             // The counters sort directly before the records.
@@ -160,7 +160,7 @@ impl Recount {
 
     /// Reads some entries. After the last one, returns what must be added to the counters.
     pub(super) fn step(&mut self) -> Result<Option<Deltas>, Error> {
-        for _ in 0..RECOUNT_STEP_ENTRIES {
+        for _ in 0..FULL_COUNT_STEP_ENTRIES {
             let Some((key, value)) = self.iter.next_entry()? else {
                 self.begin_key(None);
                 self.deltas.retain(|_, delta| !delta.is_zero());

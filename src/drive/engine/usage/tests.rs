@@ -9,7 +9,9 @@ use std::time::Duration;
 use proptest::prelude::*;
 use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
 
-use super::{Accuracy, Correction, MAX_CORRECTED_BUCKETS_IF_FULL, is_recount_due, prepare_flush};
+use super::{
+    Accuracy, Correction, MAX_CORRECTED_BUCKETS_IF_FULL, is_full_count_due, prepare_flush,
+};
 use crate::api::{Commit, Discard, Drive, Record, Scan, VersionSelector};
 use crate::encryption::tests::secret;
 use crate::engine::checkpoint::{run_path, runs_directory};
@@ -106,14 +108,14 @@ impl Fixture {
         Some(self.usage()?.buckets[&BucketId::from_u64(1)].bytes)
     }
 
-    fn step_recount(&self) -> bool {
-        let has_more = self.runtime.block_on(self.drive.advance_usage_recount());
+    fn step_full_count(&self) -> bool {
+        let has_more = self.runtime.block_on(self.drive.advance_usage_full_count());
         has_more.unwrap()
     }
 
-    fn finish_recount(&self) {
+    fn finish_full_count(&self) {
         while self.drive.shared.usage.state.lock().accuracy != Accuracy::Exact {
-            if !self.step_recount() {
+            if !self.step_full_count() {
                 self.drive.flush();
             }
         }
@@ -196,8 +198,8 @@ enum Step {
     Crash(bool),
     Restart,
     RollBack,
-    RequestRecount,
-    AdvanceRecount,
+    RequestFullCount,
+    AdvanceFullCount,
 }
 
 fn steps() -> impl Strategy<Value = Step> {
@@ -216,15 +218,15 @@ fn steps() -> impl Strategy<Value = Step> {
         Step::MarkCommitted,
         Step::Flush,
         Step::Flush,
-        Step::AdvanceRecount,
-        Step::AdvanceRecount,
+        Step::AdvanceFullCount,
+        Step::AdvanceFullCount,
     ];
     let rare_steps = vec![
         Step::Crash(false),
         Step::Crash(true),
         Step::Restart,
         Step::RollBack,
-        Step::RequestRecount,
+        Step::RequestFullCount,
     ];
     prop_oneof![
         8 => (key, kind, any::<bool>(), size).prop_map(|it| Step::Create(it.0, it.1, it.2, it.3)),
@@ -286,8 +288,8 @@ fn apply(mut fixture: Fixture, step: Step) -> Fixture {
             fixture.put_all(2..4);
             return fixture.restart();
         }
-        Step::RequestRecount => drive.request_verification(),
-        Step::AdvanceRecount => drop(fixture.step_recount()),
+        Step::RequestFullCount => drive.request_verification(),
+        Step::AdvanceFullCount => drop(fixture.step_full_count()),
     }
     fixture
 }
@@ -309,13 +311,13 @@ proptest! {
                 fixture.assert_matches_full_count();
             }
         }
-        fixture.finish_recount();
+        fixture.finish_full_count();
         fixture.assert_matches_full_count();
     }
 }
 
 #[test]
-fn restart_and_crash_need_no_recount() {
+fn restart_and_crash_need_no_full_count() {
     let mut fixture = Fixture::new();
     fixture.put_all(0..5);
     fixture = fixture.restart();
@@ -325,7 +327,7 @@ fn restart_and_crash_need_no_recount() {
     fixture = fixture.restart();
     fixture.put_all(3..8);
     fixture = fixture.crash();
-    assert!(!is_recount_due(&fixture.drive.shared));
+    assert!(!is_full_count_due(&fixture.drive.shared));
     assert_eq!(fixture.bytes(), Some(80));
 }
 
@@ -339,13 +341,13 @@ fn drive_of_earlier_build_is_counted_once_while_writes_continue() {
     // A flush does not validate the counters.
     fixture.put_all(100..101);
     fixture = fixture.restart();
-    assert!(fixture.step_recount());
+    assert!(fixture.step_full_count());
     fixture.put_all(90..120);
     fixture.drive.flush();
     assert_eq!(fixture.bytes(), None);
-    fixture.finish_recount();
+    fixture.finish_full_count();
     fixture = fixture.crash();
-    assert!(!is_recount_due(&fixture.drive.shared));
+    assert!(!is_full_count_due(&fixture.drive.shared));
     assert_eq!(fixture.bytes(), Some(1_200));
 }
 
@@ -370,7 +372,7 @@ fn verification_corrects_wrong_counters() {
         Some(7),
         "reported until they are corrected"
     );
-    fixture.finish_recount();
+    fixture.finish_full_count();
     fixture.assert_matches_full_count();
 }
 
@@ -406,7 +408,7 @@ fn large_correction_waits_while_drive_is_full() {
         bytes: 7,
         ..UsageCounters::default()
     };
-    shared.usage.request_recount();
+    shared.usage.request_full_count();
     shared.usage.state.lock().correction = Some(Correction {
         deltas: Arc::new((1..).take(buckets).map(|id| (id, delta)).collect()),
         invalidations: 0,
@@ -424,7 +426,7 @@ fn large_correction_waits_while_drive_is_full() {
         let flush = prepare_flush(shared, &tree, &tree.active, end);
         assert_eq!(flush.entries.read().len(), counters + 1);
         assert_eq!(flush.correction.is_none(), is_full);
-        assert_eq!(is_recount_due(shared), !is_full);
+        assert_eq!(is_full_count_due(shared), !is_full);
     }
 }
 
@@ -445,7 +447,7 @@ fn read_returns_only_requested_buckets() {
 }
 
 #[test]
-fn damaged_index_block_does_not_fail_flush_and_causes_recount() {
+fn damaged_index_block_does_not_fail_flush_and_causes_full_count() {
     let mut fixture = Fixture::new();
     fixture.put_all(0..1_000);
     fixture.drive.close();
@@ -468,6 +470,6 @@ fn damaged_index_block_does_not_fail_flush_and_causes_recount() {
     }
     assert_eq!(fixture.bytes(), None);
     assert_eq!(fixture.drive.rebuild_state(), RebuildState::Rebuilding);
-    fixture.finish_recount();
+    fixture.finish_full_count();
     assert_eq!(fixture.bytes(), Some(10_000));
 }
